@@ -1,0 +1,1 @@
+//! Transports of relaybus: Kafka and RabbitMQ, each behind a feature of its name.

@@ -1,0 +1,1 @@
+//! Real servers for tests and benchmarks: each is installed, started in a folder, harmed and stopped.
