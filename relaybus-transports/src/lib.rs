@@ -1,1 +1,4 @@
 //! Transports of relaybus: Kafka and RabbitMQ, each behind a feature of its name.
+
+#[cfg(any(feature = "kafka", feature = "rabbitmq"))]
+mod shared;

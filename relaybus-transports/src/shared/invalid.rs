@@ -1,0 +1,42 @@
+//! Why a received message can never be stored, in the words that its dead letter carries.
+
+use relaybus::Error;
+
+/// A reason may quote what a stranger sent, and must still fit into a header.
+const MAX_REASON: usize = 1000;
+
+/// The name and the code of an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ErrorClass {
+    pub(crate) name: &'static str,
+    pub(crate) code: &'static str,
+}
+
+/// A message of a batch that can never be stored.
+#[derive(Clone, Debug)]
+pub(crate) struct Invalid {
+    /// Its place in the batch.
+    pub(crate) index: usize,
+    pub(crate) reason: String,
+    pub(crate) class: ErrorClass,
+}
+
+impl Invalid {
+    pub(crate) fn new(index: usize, reason: &str, class: ErrorClass) -> Self {
+        let reason = reason[..reason.floor_char_boundary(MAX_REASON)].to_owned();
+        Self {
+            index,
+            reason,
+            class,
+        }
+    }
+
+    /// One that the inbox has refused.
+    pub(crate) fn refused(index: usize, error: &Error) -> Self {
+        let class = ErrorClass {
+            name: error.name(),
+            code: error.code(),
+        };
+        Self::new(index, &error.to_string(), class)
+    }
+}

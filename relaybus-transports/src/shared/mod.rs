@@ -1,0 +1,8 @@
+//! What the transports have in common. No client of a broker appears here.
+
+pub(crate) mod background;
+pub(crate) mod backoff;
+pub(crate) mod batch;
+pub(crate) mod gather;
+pub(crate) mod invalid;
+pub(crate) mod wire;

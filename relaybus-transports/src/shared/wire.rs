@@ -1,0 +1,64 @@
+//! The codec of a transport, with the wire names that its bus declares.
+//!
+//! The codec is settled once: by the declaration, or by the first use. No event is ever written under
+//! two names.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, OnceLock};
+
+use relaybus::codec::{Binding, Codec, Message, Refusal};
+use relaybus::transport::{ApplyWireTypes, WireType};
+use relaybus::{Envelope, Error, Result};
+
+/// Clones share the codec.
+#[derive(Clone)]
+pub(crate) struct Wire {
+    given: Arc<dyn Codec>,
+    settled: Arc<OnceLock<Arc<dyn Codec>>>,
+}
+
+impl Wire {
+    pub(crate) fn new(given: Arc<dyn Codec>) -> Self {
+        Self {
+            given,
+            settled: Arc::default(),
+        }
+    }
+
+    /// The codec; it takes no names from now on. Connecting calls this.
+    pub(crate) fn settle(&self) -> &dyn Codec {
+        self.settled.get_or_init(|| self.given.clone()).as_ref()
+    }
+
+    /// `Transport::declare_wire_types` for the transport of this name.
+    pub(crate) fn declare(&self, transport: &str, names: &[WireType]) -> Result<ApplyWireTypes> {
+        if self.settled.get().is_some() {
+            return Err(Error::WireTypesUnsupported {
+                message: format!(
+                    "the transport `{transport}` is in use already, or has the wire names of another bus: give each bus a new transport"
+                ),
+            });
+        }
+        let (named, settled) = (self.given.with_wire_types(names)?, self.settled.clone());
+        Ok(Box::new(move || {
+            settled.get_or_init(|| named);
+        }))
+    }
+
+    pub(crate) fn encode<'e>(
+        &'e self,
+        event: &'e Envelope,
+        binding: Binding,
+    ) -> Result<Message<'e>, Refusal> {
+        guarded(|| self.settle().encode(event, binding))
+    }
+
+    pub(crate) fn decode(&self, message: &Message<'_>) -> Result<Envelope, Refusal> {
+        guarded(|| self.settle().decode(message))
+    }
+}
+
+/// A codec is pure: one that panics would do so at every delivery, and hold up all that stands behind.
+fn guarded<T>(call: impl FnOnce() -> Result<T, Refusal>) -> Result<T, Refusal> {
+    catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|_| Err("the codec panicked on it".into()))
+}
