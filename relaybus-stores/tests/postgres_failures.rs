@@ -15,8 +15,6 @@
     reason = "tests of real servers, connections and tasks; their names say what they check"
 )]
 
-#[path = "../../xtask/src/cluster.rs"]
-mod cluster;
 #[path = "postgres/failures.rs"]
 mod failures;
 #[path = "postgres/outage.rs"]

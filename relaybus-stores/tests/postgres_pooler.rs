@@ -13,13 +13,9 @@
     reason = "tests of real servers, connections and tasks; their names say what they check"
 )]
 
-#[path = "../../xtask/src/cluster.rs"]
-mod cluster;
 #[path = "postgres/kit.rs"]
 mod kit;
 #[path = "postgres/log.rs"]
 mod log;
-#[path = "../../xtask/src/pgbouncer.rs"]
-mod pgbouncer;
 #[path = "postgres/pooled.rs"]
 mod pooled;

@@ -334,8 +334,8 @@ fn slow() -> impl Iterator<Item = String> {
 #[cfg(feature = "postgres")]
 #[derive(Debug)]
 pub struct Server {
-    cluster: crate::crash::cluster::Cluster,
-    _keeper: crate::crash::cluster::Keeper,
+    cluster: relaybus_servers::cluster::Cluster,
+    _keeper: relaybus_servers::cluster::Keeper,
 }
 
 /// What happens to a server.
@@ -359,7 +359,7 @@ impl Server {
     pub fn start(folder: &Path) -> Result<Self, BoxError> {
         use std::os::unix::fs::PermissionsExt as _;
 
-        use crate::crash::cluster::{Cluster, programs};
+        use relaybus_servers::cluster::{Cluster, programs};
         const SETTINGS: &str =
             "fsync = off\nfull_page_writes = off\nshared_buffers = 32MB\nmax_connections = 100\n";
         let programs =
@@ -398,8 +398,8 @@ impl Server {
                     .fetch_one(&mut connection)
                     .await?;
                 let process: i32 = row.try_get(0)?;
-                let mut kill = crate::crash::cluster::as_server(Path::new("kill"));
-                crate::crash::cluster::run(kill.args(["-9", &process.to_string()]))?;
+                let mut kill = relaybus_servers::cluster::as_server(Path::new("kill"));
+                relaybus_servers::run(kill.args(["-9", &process.to_string()]))?;
                 while sqlx::raw_sql("SELECT 1")
                     .execute(&mut connection)
                     .await

@@ -4,9 +4,11 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::cluster::Cluster;
+use relaybus_servers::cluster::Cluster;
+use relaybus_servers::postgres;
+
 use crate::test_command::finished;
-use crate::{Outcome, peers, postgres, workspace};
+use crate::{Outcome, peers, workspace};
 
 /// The variable that tells the benchmarks where the server is.
 const SERVER: &str = "RELAYBUS_BENCH_POSTGRES_URL";

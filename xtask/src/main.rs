@@ -8,14 +8,12 @@
 
 mod bench;
 mod child;
-mod cluster;
 mod features;
 mod leftovers;
 mod licences;
+mod newest;
 mod packages;
 mod peers;
-mod postgres;
-mod programs;
 mod quickstart;
 mod services;
 mod steps;
@@ -39,7 +37,7 @@ usage: cargo xtask <command>
   tidy                        house style: fails on what is never right, reports the rest
   licences                    licence and origin of every dependency
   packages                    what a registry would get: the archives of all published packages
-  services up|down|status     the servers that tests talk to
+  services up|down|status     the servers that tests talk to: all, or those whose names follow
   bench [arguments]           the benchmarks, in the release profile";
 
 fn main() -> ExitCode {
@@ -52,7 +50,7 @@ fn main() -> ExitCode {
         ["tidy"] => tidy::run(),
         ["licences"] => licences::run(),
         ["packages"] => packages::run(),
-        ["services", action] => services::run(action),
+        ["services", action, names @ ..] => services::run(action, names),
         ["bench", rest @ ..] => bench::run(rest),
         ["help" | "--help" | "-h"] => Ok(USAGE.to_owned()),
         _ => {

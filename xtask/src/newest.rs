@@ -9,7 +9,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::{cluster, workspace};
+use relaybus_servers::{Folder, Started, postgres, run};
+
+use crate::workspace;
 
 /// When set, a run without the newest server fails.
 pub(crate) const ASKED: &str = "RELAYBUS_TEST_NEWEST_POSTGRES";
@@ -22,23 +24,36 @@ pub(crate) fn is_asked_for() -> bool {
     std::env::var_os(ASKED).is_some_and(|value| !value.is_empty())
 }
 
+/// Starts one, and answers its version too.
+///
+/// # Errors
+///
+/// When there is none.
+pub(crate) fn start() -> Result<(Started, String), Box<dyn Error>> {
+    let folder = Folder::new("newest")?;
+    let programs = programs(folder.path())?;
+    let version = version(&programs);
+    Ok((
+        postgres::start(programs, folder, postgres::SETTINGS)?,
+        version,
+    ))
+}
+
 /// The programs, copied into `folder`, where the server's user can read them.
 ///
 /// # Errors
 ///
 /// When they cannot be had.
-pub(crate) fn programs(folder: &Path) -> Result<PathBuf, Box<dyn Error>> {
+fn programs(folder: &Path) -> Result<PathBuf, Box<dyn Error>> {
     let kept = workspace::target().join("tools").join(PACKAGE);
     if !kept.join(PROGRAMS).exists() {
         download(&kept)?;
     }
     fs::create_dir_all(folder)?;
-    cluster::run(
-        Command::new("cp")
-            .arg("-a")
-            .arg(&kept)
-            .arg(folder.join("programs")),
-    )?;
+    run(Command::new("cp")
+        .arg("-a")
+        .arg(&kept)
+        .arg(folder.join("programs")))?;
     Ok(folder.join("programs").join(PROGRAMS))
 }
 
@@ -76,7 +91,7 @@ fn download(to: &Path) -> Result<(), Box<dyn Error>> {
 }
 
 /// The version that the programs tell, such as `postgres (PostgreSQL) 18.4`.
-pub(crate) fn version(programs: &Path) -> String {
+fn version(programs: &Path) -> String {
     let output = Command::new(programs.join("postgres"))
         .arg("--version")
         .output();

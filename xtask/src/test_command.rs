@@ -3,10 +3,12 @@
 use std::fs;
 use std::process::Command;
 
+use relaybus_servers::postgres;
+
 use crate::steps::Steps;
 use crate::tally::Tally;
 use crate::{
-    Outcome, bench, child, features, licences, packages, postgres, quickstart, services, tidy,
+    Outcome, bench, child, features, licences, newest, packages, quickstart, services, tidy,
     workspace,
 };
 
@@ -184,16 +186,8 @@ const POSTGRES_PARTS: [&[&str]; 7] = [
 fn postgres_tests(tally: &mut Tally) -> Outcome {
     postgres::install()?;
     postgres::install_pooler()?;
-    let given = std::env::var(SERVER).ok().filter(|url| !url.is_empty());
-    let server = if given.is_none() {
-        Some(postgres::OfThisRun::start()?)
-    } else {
-        None
-    };
-    let url = given
-        .as_deref()
-        .or(server.as_ref().map(postgres::OfThisRun::url))
-        .unwrap_or_default();
+    let server = postgres::SERVICE.given_or_started()?;
+    let url = server.address();
     let (mut all, mut failed) = (Tally::default(), false);
     for arguments in POSTGRES_PARTS {
         let mut command = workspace::cargo();
@@ -215,11 +209,11 @@ fn postgres_tests(tally: &mut Tally) -> Outcome {
 
 /// The store's tests on the newest server, where one can be had.
 fn newest_postgres_tests(tally: &mut Tally) -> Outcome {
-    let (server, version) = match postgres::OfThisRun::newest() {
+    let (server, version) = match newest::start() {
         Ok(found) => found,
-        Err(error) if postgres::newest::is_asked_for() => return Err(error),
+        Err(error) if newest::is_asked_for() => return Err(error),
         Err(error) => {
-            let asked = postgres::newest::ASKED;
+            let asked = newest::ASKED;
             return Ok(format!(
                 "left out: {error}; set {asked}=1 to make that a failure"
             ));
@@ -236,7 +230,7 @@ fn newest_postgres_tests(tally: &mut Tally) -> Outcome {
         "--test",
         "postgres",
     ]);
-    let ended = child::run(command.env(SERVER, server.url()))?;
+    let ended = child::run(command.env(SERVER, server.address()))?;
     let note = format!(
         "{version}: {} passed, {} failed",
         ended.output.tally.passed, ended.output.tally.failed

@@ -17,7 +17,7 @@ use relaybus_stores::postgres::PostgresStoreBuilder;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{ConnectOptions as _, Row as _};
 
-use crate::cluster::{self, Cluster, Keeper};
+use relaybus_servers::cluster::{self, Cluster, Keeper};
 
 /// A worker's lease and its poll.
 pub const LEASE: Duration = Duration::from_secs(3);

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use crate::kit::{self, LEASE, Schema, SchemaFactory, Worker, at, completions, fresh, ids, named};
 use crate::log::Warnings;
-use crate::pgbouncer::{self, Pooler};
+use relaybus_servers::pgbouncer::{self, Pooler};
 
 /// What an operator sets who knows what clients send.
 const IGNORING: &str = "ignore_startup_parameters = extra_float_digits,options";

@@ -1,1 +1,27 @@
 //! Real servers for tests and benchmarks: each is installed, started in a folder, harmed and stopped.
+//!
+//! Whatever is started here ends with its value, and with this process in whatever way that ends.
+//! Every call blocks.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "real processes, threads and time; nothing of it runs under virtual time"
+)]
+
+pub mod cluster;
+mod machine;
+pub mod mongodb;
+pub mod pgbouncer;
+pub mod postgres;
+mod process;
+pub mod programs;
+mod proxy;
+mod service;
+pub mod tools;
+
+pub use machine::{Folder, free_port, is_root, listens, run, variable};
+pub use process::Process;
+pub use proxy::Proxy;
+pub use service::{Running, Service, Started};
+
+/// The servers that tests share.
+pub const SERVICES: &[Service] = &[postgres::SERVICE, mongodb::SERVICE];

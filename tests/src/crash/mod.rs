@@ -24,13 +24,6 @@ mod base;
 mod bites;
 mod chaos;
 mod clock;
-#[cfg(feature = "postgres")]
-#[path = "../../../xtask/src/cluster.rs"]
-#[allow(
-    dead_code,
-    reason = "shared with the commands of the project, which use the rest"
-)]
-pub(crate) mod cluster;
 mod events;
 mod evidence;
 mod fleet;

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use relaybus::{BoxError, bus::RelayBusBuilder, handlers};
+use relaybus_servers::cluster::{self, Cluster};
 use relaybus_stores::PostgresStore;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _};
 
-use super::super::cluster::{self, Cluster};
 use super::super::{LEASE, POLL, handlers};
 use super::{Base, Tables};
 

@@ -7,14 +7,14 @@ use std::error::Error;
 use std::fs;
 use std::process::{Command, Stdio};
 
-use crate::cluster::is_root;
+use crate::machine::{is_root, lock};
 
 /// What `find` finds, after installing `package` when it finds nothing.
 ///
 /// # Errors
 ///
 /// When it is not there and cannot be installed; `otherwise` tells what else can be done.
-pub(crate) fn ensure<T>(
+pub fn ensure<T>(
     package: &str,
     otherwise: &str,
     find: impl Fn() -> Option<T>,
@@ -26,6 +26,8 @@ pub(crate) fn ensure<T>(
     if !is_root() {
         return Err(format!("`{package}` is not installed: {advice}").into());
     }
+    // apt refuses to run twice at a time.
+    let _lock = lock(&std::env::temp_dir().join("relaybus-apt.lock"))?;
     println!("installing `{package}` by apt-get");
     install(package)
         .map_err(|error| format!("`{package}` could not be installed ({error}): {advice}"))?;
@@ -95,7 +97,7 @@ fn apt(arguments: &[&str]) -> Result<(), Box<dyn Error>> {
 #[cfg(test)]
 mod tests {
     use super::ensure;
-    use crate::cluster::is_root;
+    use crate::machine::is_root;
 
     #[test]
     fn what_is_there_is_not_installed() {

@@ -1,22 +1,20 @@
-//! A PostgreSQL server in a folder, run by the programs of the distribution. The crash test has one
-//! of its own by this file too.
+//! A PostgreSQL server in a folder, run by the programs of the distribution.
 //!
 //! PostgreSQL refuses to run as root: then the server runs as the user `postgres` that
 //! the package made.
 
-use std::collections::hash_map::RandomState;
 use std::fs;
-use std::hash::BuildHasher;
 use std::io::{Error, Result};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+
+use crate::machine::{free_port, is_root, run};
 
 /// Where distributions put the programs, by version.
 const ROOT: &str = "/usr/lib/postgresql";
 
 /// The programs of the newest version that is installed.
-pub(crate) fn programs() -> Option<PathBuf> {
+pub fn programs() -> Option<PathBuf> {
     let version = |path: &PathBuf| {
         path.file_name()
             .and_then(|name| name.to_str())
@@ -33,15 +31,9 @@ pub(crate) fn programs() -> Option<PathBuf> {
     found.pop().map(|path| path.join("bin"))
 }
 
-/// Whether this process may do everything.
-pub(crate) fn is_root() -> bool {
-    let id = Command::new("id").arg("-u").output();
-    id.is_ok_and(|output| output.stdout.trim_ascii() == b"0")
-}
-
 /// A server and its data.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     programs: PathBuf,
     folder: PathBuf,
     port: u16,
@@ -53,7 +45,7 @@ impl Cluster {
     ///
     /// # Errors
     /// When a program of PostgreSQL fails.
-    pub(crate) fn create(programs: PathBuf, folder: &Path, settings: &str) -> Result<Self> {
+    pub fn create(programs: PathBuf, folder: &Path, settings: &str) -> Result<Self> {
         fs::create_dir_all(folder)?;
         own(folder)?;
         run(Command::new("chmod").arg("700").arg(folder))?;
@@ -86,8 +78,7 @@ impl Cluster {
     ///
     /// # Errors
     /// When a program of PostgreSQL fails.
-    #[allow(dead_code, reason = "a test of fail-overs shares this file")]
-    pub(crate) fn replica(&self, folder: &Path) -> Result<Self> {
+    pub fn replica(&self, folder: &Path) -> Result<Self> {
         fs::create_dir_all(folder)?;
         own(folder)?;
         let replica = Self {
@@ -119,8 +110,7 @@ impl Cluster {
     ///
     /// # Errors
     /// When it is none.
-    #[allow(dead_code, reason = "a test of fail-overs shares this file")]
-    pub(crate) fn promote(&self) -> Result<()> {
+    pub fn promote(&self) -> Result<()> {
         run(self.control().args(["-w", "promote"]))
     }
 
@@ -136,24 +126,8 @@ impl Cluster {
             .arg(format!("{settings}{address}")))
     }
 
-    /// The server that runs in a folder.
-    pub(crate) fn running(programs: PathBuf, folder: &Path) -> Option<Self> {
-        let file = fs::read_to_string(folder.join("data/postmaster.pid")).ok()?;
-        let mut lines = file.lines();
-        let process = lines.next()?;
-        let port = lines.nth(2)?.parse().ok()?;
-        // After a crash the number may be another program's.
-        let name =
-            fs::read_to_string(Path::new("/proc").join(process).join("comm")).unwrap_or_default();
-        name.trim().starts_with("postgres").then(|| Self {
-            programs,
-            folder: folder.to_owned(),
-            port,
-        })
-    }
-
     /// The address for clients.
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("postgres://postgres@127.0.0.1:{}/postgres", self.port)
     }
 
@@ -161,7 +135,7 @@ impl Cluster {
     ///
     /// # Errors
     /// When it does not.
-    pub(crate) fn start(&self) -> Result<()> {
+    pub fn start(&self) -> Result<()> {
         run(self
             .control()
             .arg("-l")
@@ -174,8 +148,7 @@ impl Cluster {
     ///
     /// # Errors
     /// When the server does not start.
-    #[allow(dead_code, reason = "a test of full disks shares this file")]
-    pub(crate) fn start_after(&self, mounts: &str) -> Result<bool> {
+    pub fn start_after(&self, mounts: &str) -> Result<bool> {
         let apart = |script: &str| {
             let mut command = Command::new("unshare");
             command.args(["--mount", "sh", "-c", script, "sh"]);
@@ -209,7 +182,7 @@ impl Cluster {
     ///
     /// # Errors
     /// When it still runs.
-    pub(crate) fn stop(&self, mode: &str) -> Result<()> {
+    pub fn stop(&self, mode: &str) -> Result<()> {
         run(self.control().args(["-m", mode, "-w", "stop"]))
     }
 
@@ -217,7 +190,7 @@ impl Cluster {
     ///
     /// # Errors
     /// When it cannot be started.
-    pub(crate) fn keeper(&self) -> Result<Keeper> {
+    pub fn keeper(&self) -> Result<Keeper> {
         let mut stop = self.control();
         stop.args(["-m", "immediate", "-w", "stop"]);
         // It reads until this process closes its end, which happens in every death. Signals of the
@@ -249,7 +222,7 @@ impl Cluster {
 
 /// Stops a server; see [`Cluster::keeper`].
 #[derive(Debug)]
-pub(crate) struct Keeper(Child);
+pub struct Keeper(Child);
 
 impl Drop for Keeper {
     fn drop(&mut self) {
@@ -259,31 +232,11 @@ impl Drop for Keeper {
     }
 }
 
-/// A port that nobody listens on, below those that the system gives to whoever asks for any: a
-/// server that is restarted finds it free again.
-///
-/// # Errors
-/// When many are taken.
-pub(crate) fn free_port() -> Result<u16> {
-    const PORTS: std::ops::Range<u16> = 20_000..32_000;
-    let mut last = Error::other("no port was tried");
-    for attempt in 0..100_u32 {
-        let chance = RandomState::new().hash_one((std::process::id(), attempt))
-            % u64::from(PORTS.end - PORTS.start);
-        let port = PORTS.start + u16::try_from(chance).unwrap_or_default();
-        match TcpListener::bind(("127.0.0.1", port)) {
-            Ok(_) => return Ok(port),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
 /// Gives a folder and what is in it to the server's user.
 ///
 /// # Errors
 /// When that is not possible.
-pub(crate) fn own(folder: &Path) -> Result<()> {
+pub fn own(folder: &Path) -> Result<()> {
     if is_root() {
         run(Command::new("chown")
             .args(["-R", "postgres:postgres"])
@@ -294,7 +247,7 @@ pub(crate) fn own(folder: &Path) -> Result<()> {
 }
 
 /// A command that runs as the server's user.
-pub(crate) fn as_server(program: &Path) -> Command {
+pub fn as_server(program: &Path) -> Command {
     if !is_root() {
         return Command::new(program);
     }
@@ -303,27 +256,4 @@ pub(crate) fn as_server(program: &Path) -> Command {
         .args(["--reuid=postgres", "--regid=postgres", "--clear-groups"])
         .arg(program);
     command
-}
-
-/// Runs a command to its end, without the caller's folder and input.
-///
-/// # Errors
-/// What it said when it failed.
-pub(crate) fn run(command: &mut Command) -> Result<()> {
-    let output = command.current_dir("/").stdin(Stdio::null()).output()?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let words = String::from_utf8_lossy(if output.stderr.is_empty() {
-        &output.stdout
-    } else {
-        &output.stderr
-    })
-    .trim()
-    .to_owned();
-    Err(Error::other(format!(
-        "`{}` ended with {}: {words}",
-        command.get_program().display(),
-        output.status
-    )))
 }

@@ -1,5 +1,4 @@
-//! A PgBouncer in transaction mode, in front of a server. The tests of the PostgreSQL store have
-//! theirs by this file.
+//! A PgBouncer in transaction mode, in front of a server.
 
 use std::fs;
 use std::io::{Error, Result};
@@ -8,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::cluster::{as_server, free_port, own};
+use crate::cluster::{as_server, own};
+use crate::machine::free_port;
 
 /// Where distributions put the program.
 const PROGRAMS: [&str; 2] = ["/usr/sbin/pgbouncer", "/usr/bin/pgbouncer"];
@@ -16,7 +16,7 @@ const PROGRAMS: [&str; 2] = ["/usr/sbin/pgbouncer", "/usr/bin/pgbouncer"];
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The program, where it is installed.
-pub(crate) fn program() -> Option<PathBuf> {
+pub fn program() -> Option<PathBuf> {
     PROGRAMS
         .iter()
         .map(PathBuf::from)
@@ -25,7 +25,7 @@ pub(crate) fn program() -> Option<PathBuf> {
 
 /// A running pooler. It ends with the value, and with this process, in whatever way that ends.
 #[derive(Debug)]
-pub(crate) struct Pooler {
+pub struct Pooler {
     keeper: Child,
     port: u16,
 }
@@ -37,7 +37,7 @@ impl Pooler {
     ///
     /// # Errors
     /// When the program fails.
-    pub(crate) fn start(
+    pub fn start(
         program: &Path,
         folder: &Path,
         server: (&str, u16),
@@ -95,7 +95,7 @@ impl Pooler {
     }
 
     /// The port for clients.
-    pub(crate) fn port(&self) -> u16 {
+    pub fn port(&self) -> u16 {
         self.port
     }
 }

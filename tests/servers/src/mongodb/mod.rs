@@ -1,0 +1,205 @@
+//! MongoDB's `mongod`, from conda-forge: alone or as a replica set, with its fail points.
+
+mod wire;
+
+use std::io::{Error, Result};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use self::wire::{Fields, ask, says};
+use crate::machine::{Folder, free_port, listens, variable};
+use crate::process::{Process, eventually};
+use crate::service::{Service, Started};
+use crate::tools;
+
+/// The variable that asks for another version of conda-forge's.
+pub const VERSION_VARIABLE: &str = "RELAYBUS_TEST_MONGODB_VERSION";
+const VERSION: &str = "8.0.23";
+const SET: &str = "rs0";
+const WRITABLE: &str = "isWritablePrimary";
+
+/// A replica set of one.
+pub const SERVICE: Service = Service {
+    name: "mongodb",
+    variable: "RELAYBUS_TEST_MONGODB_URL",
+    start: || Mongodb::replica_set(1).map(|server| Started::new(server.url(), server)),
+};
+
+/// The program: conda-forge's, or else the one on `PATH` unless a version was asked for.
+///
+/// # Errors
+/// When there is none.
+pub fn program() -> Result<PathBuf> {
+    let asked = variable(VERSION_VARIABLE);
+    match tools::conda("mongodb", asked.as_deref().unwrap_or(VERSION)) {
+        Ok(prefix) => Ok(prefix.join("bin/mongod")),
+        Err(error) if asked.is_some() => Err(error),
+        Err(error) => tools::on_path("mongod")
+            .ok_or_else(|| Error::other(format!("{error}; a `mongod` on PATH would do too"))),
+    }
+}
+
+/// One or several servers and their data, which end with the value. Members count from 0.
+#[derive(Debug)]
+pub struct Mongodb {
+    members: Vec<Member>,
+    replicated: bool,
+    _folder: Folder,
+}
+
+#[derive(Debug)]
+struct Member {
+    port: u16,
+    process: Process,
+}
+
+impl Mongodb {
+    /// Starts a server that is no replica set, and so has no transactions.
+    ///
+    /// # Errors
+    /// When the program is missing or fails.
+    pub fn standalone() -> Result<Self> {
+        Self::start(1, false)
+    }
+
+    /// Starts a replica set, and returns when it has a primary that all others follow.
+    ///
+    /// # Errors
+    /// When the program is missing or fails.
+    pub fn replica_set(members: usize) -> Result<Self> {
+        let mut set = Self::start(members, true)?;
+        let hosts = set
+            .hosts()
+            .zip(0..)
+            .map(|(host, id)| Fields::default().number("_id", id).text("host", &host));
+        // By default a fail-over takes ten seconds.
+        let settings = Fields::default()
+            .number("electionTimeoutMillis", 2000)
+            .number("heartbeatIntervalMillis", 500);
+        let config = Fields::default()
+            .text("_id", SET)
+            .array("members", hosts)
+            .document("settings", &settings);
+        let first = set.port(0);
+        set.process(0).wait_until(|| {
+            // Refused while a member still starts, and once it is done.
+            let _ = ask(
+                first,
+                Fields::default().document("replSetInitiate", &config),
+            );
+            serves(first)
+        })?;
+        set.members.iter_mut().try_for_each(Member::wait)?;
+        set.primary()?;
+        Ok(set)
+    }
+
+    fn start(count: usize, replicated: bool) -> Result<Self> {
+        let (program, folder) = (program()?, Folder::new("mongodb")?);
+        let mut members = (0..count)
+            .map(|index| {
+                Member::start(&program, &folder.path().join(index.to_string()), replicated)
+            })
+            .collect::<Result<Vec<_>>>()?;
+        for Member { port, process } in &mut members {
+            process.wait_until(|| listens(*port))?;
+        }
+        Ok(Self {
+            members,
+            replicated,
+            _folder: folder,
+        })
+    }
+
+    /// The address for clients, without a database.
+    pub fn url(&self) -> String {
+        let hosts = self.hosts().collect::<Vec<_>>().join(",");
+        if self.replicated {
+            format!("mongodb://{hosts}/?replicaSet={SET}")
+        } else {
+            format!("mongodb://{hosts}/?directConnection=true")
+        }
+    }
+
+    fn hosts(&self) -> impl Iterator<Item = String> {
+        self.members
+            .iter()
+            .map(|member| format!("127.0.0.1:{}", member.port))
+    }
+
+    /// The port of a member.
+    pub fn port(&self, member: usize) -> u16 {
+        self.members[member].port
+    }
+
+    /// The process of a member, to harm it.
+    pub fn process(&mut self, member: usize) -> &mut Process {
+        &mut self.members[member].process
+    }
+
+    /// Waits for a member that takes writes.
+    ///
+    /// # Errors
+    /// When none is elected.
+    pub fn primary(&self) -> Result<usize> {
+        let mut found = None;
+        eventually(|| {
+            found = self
+                .members
+                .iter()
+                .position(|member| says(member.port, WRITABLE));
+            found.is_some()
+        });
+        found.ok_or_else(|| Error::other("the replica set elects no primary"))
+    }
+
+    /// Kills a member if it runs, starts it on its data, and waits until it is primary or secondary.
+    ///
+    /// # Errors
+    /// When it does not start.
+    pub fn restart(&mut self, member: usize) -> Result<()> {
+        self.process(member).restart()?;
+        self.members[member].wait()
+    }
+}
+
+impl Member {
+    fn start(program: &Path, folder: &Path, replicated: bool) -> Result<Self> {
+        let port = free_port()?;
+        // Each collection and index is an open file, and tests make thousands.
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", "ulimit -n \"$(ulimit -Hn)\"; exec \"$0\" \"$@\""])
+            .arg(program);
+        command
+            .arg("--dbpath")
+            .arg(folder)
+            .arg(format!("--port={port}"));
+        command.args([
+            "--bind_ip=127.0.0.1",
+            "--nounixsocket",
+            "--quiet",
+            "--wiredTigerCacheSizeGB=1",
+            "--setParameter=enableTestCommands=1",
+            "--setParameter=diagnosticDataCollectionEnabled=false",
+            "--setParameter=shutdownTimeoutMillisForSignaledShutdown=100",
+            // The files of a dropped collection are kept for this long.
+            "--setParameter=minSnapshotHistoryWindowInSeconds=5",
+        ]);
+        if replicated {
+            command.args(["--replSet", SET, "--oplogSize=256"]);
+        }
+        Ok(Self {
+            port,
+            process: Process::start(command, folder)?,
+        })
+    }
+
+    fn wait(&mut self) -> Result<()> {
+        self.process.wait_until(|| serves(self.port))
+    }
+}
+
+fn serves(port: u16) -> bool {
+    says(port, WRITABLE) || says(port, "secondary")
+}

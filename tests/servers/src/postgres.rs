@@ -1,0 +1,59 @@
+//! The PostgreSQL server that tests share: Debian's package, which root installs where it is missing.
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::cluster::{self, Cluster};
+use crate::machine::Folder;
+use crate::service::{Service, Started};
+use crate::{pgbouncer, programs};
+
+/// A server with [`SETTINGS`].
+pub const SERVICE: Service = Service {
+    name: "postgres",
+    variable: "RELAYBUS_TEST_POSTGRES_URL",
+    start: || {
+        let programs = install().map_err(|error| io::Error::other(error.to_string()))?;
+        start(programs, Folder::new("postgres")?, SETTINGS)
+    },
+};
+
+/// What makes a small server that forgets everything: the tests that need durability turn it
+/// on for themselves.
+pub const SETTINGS: &str = "fsync = off\nsynchronous_commit = off\nfull_page_writes = off\n\
+    shared_buffers = 128MB\nmax_connections = 300\nwal_level = logical\nautovacuum_naptime = 5\n";
+
+/// The server's programs, installed where they are missing and that is possible.
+///
+/// # Errors
+///
+/// When they are missing and cannot be installed.
+pub fn install() -> Result<PathBuf, Box<dyn std::error::Error>> {
+    let otherwise = "run the tests that need it elsewhere (`RELAYBUS_TEST_POSTGRES_URL` names a server for most of them)";
+    programs::ensure("postgresql", otherwise, cluster::programs)
+}
+
+/// The pooler's program, installed where it is missing and that is possible.
+///
+/// # Errors
+///
+/// When it is missing and cannot be installed.
+pub fn install_pooler() -> Result<PathBuf, Box<dyn std::error::Error>> {
+    programs::ensure(
+        "pgbouncer",
+        "run the tests that need it elsewhere",
+        pgbouncer::program,
+    )
+}
+
+/// Starts a server of these programs.
+///
+/// # Errors
+///
+/// When they fail.
+pub fn start(programs: PathBuf, folder: Folder, settings: &str) -> io::Result<Started> {
+    let cluster = Cluster::create(programs, folder.path(), settings)?;
+    let keeper = cluster.keeper()?;
+    cluster.start()?;
+    Ok(Started::new(cluster.url(), (keeper, folder)))
+}

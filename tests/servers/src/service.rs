@@ -1,0 +1,170 @@
+//! The servers that tests share, for one run or until somebody stops them.
+//!
+//! Each has a variable that tests read. One that is set always wins, so that the same tests run
+//! against the containers of `compose.yaml` or a server of one's own.
+//!
+//! A server ends with the process that started it. So [`Service::up`] leaves a process behind, which
+//! holds a lock on the file `alive` for its life, and its server while the file `address` is there.
+
+use std::any::Any;
+use std::fs::{self, File};
+use std::io::{Error, Result};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use crate::machine::{lock, variable};
+use crate::process::{apart, eventually};
+
+/// A kind of server.
+#[derive(Clone, Copy, Debug)]
+pub struct Service {
+    /// Its name, here and in `compose.yaml`.
+    pub name: &'static str,
+    /// The variable that tells tests where it is.
+    pub variable: &'static str,
+    /// Installs it if need be, starts one, and returns when that answers.
+    pub start: fn() -> Result<Started>,
+}
+
+/// A server of any kind, which ends with the value.
+pub struct Started {
+    address: String,
+    _server: Box<dyn Any + Send>,
+}
+
+impl Started {
+    /// `address` is the value of the variable; dropping `server` stops it.
+    pub fn new(address: impl Into<String>, server: impl Any + Send) -> Self {
+        Self {
+            address: address.into(),
+            _server: Box::new(server),
+        }
+    }
+
+    /// The value of the variable.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+}
+
+/// The servers of one run.
+pub struct Running(Vec<(&'static str, Started)>);
+
+impl Running {
+    /// Starts, side by side, those of `services` that the environment does not name.
+    ///
+    /// # Errors
+    /// When one does not start. The others are stopped.
+    pub fn start(services: &[Service]) -> Result<Self> {
+        std::thread::scope(|threads| {
+            let starts: Vec<_> = services
+                .iter()
+                .map(|service| {
+                    threads.spawn(|| Ok((service.variable, service.given_or_started()?)))
+                })
+                .collect();
+            let servers = starts.into_iter().map(|start| {
+                start
+                    .join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            });
+            servers.collect::<Result<_>>().map(Self)
+        })
+    }
+
+    /// Every variable with its value, as [`Command::envs`] takes them.
+    pub fn variables(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.0
+            .iter()
+            .map(|(name, server)| (*name, server.address()))
+    }
+}
+
+impl Service {
+    /// The server that the environment names, or else a new one.
+    ///
+    /// # Errors
+    /// When it does not start.
+    pub fn given_or_started(&self) -> Result<Started> {
+        match variable(self.variable) {
+            Some(address) => Ok(Started::new(address, ())),
+            None => (self.start)().map_err(|error| {
+                Error::other(format!(
+                    "{} does not start, and {} names no other: {error}",
+                    self.name, self.variable
+                ))
+            }),
+        }
+    }
+
+    /// The address of a server that outlives this process. If there is none yet, `holder` is
+    /// started: a program that calls [`Self::hold`].
+    ///
+    /// # Errors
+    /// What the holder said, when it ends.
+    pub fn up(&self, holder: &mut Command) -> Result<String> {
+        let _turn = lock(&self.file("turn")?)?;
+        if let Some(address) = self.status()? {
+            return Ok(address);
+        }
+        // A holder that was killed has left its address.
+        let _ = fs::remove_file(self.file("address")?);
+        let said = self.file("output")?;
+        apart(holder).stdin(Stdio::null()).stdout(Stdio::null());
+        let mut holder = holder.stderr(File::create(&said)?).spawn()?;
+        // Without a limit: a download takes as long as it takes.
+        while !eventually(|| !matches!((holder.try_wait(), self.status()), (Ok(None), Ok(None)))) {}
+        self.status()?
+            .ok_or_else(|| Error::other(fs::read_to_string(said).unwrap_or_default()))
+    }
+
+    /// Starts a server and returns after [`Self::down`].
+    ///
+    /// # Errors
+    /// When it does not start, or another process holds one.
+    pub fn hold(&self) -> Result<()> {
+        let alive = File::create(self.file("alive")?)?;
+        alive.try_lock()?;
+        let server = (self.start)()?;
+        let (draft, address) = (self.file("draft")?, self.file("address")?);
+        fs::write(&draft, server.address())?;
+        fs::rename(draft, &address)?;
+        while !eventually(|| !address.exists()) {}
+        Ok(())
+    }
+
+    /// The address of the server that [`Self::up`] left.
+    ///
+    /// # Errors
+    /// When the temporary folder cannot be written.
+    pub fn status(&self) -> Result<Option<String>> {
+        let alive = File::create(self.file("alive")?)?;
+        let address = fs::read_to_string(self.file("address")?).ok();
+        Ok(address.filter(|_| alive.try_lock_shared().is_err()))
+    }
+
+    /// Stops that server and forgets its data. `false` when there was none.
+    ///
+    /// # Errors
+    /// When the temporary folder cannot be written.
+    pub fn down(&self) -> Result<bool> {
+        let _turn = lock(&self.file("turn")?)?;
+        let runs = self.status()?.is_some();
+        if runs {
+            fs::remove_file(self.file("address")?)?;
+            lock(&self.file("alive")?)?;
+        }
+        Ok(runs)
+    }
+
+    /// The folder has the user's name, so that several people on one machine do not meet.
+    fn file(&self, name: &str) -> Result<PathBuf> {
+        let user = variable("USER").or_else(|| variable("LOGNAME"));
+        let folder = std::env::temp_dir().join(format!(
+            "relaybus-services-{}",
+            user.as_deref().unwrap_or("tests")
+        ));
+        fs::create_dir_all(&folder)?;
+        Ok(folder.join(format!("{}.{name}", self.name)))
+    }
+}

@@ -1,0 +1,113 @@
+//! Programs that are downloaded once, into `target/tools`. Nothing is installed on the machine.
+//!
+//! A tool is used only when it is whole: one caller at a time installs it, and a mark is written
+//! last. A folder without the mark is what an interrupted installation left, and is made again.
+
+use std::fs;
+use std::io::{Error, Result};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::machine::{lock, run, variable};
+
+/// The folder of all tools.
+///
+/// # Errors
+/// When it cannot be made.
+pub fn folder() -> Result<PathBuf> {
+    let target = variable("CARGO_TARGET_DIR").unwrap_or_else(|| "target".to_owned());
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let tools = root.join(target).join("tools");
+    fs::create_dir_all(&tools)?;
+    tools.canonicalize()
+}
+
+/// The folder of the tool `name`. The first time, `install` has to create and fill it.
+///
+/// # Errors
+/// Those of `install`.
+pub fn once(name: &str, install: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    once_in(&folder()?, name, install)
+}
+
+fn once_in(tools: &Path, name: &str, install: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    let _lock = lock(&tools.join(format!("{name}.lock")))?;
+    let tool = tools.join(name);
+    // Programs of conda-forge have their path built in: one that was moved is installed again.
+    let (mark, path) = (tool.join(".installed"), tool.display().to_string());
+    if fs::read_to_string(&mark).ok().as_ref() != Some(&path) {
+        if tool.exists() {
+            fs::remove_dir_all(&tool)?;
+        }
+        eprintln!("downloading `{name}` into `{}`", tools.display());
+        install(&tool)?;
+        fs::write(mark, path)?;
+    }
+    Ok(tool)
+}
+
+/// The folder in whose `bin` the programs of this package of conda-forge are.
+///
+/// # Errors
+/// When it is not there yet, and `micromamba` is missing or fails.
+pub fn conda(package: &str, version: &str) -> Result<PathBuf> {
+    once(&format!("{package}-{version}"), |prefix| {
+        let micromamba = on_path("micromamba").ok_or_else(|| {
+            Error::other(format!(
+                "`micromamba`, which would download `{package}`, is not installed"
+            ))
+        })?;
+        // All its installations share one cache of packages.
+        let _lock = lock(&prefix.with_file_name("micromamba.lock"))?;
+        run(Command::new(micromamba)
+            .args([
+                "create",
+                "-q",
+                "-y",
+                "--override-channels",
+                "-c",
+                "conda-forge",
+                "-p",
+            ])
+            .arg(prefix)
+            .arg(format!("{package}={version}")))
+    })
+}
+
+/// A program that `PATH` leads to.
+pub fn on_path(program: &str) -> Option<PathBuf> {
+    std::env::split_paths(&std::env::var_os("PATH")?)
+        .map(|folder| folder.join(program))
+        .find(|path| path.is_file())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::{Error, fs, once_in};
+    use crate::machine::Folder;
+
+    #[test]
+    fn an_interrupted_installation_is_made_again_by_one_of_many() {
+        let tools = Folder::new("tools").unwrap();
+        let half = once_in(tools.path(), "tool", |tool| {
+            fs::create_dir_all(tool.join("half"))?;
+            Err(Error::other("interrupted"))
+        });
+        assert!(half.is_err());
+        let installations = AtomicUsize::new(0);
+        std::thread::scope(|threads| {
+            for _ in 0..8 {
+                threads.spawn(|| {
+                    let tool = once_in(tools.path(), "tool", |tool| {
+                        installations.fetch_add(1, Ordering::SeqCst);
+                        fs::create_dir(tool)
+                    });
+                    assert!(!tool.unwrap().join("half").exists());
+                });
+            }
+        });
+        assert_eq!(installations.into_inner(), 1);
+    }
+}
