@@ -5,8 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio_util::sync::CancellationToken;
 
-use crate::error::Error;
-
 /// What may cancel running handlers, shared by all of one session.
 pub(crate) type Cancel = Arc<CancelSource>;
 
@@ -27,14 +25,5 @@ impl CancelSource {
 
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::SeqCst)
-    }
-
-    /// What a cancelled attempt is told.
-    pub(crate) fn error(&self) -> &'static Error {
-        if self.is_stopping() {
-            &Error::DispatcherStopped
-        } else {
-            &Error::LeaseLost
-        }
     }
 }

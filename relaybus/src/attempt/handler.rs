@@ -108,16 +108,8 @@ pub(super) fn ending_of(
     context: &HandlerContext,
     cancel: &Cancel,
 ) -> Ending<Error> {
-    match answer {
-        Ok(Ok(())) => Ending::Succeeded,
-        Ok(Err(error)) => Ending::Failed(error),
-        Err(Interrupted::TimedOut(timeout)) => {
-            context.cancel();
-            Ending::Failed(Error::HandlerTimeout { timeout })
-        }
-        Err(Interrupted::Cancelled) => {
-            context.cancel();
-            Ending::of_cancelled(cancel)
-        }
+    if answer.is_err() {
+        context.cancel();
     }
+    Ending::of(answer, cancel)
 }

@@ -4,6 +4,7 @@
 mod guarded;
 mod handler;
 mod outcome;
+mod reports;
 mod run;
 mod send;
 mod transactional;
@@ -12,5 +13,6 @@ mod verdict;
 
 pub(crate) use outcome::{Ending, Outcome};
 pub(crate) use run::run_delivery;
+pub(crate) use send::{Sent, send_run};
 pub(crate) use uncharged::Uncharged;
 pub(crate) use verdict::{Decision, Judge, Judgement, Standing, Trouble};

@@ -1,5 +1,6 @@
 //! How an attempt ended.
 
+use super::guarded::Interrupted;
 use crate::cancel::CancelSource;
 use crate::error::{Error, ErrorInfo, causes};
 use crate::observe::AttemptInfo;
@@ -72,12 +73,35 @@ impl Failure {
 }
 
 impl Ending<Error> {
+    /// What the answer of a guarded future means.
+    pub(super) fn of(
+        answer: Result<Result<(), Error>, Interrupted>,
+        cancel: &CancelSource,
+    ) -> Self {
+        match answer {
+            Ok(Ok(())) => Self::Succeeded,
+            Ok(Err(error)) => Self::Failed(error),
+            Err(Interrupted::TimedOut(timeout)) => Self::Failed(Error::HandlerTimeout { timeout }),
+            Err(Interrupted::Cancelled) => Self::of_cancelled(cancel),
+        }
+    }
+
     /// What the cancellation means for an attempt that it met.
     pub(super) fn of_cancelled(cancel: &CancelSource) -> Self {
         if cancel.is_stopping() {
             Self::Stopped
         } else {
             Self::LeaseLost
+        }
+    }
+
+    /// What observers and tracers are told has gone wrong.
+    pub(super) fn error(&self) -> Option<&Error> {
+        match self {
+            Self::Succeeded | Self::Committed | Self::FoundGone => None,
+            Self::Failed(error) | Self::Impossible(error) | Self::Broken(error) => Some(error),
+            Self::Stopped => Some(&Error::DispatcherStopped),
+            Self::LeaseLost => Some(&Error::LeaseLost),
         }
     }
 

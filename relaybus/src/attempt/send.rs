@@ -1,106 +1,183 @@
-//! The attempt of a route: sends the event to its transport.
+//! The attempt of a route: sends consecutive events of a key to its transport, in one request.
+//!
+//! ```text
+//! e1 e2 e3    e4                       e5 e6
+//! confirmed   has the request's error  go back uncharged, and follow e4
+//! ```
+//!
+//! What the broker has confirmed is not sent again, whatever becomes of the request afterwards: an
+//! error, a timeout, a panic or a stop. A route sends events of any type: it reads none.
 
-use super::guarded::{Interrupted, guarded};
+use std::borrow::Cow;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use smallvec::SmallVec;
+use tracing::Instrument;
+
+use super::guarded::guarded;
+use super::outcome::{Ending, Failure};
+use super::reports;
+use super::verdict::exhausted;
 use crate::cancel::Cancel;
-use crate::context::HandlerContext;
-use crate::engine::{Engine, HandlerSpec};
+use crate::engine::{Engine, HandlerSpec, RouteTarget};
 use crate::envelope::Envelope;
-use crate::error::{Error, Result};
+use crate::error::Error;
 use crate::observe::{Interest, TransportSent};
-use crate::panics::{dropped, guarded_sync};
+use crate::panics::{dropped, panicked};
 use crate::store::Claimed;
-use crate::trace;
-use crate::transport::{Progress, SendRequest, Transport};
+use crate::trace::{self, TraceSpan};
+use crate::transport::{Progress, SendRequest};
 
-pub(super) async fn send(
-    engine: &Engine,
-    transport: &dyn Transport,
-    destination: &str,
-    spec: &HandlerSpec,
-    claimed: &Claimed,
-    context: &HandlerContext,
-    cancel: &Cancel,
-) -> std::result::Result<Result<()>, Interrupted> {
-    let timed = engine
-        .observers
-        .want(Interest::SEND)
-        .then(|| engine.clock.monotonic());
-    // A transport knows types, and what they are called on the wire, by their present names.
-    let renamed = spec
-        .types
-        .present_name(&claimed.event.event_type)
-        .map(|name| {
-            let mut event = Envelope::clone(&claimed.event);
-            event.event_type = name.clone();
-            event
-        });
-    let event = renamed.as_ref().unwrap_or(&claimed.event);
-    let span = engine
-        .tracer
-        .as_ref()
-        .map(|tracer| tracer.send(transport.name(), destination, event));
-    let traced = span
-        .as_ref()
-        .and_then(|span| with_headers(event, span.headers()));
-    let event = traced.as_ref().unwrap_or(event);
-    let (events, progress) = ([event], Progress::default());
-    let request = SendRequest::new(destination, &events, &progress);
-    let publish = match guarded_sync(|| Ok(transport.publish(request))) {
-        Ok(publish) => publish,
-        Err(error) => Box::pin(std::future::ready(Err(error))),
-    };
-    let answer = guarded(
-        publish,
-        spec.timeout,
-        engine.clock.as_ref(),
-        &cancel.token,
-        span.as_deref(),
-    )
-    .await;
-    // What the broker has taken over is not sent again, whatever became of the send afterwards.
-    let answer = if progress.confirmed() >= events.len() {
-        dropped(answer);
-        Ok(Ok(()))
-    } else {
-        answer
-    };
-    if answer.is_err() {
-        context.cancel();
-    }
-    let timed_out;
-    let error = match &answer {
-        Ok(result) => result.as_ref().err(),
-        Err(Interrupted::TimedOut(timeout)) => {
-            timed_out = Error::HandlerTimeout { timeout: *timeout };
-            Some(&timed_out)
-        }
-        Err(Interrupted::Cancelled) => Some(cancel.error()),
-    };
-    if let Some(began) = timed {
-        let duration = engine.clock.monotonic().saturating_sub(began);
-        let report = TransportSent {
-            attempt: claimed.info(),
-            transport: transport.name(),
-            system: transport.system(),
-            destination,
-            duration,
-            error,
-        };
-        engine
-            .observers
-            .call(Interest::SEND, |observer| observer.transport_sent(&report));
-    }
-    trace::finish(span, error);
-    answer
+/// How far a run has come.
+#[derive(Debug)]
+pub(crate) struct Sent {
+    /// Deliveries that the broker has, from the first one on.
+    pub(crate) confirmed: usize,
+    /// How the attempt of the next one ended, if there is a next one.
+    pub(crate) next: Option<Ending>,
 }
 
-/// The event with the send span's context on the wire; the stored event stays as it is.
-fn with_headers(event: &Envelope, headers: Vec<(String, String)>) -> Option<Envelope> {
-    if headers.is_empty() {
-        return None;
+impl Sent {
+    pub(crate) fn nothing(ending: Ending) -> Self {
+        Self {
+            confirmed: 0,
+            next: Some(ending),
+        }
     }
-    let headers = event.headers.with(headers).ok()?;
-    let mut event = event.clone();
-    event.headers = headers;
-    Some(event)
+}
+
+/// Sends a run, in the span of its first delivery.
+pub(crate) async fn send_run(
+    engine: &Engine,
+    spec: &HandlerSpec,
+    route: &RouteTarget,
+    run: &[Claimed],
+    cancel: &Cancel,
+) -> Sent {
+    let Some(first) = run.first() else {
+        return Sent {
+            confirmed: 0,
+            next: None,
+        };
+    };
+    // What was claimed before is a run by itself, so nothing behind the first has used an attempt.
+    if let Some(error) = exhausted(spec, first.attempts) {
+        return Sent::nothing(Ending::Failed(Failure::of(&error)));
+    }
+    let sending = Sending {
+        engine,
+        spec,
+        route,
+        run,
+        cancel,
+    };
+    pin!(sending.observed())
+        .instrument(first.info().span())
+        .await
+}
+
+struct Sending<'a> {
+    engine: &'a Engine,
+    spec: &'a HandlerSpec,
+    route: &'a RouteTarget,
+    run: &'a [Claimed],
+    cancel: &'a Cancel,
+}
+
+impl Sending<'_> {
+    /// Sends, and tells observers and the tracer of each event.
+    async fn observed(&self) -> Sent {
+        let engine = self.engine;
+        let started = reports::started(engine, self.run);
+        let began = engine
+            .observers
+            .want(Interest::SEND)
+            .then(|| engine.clock.monotonic());
+        let (progress, mut spans) = (Progress::default(), Vec::new());
+        let ending = AssertUnwindSafe(self.publish(&progress, &mut spans))
+            .catch_unwind()
+            .await;
+        let ending = ending.unwrap_or_else(|panic| Ending::Failed(panicked(panic)));
+        let confirmed = match ending {
+            Ending::Succeeded => self.run.len(),
+            _ => progress.confirmed().min(self.run.len()),
+        };
+        let mut spans = spans.into_iter();
+        for (index, claimed) in self.run.iter().enumerate() {
+            let error = ending.error().filter(|_| index >= confirmed);
+            self.report(claimed, began, error);
+            trace::finish(spans.next(), error);
+            reports::finished(engine, claimed, started, error);
+        }
+        let next = if confirmed < self.run.len() {
+            Some(ending.kept(&engine.store))
+        } else {
+            dropped(ending);
+            None
+        };
+        Sent { confirmed, next }
+    }
+
+    async fn publish(
+        &self,
+        progress: &Progress,
+        spans: &mut Vec<Box<dyn TraceSpan>>,
+    ) -> Ending<Error> {
+        let outgoing = self
+            .run
+            .iter()
+            .map(|claimed| self.outgoing(&claimed.event, spans));
+        let outgoing: SmallVec<[_; 1]> = outgoing.collect();
+        let events: SmallVec<[&Envelope; 1]> = outgoing.iter().map(Cow::as_ref).collect();
+        let request = SendRequest::new(&self.route.destination, &events, progress);
+        let answer = guarded(
+            self.route.transport.publish(request),
+            self.spec.timeout,
+            self.engine.clock.as_ref(),
+            &self.cancel.token,
+            spans.first().map(Box::as_ref),
+        );
+        Ending::of(answer.await, self.cancel)
+    }
+
+    /// The event as it goes on the wire, with the context of a span that is added to `spans`.
+    fn outgoing<'e>(
+        &self,
+        stored: &'e Envelope,
+        spans: &mut Vec<Box<dyn TraceSpan>>,
+    ) -> Cow<'e, Envelope> {
+        let mut event = Cow::Borrowed(stored);
+        // A transport knows types, and what they are called on the wire, by their present names.
+        if let Some(name) = self.spec.types.present_name(&stored.event_type) {
+            event.to_mut().event_type = name.clone();
+        }
+        if let Some(tracer) = &self.engine.tracer {
+            let span = tracer.send(self.route.transport.name(), &self.route.destination, &event);
+            let context = span.headers();
+            if !context.is_empty()
+                && let Ok(headers) = stored.headers.with(context)
+            {
+                event.to_mut().headers = headers;
+            }
+            spans.push(span);
+        }
+        event
+    }
+
+    fn report(&self, claimed: &Claimed, began: Option<Duration>, error: Option<&Error>) {
+        let Some(began) = began else { return };
+        let report = TransportSent {
+            attempt: claimed.info(),
+            transport: self.route.transport.name(),
+            system: self.route.transport.system(),
+            destination: &self.route.destination,
+            duration: self.engine.clock.monotonic().saturating_sub(began),
+            error,
+        };
+        let observers = &self.engine.observers;
+        observers.call(Interest::SEND, |observer| observer.transport_sent(&report));
+    }
 }

@@ -185,10 +185,9 @@ fn released(claimed: &Claimed, trouble: Option<Trouble>) -> Judgement {
     }
 }
 
-/// The error of a delivery of an event that its handler does not take. A route sends whatever it
-/// was given: it reads nothing.
+/// The error of a delivery of an event that its handler does not take.
 pub(super) fn misdirected(spec: &HandlerSpec, event_type: &EventType) -> Option<Error> {
-    (!spec.kind.is_route() && !spec.types.has(event_type)).then(|| Error::EventTypeMismatch {
+    (!spec.types.has(event_type)).then(|| Error::EventTypeMismatch {
         handler: spec.id.clone(),
         takes: spec.types.present().cloned().collect(),
         event_type: event_type.clone(),

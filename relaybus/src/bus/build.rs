@@ -12,14 +12,14 @@ use crate::catalog::{check_routes, declare_wire_types};
 use crate::clock::SystemClock;
 use crate::dispatch::{Company, Shared};
 use crate::engine::{
-    Engine, Given, Handlers, StoreAnswers, StoreTime, Surroundings, Wake, assemble, is_left_out,
+    Engine, Given, Handlers, StoreAnswers, StoreTime, Surroundings, assemble, is_left_out,
     unknown_names,
 };
 use crate::error::{Error, Result};
 use crate::event::EventIds;
 use crate::observe::Observers;
 use crate::registry::States;
-use crate::store::{AnyStore, AnyTransaction, EventStore, Sharer, TypeRef};
+use crate::store::{AnyStore, AnyTransaction, EventStore, Sharer, TypeRef, Watchers};
 use crate::transport::Transport;
 
 type Transports = BTreeMap<String, Arc<dyn Transport>>;
@@ -119,7 +119,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             observers: Observers::new(self.observers),
             tracer: self.tracer,
             middleware: self.middleware,
-            wake: Wake::default(),
+            dispatchers: Watchers::default(),
             hears_commits: false.into(),
             is_running: false.into(),
             store_answers: StoreAnswers::default(),

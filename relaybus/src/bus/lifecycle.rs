@@ -10,7 +10,7 @@ use super::supervise::Dispatcher;
 use super::transport_owners::Owned;
 use super::{background, warnings};
 use crate::catalog::Declarations;
-use crate::dispatch::Shared;
+use crate::dispatch::{Assignment, Shared};
 use crate::engine::{Engine, is_left_out};
 use crate::error::{Error, ErrorInfo, Result};
 use crate::observe::Stage;
@@ -66,7 +66,7 @@ impl State {
 /// What a running bus keeps alive.
 #[derive(Default)]
 pub(super) struct Running {
-    pub(super) dispatcher: Option<Dispatcher>,
+    pub(super) dispatchers: Vec<Dispatcher>,
     pub(super) background: Vec<AbortOnDrop>,
     pub(super) watch: Option<WatchGuard>,
 }
@@ -125,8 +125,8 @@ impl Lifecycle {
     /// Why the dispatcher of a running bus does not work.
     pub(crate) fn dispatcher_fault(&self) -> Option<ErrorInfo> {
         match &*self.lock() {
-            State::Running(Running { dispatcher, .. }) => {
-                dispatcher.as_ref().and_then(Dispatcher::fault)
+            State::Running(Running { dispatchers, .. }) => {
+                dispatchers.iter().find_map(Dispatcher::fault)
             }
             _ => None,
         }
@@ -136,8 +136,8 @@ impl Lifecycle {
     /// nobody stopped it.
     pub(crate) fn has_failed(&self) -> bool {
         match &*self.lock() {
-            State::Running(Running { dispatcher, .. }) => {
-                dispatcher.as_ref().is_some_and(Dispatcher::has_ended)
+            State::Running(Running { dispatchers, .. }) => {
+                dispatchers.iter().any(Dispatcher::has_ended)
             }
             _ => false,
         }
@@ -251,9 +251,9 @@ impl Lifecycle {
         self.connect().await?;
         self.subscribe().await?;
         let mut watch = None;
-        let mut dispatcher = None;
+        let mut dispatchers = Vec::new();
         if engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty() {
-            let wake = engine.wake.clone();
+            let wake = engine.dispatchers.clone();
             watch = match engine.store.watch(Arc::new(move || wake.wake())).await {
                 Ok(watch) => watch,
                 // Without wake-ups the poll finds everything.
@@ -265,10 +265,11 @@ impl Lifecycle {
             engine
                 .hears_commits
                 .store(watch.is_some(), Ordering::Relaxed);
-            dispatcher = Some(Dispatcher::start(engine, self.states(), &self.dispatchers));
+            let start = |one| Dispatcher::start(engine, self.states(), &self.dispatchers, one);
+            dispatchers.extend(Assignment::of_a_bus(engine).map(start));
         }
         Ok(Running {
-            dispatcher,
+            dispatchers,
             background: background::start(engine),
             watch,
         })

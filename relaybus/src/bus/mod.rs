@@ -22,9 +22,9 @@ mod warnings;
 pub use crate::engine::{
     DEFAULT_BYTES_IN_FLIGHT, DEFAULT_COMPLETION_BATCH, DEFAULT_COMPLETION_WINDOW,
     DEFAULT_CONCURRENCY, DEFAULT_LEASE, DEFAULT_POLL_INTERVAL, DEFAULT_PURGE_BATCH,
-    DEFAULT_RETENTION, DEFAULT_RETENTION_INTERVAL, DEFAULT_RUN_LENGTH, DEFAULT_SHUTDOWN_TIMEOUT,
-    DEFAULT_SOURCE, DEFAULT_TRANSACTION_TIMEOUT, DispatcherOptions, HandlerInfo, RetentionOptions,
-    UnroutedEvents,
+    DEFAULT_RETENTION, DEFAULT_RETENTION_INTERVAL, DEFAULT_RUN_LENGTH, DEFAULT_SEND_CONCURRENCY,
+    DEFAULT_SEND_RUN_LENGTH, DEFAULT_SHUTDOWN_TIMEOUT, DEFAULT_SOURCE, DEFAULT_TRANSACTION_TIMEOUT,
+    DispatcherOptions, HandlerInfo, RetentionOptions, UnroutedEvents,
 };
 pub use builder::RelayBusBuilder;
 pub use closure::Handler;
@@ -229,7 +229,7 @@ impl<S: EventStore> RelayBus<S> {
     /// Looks for due deliveries now. Call it after a commit that the bus cannot see. Harmless
     /// when nothing runs.
     pub fn wake(&self) {
-        self.engine.wake.wake();
+        self.engine.dispatchers.wake();
     }
 
     /// Claims one batch and runs it to its end; returns the attempts that ended. For tests and

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 
 use super::lifecycle::{Lifecycle, Running, StopOf};
 use super::supervise::Dispatcher;
@@ -100,19 +100,23 @@ impl Stop {
         let (lifecycle, times) = (self.lifecycle.clone(), self.times);
         let engine = &lifecycle.engine;
         let Running {
-            dispatcher,
+            dispatchers,
             background,
             watch,
         } = std::mem::take(&mut self.running);
         drop((background, watch));
         let (abandoned, batches_ended) = join(
-            end_dispatcher(engine, dispatcher, times),
+            join_all(
+                dispatchers
+                    .into_iter()
+                    .map(|one| end_dispatcher(engine, one, times)),
+            ),
             end_batches(engine, &lifecycle.dispatchers.batches, times),
         )
         .await;
         let closed = close(&lifecycle, times).await;
-        self.result.graceful = abandoned.is_none() && batches_ended && closed;
-        self.result.abandoned_deliveries = abandoned.unwrap_or(0);
+        self.result.graceful = abandoned.iter().all(Option::is_none) && batches_ended && closed;
+        self.result.abandoned_deliveries = abandoned.iter().flatten().sum();
         self.result.duration = engine.clock.monotonic().saturating_sub(times.began);
         if !self.result.graceful {
             tracing::warn!(
@@ -138,10 +142,9 @@ impl Drop for Stop {
 /// Lets the dispatcher end. How many deliveries it had in flight, if it did not.
 async fn end_dispatcher(
     engine: &Engine,
-    dispatcher: Option<Dispatcher>,
+    mut dispatcher: Dispatcher,
     times: Times,
 ) -> Option<usize> {
-    let mut dispatcher = dispatcher?;
     dispatcher.enter(Phase::Draining);
     if ended_by(engine, &mut dispatcher.task, times.cancel_at).await {
         return None;

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::dispatch::{Phase, Pump, Shared};
+use crate::dispatch::{Assignment, Phase, Pump, Shared};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo};
 use crate::observe::Stage;
@@ -108,7 +108,7 @@ where
     }))
 }
 
-/// The dispatcher of a running bus.
+/// A dispatcher of a running bus.
 pub(super) struct Dispatcher {
     /// Its task has one too, so that the dispatcher always hears of the last phase.
     phase: watch::Sender<Phase>,
@@ -127,7 +127,12 @@ struct Now {
 }
 
 impl Dispatcher {
-    pub(super) fn start(engine: &Arc<Engine>, states: Arc<States>, shared: &Arc<Shared>) -> Self {
+    pub(super) fn start(
+        engine: &Arc<Engine>,
+        states: Arc<States>,
+        shared: &Arc<Shared>,
+        assignment: Assignment,
+    ) -> Self {
         let (phase, phases) = watch::channel(Phase::Running);
         let (flights, in_flight) = watch::channel(0);
         let now = Arc::default();
@@ -135,7 +140,15 @@ impl Dispatcher {
             let (engine, shared, now) = (engine.clone(), shared.clone(), Arc::clone(&now));
             let (phase, work) = (
                 phase.clone(),
-                dispatch(engine, states, shared, phases, flights, now),
+                dispatch(
+                    engine,
+                    states,
+                    shared,
+                    assignment.into(),
+                    phases,
+                    flights,
+                    now,
+                ),
             );
             async move {
                 work.await;
@@ -199,6 +212,7 @@ async fn dispatch(
     engine: Arc<Engine>,
     states: Arc<States>,
     shared: Arc<Shared>,
+    assignment: Arc<Assignment>,
     mut phases: watch::Receiver<Phase>,
     flights: watch::Sender<usize>,
     now: Arc<Mutex<Now>>,
@@ -207,8 +221,14 @@ async fn dispatch(
     loop {
         let (phases_of_pump, flights) = (phases.clone(), flights.clone());
         let started = async {
-            let pump = Pump::new(engine.clone(), &states, shared.clone(), &shared.company)
-                .reporting(flights);
+            let pump = Pump::new(
+                engine.clone(),
+                &states,
+                shared.clone(),
+                &shared.company,
+                assignment.clone(),
+            )
+            .reporting(flights);
             *lock(&now) = Now {
                 stop: pump.stop_now(),
                 fault: None,

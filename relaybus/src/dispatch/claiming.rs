@@ -10,26 +10,13 @@ impl Pump {
     /// Slots that nothing occupies.
     pub(super) fn free(&self) -> usize {
         let taken = self.ledger.active() + self.held.len();
-        self.engine
-            .options
-            .dispatcher
-            .concurrency
-            .saturating_sub(taken)
+        self.assignment.options.concurrency.saturating_sub(taken)
     }
 
     /// Slots that are free once the completions that wait are written: the same statement may claim
-    /// for them, because whatever it answers about a completion, the run ends. Where sends wait, the
-    /// slots of those that end are theirs.
+    /// for them, because whatever it answers about a completion, the run ends.
     pub(super) fn free_with_turn(&self) -> usize {
-        let ending = self.completions.ending_runs();
-        let taken = if self.sends.is_empty() {
-            0
-        } else {
-            let sends = self.completions.ending_runs();
-            let sends = sends.filter(|run| self.ledger.is_send(*run)).count();
-            sends.min(self.sends.len())
-        };
-        self.free() + ending.count() - taken
+        self.free() + self.completions.ending_runs().count()
     }
 
     /// Whether claims go by the schedule: not while the dispatcher stops, nor in a batch by hand.
@@ -42,7 +29,7 @@ impl Pump {
         if !self.claims_by_itself() {
             return Next::WaitUntil(Duration::MAX);
         }
-        let later = now + self.engine.options.dispatcher.poll_interval;
+        let later = now + self.assignment.options.poll_interval;
         match self.alone.gate(now, self.in_flight()) {
             Gate::Nothing(until) => Next::WaitUntil(until),
             Gate::One if free == 0 => Next::WaitUntil(later),
@@ -82,7 +69,7 @@ impl Pump {
     /// them, no handler has reached its own limit, and slots are plenty.
     fn waits_for_wake(&self, now: Duration, free: usize) -> bool {
         self.claims_by_itself()
-            && free * 2 >= self.engine.options.dispatcher.concurrency
+            && free * 2 >= self.assignment.options.concurrency
             && self.schedule.expects_wake(now)
             && self.completions.iter().all(|pending| {
                 let fills = |run| self.ledger.fills_its_handler(run);

@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 
 use tokio::task::JoinHandle;
 
+use super::assignment::Assignment;
 use super::batches::Batch;
 use super::company::Company;
 use super::pump::{ByHand, Pump};
@@ -50,7 +51,13 @@ pub(crate) async fn run_batches(
     shared.batches.abandoned_ended(engine).await;
     // By hand it is alone with what it runs itself: a handler may drain too, and must not wait
     // for its own end.
-    let pump = Pump::new(engine.clone(), &states, shared.clone(), &Company::default());
+    let pump = Pump::new(
+        engine.clone(),
+        &states,
+        shared.clone(),
+        &Company::default(),
+        Arc::new(Assignment::everything(engine)),
+    );
     let batch = shared.batches.begin(pump.stop_now())?;
     let listed = Listed {
         shared: shared.clone(),

@@ -39,10 +39,6 @@ impl Pump {
             return;
         }
         self.ledger.got(handler);
-        if spec.kind.is_route() && self.ledger.sends() >= self.most_sends() {
-            self.sends.push_back(run);
-            return;
-        }
         let bytes = bytes_of(&run);
         let mut deliveries = run.deliveries;
         let mut rest = VecDeque::new();
@@ -112,7 +108,6 @@ impl Pump {
                 self.start(held);
             }
         }
-        self.start_sends();
     }
 
     /// Gives back what may only run alone, and lets everything else end.
@@ -132,7 +127,7 @@ impl Pump {
                 };
                 return self.give_back(run, verdict);
             }
-            let batch = self.engine.options.dispatcher.batch();
+            let batch = self.assignment.options.batch();
             if self.alone.wait_for(&first.lease.handler, now, batch) {
                 tracing::warn!(
                     handler = %first.lease.handler,

@@ -82,9 +82,10 @@ impl Pump {
             Ok(now) => now,
             Err(error) => return self.store_failed(Stage::Claim, error),
         };
-        let options = &self.engine.options.dispatcher;
+        let options = &self.assignment.options;
         let sent = self.engine.clock.monotonic();
-        let handlers = self.engine.handlers.by_id.keys().cloned().collect();
+        let handlers = self.assignment.handlers.iter();
+        let handlers = handlers.map(|(spec, _)| spec.id.clone()).collect();
         let owner = format!(
             "{}-{:032x}",
             self.engine.options.source,
@@ -95,6 +96,7 @@ impl Pump {
         let mut request = SessionRequest::new(owner, handlers, options.lease, now)
             .after_crash(AfterCrash::new(delay));
         request.steady = Timestamp::EPOCH.after(sent);
+        request.siblings = self.assignment.siblings;
         request.alarm = self.trust.begin();
         match self.engine.store.open_session(&request).await {
             Ok(session) => {
@@ -124,7 +126,6 @@ impl Pump {
         self.session = None;
         // Before runs end, which would start them.
         self.held.clear();
-        self.sends.clear();
         self.cancel.token.cancel();
         self.cancel = Cancel::default();
         let observers = &self.engine.clone().observers;

@@ -4,8 +4,9 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::assignment::Assignment;
 use super::schedule::Left;
-use crate::engine::{HandlerSpec, Handlers};
+use crate::engine::HandlerSpec;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
@@ -72,10 +73,6 @@ impl ActiveRun {
         }
     }
 
-    fn is_send(&self) -> bool {
-        self.spec.kind.is_route()
-    }
-
     /// The slot begins with these at `now`.
     pub(super) fn begins(&mut self, deliveries: &[Claimed], now: Duration) {
         let mut all = deliveries.iter().map(|claimed| Running::new(claimed, now));
@@ -112,6 +109,8 @@ impl Subject {
 #[derive(Debug)]
 struct HandlerCount {
     spec: Arc<HandlerSpec>,
+    /// Most runs at once.
+    limit: usize,
     running: usize,
     /// Its last claim got less than it asked for: nothing more of it was due.
     ran_dry: bool,
@@ -134,8 +133,6 @@ pub(super) struct Room {
     pub(super) runs: usize,
     /// Bytes that their events may have.
     pub(super) bytes: usize,
-    /// Runs of routes, those included that are at work.
-    pub(super) sends: usize,
 }
 
 /// Everything in flight.
@@ -151,19 +148,16 @@ pub(super) struct Ledger {
     bytes: usize,
     /// A handler with free slots was not asked for, because there was no room for its events.
     crowded: bool,
-    /// Runs of routes.
-    sends: usize,
-    /// A route was asked for less than it could have, because routes have their part of the slots.
-    sends_wait: bool,
 }
 
 impl Ledger {
-    pub(super) fn new(handlers: &Handlers) -> Self {
-        let counts: Vec<HandlerCount> = handlers
-            .by_id
-            .values()
-            .map(|spec| HandlerCount {
+    pub(super) fn new(assignment: &Assignment) -> Self {
+        let counts: Vec<HandlerCount> = assignment
+            .handlers
+            .iter()
+            .map(|(spec, limit)| HandlerCount {
                 spec: spec.clone(),
+                limit: *limit,
                 running: 0,
                 ran_dry: false,
                 asked: 0,
@@ -184,8 +178,6 @@ impl Ledger {
             orphans: 0,
             bytes: 0,
             crowded: false,
-            sends: 0,
-            sends_wait: false,
         }
     }
 
@@ -202,7 +194,6 @@ impl Ledger {
         self.active += 1;
         self.bytes = self.bytes.saturating_add(run.bytes);
         self.handlers[run.handler].running += 1;
-        self.sends += usize::from(run.is_send());
         if let Some(place) = self.vacant.pop() {
             self.runs[place] = Some(run);
             return place;
@@ -228,7 +219,6 @@ impl Ledger {
         if removed.orphaned {
             self.orphans -= 1;
         }
-        self.sends -= usize::from(removed.is_send());
         Some(removed)
     }
 
@@ -239,10 +229,7 @@ impl Ledger {
             .and_then(Option::as_ref)
             .is_some_and(|active| {
                 let count = &self.handlers[active.handler];
-                count
-                    .spec
-                    .concurrency
-                    .is_some_and(|most| count.running >= most)
+                count.running >= count.limit
             })
     }
 
@@ -292,20 +279,11 @@ impl Ledger {
         into.clear();
         // A turn that claims nothing changes nothing about who waits for room.
         self.crowded &= room.runs == 0;
-        self.sends_wait &= room.runs == 0;
-        let mut sends = self.sends;
         for &handler in &ending.handlers {
             self.handlers[handler].running -= 1;
-            sends -= usize::from(self.handlers[handler].spec.kind.is_route());
         }
-        let sends = room.sends.saturating_sub(sends);
         for count in &mut self.handlers {
-            let most = count.spec.concurrency.unwrap_or(usize::MAX);
-            let mut free = most.saturating_sub(count.running).min(room.runs);
-            if count.spec.kind.is_route() && free > sends {
-                self.sends_wait = true;
-                free = sends;
-            }
+            let mut free = count.limit.saturating_sub(count.running).min(room.runs);
             if room.bytes == 0 && free > 0 {
                 self.crowded = true;
                 free = usize::from(count.running == 0);
@@ -333,31 +311,12 @@ impl Ledger {
                 count.ran_dry = left == Left::Nothing && count.got < count.asked;
             }
         }
-        // Only a route that was not asked for, or got all that it was, can have more.
-        let mut routes = self.handlers.iter().filter(|one| one.spec.kind.is_route());
-        self.sends_wait &= routes.any(|route| route.asked == 0 || !route.ran_dry);
     }
 
     /// Whether the end of this run may make another delivery claimable.
     pub(super) fn makes_room(&self, ended: &ActiveRun) -> bool {
         let keyed = matches!(ended.subject, Subject::Key(..));
-        let waits = self.crowded || self.sends_wait && ended.is_send();
-        keyed || waits || !self.handlers[ended.handler].ran_dry
-    }
-
-    pub(super) fn is_send(&self, run: usize) -> bool {
-        let run = self.runs.get(run).and_then(Option::as_ref);
-        run.is_some_and(ActiveRun::is_send)
-    }
-
-    /// Runs of routes.
-    pub(super) fn sends(&self) -> usize {
-        self.sends
-    }
-
-    /// Whether no handler needs a slot.
-    pub(super) fn has_only_routes(&self) -> bool {
-        self.handlers.iter().all(|count| count.spec.kind.is_route())
+        keyed || self.crowded || !self.handlers[ended.handler].ran_dry
     }
 
     pub(super) fn running_deliveries(&self) -> usize {

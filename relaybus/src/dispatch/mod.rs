@@ -12,8 +12,10 @@
 //! [`pump`] is its one voice to the store and holds the parts: [`schedule`] decides when it claims,
 //! [`ledger`] knows what is in flight, [`trust`] how long its leases hold, [`alone`] what to do about
 //! a delivery that may have ended its process, [`overdue`] tells of handlers that do not return.
+//! A bus may have several dispatchers: [`assignment`] says which one runs what.
 
 mod alone;
+mod assignment;
 mod backoff;
 mod batches;
 mod claiming;
@@ -29,13 +31,13 @@ mod overdue;
 mod pump;
 mod reports;
 mod schedule;
-mod sends;
 mod settling;
 mod shared;
 mod slots;
 mod trust;
 mod turn;
 
+pub(crate) use assignment::Assignment;
 pub(crate) use batches::Batches;
 pub(crate) use company::Company;
 pub(crate) use drain::{Until, run_batches};

@@ -8,6 +8,7 @@
 //! The dispatcher is a task of the same runtime. A handler that blocks the only thread of its
 //! runtime stops it too, and nobody is left here to tell: see [`HandlerOverdue`].
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -19,31 +20,33 @@ use crate::observe::{AttemptInfo, HandlerOverdue, Interest, log_attempt};
 /// have been dropped.
 const BLOCKS_AFTER: Duration = Duration::from_secs(5);
 
-/// What runs for longer than a lease's time, for all to see.
+/// What runs for longer than a lease's time, by the number of its dispatcher, for all to see.
 #[derive(Debug, Default)]
-pub(crate) struct Overdue(Mutex<Vec<Running>>);
+pub(crate) struct Overdue(Mutex<BTreeMap<usize, Vec<Running>>>);
 
 impl Overdue {
-    fn list(&self) -> MutexGuard<'_, Vec<Running>> {
+    fn list(&self) -> MutexGuard<'_, BTreeMap<usize, Vec<Running>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn now(&self) -> Vec<Running> {
-        self.list().clone()
+        self.list().values().flatten().cloned().collect()
     }
 
-    pub(super) fn replace(&self, list: Vec<Running>) {
-        *self.list() = list;
+    pub(super) fn replace(&self, dispatcher: usize, list: Vec<Running>) {
+        self.list().insert(dispatcher, list);
     }
 
     /// A run has ended, or all of them have: what is listed may be no more.
-    pub(super) fn forget(&self, ended: Option<&Running>) {
+    pub(super) fn forget(&self, dispatcher: usize, ended: Option<&Running>) {
         let same = |one: &Running| {
             ended.is_none_or(|ended| {
                 Arc::ptr_eq(&one.event, &ended.event) && one.handler == ended.handler
             })
         };
-        self.list().retain(|one| !same(one));
+        if let Some(list) = self.list().get_mut(&dispatcher) {
+            list.retain(|one| !same(one));
+        }
     }
 }
 

@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Phase;
 use super::alone::Alone;
+use super::assignment::Assignment;
 use super::backoff::{self, Backoff};
 use super::company::{Activity, Company};
 use super::completions::Completions;
@@ -39,21 +40,22 @@ use super::failures::Failures;
 use super::ledger::{Ending, Ledger, Running};
 use super::overdue;
 use super::schedule::{Aim, Left, Next, Schedule};
-use super::sends::WaitingSends;
 use super::shared::Shared;
 use super::slots::{Report, Slots};
 use super::trust::Trust;
 use crate::cancel::Cancel;
-use crate::engine::Engine;
+use crate::engine::{Engine, Wake};
 use crate::error::Error;
 use crate::observe::Stage;
 use crate::registry::States;
-use crate::store::{AnySession, HandlerSlots, Lease, Run, Verdict};
+use crate::store::{AnySession, HandlerSlots, Lease, Run};
 
 /// The state of a dispatcher.
 pub(crate) struct Pump {
     pub(super) engine: Arc<Engine>,
     pub(super) shared: Arc<Shared>,
+    pub(super) assignment: Arc<Assignment>,
+    wake: Wake,
     pub(super) slots: Slots,
     /// Jobs that slots have not finished.
     pub(super) in_slots: usize,
@@ -70,7 +72,6 @@ pub(crate) struct Pump {
     pub(super) finished: Vec<Lease>,
     /// Runs that were claimed and wait for an orphan of their key.
     pub(super) held: Vec<Run>,
-    pub(super) sends: WaitingSends,
     /// After the store failed.
     pub(super) store: Backoff,
     /// After an attempt had no transaction.
@@ -110,8 +111,10 @@ impl Pump {
         states: &Arc<States>,
         shared: Arc<Shared>,
         company: &Company,
+        assignment: Arc<Assignment>,
     ) -> Self {
-        let options = &engine.options.dispatcher;
+        let options = &assignment.options;
+        let wake = Wake::default();
         Self {
             slots: Slots::start(&engine, states, options.concurrency),
             in_slots: 0,
@@ -119,13 +122,12 @@ impl Pump {
             trust: Trust::new(options.lease),
             cancel: Cancel::default(),
             schedule: Schedule::new(options.batch(), options.poll_interval),
-            alone: Alone::new(company.join(engine.wake.clone()), options.lease),
-            ledger: Ledger::new(&engine.handlers),
+            alone: Alone::new(company.join(wake.clone()), options.lease),
+            ledger: Ledger::new(&assignment),
             completions: Completions::new(options),
             failures: Failures::default(),
             finished: Vec::new(),
             held: Vec::new(),
-            sends: WaitingSends::new(),
             store: Backoff::default(),
             transactions: Backoff::default(),
             sweep_at: Duration::ZERO,
@@ -139,6 +141,8 @@ impl Pump {
             ending: Ending::default(),
             engine,
             shared,
+            assignment,
+            wake,
         }
     }
 
@@ -155,6 +159,8 @@ impl Pump {
 
     /// Works until the phase says stop and nothing is in flight any more.
     pub(crate) async fn run(mut self, mut phase: watch::Receiver<Phase>) {
+        let wake = self.wake.clone();
+        let _hears = self.engine.dispatchers.add(Arc::new(move || wake.wake()));
         loop {
             match *phase.borrow_and_update() {
                 Phase::Running => {}
@@ -184,7 +190,7 @@ impl Pump {
             biased;
             () = self.slots.desk.reported() => {}
             () = self.trust.alarm().changed() => {}
-            () = self.engine.wake.woken() => {}
+            () = self.wake.woken() => {}
             _ = phase.changed() => {}
             () = self.engine.clock.sleep(wait) => {}
         }
@@ -203,7 +209,7 @@ impl Pump {
                 self.open_session().await;
                 return None;
             }
-            return Some(now + self.engine.options.dispatcher.poll_interval);
+            return Some(now + self.assignment.options.poll_interval);
         }
         if self.settles_first().await {
             return None;
@@ -236,8 +242,7 @@ impl Pump {
 
     /// Takes in what has changed without an answer of the store.
     fn look_around(&mut self, now: Duration) {
-        // A batch by hand claims when it is called, and leaves wake-ups to the dispatcher.
-        if self.by_hand.is_none() && self.engine.wake.take() {
+        if self.wake.take() {
             self.schedule.woken(now);
         }
         if self.trust.is_told_something() {
@@ -270,7 +275,7 @@ impl Pump {
     /// Runs, completions and failures that have not come to their end.
     pub(super) fn in_flight(&self) -> usize {
         let unanswered = self.completions.len() + self.failures.len();
-        unanswered + self.ledger.active() + self.held.len() + self.sends.len()
+        unanswered + self.ledger.active() + self.held.len()
     }
 
     pub(super) fn store_failed(&mut self, stage: Stage, error: Error) {
@@ -297,7 +302,7 @@ impl Pump {
         if self.trust.is_alarmed() {
             2 * backoff::FIRST
         } else {
-            self.engine.options.dispatcher.poll_interval
+            self.assignment.options.poll_interval
         }
     }
 
@@ -307,10 +312,6 @@ impl Pump {
         self.slots.desk.drain();
         // Never started: closing the session hands them back.
         self.held.clear();
-        // The session closes only when the slowest handler has ended: others can send these now.
-        for run in std::mem::take(&mut self.sends) {
-            self.give_back(run, Verdict::Release);
-        }
     }
 
     pub(super) fn cancel_for_stop(&mut self) {
@@ -323,14 +324,14 @@ impl Pump {
         // A batch by hand has its caller, who waits for it.
         if self.by_hand.is_none() {
             self.is_overdue = !overdue.is_empty();
-            self.shared.overdue.replace(overdue);
+            self.shared.overdue.replace(self.assignment.number, overdue);
         }
     }
 
     /// A run has ended, or the dispatcher has.
     pub(super) fn forget_overdue(&mut self, ended: Option<&Running>) {
         if self.is_overdue {
-            self.shared.overdue.forget(ended);
+            self.shared.overdue.forget(self.assignment.number, ended);
         }
     }
 

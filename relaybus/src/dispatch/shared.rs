@@ -1,4 +1,4 @@
-//! What the dispatchers of one bus share: the one of the running bus, and those that `run_once` and
+//! What the dispatchers of one bus share: those of the running bus, and those that `run_once` and
 //! `drain` make.
 
 use super::batches::Batches;

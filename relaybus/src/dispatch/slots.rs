@@ -13,9 +13,9 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::attempt::{Ending, Outcome, run_delivery};
+use crate::attempt::{Ending, Outcome, Sent, run_delivery, send_run};
 use crate::cancel::Cancel;
-use crate::engine::{Engine, HandlerSpec};
+use crate::engine::{Engine, HandlerSpec, Kind};
 use crate::registry::States;
 use crate::store::{Claimed, RunPart};
 use crate::task::{self, AbortOnDrop};
@@ -88,12 +88,16 @@ impl Desk {
         micros(now) < self.valid_until.load(Ordering::Acquire)
     }
 
+    fn may_start(&self, engine: &Engine, cancel: &Cancel) -> bool {
+        !cancel.token.is_cancelled() && self.is_valid(engine.clock.monotonic())
+    }
+
     pub(super) fn drain(&self) {
         self.draining.store(true, Ordering::Release);
     }
 
-    fn report(&self, report: Report) {
-        lock(&self.reports).push(report);
+    fn report(&self, reports: impl IntoIterator<Item = Report>) {
+        lock(&self.reports).extend(reports);
         self.reported.notify_one();
     }
 
@@ -140,8 +144,35 @@ impl Slots {
 
 async fn slot(engine: Arc<Engine>, states: Arc<States>, desk: Arc<Desk>) {
     while let Some(job) = desk.next().await {
-        run_job(&engine, &states, &desk, job).await;
+        let Kind::Route(route) = &job.spec.kind else {
+            run_job(&engine, &states, &desk, job).await;
+            continue;
+        };
+        let sent = if desk.may_start(&engine, &job.cancel) {
+            send_run(&engine, &job.spec, route, &job.deliveries, &job.cancel).await
+        } else {
+            Sent::nothing(Ending::Stopped)
+        };
+        desk.report(reports_of(job, sent));
     }
+}
+
+/// A report for each delivery that the broker confirmed, and one for the next with all behind it.
+fn reports_of(job: Job, mut sent: Sent) -> impl Iterator<Item = Report> {
+    let mut rest = job.deliveries.into_iter().enumerate();
+    std::iter::from_fn(move || {
+        let (index, claimed) = rest.next()?;
+        let (ending, unstarted) = match sent.next.take_if(|_| index == sent.confirmed) {
+            Some(ending) => (ending, rest.by_ref().map(|(_, behind)| behind).collect()),
+            None => (Ending::Succeeded, SmallVec::new()),
+        };
+        Some(Report {
+            run: job.run,
+            outcome: Outcome { claimed, ending },
+            unstarted,
+            last: rest.len() == 0,
+        })
+    })
 }
 
 async fn run_job(engine: &Engine, states: &Arc<States>, desk: &Desk, job: Job) {
@@ -162,10 +193,7 @@ async fn run_job(engine: &Engine, states: &Arc<States>, desk: &Desk, job: Job) {
             RunPart::Continues
         };
         let drained = began_before && desk.draining.load(Ordering::Acquire);
-        let ending = if !drained
-            && !cancel.token.is_cancelled()
-            && desk.is_valid(engine.clock.monotonic())
-        {
+        let ending = if !drained && desk.may_start(engine, &cancel) {
             run_delivery(engine, states, &spec, &claimed, part, &cancel).await
         } else {
             // Never started: it goes back as it was. Where its lease is gone, the store has
@@ -183,11 +211,11 @@ async fn run_job(engine: &Engine, states: &Arc<States>, desk: &Desk, job: Job) {
             rest.by_ref().collect()
         };
         let outcome = Outcome { claimed, ending };
-        desk.report(Report {
+        desk.report([Report {
             run,
             outcome,
             unstarted,
             last: last_here || !goes_on,
-        });
+        }]);
     }
 }

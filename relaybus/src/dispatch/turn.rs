@@ -68,13 +68,13 @@ impl Pump {
             return;
         };
         let engine = self.engine.clone();
-        let options = &engine.options.dispatcher;
         let sent = self.sent(aim);
         let group = self.completions.group().iter();
         let completed: Vec<Completed> = group.map(|pending| pending.completed.clone()).collect();
         let finished = std::mem::take(&mut self.finished);
         let (limit, room) = self.ask(aim);
         let claimable = std::mem::take(&mut self.claimable);
+        let options = &self.assignment.options;
         let claim = (!claimable.is_empty())
             .then(|| ClaimRequest::new(&claimable, limit, options.run_length).bytes(room.max(1)));
         let request = sent.request(options, &completed, &finished, claim);
@@ -109,7 +109,7 @@ impl Pump {
 
     /// What is due at this moment.
     fn sent(&self, aim: Aim) -> Sent {
-        let options = &self.engine.options.dispatcher;
+        let options = &self.assignment.options;
         let at = self.engine.clock.monotonic();
         // A claim also renews what would be due before the next poll: an idle bus has one call
         // a poll interval.
@@ -137,10 +137,10 @@ impl Pump {
         if aim == Aim::Settle {
             return (0, 0);
         }
-        let options = &self.engine.options.dispatcher;
+        let options = &self.assignment.options;
         let last = std::mem::take(&mut self.ending);
         let ending = self.ledger.ending(self.completions.ending_runs(), last);
-        let held: usize = self.held.iter().chain(&self.sends).map(bytes_of).sum();
+        let held: usize = self.held.iter().map(bytes_of).sum();
         let taken = self.ledger.bytes_after(&ending).saturating_add(held);
         let room = options.bytes_in_flight.saturating_sub(taken);
         let sought = self.alone.sought();
@@ -151,7 +151,6 @@ impl Pump {
         let asked = Room {
             runs: limit,
             bytes: room,
-            sends: self.most_sends().saturating_sub(self.sends.len()),
         };
         self.ledger.claimable(asked, &ending, &mut self.claimable);
         if let Some(handler) = sought {
@@ -166,7 +165,7 @@ impl Pump {
         if sent.sweeps {
             // One session a sweep: where several died together, the next is not left
             // for another poll.
-            let poll_interval = self.engine.options.dispatcher.poll_interval;
+            let poll_interval = self.assignment.options.poll_interval;
             self.sweep_at = if turn.taken_over > 0 {
                 sent.at
             } else {

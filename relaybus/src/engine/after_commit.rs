@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::Wake;
 use crate::clock::Clock;
+use crate::store::Watchers;
 use crate::task;
 
 /// When to look, counted from the latest publish.
@@ -37,9 +37,13 @@ struct Series {
 
 impl Looks {
     /// Wakes the dispatcher a few times after a publish at this moment.
-    pub(super) fn after_publish(self: &Arc<Self>, clock: &Arc<dyn Clock>, wake: &Wake) {
+    pub(super) fn after_publish(self: &Arc<Self>, clock: &Arc<dyn Clock>, dispatchers: &Watchers) {
         if self.published(clock.monotonic()) {
-            drop(task::spawn(look(self.clone(), clock.clone(), wake.clone())));
+            drop(task::spawn(look(
+                self.clone(),
+                clock.clone(),
+                dispatchers.clone(),
+            )));
         }
     }
 
@@ -88,7 +92,7 @@ impl Looks {
     }
 }
 
-async fn look(looks: Arc<Looks>, clock: Arc<dyn Clock>, wake: Wake) {
+async fn look(looks: Arc<Looks>, clock: Arc<dyn Clock>, dispatchers: Watchers) {
     while let Some(next) = looks.next() {
         let wait = next.saturating_sub(clock.monotonic());
         if !wait.is_zero() {
@@ -99,7 +103,7 @@ async fn look(looks: Arc<Looks>, clock: Arc<dyn Clock>, wake: Wake) {
             }
             continue;
         }
-        wake.wake();
+        dispatchers.wake();
         looks.looked(next);
     }
 }

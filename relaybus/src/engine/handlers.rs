@@ -38,10 +38,13 @@ pub(crate) enum Kind {
     /// A closure.
     Closure { decode: DecodeFn, call: DynCall },
     /// A send to a transport.
-    Route {
-        transport: Arc<dyn Transport>,
-        destination: String,
-    },
+    Route(RouteTarget),
+}
+
+/// Where a route sends to.
+pub(crate) struct RouteTarget {
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) destination: String,
 }
 
 impl fmt::Debug for HandlerSpec {
@@ -66,12 +69,12 @@ impl Kind {
     pub(crate) fn decode(&self, event: &crate::Envelope) -> Result<Box<dyn Any + Send>> {
         match self {
             Self::Entry { decode, .. } | Self::Closure { decode, .. } => decode(event),
-            Self::Route { .. } => Ok(Box::new(())),
+            Self::Route(_) => Ok(Box::new(())),
         }
     }
 
     pub(crate) fn is_route(&self) -> bool {
-        matches!(self, Self::Route { .. })
+        matches!(self, Self::Route(_))
     }
 }
 

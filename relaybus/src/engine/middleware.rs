@@ -97,7 +97,7 @@ pub(crate) fn call<'p>(
     let made = guarded_sync(|| match &spec.kind {
         Kind::Entry { call, .. } => call(&mut parts),
         Kind::Closure { call, .. } => call(&mut parts),
-        Kind::Route { .. } => Err(Error::configuration("a route has no arguments")),
+        Kind::Route(_) => Err(Error::configuration("a route has no arguments")),
     });
     made.unwrap_or_else(|error| Box::pin(std::future::ready(Err(error))))
 }

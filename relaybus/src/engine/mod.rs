@@ -17,7 +17,7 @@ mod wake;
 
 pub(crate) use forgotten::{is_left_out, unknown_names};
 pub use handlers::HandlerInfo;
-pub(crate) use handlers::{DynCall, HandlerSpec, Handlers, Kind};
+pub(crate) use handlers::{DynCall, HandlerSpec, Handlers, Kind, RouteTarget};
 pub(crate) use isolated::{Announcement, Isolated, within};
 pub use middleware::HandlerCall;
 pub(crate) use middleware::{Middleware, ReadyLayers, TransactionSlot, call};
@@ -25,9 +25,9 @@ pub(crate) use options::{BusOptions, Subscription};
 pub use options::{
     DEFAULT_BYTES_IN_FLIGHT, DEFAULT_COMPLETION_BATCH, DEFAULT_COMPLETION_WINDOW,
     DEFAULT_CONCURRENCY, DEFAULT_LEASE, DEFAULT_POLL_INTERVAL, DEFAULT_PURGE_BATCH,
-    DEFAULT_RETENTION, DEFAULT_RETENTION_INTERVAL, DEFAULT_RUN_LENGTH, DEFAULT_SHUTDOWN_TIMEOUT,
-    DEFAULT_SOURCE, DEFAULT_TRANSACTION_TIMEOUT, DispatcherOptions, RetentionOptions,
-    UnroutedEvents,
+    DEFAULT_RETENTION, DEFAULT_RETENTION_INTERVAL, DEFAULT_RUN_LENGTH, DEFAULT_SEND_CONCURRENCY,
+    DEFAULT_SEND_RUN_LENGTH, DEFAULT_SHUTDOWN_TIMEOUT, DEFAULT_SOURCE, DEFAULT_TRANSACTION_TIMEOUT,
+    DispatcherOptions, RetentionOptions, UnroutedEvents,
 };
 pub(crate) use registration::{Given, Surroundings, assemble};
 pub(crate) use store_answers::StoreAnswers;
@@ -46,7 +46,7 @@ use crate::event::{EventId, EventIds, EventType};
 use crate::handler_id::HandlerId;
 use crate::observe::Observers;
 use crate::retry::RetryPolicy;
-use crate::store::{AnyStore, EventStore, Sharer};
+use crate::store::{AnyStore, EventStore, Sharer, Watchers};
 use crate::task::Chance;
 use crate::trace::Tracer;
 use crate::transport::Transport;
@@ -70,7 +70,8 @@ pub(crate) struct Engine {
     pub(crate) observers: Observers,
     pub(crate) tracer: Option<Arc<dyn Tracer>>,
     pub(crate) middleware: Option<Middleware>,
-    pub(crate) wake: Wake,
+    /// Wakes those of the running bus.
+    pub(crate) dispatchers: Watchers,
     /// The store wakes the dispatcher itself, after each commit that stored something due.
     pub(crate) hears_commits: AtomicBool,
     /// The bus has started and nobody has stopped it.
@@ -129,7 +130,7 @@ impl Engine {
     /// knows what is due.
     pub(crate) fn committed(&self) {
         if !self.hears_commits.load(Ordering::Relaxed) {
-            self.wake.wake();
+            self.dispatchers.wake();
         }
     }
 
@@ -148,7 +149,7 @@ impl Engine {
             .get_or_init(|| self.store.capabilities().reports_commits);
         let dispatches = self.options.dispatcher.enabled && self.is_running.load(Ordering::Relaxed);
         if !*reported && dispatches {
-            self.looks.after_publish(&self.clock, &self.wake);
+            self.looks.after_publish(&self.clock, &self.dispatchers);
         }
     }
 

@@ -22,6 +22,10 @@ pub const DEFAULT_COMPLETION_WINDOW: Duration = Duration::from_millis(2);
 pub const DEFAULT_COMPLETION_BATCH: usize = 200;
 /// Most deliveries of one key that a claim hands out together.
 pub const DEFAULT_RUN_LENGTH: usize = 20;
+/// Requests that wait for one transport at once.
+pub const DEFAULT_SEND_CONCURRENCY: usize = 600;
+/// Most events of one key that a route claims together.
+pub const DEFAULT_SEND_RUN_LENGTH: usize = 90;
 /// Bytes of the events that are claimed and have not ended.
 pub const DEFAULT_BYTES_IN_FLIGHT: usize = 32 * 1024 * 1024;
 /// How long events are kept after their deliveries completed.
@@ -58,6 +62,9 @@ pub struct DispatcherOptions {
     pub(crate) completion_window: Duration,
     pub(crate) completion_batch: usize,
     pub(crate) run_length: usize,
+    pub(crate) sessions: usize,
+    pub(crate) send_concurrency: usize,
+    pub(crate) send_run_length: usize,
     pub(crate) bytes_in_flight: usize,
     faults: Vec<String>,
 }
@@ -74,6 +81,9 @@ impl Default for DispatcherOptions {
             completion_window: DEFAULT_COMPLETION_WINDOW,
             completion_batch: DEFAULT_COMPLETION_BATCH,
             run_length: DEFAULT_RUN_LENGTH,
+            sessions: 1,
+            send_concurrency: DEFAULT_SEND_CONCURRENCY,
+            send_run_length: DEFAULT_SEND_RUN_LENGTH,
             bytes_in_flight: DEFAULT_BYTES_IN_FLIGHT,
             faults: Vec::new(),
         }
@@ -147,8 +157,37 @@ impl DispatcherOptions {
         self
     }
 
+    /// Sessions with the store through which handlers are claimed and completed. Defaults to 1.
+    ///
+    /// The statements of one session go one after another, so they use one core of a database server.
+    /// Raise it when handlers are faster than that; SQLite has one writer and gains nothing. The
+    /// sessions divide `concurrency`, `bytes_in_flight` and the limits of single handlers between
+    /// them, and are to each other what workers in two processes are.
+    #[must_use]
+    pub fn sessions(mut self, sessions: usize) -> Self {
+        self.sessions = sessions;
+        self
+    }
+
+    /// Requests that wait for one transport at once. They take nothing of `concurrency`. Defaults
+    /// to 600.
+    #[must_use]
+    pub fn send_concurrency(mut self, requests: usize) -> Self {
+        self.send_concurrency = requests;
+        self
+    }
+
+    /// Most consecutive events of one key that a route claims together, and sends in one request where
+    /// its transport [takes runs](crate::transport::Transport::takes_runs). Defaults to 90; with 1 each
+    /// is sent when the store knows that the one before is done.
+    #[must_use]
+    pub fn send_run_length(mut self, length: usize) -> Self {
+        self.send_run_length = length;
+        self
+    }
+
     /// Bytes of payload and headers that events may have together while they are claimed and have
-    /// not ended. Defaults to 32 MiB.
+    /// not ended. Defaults to 32 MiB. The routes of each transport have as many again.
     ///
     /// Nothing more is claimed once they are reached, so they are passed by one event at most.
     /// Only a handler that runs nothing still gets one event then: no handler waits for the large
@@ -182,6 +221,9 @@ impl DispatcherOptions {
             ("batch_size", self.batch_size.unwrap_or(1)),
             ("completion_batch", self.completion_batch),
             ("run_length", self.run_length),
+            ("sessions", self.sessions),
+            ("send_concurrency", self.send_concurrency),
+            ("send_run_length", self.send_run_length),
             ("bytes_in_flight", self.bytes_in_flight),
         ];
         for (option, value) in at_least_one {
@@ -191,10 +233,22 @@ impl DispatcherOptions {
                 ));
             }
         }
-        if self.concurrency > MAX_CONCURRENCY {
-            let concurrency = self.concurrency;
-            faults
-                .push(format!("dispatcher option `concurrency` is {concurrency}, expected at most {MAX_CONCURRENCY}"));
+        let at_most = [
+            ("concurrency", self.concurrency, MAX_CONCURRENCY),
+            ("send_concurrency", self.send_concurrency, MAX_CONCURRENCY),
+            // A session needs a slot.
+            (
+                "sessions",
+                self.sessions,
+                self.concurrency.clamp(1, MAX_SESSIONS),
+            ),
+        ];
+        for (option, value, most) in at_most {
+            if value > most {
+                faults.push(format!(
+                    "dispatcher option `{option}` is {value}, expected at most {most}"
+                ));
+            }
         }
         let shortest = Duration::from_millis(1);
         let positive = [
@@ -228,6 +282,9 @@ const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Each running handler has a task of its own; more than this is a mistake.
 const MAX_CONCURRENCY: usize = 100_000;
+
+/// No store divides the work of a handler into fewer parts than this.
+const MAX_SESSIONS: usize = 32;
 
 /// How long finished work is kept.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::handlers::{HandlerSpec, Handlers, Kind};
+use super::handlers::{HandlerSpec, Handlers, Kind, RouteTarget};
 use crate::error::{Error, Result};
 use crate::event::{EventType, HashedType, TakenType, TakenTypes};
 use crate::handler_id::HandlerId;
@@ -215,17 +215,21 @@ fn add_route(
     let spec = specs.entry(id.clone()).or_insert_with(|| HandlerSpec {
         id: id.clone(),
         types: TakenTypes::default(),
-        kind: Kind::Route {
+        kind: Kind::Route(RouteTarget {
             transport: transport.clone(),
             destination: route.destination.clone(),
-        },
+        }),
         retry,
         timeout: Some(route.timeout),
         concurrency: None,
-        order: Order::Strict,
+        order: if transport.takes_runs() {
+            Order::Replay
+        } else {
+            Order::Strict
+        },
         transactional: false,
     });
-    if !matches!(&spec.kind, Kind::Route { destination, .. } if *destination == route.destination) {
+    if !matches!(&spec.kind, Kind::Route(known) if known.destination == route.destination) {
         return Err(Error::configuration(format!(
             "two routes share the id `{id}` though they lead to different transports: rename a transport or a destination"
         )));

@@ -16,7 +16,7 @@ use crate::handler_id::HandlerId;
 pub struct SessionRequest {
     /// A fresh random name, for the store's own records and for people.
     pub owner: String,
-    /// Every handler this process can run.
+    /// Every handler that its dispatcher can run.
     pub handlers: Vec<HandlerId>,
     /// How long the session lives without a renewal.
     pub lease: Duration,
@@ -29,6 +29,10 @@ pub struct SessionRequest {
     pub steady: Timestamp,
     /// How long what it takes over waits; nothing waits by default.
     pub after_crash: AfterCrash,
+    /// Other sessions that this process opens for the same handlers; none by default. A store that
+    /// divides work ahead leaves them their share, also before they are there. It is a hint: what
+    /// nobody comes for must still be run.
+    pub siblings: usize,
 }
 
 impl SessionRequest {
@@ -48,6 +52,7 @@ impl SessionRequest {
             steady: now,
             alarm: LeaseAlarm::default(),
             after_crash: AfterCrash::default(),
+            siblings: 0,
         }
     }
 

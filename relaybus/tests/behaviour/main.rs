@@ -28,6 +28,8 @@ mod panics;
 mod publishing;
 mod registered;
 mod scheduling;
+mod sent_runs;
+mod sessions;
 mod tracing_spans;
 mod transactional;
 mod transactions;

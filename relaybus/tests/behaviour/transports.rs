@@ -170,14 +170,18 @@ async fn a_send_has_thirty_seconds() {
 
 /// Three destinations of a broker that answers nothing, and a handler beside them.
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_hangs_leaves_half_of_the_slots_to_handlers() {
+async fn a_broker_that_hangs_takes_no_slot_of_a_handler() {
     let (broker, seen) = (Broker::new("kafka"), Seen::default());
     let noted: Seen = seen.clone();
     let notes = Handler::new("notes", move |event: Envelope<Note>, _| {
         noted.handled(event.payload.text)
     });
     let bus = memory()
-        .dispatcher(DispatcherOptions::default().concurrency(4))
+        .dispatcher(
+            DispatcherOptions::default()
+                .concurrency(1)
+                .send_concurrency(2),
+        )
         .transport(broker.shared())
         .route(Route::to("kafka", "orders").event::<Placed>())
         .route(Route::to("kafka", "shipments").event::<Shipped>())
@@ -193,7 +197,7 @@ async fn a_broker_that_hangs_leaves_half_of_the_slots_to_handlers() {
     }
     bus.start().await.unwrap();
     pass(secs(3)).await;
-    assert_eq!(broker.attempts().count(), 2, "half of the slots");
+    assert_eq!(broker.attempts().count(), 2, "the slots of sends");
     for n in 0..20 {
         bus.publish_detached(note(&format!("n-{n}"))).await.unwrap();
     }

@@ -72,6 +72,7 @@ pub(super) async fn work<B: Base>(me: &Process) -> Result<(), BoxError> {
     let options = DispatcherOptions::default()
         .concurrency(concurrency)
         .batch_size(chance.usize(1..=concurrency))
+        .sessions(chance.usize(1..3))
         .run_length(chance.usize(1..20))
         .completion_window(window)
         .completion_batch(chance.usize(1..200))

@@ -23,6 +23,8 @@ use crate::statements::Statement;
 
 /// Deliveries that the runs of one claim may add up to, beside the limit of runs.
 const RUN_BUDGET: usize = 256;
+/// The same where runs are long: about what a session holds.
+const LONG_RUNS_BUDGET: usize = 900;
 /// How often a turn is sent whose session's row moves meanwhile.
 const ATTEMPTS: usize = 3;
 
@@ -215,6 +217,14 @@ fn unkeyed_binds(
         .bind("bytes", long(claim.bytes))
 }
 
+/// Followers that the runs of a claim may have together. Who asks for long runs gets ten whole ones.
+fn run_budget(claim: &ClaimRequest<'_>) -> usize {
+    let ten_runs = claim.run_length.saturating_mul(10);
+    ten_runs
+        .clamp(RUN_BUDGET, LONG_RUNS_BUDGET)
+        .max(claim.limit)
+}
+
 fn claim_binds(
     binds: Binds,
     session: &PostgresSession,
@@ -239,7 +249,7 @@ fn claim_binds(
     binds
         .bind("late", ended.late.as_slice())
         .bind("run_length", int(claim.run_length.max(1)))
-        .bind("run_budget", int(RUN_BUDGET.max(claim.limit)))
+        .bind("run_budget", int(run_budget(claim)))
         .bind(
             "busy_handlers",
             busy.iter()

@@ -116,7 +116,7 @@ impl Inner {
             let place = session.place_of_number(id);
             let is_it = |place: &usize| session.handlers[*place].name.as_str() == name;
             if let Some(place) = place.filter(is_it) {
-                seen.push((place, read_lanes(row, session.no).map_err(failed)?));
+                seen.push((place, read_lanes(row, session).map_err(failed)?));
             }
         }
         if seen.len() < session.handlers.len() {
@@ -224,14 +224,16 @@ impl Inner {
 }
 
 /// The lanes of a handler as a row tells of them.
-fn read_lanes(row: &PgRow, no: i16) -> std::result::Result<Seen, sqlx::Error> {
+fn read_lanes(row: &PgRow, session: &PostgresSession) -> std::result::Result<Seen, sqlx::Error> {
     let owners: &[u8] = row.try_get_unchecked(1)?;
     let (workers, wanting): (i64, i64) = (row.try_get_unchecked(4)?, row.try_get_unchecked(5)?);
     Ok(Seen {
-        mine: Mask::owned(owners, no),
+        mine: Mask::owned(owners, session.no),
         free: owners.iter().filter(|&&owner| owner == 0).count(),
         epoch: row.try_get_unchecked(2)?,
-        workers: usize::try_from(workers).unwrap_or(0),
+        workers: usize::try_from(workers)
+            .unwrap_or(0)
+            .max(session.siblings + 1),
         wanting: usize::try_from(wanting).unwrap_or(0),
     })
 }

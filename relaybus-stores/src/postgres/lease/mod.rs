@@ -51,6 +51,7 @@ impl Inner {
         let connection = SessionConnection::new(self.login.clone(), timeout, Arc::clone(&self.way));
         let mut session = PostgresSession::new(request.owner.clone(), 0, 0, connection, handlers);
         session.after_crash = request.after_crash.clone();
+        session.siblings = request.siblings;
         // Its sign is there before its row tells of it.
         attend(&self.wakeups).await;
         self.wakeups.signs.add(request.alarm.clone());

@@ -54,6 +54,8 @@ pub struct PostgresSession {
     pub(crate) connection: SessionConnection,
     /// How long what it takes over waits.
     pub(crate) after_crash: AfterCrash,
+    /// Sessions of its process that count as workers, also before they are open.
+    pub(crate) siblings: usize,
     /// By their numbers.
     pub(crate) handlers: Vec<Own>,
     by_name: HashMap<HandlerId, usize>,
@@ -112,6 +114,7 @@ impl PostgresSession {
             place: RowPlace::default(),
             connection,
             after_crash: AfterCrash::default(),
+            siblings: 0,
             search: Search::new(handlers.len()),
             handlers,
             by_name,

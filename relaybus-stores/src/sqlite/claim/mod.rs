@@ -80,7 +80,7 @@ impl Inner {
             }
             let wanted = match &request.claim {
                 Some(claim) if !handlers.is_empty() => {
-                    Some(Wanted::new(claim, handlers, left, session.keyed))
+                    Some(Wanted::new(claim, handlers, left, session))
                 }
                 _ => None,
             };
@@ -165,6 +165,7 @@ impl Inner {
             let found = claim.heads.len() + claim.broken.len();
             let keyed = claim.heads.iter().any(|head| head.key.is_some());
             session.keyed = keyed || (session.keyed && found == 0);
+            session.found = found;
             session.usual_bytes =
                 claim.heads.iter().map(|head| head.bytes).sum::<usize>() / claim.heads.len().max(1);
             turn.more |= found >= wanted.limit || !claim.broken.is_empty();

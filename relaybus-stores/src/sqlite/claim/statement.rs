@@ -10,6 +10,7 @@ use crate::sqlite::args::Binds;
 use crate::sqlite::connection::call::Call;
 use crate::sqlite::inner::Inner;
 use crate::sqlite::lease::held::held_key;
+use crate::sqlite::lease::session::SqliteSession;
 use crate::sqlite::purge::latest_creation;
 
 /// Binds of a turn beside those of its completions and handlers, at most.
@@ -28,6 +29,8 @@ const HEAD_BYTES: usize = 256 * 1024;
 pub(crate) const RUN_BYTES: usize = 1024 * 1024;
 /// Most that the followers of all runs may have together.
 const FOLLOWERS_BYTES: usize = 64 * 1024 * 1024;
+/// Most heads and followers of one claim, which holds the write lock while it reads them.
+const MOST_DELIVERIES: usize = 10_240;
 
 /// What a turn claims at most, of the handlers it reads this time.
 #[derive(Debug)]
@@ -45,13 +48,19 @@ impl<'a> Wanted<'a> {
         claim: &ClaimRequest<'a>,
         handlers: Vec<&'a HandlerSlots>,
         limit: usize,
-        keyed: bool,
+        session: &SqliteSession,
     ) -> Self {
-        let followers = claim.run_length > 1 && keyed;
+        let followers = claim.run_length > 1 && session.keyed;
+        // Few keys get long runs, and many keys short ones.
+        let limit = if followers {
+            limit.min((MOST_DELIVERIES / claim.run_length).max(2 * session.found + 1))
+        } else {
+            limit
+        };
         Self {
             handlers,
             limit,
-            run_length: claim.run_length,
+            run_length: claim.run_length.min(MOST_DELIVERIES / limit.max(1)),
             bytes: claim.bytes,
             followers,
         }

@@ -105,6 +105,7 @@ impl Inner {
             unanswered: false,
             turns: 0,
             keyed: true,
+            found: 0,
             usual_bytes: 0,
             clock: Seen::new(request.now),
             after_crash,

@@ -20,6 +20,8 @@ pub struct SqliteSession {
     pub(crate) turns: usize,
     /// The last candidates had keys: their followers are read along.
     pub(crate) keyed: bool,
+    /// Runs that the last claim found.
+    pub(crate) found: usize,
     /// What an event of the last claim took, on the average.
     pub(crate) usual_bytes: usize,
     /// What it has seen of the wall clock.

@@ -22,6 +22,9 @@ struct Inner {
     /// `destination type key` of each attempt to send, and of each that was confirmed.
     attempts: Seen,
     sent: Seen<(String, Envelope)>,
+    /// The events of each request.
+    requests: Seen<usize>,
+    takes_runs: AtomicBool,
     answers: Mutex<VecDeque<Answer>>,
     inboxes: Mutex<Vec<(Vec<String>, Inbox)>>,
     connected: AtomicUsize,
@@ -33,6 +36,7 @@ struct Inner {
 }
 
 enum Answer {
+    Confirm,
     Refuse(Error),
     Hang,
     Panic,
@@ -44,6 +48,8 @@ impl Broker {
             name,
             attempts: Seen::default(),
             sent: Seen::default(),
+            requests: Seen::default(),
+            takes_runs: AtomicBool::new(false),
             answers: Mutex::default(),
             inboxes: Mutex::default(),
             connected: AtomicUsize::new(0),
@@ -65,6 +71,24 @@ impl Broker {
 
     pub(crate) fn sent(&self) -> &Seen<(String, Envelope)> {
         &self.0.sent
+    }
+
+    pub(crate) fn taking_runs(self) -> Self {
+        self.0.takes_runs.store(true, Ordering::SeqCst);
+        self
+    }
+
+    pub(crate) fn requests(&self) -> Vec<usize> {
+        self.0.requests.all()
+    }
+
+    /// The next sends succeed.
+    pub(crate) fn confirm(&self, count: usize) {
+        self.0
+            .answers
+            .lock()
+            .unwrap()
+            .extend((0..count).map(|_| Answer::Confirm));
     }
 
     /// The next send fails so.
@@ -144,7 +168,7 @@ impl Broker {
             Some(Answer::Refuse(error)) => return Err(error),
             Some(Answer::Hang) => std::future::pending().await,
             Some(Answer::Panic) => panic!("the client panicked"),
-            None => {}
+            Some(Answer::Confirm) | None => {}
         }
         self.0.sent.push((destination.to_owned(), event.clone()));
         Ok(())
@@ -165,8 +189,13 @@ impl Transport for Broker {
         Box::pin(async { Ok(()) })
     }
 
+    fn takes_runs(&self) -> bool {
+        self.0.takes_runs.load(Ordering::SeqCst)
+    }
+
     fn publish<'a>(&'a self, request: SendRequest<'a>) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
+            self.0.requests.push(request.events.len());
             for event in request.events {
                 self.send(request.destination, event).await?;
                 request.confirm(1);

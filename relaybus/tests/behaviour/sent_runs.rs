@@ -1,0 +1,148 @@
+//! Routes whose transport takes runs: what is confirmed stays sent, and the rest keeps its order.
+
+use std::sync::Arc;
+
+use relaybus::bus::RelayBusBuilder;
+use relaybus::observe::{Observer, TransportSent};
+use relaybus::store::DeliveryStatus;
+use relaybus::{DispatcherOptions, Error, MemoryStore, RelayBus, Route};
+
+use crate::kit::{Broker, Placed, Seen, builder, deliveries, memory, ms, pass, placed, secs};
+
+fn refused(retryable: bool) -> Error {
+    Error::Transport {
+        message: "the broker refused it".to_owned(),
+        code: "RELAYBUS_TRANSPORT",
+        retryable,
+        source: None,
+    }
+}
+
+/// A running bus that has found so many events of one key.
+async fn sending(
+    bus: RelayBusBuilder<MemoryStore>,
+    broker: &Broker,
+    count: u32,
+) -> RelayBus<MemoryStore> {
+    let route = Route::to("kafka", "orders").event::<Placed>();
+    let bus = bus.transport(broker.shared()).route(route).build().unwrap();
+    for number in 0..count {
+        bus.publish_detached(placed("a", number)).await.unwrap();
+    }
+    bus.start().await.unwrap();
+    bus
+}
+
+fn numbers(broker: &Broker) -> Vec<u32> {
+    let number = |text: &str| serde_json::from_str::<Placed>(text).unwrap().number;
+    broker
+        .sent()
+        .all()
+        .iter()
+        .map(|(_, event)| number(event.payload.as_str()))
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_goes_in_runs_of_ninety_where_the_transport_takes_runs() {
+    for (broker, requests) in [
+        (Broker::new("kafka").taking_runs(), vec![90, 90, 20]),
+        (Broker::new("kafka"), vec![1; 200]),
+    ] {
+        let bus = sending(memory(), &broker, 200).await;
+        pass(ms(100)).await;
+        assert_eq!(broker.requests(), requests);
+        assert_eq!(numbers(&broker), Vec::from_iter(0..200));
+        assert_eq!(deliveries(&bus).await.len(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn however_a_request_ends_only_the_first_unconfirmed_event_is_charged() {
+    let faults: [(fn(&Broker), _); 3] = [
+        (|broker| broker.refuse(refused(true)), ms(1)),
+        (Broker::panic, ms(1)),
+        (Broker::hang, secs(30) + ms(1)),
+    ];
+    for (fault, ended) in faults {
+        for confirmed in 0..4 {
+            let broker = Broker::new("kafka").taking_runs();
+            broker.confirm(confirmed);
+            fault(&broker);
+            let bus = sending(memory(), &broker, 4).await;
+            pass(ended).await;
+            let left = deliveries(&bus).await;
+            let attempts: Vec<u32> = left.iter().map(|one| one.attempts).collect();
+            assert_eq!(attempts, [1, 0, 0, 0][..4 - confirmed]);
+            pass(secs(5)).await;
+            assert_eq!(numbers(&broker), [0, 1, 2, 3]);
+        }
+    }
+}
+
+struct Confirmed(Seen<bool>);
+
+impl Observer for Confirmed {
+    fn transport_sent(&self, report: &TransportSent<'_>) {
+        self.0.push(report.error.is_none());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_that_is_refused_for_good_dies_alone_and_observers_hear_of_each() {
+    let (broker, told) = (Broker::new("kafka").taking_runs(), Seen::default());
+    broker.confirm(1);
+    broker.refuse(refused(false));
+    let bus = sending(
+        memory().observer(Arc::new(Confirmed(told.clone()))),
+        &broker,
+        3,
+    )
+    .await;
+    pass(ms(100)).await;
+    assert_eq!(numbers(&broker), [0, 2]);
+    assert_eq!(told.all(), [true, false, false, true]);
+    let left: Vec<_> = deliveries(&bus)
+        .await
+        .iter()
+        .map(|one| one.status)
+        .collect();
+    assert_eq!(left, [DeliveryStatus::Dead]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_keeps_what_was_confirmed_and_hands_back_the_rest() {
+    let (store, broker) = (MemoryStore::new(), Broker::new("kafka").taking_runs());
+    let onlooker = builder(store.clone()).build().unwrap();
+    broker.confirm(2);
+    broker.hang();
+    let bus = sending(builder(store.clone()), &broker, 5).await;
+    broker.attempts().until(3).await;
+    assert!(bus.stop().await.unwrap().graceful);
+    let attempts: Vec<u32> = deliveries(&onlooker)
+        .await
+        .iter()
+        .map(|one| one.attempts)
+        .collect();
+    assert_eq!(attempts, [0, 0, 0]);
+    let _next = sending(builder(store), &broker, 0).await;
+    pass(ms(100)).await;
+    assert_eq!(numbers(&broker), [0, 1, 2, 3, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_hangs_keeps_no_other_broker_waiting() {
+    let (hanging, working) = (Broker::new("kafka"), Broker::new("rabbitmq"));
+    hanging.hang();
+    let bus = memory()
+        .dispatcher(
+            DispatcherOptions::default()
+                .send_concurrency(1)
+                .bytes_in_flight(1),
+        )
+        .transport(working.shared())
+        .route(Route::to("rabbitmq", "orders").event::<Placed>());
+    let _bus = sending(bus, &hanging, 5).await;
+    pass(ms(100)).await;
+    assert_eq!((hanging.sent().count(), working.sent().count()), (0, 5));
+}

@@ -1,0 +1,72 @@
+//! Several sessions for the handlers of one bus: limits and order hold for all of them together.
+
+use relaybus::{DispatcherOptions, Envelope, Handler};
+
+use crate::kit::{Note, Placed, Seen, memory, ms, note, pass, placed, refusal, secs};
+
+fn sessions(count: usize) -> DispatcherOptions {
+    DispatcherOptions::default().sessions(count)
+}
+
+#[tokio::test(start_paused = true)]
+async fn limits_are_those_of_all_sessions_together() {
+    for (own_limit, at_once) in [(1, 1), (2, 2), (7, 7), (100, 10)] {
+        let seen: Seen = Seen::default();
+        let started = seen.clone();
+        let endless = Handler::new("endless", move |event: Envelope<Note>, _| {
+            started.push(event.payload.text);
+            std::future::pending::<()>()
+        });
+        let bus = memory()
+            .dispatcher(sessions(3))
+            .handler(endless.concurrency(own_limit))
+            .build()
+            .unwrap();
+        bus.start().await.unwrap();
+        pass(ms(100)).await;
+        for _ in 0..30 {
+            bus.publish_detached(note("n")).await.unwrap();
+        }
+        pass(ms(100)).await;
+        assert_eq!(seen.count(), at_once, "each session is woken");
+        pass(secs(40)).await;
+        assert_eq!(seen.count(), at_once);
+        assert_eq!(bus.health().await.overdue.len(), at_once);
+        assert!(bus.stop().await.unwrap().graceful);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_keep_their_order_from_session_to_session() {
+    let seen: Seen<Placed> = Seen::default();
+    let ended = seen.clone();
+    let slow = Handler::new("slow", move |event: Envelope<Placed>, _| {
+        let ended = ended.clone();
+        async move {
+            pass(ms(u64::from(event.payload.number * 5 % 11))).await;
+            ended.push(event.payload);
+        }
+    });
+    let bus = memory()
+        .dispatcher(sessions(4).run_length(2))
+        .handler(slow)
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    for number in 0..210 {
+        bus.publish_detached(placed(&format!("k{}", number % 7), number))
+            .await
+            .unwrap();
+    }
+    seen.until(210).await;
+    let mut handled = seen.all();
+    handled.sort_by_key(|event| event.order_id.clone());
+    assert!(handled.is_sorted_by(|a, b| (&a.order_id, a.number) < (&b.order_id, b.number)));
+}
+
+#[test]
+fn a_session_needs_a_slot() {
+    let refused = |count| refusal(memory().dispatcher(sessions(count)));
+    assert!(refused(11).contains("`sessions` is 11, expected at most 10"));
+    assert!(refused(0).contains("`sessions` is 0, expected at least 1"));
+}
