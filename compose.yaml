@@ -1,9 +1,9 @@
-# Servers for people with Docker. So far only PostgreSQL is used.
+# Servers for people with Docker.
 #
 #   docker compose up --detach --wait postgres
 #   DATABASE_URL=postgres://relaybus:relaybus@127.0.0.1:5432/relaybus cargo run -p shop
 #
-# `cargo xtask test` starts servers of its own, with the programs of Debian's packages `postgresql` and `pgbouncer`.
+# `cargo xtask test` starts servers of its own, but for those whose variable below is set.
 # Everything here listens on loopback only and keeps its data in the container: `docker compose down` forgets it.
 services:
   # RELAYBUS_TEST_POSTGRES_URL=postgres://relaybus:relaybus@127.0.0.1:5432/relaybus
@@ -24,8 +24,11 @@ services:
   # A replica set of one: transactions and change streams need a replica set.
   # RELAYBUS_TEST_MONGODB_URL=mongodb://127.0.0.1:27017/?replicaSet=rs0&directConnection=true
   mongodb:
-    image: mongo:7
-    command: ["mongod", "--replSet", "rs0", "--bind_ip_all"]
+    image: mongo:8.0
+    command: ["mongod", "--replSet", "rs0", "--bind_ip_all", "--setParameter", "enableTestCommands=1"]
+    # Each collection and index is an open file, and the tests make thousands.
+    ulimits:
+      nofile: 64000
     ports:
       - "127.0.0.1:27017:27017"
     healthcheck:

@@ -1,19 +1,24 @@
-//! `cargo xtask bench`: the benchmarks in the release profile, with a PostgreSQL server of their
-//! own where they need one.
+//! `cargo xtask bench`: the benchmarks in the release profile, with servers of their own where
+//! they need one.
 
-use std::fs;
-use std::path::PathBuf;
-
-use relaybus_servers::cluster::Cluster;
-use relaybus_servers::postgres;
+use relaybus_servers::{Running, Service, mongodb, postgres};
 
 use crate::test_command::finished;
 use crate::{Outcome, peers, workspace};
 
-/// The variable that tells the benchmarks where the server is.
-const SERVER: &str = "RELAYBUS_BENCH_POSTGRES_URL";
-/// The groups that need a server, and those among them that need peers.
-const POSTGRES: &str = "postgres";
+/// The servers. The name of each is also a feature of the benchmarks, and how its groups begin.
+const SERVERS: &[Service] = &[
+    Service {
+        variable: "RELAYBUS_BENCH_POSTGRES_URL",
+        start: || postgres::with_settings(SETTINGS),
+        ..postgres::SERVICE
+    },
+    Service {
+        variable: "RELAYBUS_BENCH_MONGODB_URL",
+        ..mongodb::SERVICE
+    },
+];
+/// The group that needs peers.
 const PEERS: &str = "postgres-peers";
 
 /// A server that spends its time on queries, not on the disk; the benchmarks turn durability on
@@ -38,23 +43,22 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
                 .iter()
                 .any(|wanted| group.starts_with(wanted) || wanted.starts_with(group))
     };
-    let server = if wants(POSTGRES) {
-        Some(Server::start()?)
-    } else {
-        None
-    };
+    let mut wanted = SERVERS.to_vec();
+    wanted.retain(|server| wants(server.name));
     let mut command = workspace::cargo();
     command.args(["run", "--release", "--package", "relaybus-bench"]);
-    if let Some(server) = &server {
-        command
-            .args(["--features", "postgres"])
-            .env(SERVER, &server.url);
-        if wants(PEERS) {
-            command.env(peers::VARIABLE, peers::build()?);
-        }
+    for server in &wanted {
+        command.args(["--features", server.name]);
     }
-    let status = command.arg("--").args(arguments).status()?;
-    drop(server);
+    if wants(PEERS) {
+        command.env(peers::VARIABLE, peers::build()?);
+    }
+    let servers = Running::start(&wanted)?;
+    let status = command
+        .envs(servers.variables())
+        .arg("--")
+        .args(arguments)
+        .status()?;
     if status.success() {
         Ok("bench: done".to_owned())
     } else {
@@ -68,52 +72,8 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
 ///
 /// When one does not.
 pub(crate) fn smoke() -> Outcome {
+    let servers = Running::start(SERVERS)?;
     let mut command = workspace::cargo();
-    command.args(["run", "--package", "relaybus-bench"]);
-    // Where PostgreSQL cannot be had, its own tests say so.
-    let server = Server::start().ok();
-    if let Some(server) = &server {
-        command
-            .args(["--features", "postgres"])
-            .env(SERVER, &server.url);
-    }
-    finished(command.args(["--", "--smoke"]))
-}
-
-/// The server that the environment names, or one of the benchmarks' own: it ends with this.
-struct Server {
-    url: String,
-    own: Option<(Cluster, PathBuf)>,
-}
-
-impl Server {
-    fn start() -> Result<Self, Box<dyn std::error::Error>> {
-        if let Some(url) = std::env::var(SERVER).ok().filter(|url| !url.is_empty()) {
-            return Ok(Self { url, own: None });
-        }
-        let folder = std::env::temp_dir().join(format!("relaybus-bench-{}", std::process::id()));
-        let cluster = Cluster::create(postgres::install()?, &folder, SETTINGS)?;
-        cluster.start()?;
-        Ok(Self {
-            url: cluster.url(),
-            own: Some((cluster, folder)),
-        })
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let Some((cluster, folder)) = &self.own else {
-            return;
-        };
-        if let Err(error) = cluster.stop("immediate") {
-            eprintln!(
-                "the server of the benchmarks still runs in `{}`: {error}",
-                folder.display()
-            );
-            return;
-        }
-        // Left behind it costs room on the disk and nothing else.
-        let _ = fs::remove_dir_all(folder);
-    }
+    command.args(["run", "--package", "relaybus-bench", "--all-features"]);
+    finished(command.envs(servers.variables()).args(["--", "--smoke"]))
 }

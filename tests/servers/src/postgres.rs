@@ -12,10 +12,7 @@ use crate::{pgbouncer, programs};
 pub const SERVICE: Service = Service {
     name: "postgres",
     variable: "RELAYBUS_TEST_POSTGRES_URL",
-    start: || {
-        let programs = install().map_err(|error| io::Error::other(error.to_string()))?;
-        start(programs, Folder::new("postgres")?, SETTINGS)
-    },
+    start: || with_settings(SETTINGS),
 };
 
 /// What makes a small server that forgets everything: the tests that need durability turn it
@@ -44,6 +41,16 @@ pub fn install_pooler() -> Result<PathBuf, Box<dyn std::error::Error>> {
         "run the tests that need it elsewhere",
         pgbouncer::program,
     )
+}
+
+/// Starts a server of the distribution with these lines of `postgresql.conf`.
+///
+/// # Errors
+///
+/// When its programs are missing or fail.
+pub fn with_settings(settings: &str) -> io::Result<Started> {
+    let programs = install().map_err(|error| io::Error::other(error.to_string()))?;
+    start(programs, Folder::new("postgres")?, settings)
 }
 
 /// Starts a server of these programs.

@@ -59,7 +59,7 @@ impl Mongodb {
     /// # Errors
     /// When the program is missing or fails.
     pub fn standalone() -> Result<Self> {
-        Self::start(1, false)
+        Self::start(1, &[])
     }
 
     /// Starts a replica set, and returns when it has a primary that all others follow.
@@ -67,7 +67,17 @@ impl Mongodb {
     /// # Errors
     /// When the program is missing or fails.
     pub fn replica_set(members: usize) -> Result<Self> {
-        let mut set = Self::start(members, true)?;
+        Self::replica_set_with(members, &[])
+    }
+
+    /// The same with more arguments of `mongod`.
+    ///
+    /// # Errors
+    /// When the program is missing or fails.
+    pub fn replica_set_with(members: usize, arguments: &[&str]) -> Result<Self> {
+        let arguments = [&["--replSet", SET, "--oplogSize=256"], arguments].concat();
+        let mut set = Self::start(members, &arguments)?;
+        set.replicated = true;
         let hosts = set
             .hosts()
             .zip(0..)
@@ -94,19 +104,17 @@ impl Mongodb {
         Ok(set)
     }
 
-    fn start(count: usize, replicated: bool) -> Result<Self> {
+    fn start(count: usize, arguments: &[&str]) -> Result<Self> {
         let (program, folder) = (program()?, Folder::new("mongodb")?);
         let mut members = (0..count)
-            .map(|index| {
-                Member::start(&program, &folder.path().join(index.to_string()), replicated)
-            })
+            .map(|index| Member::start(&program, &folder.path().join(index.to_string()), arguments))
             .collect::<Result<Vec<_>>>()?;
         for Member { port, process } in &mut members {
             process.wait_until(|| listens(*port))?;
         }
         Ok(Self {
             members,
-            replicated,
+            replicated: false,
             _folder: folder,
         })
     }
@@ -153,6 +161,20 @@ impl Mongodb {
         found.ok_or_else(|| Error::other("the replica set elects no primary"))
     }
 
+    /// Asks a primary to hand over to another member, as an operator does before maintenance.
+    ///
+    /// # Errors
+    /// When it stays primary.
+    pub fn step_down(&mut self, member: usize) -> Result<()> {
+        let port = self.port(member);
+        self.process(member).wait_until(|| {
+            // Refused until another has caught up.
+            let command = Fields::default().number("replSetStepDown", 3);
+            let _ = ask(port, command.number("secondaryCatchUpPeriodSecs", 1));
+            says(port, "secondary")
+        })
+    }
+
     /// Kills a member if it runs, starts it on its data, and waits until it is primary or secondary.
     ///
     /// # Errors
@@ -164,7 +186,7 @@ impl Mongodb {
 }
 
 impl Member {
-    fn start(program: &Path, folder: &Path, replicated: bool) -> Result<Self> {
+    fn start(program: &Path, folder: &Path, arguments: &[&str]) -> Result<Self> {
         let port = free_port()?;
         // Each collection and index is an open file, and tests make thousands.
         let mut command = Command::new("sh");
@@ -186,9 +208,7 @@ impl Member {
             // The files of a dropped collection are kept for this long.
             "--setParameter=minSnapshotHistoryWindowInSeconds=5",
         ]);
-        if replicated {
-            command.args(["--replSet", SET, "--oplogSize=256"]);
-        }
+        command.args(arguments);
         Ok(Self {
             port,
             process: Process::start(command, folder)?,
