@@ -1,4 +1,6 @@
 //! Transports of relaybus: Kafka and RabbitMQ, each behind a feature of its name.
 
+#[cfg(feature = "kafka")]
+pub mod kafka;
 #[cfg(any(feature = "kafka", feature = "rabbitmq"))]
 mod shared;

@@ -1,0 +1,182 @@
+//! The producers of a transport, made when they are first needed and replaced when they have stopped,
+//! and the task that finds out whether the cluster is there.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, Once};
+use std::time::Duration;
+
+use rdkafka::ClientConfig;
+use relaybus::{Error, Result};
+
+use super::close::Life;
+use super::error::{check_topic, closed};
+use super::health::{Health, Reach};
+use super::options::KafkaOptions;
+use super::producer::Producer;
+use super::topic::Topic;
+use crate::shared::background::{lock, pause, spawn, within};
+use crate::shared::wire::Wire;
+
+/// Least time between two questions to the cluster.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// The client's default of `batch.size`.
+const BATCH_BYTES: usize = 1_000_000;
+
+/// How a record travels. Each way has a producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Way {
+    /// In batches of at most so many bytes. The producer stops at the first that is refused.
+    Batched(usize),
+    /// In a batch of its own, so that a refusal is about this record and stops nothing.
+    Alone,
+}
+
+/// What sends and the consumer share.
+pub(super) struct Connection {
+    pub(super) options: KafkaOptions,
+    pub(super) wire: Wire,
+    pub(super) health: Health,
+    pub(super) life: Life,
+    config: ClientConfig,
+    producers: Mutex<HashMap<Way, Arc<Producer>>>,
+    topics: Mutex<HashMap<String, Arc<Topic>>>,
+    watching: Once,
+}
+
+impl Connection {
+    pub(super) fn new(options: KafkaOptions) -> Result<Self> {
+        Ok(Self {
+            config: options
+                .settings
+                .for_producers(options.max_in_flight.unwrap_or(5))?,
+            wire: Wire::new(options.codec.clone()),
+            health: Health::new(&options.name),
+            life: Life::new(),
+            options,
+            producers: Mutex::default(),
+            topics: Mutex::default(),
+            watching: Once::new(),
+        })
+    }
+
+    /// Waits for the first word of the cluster. One that is away is no error: the outbox keeps the events.
+    pub(super) async fn connect(self: &Arc<Self>) -> Result<()> {
+        self.begin()?;
+        self.producer(Way::Alone)?;
+        let mut reach = self.health.reach.subscribe();
+        let known = async { drop(reach.wait_for(|reach| *reach != Reach::Unknown).await) };
+        let waiting = within(self.options.startup_timeout, known);
+        self.life
+            .closing
+            .run_until_cancelled(waiting)
+            .await
+            .ok_or_else(closed)?;
+        match &*self.health.reach.borrow() {
+            Reach::Rejected(reason) => Err(Error::configuration(format!(
+                "the connection to Kafka failed with `{reason}`: check the settings for SASL and TLS"
+            ))),
+            Reach::Unknown | Reach::Up | Reach::Down => Ok(()),
+        }
+    }
+
+    /// Comes before any use. A bus that only drains sends without having connected.
+    pub(super) fn begin(self: &Arc<Self>) -> Result<()> {
+        if self.life.closing.is_cancelled() {
+            return Err(closed());
+        }
+        self.watching.call_once(|| {
+            self.wire.settle();
+            let this = self.clone();
+            spawn(async move { this.life.ended.run_until_cancelled(this.watch()).await });
+        });
+        Ok(())
+    }
+
+    async fn watch(&self) {
+        loop {
+            retire_stopped(&mut lock(&self.producers));
+            if let Ok(producer) = self.producer(Way::Alone)
+                && producer.reaches_the_cluster().await
+            {
+                self.health.answered();
+            } else {
+                self.health.unreachable();
+                self.health.doubt.notify_one();
+            }
+            pause(PROBE_INTERVAL).await;
+            self.health.doubt.notified().await;
+        }
+    }
+
+    pub(super) fn producer(&self, way: Way) -> Result<Arc<Producer>> {
+        if let Some(lent) = &self.options.producer {
+            return Ok(lent.clone());
+        }
+        let mut producers = lock(&self.producers);
+        match producers.get(&way) {
+            Some(producer) if producer.stopped().is_none() => return Ok(producer.clone()),
+            _ if self.life.ended.is_cancelled() => return Err(closed()),
+            _ => retire_stopped(&mut producers),
+        }
+        let producer = Arc::new(Producer::new(
+            &self.config_for(way),
+            &self.health,
+            &self.life,
+        )?);
+        producers.insert(way, producer.clone());
+        Ok(producer)
+    }
+
+    fn config_for(&self, way: Way) -> ClientConfig {
+        let mut config = self.config.clone();
+        match way {
+            Way::Batched(bytes) => config.set("batch.size", bytes.to_string()),
+            // Sequence numbers would tie each record to the fate of the one before. Without them it also
+            // needs no right to write, which a service that only receives may lack.
+            Way::Alone => config
+                .set("batch.num.messages", "1")
+                .set("enable.idempotence", "false")
+                .remove("enable.gapless.guarantee"),
+        };
+        config
+    }
+
+    pub(super) fn topic(self: &Arc<Self>, name: &str) -> Result<Arc<Topic>> {
+        let mut topics = lock(&self.topics);
+        if let Some(topic) = topics.get(name) {
+            return Ok(topic.clone());
+        }
+        check_topic(name)?;
+        let topic = topics.entry(name.to_owned()).or_default();
+        if self.options.producer.is_none() {
+            let wanted = self
+                .config
+                .get("batch.size")
+                .and_then(|bytes| bytes.parse().ok());
+            self.measure(name, topic, wanted.unwrap_or(BATCH_BYTES));
+        }
+        Ok(topic.clone())
+    }
+
+    /// In a task, because the send that asks may be cut off while others wait for the answer.
+    pub(super) fn measure(self: &Arc<Self>, name: &str, topic: &Arc<Topic>, at_most: usize) {
+        let (this, name, topic) = (self.clone(), name.to_owned(), topic.clone());
+        spawn(async move {
+            topic
+                .measure(&name, at_most, &this.config_for(Way::Alone), &this.life)
+                .await;
+        });
+    }
+
+    /// Cuts off what runs and lets go of the producers. What they still hold is in the outbox too.
+    pub(super) fn end(&self) {
+        self.life.ended.cancel();
+        lock(&self.producers).clear();
+    }
+}
+
+fn retire_stopped(producers: &mut HashMap<Way, Arc<Producer>>) {
+    for (_, producer) in producers.extract_if(|_, producer| producer.stopped().is_some()) {
+        producer.retire();
+    }
+}

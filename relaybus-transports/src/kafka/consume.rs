@@ -1,0 +1,240 @@
+//! Receiving: one loop, one batch at a time.
+//!
+//! **An offset is marked for commit only when each record before it is stored or put aside.** The client
+//! commits nothing but these marks. What threatens that:
+//!
+//! - *The store fails.* The same batch is offered until it is taken; nothing behind it is looked at.
+//! - *The process dies, or the group drops it, with a batch in hand.* The next owner starts at the last
+//!   commit. Both may store the same stretch, each in order and from a point whose predecessors are
+//!   stored, so each event is first stored in order. The inbox drops the rest.
+//! - *The client cannot unpack some records,* and might go on behind them. The consumer is replaced and
+//!   starts at the last commit again.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use rdkafka::consumer::{Consumer as _, StreamConsumer};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::message::BorrowedMessage;
+use rdkafka::{ClientConfig, Message as _};
+use relaybus::transport::Inbox;
+use relaybus::{Error, Result};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::close::Client;
+use super::connection::{Connection, Way};
+use super::dead_letters::DeadLetters;
+use super::error::{INVALID_MESSAGE, check_topic, closed, join_timeout, unusable};
+use super::message::message_of;
+use super::rebalance::{InHand, Member, Status};
+use crate::shared::background::{pause, spawn, within};
+use crate::shared::backoff::Backoff;
+use crate::shared::batch::Batch;
+use crate::shared::gather::gather;
+
+type Consumer = Client<StreamConsumer<Member>>;
+
+/// Starts receiving, and waits until the consumer is in its group. If that fails or is dropped, no
+/// consumer stays behind.
+pub(super) async fn subscribe(
+    connection: &Arc<Connection>,
+    config: &ClientConfig,
+    topics: &[String],
+    inbox: Inbox,
+) -> Result<watch::Receiver<Status>> {
+    topics.iter().try_for_each(|topic| check_topic(topic))?;
+    let subscription = Subscription {
+        dead_letters: DeadLetters::new(&connection.options.on_invalid, topics)?,
+        connection: connection.clone(),
+        config: config.clone(),
+        topics: topics.to_vec(),
+        inbox,
+        status: watch::Sender::default(),
+        stop: connection.life.closing.child_token(),
+    };
+    let working = connection.life.work.one_more();
+    connection.begin()?;
+    let consumer = subscription.join()?;
+    let mut status = subscription.status.subscribe();
+    let unless_joined = subscription.stop.clone().drop_guard();
+    spawn(async move {
+        let ended = &subscription.connection.life.ended;
+        ended.run_until_cancelled(subscription.run(consumer)).await;
+        drop(working);
+    });
+
+    let (group, limit) = (
+        config.get("group.id").unwrap_or_default(),
+        connection.options.startup_timeout,
+    );
+    let answered = status.wait_for(|status| status.has_joined || status.forbidden.is_some());
+    let forbidden = match within(limit, answered).await {
+        Some(status) => status.map_err(|_| closed())?.forbidden.clone(),
+        None => return Err(join_timeout(group, limit, &connection.health.cause())),
+    };
+    if let Some(reason) = forbidden {
+        return Err(Error::configuration(format!(
+            "Kafka refuses the consumer with `{reason}`: give this user the right to read the topics and the group `{group}`"
+        )));
+    }
+    unless_joined.disarm();
+    Ok(status)
+}
+
+struct Subscription {
+    connection: Arc<Connection>,
+    config: ClientConfig,
+    topics: Vec<String>,
+    inbox: Inbox,
+    dead_letters: DeadLetters,
+    status: watch::Sender<Status>,
+    /// No batch and no attempt begins after it. The functions below then return `None`.
+    stop: CancellationToken,
+}
+
+impl Subscription {
+    fn join(&self) -> Result<Consumer> {
+        let member = Member::new(self.connection.health.clone(), self.status.clone());
+        let client = self.config.create_with_context(member).map_err(unusable)?;
+        let consumer = Consumer::new(client, &self.connection.life);
+        let topics: Vec<&str> = self.topics.iter().map(String::as_str).collect();
+        consumer.subscribe(&topics).map_err(unusable)?;
+        Ok(consumer)
+    }
+
+    async fn run(&self, mut consumer: Consumer) -> Option<()> {
+        let options = &self.connection.options;
+        let mut backoff = options.restart_backoff;
+        loop {
+            let error = self.consume(&consumer, &mut backoff).await;
+            consumer.context().leave();
+            drop(consumer);
+            let (error, wait) = (error?, backoff.next_wait());
+            tracing::error!(transport = options.name, %error, ?wait, "the Kafka consumer cannot go on, and is replaced");
+            self.stop.run_until_cancelled(pause(wait)).await?;
+            consumer = self.insist(|| async { self.join() }).await?;
+        }
+    }
+
+    /// Stores batch after batch, up to an error that this consumer does not get over.
+    async fn consume(&self, consumer: &Consumer, restarts: &mut Backoff) -> Option<KafkaError> {
+        let options = &self.connection.options;
+        let mut stream = consumer.stream();
+        loop {
+            let mut in_hand = None;
+            let mut noted = stream.by_ref().inspect(|_| {
+                in_hand.get_or_insert_with(|| InHand::new(consumer));
+            });
+            let polled = self
+                .stop
+                .run_until_cancelled(gather(&mut noted, options.batch_size, bytes_of))
+                .await?;
+            let (records, failure) = up_to_a_failure(polled);
+            if !records.is_empty() {
+                self.settle(&records).await?;
+                mark_stored(consumer, &records);
+                *restarts = options.restart_backoff;
+            }
+            if failure.is_some() {
+                return failure;
+            }
+            // With a backlog that no handler wants, nothing above ever waits.
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    async fn settle(&self, records: &[BorrowedMessage<'_>]) -> Option<()> {
+        let messages = records.iter().map(message_of);
+        let batch = Batch::decode(
+            messages,
+            &self.connection.wire,
+            &self.inbox,
+            INVALID_MESSAGE,
+        );
+        for invalid in self.insist(|| batch.store(&self.inbox)).await? {
+            let put_aside = || async {
+                let producer = self.connection.producer(Way::Alone)?;
+                self.dead_letters
+                    .put_aside(&records[invalid.index], &invalid, &producer)
+                    .await
+            };
+            self.insist(put_aside).await?;
+        }
+        Some(())
+    }
+
+    /// Repeats an attempt until it succeeds. A slow one is reported and not cut off: it may yet succeed.
+    async fn insist<T, F: Future<Output = Result<T>>>(&self, attempt: impl Fn() -> F) -> Option<T> {
+        let options = &self.connection.options;
+        let mut backoff = options.store_backoff;
+        let set_stalled = |is_stalled| {
+            self.status
+                .send_modify(|status| status.is_stalled = is_stalled)
+        };
+        loop {
+            let mut running = pin!(attempt());
+            let outcome = match within(options.publish_timeout, &mut running).await {
+                Some(outcome) => outcome,
+                None => {
+                    set_stalled(true);
+                    tracing::warn!(
+                        transport = options.name,
+                        "receiving from Kafka waits for the store or for a dead letter"
+                    );
+                    running.await
+                }
+            };
+            set_stalled(outcome.is_err());
+            match outcome {
+                Ok(value) => return Some(value),
+                Err(error) => {
+                    let code = error.code();
+                    tracing::warn!(transport = options.name, code, %error, "receiving from Kafka is held up, and tries again");
+                }
+            }
+            self.stop
+                .run_until_cancelled(pause(backoff.next_wait()))
+                .await?;
+        }
+    }
+}
+
+fn bytes_of(polled: &KafkaResult<BorrowedMessage<'_>>) -> usize {
+    polled.as_ref().map_or(0, BorrowedMessage::payload_len)
+}
+
+/// The client gets over the other errors by itself, and has reported them to `Health`.
+fn up_to_a_failure(
+    polled: Vec<KafkaResult<BorrowedMessage<'_>>>,
+) -> (Vec<BorrowedMessage<'_>>, Option<KafkaError>) {
+    let mut records = Vec::with_capacity(polled.len());
+    for one in polled {
+        match one {
+            Ok(record) => records.push(record),
+            Err(
+                error @ (KafkaError::MessageConsumptionFatal(_)
+                | KafkaError::MessageConsumption(
+                    Code::Fatal | Code::BadCompression | Code::BadMessage | Code::NotImplemented,
+                )),
+            ) => return (records, Some(error)),
+            Err(_) => {}
+        }
+    }
+    (records, None)
+}
+
+fn mark_stored(consumer: &Consumer, records: &[BorrowedMessage<'_>]) {
+    let mut last = BTreeMap::new();
+    for record in records {
+        last.insert((record.partition(), record.topic()), record);
+    }
+    for record in last.into_values() {
+        if let Err(error) = consumer.store_offset_from_message(record) {
+            tracing::debug!(%error, "a partition is gone: its next owner receives this batch again");
+        }
+    }
+}

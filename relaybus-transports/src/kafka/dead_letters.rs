@@ -1,0 +1,187 @@
+//! What becomes of a record that can never be stored. Its offset moves only when that has succeeded.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::future::Future;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use rdkafka::Message as _;
+use rdkafka::message::{BorrowedHeaders, BorrowedMessage, Header};
+use relaybus::codec::Message;
+use relaybus::{BoxError, Error, Result};
+
+use super::error::{callback_failed, check_topic, refused};
+use super::message::{Record, message_of};
+use super::producer::{Producer, answer};
+use crate::shared::invalid::Invalid;
+
+/// What becomes of a record that is no event, or whose event the inbox refuses for good.
+///
+/// A copy or a callback that fails is repeated until it succeeds, and the consumer waits for it. After a
+/// crash it may be repeated although it succeeded.
+#[derive(Clone)]
+pub struct OnInvalid(Policy);
+
+#[derive(Clone)]
+enum Policy {
+    Copy(Arc<dyn Fn(&str) -> String + Send + Sync>),
+    Call(Arc<Callback>),
+    Skip,
+}
+
+type Callback = dyn Fn(InvalidMessage) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync;
+
+/// A record that can never be stored, and why.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct InvalidMessage {
+    /// The record, with its topic and position.
+    pub message: Message<'static>,
+    /// What is wrong with it.
+    pub reason: String,
+    /// The code of the error, such as `RELAYBUS_KAFKA_INVALID_MESSAGE`.
+    pub code: &'static str,
+}
+
+impl OnInvalid {
+    /// Copies it to the topic `<topic>.dead`, with headers that say why and where from.
+    #[must_use]
+    pub fn dead_letter() -> Self {
+        Self::dead_letter_by(|topic| format!("{topic}.dead"))
+    }
+
+    /// Copies it to this topic, wherever it came from.
+    pub fn dead_letter_to(topic: impl Into<String>) -> Self {
+        let topic = topic.into();
+        Self::dead_letter_by(move |_| topic.clone())
+    }
+
+    /// Copies it to the topic that `name` gives for its own. That is asked once, at the start.
+    pub fn dead_letter_by(name: impl Fn(&str) -> String + Send + Sync + 'static) -> Self {
+        Self(Policy::Copy(Arc::new(name)))
+    }
+
+    /// Hands it to `callback`, and drops it when that returns `Ok`.
+    pub fn call<F>(callback: impl Fn(InvalidMessage) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), BoxError>> + Send + 'static,
+    {
+        Self(Policy::Call(Arc::new(move |invalid| {
+            callback(invalid).boxed()
+        })))
+    }
+
+    /// Drops it, with a warning in the log.
+    #[must_use]
+    pub fn skip() -> Self {
+        Self(Policy::Skip)
+    }
+}
+
+impl fmt::Debug for OnInvalid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self.0 {
+            Policy::Copy(_) => "dead letter",
+            Policy::Call(_) => "callback",
+            Policy::Skip => "skip",
+        })
+    }
+}
+
+/// The policy, applied to the topics of a subscription.
+pub(super) struct DeadLetters {
+    policy: OnInvalid,
+    /// For each topic, where its copies go.
+    targets: HashMap<String, String>,
+}
+
+impl DeadLetters {
+    pub(super) fn new(policy: &OnInvalid, topics: &[String]) -> Result<Self> {
+        let mut targets = HashMap::new();
+        if let Policy::Copy(name) = &policy.0 {
+            for topic in topics {
+                let target = name(topic);
+                check_topic(&target)?;
+                if topics.contains(&target) {
+                    return Err(Error::configuration(format!(
+                        "the subscription reads `{target}`, where it puts the dead letters of `{topic}`, which is a loop: read it with another transport"
+                    )));
+                }
+                targets.insert(topic.clone(), target);
+            }
+        }
+        Ok(Self {
+            policy: policy.clone(),
+            targets,
+        })
+    }
+
+    /// One attempt to do with the record what the policy says.
+    pub(super) async fn put_aside(
+        &self,
+        record: &BorrowedMessage<'_>,
+        why: &Invalid,
+        producer: &Producer,
+    ) -> Result<()> {
+        if let Some(target) = self.targets.get(record.topic()) {
+            let sent =
+                async { answer(&mut producer.queue(|| copy_of(record, why, target)).await?).await };
+            sent.await.map_err(|code| refused(target, code))?;
+        } else if let Policy::Call(callback) = &self.policy.0 {
+            let invalid = InvalidMessage {
+                message: message_of(record).into_owned(),
+                reason: why.reason.clone(),
+                code: why.class.code,
+            };
+            let called = AssertUnwindSafe(async { callback(invalid).await })
+                .catch_unwind()
+                .await;
+            called
+                .map_err(|_| callback_failed("it panicked"))?
+                .map_err(callback_failed)?;
+        }
+        tracing::warn!(
+            topic = record.topic(),
+            partition = record.partition(),
+            offset = record.offset(),
+            error_name = why.class.name,
+            code = why.class.code,
+            reason = why.reason,
+            policy = ?self.policy,
+            "a record can never be stored, and was put aside"
+        );
+        Ok(())
+    }
+}
+
+fn copy_of<'m>(record: &'m BorrowedMessage<'_>, why: &Invalid, topic: &'m str) -> Record<'m> {
+    let mut headers = record
+        .headers()
+        .map(BorrowedHeaders::detach)
+        .unwrap_or_default();
+    for (key, value) in [
+        ("relaybus-invalid-reason", why.reason.as_str()),
+        ("relaybus-source-topic", record.topic()),
+        ("relaybus-source-partition", &record.partition().to_string()),
+        ("relaybus-source-offset", &record.offset().to_string()),
+        ("relaybus-error-name", why.class.name),
+        ("relaybus-error-code", why.class.code),
+    ] {
+        headers = headers.insert(Header {
+            key,
+            value: Some(value),
+        });
+    }
+    Record {
+        topic,
+        partition: None,
+        key: record.key(),
+        payload: record.payload(),
+        // With the time of an old record, retention could delete the copy at once.
+        timestamp: None,
+        headers: Some(headers),
+    }
+}

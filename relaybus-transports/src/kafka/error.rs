@@ -1,0 +1,112 @@
+//! The errors of the Kafka transport, with their codes. Only `unencodable` buries an event.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
+use relaybus::Error;
+
+use crate::shared::invalid::ErrorClass;
+
+pub(super) const INVALID_MESSAGE: ErrorClass = ErrorClass {
+    name: "InvalidKafkaMessageError",
+    code: "RELAYBUS_KAFKA_INVALID_MESSAGE",
+};
+
+pub(super) fn unencodable(topic: &str, reason: impl Display) -> Error {
+    Error::Transport {
+        message: format!("the event cannot be written to the topic `{topic}`: {reason}"),
+        code: "RELAYBUS_KAFKA_UNENCODABLE_EVENT",
+        retryable: false,
+        source: None,
+    }
+}
+
+/// The broker has refused this very record, which has `bytes`.
+pub(super) fn refused_for_good(topic: &str, code: Code, bytes: usize) -> Error {
+    let advice = advice(code);
+    unencodable(
+        topic,
+        format!("Kafka refuses its record of {bytes} bytes with `{code:?}`: {advice}"),
+    )
+}
+
+pub(super) fn refused(topic: &str, code: Code) -> Error {
+    let message = format!(
+        "Kafka refuses a record for the topic `{topic}` with `{code:?}`: {}",
+        advice(code)
+    );
+    retryable("RELAYBUS_KAFKA_PUBLISH_REJECTED", message)
+}
+
+fn advice(code: Code) -> &'static str {
+    match code {
+        Code::UnknownTopic | Code::UnknownTopicOrPartition | Code::UnknownPartition => {
+            "create the topic"
+        }
+        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => {
+            "give this user the right to write to it"
+        }
+        Code::MessageSizeTooLarge => "raise the topic's `max.message.bytes`",
+        Code::MessageBatchTooLarge => "raise the topic's `segment.bytes`",
+        Code::InvalidRecord => {
+            "check what the topic asks of records, such as a key if it is compacted"
+        }
+        Code::InvalidTimestamp => {
+            "check the event's time against the topic's `message.timestamp.*` settings"
+        }
+        _ => "see the broker's log if it goes on",
+    }
+}
+
+pub(super) fn publish_timeout(topic: &str, limit: Duration, cause: &str) -> Error {
+    let message =
+        format!("Kafka did not confirm a record for the topic `{topic}` within {limit:?}: {cause}");
+    retryable("RELAYBUS_KAFKA_PUBLISH_TIMEOUT", message)
+}
+
+pub(super) fn join_timeout(group: &str, limit: Duration, cause: &str) -> Error {
+    let message =
+        format!("the consumer did not join the group `{group}` within {limit:?}: {cause}");
+    retryable("RELAYBUS_KAFKA_GROUP_JOIN_TIMEOUT", message)
+}
+
+pub(super) fn closed() -> Error {
+    let message = "the Kafka transport is closed: build a new one".to_owned();
+    retryable("RELAYBUS_KAFKA_TRANSPORT_CLOSED", message)
+}
+
+pub(super) fn callback_failed(cause: impl Display) -> Error {
+    let message = format!("the callback for invalid messages failed: {cause}");
+    retryable("RELAYBUS_KAFKA_HANDLER_FAILED", message)
+}
+
+fn retryable(code: &'static str, message: String) -> Error {
+    Error::Transport {
+        message,
+        code,
+        retryable: true,
+        source: None,
+    }
+}
+
+/// The client's error is not kept as the source: it has the setting's value, which may be a secret.
+pub(super) fn unusable(error: KafkaError) -> Error {
+    Error::configuration(match error {
+        KafkaError::ClientConfig(_, why, name, _) => {
+            format!("the Kafka client refuses the setting `{name}`: {why}")
+        }
+        other => format!("the Kafka client cannot work with its settings: {other}"),
+    })
+}
+
+/// Refuses what is no name of a topic. The client would take some as patterns, and panic on others.
+pub(super) fn check_topic(name: &str) -> Result<(), Error> {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if name.len() > 249 || matches!(name, "" | "." | "..") || !name.bytes().all(is_legal) {
+        return Err(Error::configuration(format!(
+            "`{name}` cannot be a topic of Kafka: use up to 249 letters, digits, dots, dashes and underscores"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! What the clients say about the cluster: it goes to the log, into errors and into readiness.
+//!
+//! A client reports when a connection fails, and never when one is back. So an error raises a doubt,
+//! and `connection.rs` asks the cluster until it answers. A healthy cluster is not asked at all.
+
+use std::sync::{Arc, Mutex};
+
+use rdkafka::ClientContext;
+use rdkafka::config::RDKafkaLogLevel as Level;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
+use tokio::sync::{Notify, watch};
+
+use crate::shared::background::lock;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Reach {
+    Unknown,
+    Up,
+    Down,
+    /// The login or the TLS handshake failed, for this reason.
+    Rejected(String),
+}
+
+/// Clones share the state.
+#[derive(Clone)]
+pub(super) struct Health {
+    transport: Arc<str>,
+    pub(super) reach: watch::Sender<Reach>,
+    pub(super) doubt: Arc<Notify>,
+    last_error: Arc<Mutex<Option<String>>>,
+}
+
+impl Health {
+    pub(super) fn new(transport: &str) -> Self {
+        Self {
+            transport: transport.into(),
+            reach: watch::Sender::new(Reach::Unknown),
+            doubt: Arc::default(),
+            last_error: Arc::default(),
+        }
+    }
+
+    pub(super) fn is_up(&self) -> bool {
+        *self.reach.borrow() == Reach::Up
+    }
+
+    pub(super) fn answered(&self) {
+        if self.reach.send_replace(Reach::Up) != Reach::Up {
+            *lock(&self.last_error) = None;
+            tracing::info!(transport = %self.transport, "connected to Kafka");
+        }
+    }
+
+    /// A rejection stays: it says more.
+    pub(super) fn unreachable(&self) {
+        self.reach.send_modify(|reach| {
+            if !matches!(reach, Reach::Rejected(_)) {
+                *reach = Reach::Down;
+            }
+        });
+    }
+
+    /// The likely cause of a timeout.
+    pub(super) fn cause(&self) -> String {
+        match &*lock(&self.last_error) {
+            Some(error) => format!("the client's last error was `{error}`"),
+            None => "check that the brokers run and can be reached".to_owned(),
+        }
+    }
+}
+
+impl ClientContext for Health {
+    fn log(&self, level: Level, facility: &str, text: &str) {
+        // Failures come to `error` too, and the warnings about settings are about ours.
+        let is_known = matches!(facility, "FAIL" | "FATAL" | "CONFWARN");
+        if is_known || matches!(level, Level::Notice | Level::Info | Level::Debug) {
+            tracing::debug!(transport = %self.transport, facility, "{text}");
+        } else {
+            tracing::warn!(transport = %self.transport, facility, "{text}");
+        }
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        let code = error.rdkafka_error_code().unwrap_or(Code::Unknown);
+        if code != Code::AllBrokersDown {
+            let before = lock(&self.last_error).replace(reason.to_owned());
+            if before.as_deref() != Some(reason) {
+                tracing::warn!(transport = %self.transport, ?code, "{reason}");
+            }
+        }
+        match code {
+            Code::AllBrokersDown => self.unreachable(),
+            Code::Authentication | Code::SSL if !self.is_up() => {
+                self.reach.send_replace(Reach::Rejected(reason.to_owned()));
+            }
+            // These are answers of the cluster.
+            Code::UnknownTopicOrPartition
+            | Code::TopicAuthorizationFailed
+            | Code::GroupAuthorizationFailed => return,
+            _ => {}
+        }
+        self.doubt.notify_one();
+    }
+}

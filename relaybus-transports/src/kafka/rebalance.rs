@@ -1,0 +1,150 @@
+//! The consumer as a member of its group: taking partitions, and giving them up.
+//!
+//! The client calls back inside a poll, so a revocation can come while a batch is being gathered. It is
+//! then put off until that batch is stored. Giving a partition up commits its offset, and the next
+//! owner begins behind the batch.
+
+use std::sync::Mutex;
+
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::{
+    BaseConsumer, Consumer, ConsumerContext, RebalanceProtocol, StreamConsumer,
+};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::types::RDKafkaRespErr;
+use rdkafka::{ClientContext, TopicPartitionList};
+use tokio::sync::watch;
+
+use super::health::Health;
+use crate::shared::background::lock;
+
+/// How a subscription is doing.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Status {
+    pub(super) has_joined: bool,
+    /// The batch in hand cannot be stored or put aside for now.
+    pub(super) is_stalled: bool,
+    /// What the broker has forbidden since the consumer last joined.
+    pub(super) forbidden: Option<String>,
+}
+
+pub(super) struct Member {
+    health: Health,
+    /// `None` once it is leaving: a successor may be there before it has left.
+    status: Mutex<Option<watch::Sender<Status>>>,
+    /// While a batch is in hand: the revocations that wait for it.
+    put_off: Mutex<Option<Vec<TopicPartitionList>>>,
+}
+
+impl Member {
+    pub(super) fn new(health: Health, status: watch::Sender<Status>) -> Self {
+        Self {
+            health,
+            status: Mutex::new(Some(status)),
+            put_off: Mutex::default(),
+        }
+    }
+
+    pub(super) fn leave(&self) {
+        self.report(|status| status.has_joined = false);
+        *lock(&self.status) = None;
+    }
+
+    fn report(&self, change: impl FnOnce(&mut Status)) {
+        if let Some(status) = &*lock(&self.status) {
+            status.send_modify(change);
+        }
+    }
+
+    fn take(&self, consumer: &impl Consumer<Self>, partitions: &TopicPartitionList) {
+        let taken = if is_cooperative(consumer) {
+            consumer.incremental_assign(partitions)
+        } else {
+            consumer.assign(partitions)
+        };
+        self.report(|status| (status.has_joined, status.forbidden) = (taken.is_ok(), None));
+        log("took", partitions, taken);
+    }
+
+    fn give_up(&self, consumer: &impl Consumer<Self>, partitions: &TopicPartitionList) {
+        let is_cooperative = is_cooperative(consumer);
+        if !is_cooperative || consumer.assignment_lost() {
+            self.report(|status| status.has_joined = false);
+        }
+        let given = if is_cooperative {
+            consumer.incremental_unassign(partitions)
+        } else {
+            consumer.unassign()
+        };
+        log("gave up", partitions, given);
+    }
+}
+
+fn is_cooperative(consumer: &impl Consumer<Member>) -> bool {
+    matches!(
+        consumer.rebalance_protocol(),
+        RebalanceProtocol::Cooperative
+    )
+}
+
+fn log(done: &str, partitions: &TopicPartitionList, outcome: KafkaResult<()>) {
+    match outcome {
+        Ok(()) => tracing::info!(
+            count = partitions.count(),
+            "the Kafka consumer {done} partitions"
+        ),
+        Err(error) => tracing::warn!(%error, "the Kafka consumer could not follow a rebalance"),
+    }
+}
+
+/// Puts revocations off until it is dropped.
+pub(super) struct InHand<'c>(&'c StreamConsumer<Member>);
+
+impl<'c> InHand<'c> {
+    pub(super) fn new(consumer: &'c StreamConsumer<Member>) -> Self {
+        *lock(&consumer.context().put_off) = Some(Vec::new());
+        Self(consumer)
+    }
+}
+
+impl Drop for InHand<'_> {
+    fn drop(&mut self) {
+        let member = self.0.context();
+        let revoked = lock(&member.put_off).take();
+        for partitions in revoked.iter().flatten() {
+            member.give_up(self.0, partitions);
+        }
+    }
+}
+
+impl ConsumerContext for Member {
+    fn rebalance(
+        &self,
+        consumer: &BaseConsumer<Self>,
+        what: RDKafkaRespErr,
+        partitions: &mut TopicPartitionList,
+    ) {
+        if what == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
+            self.take(consumer, partitions);
+        } else if let Some(put_off) = &mut *lock(&self.put_off) {
+            put_off.push(partitions.clone());
+        } else {
+            self.give_up(consumer, partitions);
+        }
+    }
+}
+
+impl ClientContext for Member {
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
+        self.health.log(level, facility, text);
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        if let Some(Code::GroupAuthorizationFailed | Code::TopicAuthorizationFailed) =
+            error.rdkafka_error_code()
+        {
+            self.report(|status| status.forbidden = Some(reason.to_owned()));
+        }
+        self.health.error(error, reason);
+    }
+}

@@ -1,0 +1,228 @@
+//! Sending a run: consecutive events of one key.
+//!
+//! **No event first appears in the log before one that stands ahead of it in its run, and none is buried
+//! for the fault of another.** What threatens that:
+//!
+//! - *A batch is refused, and the next one is queued.* The gapless producer stops there. Each send that
+//!   waited in it goes on with a new producer, from its own first unconfirmed event.
+//! - *A batch is refused, and the next one is on the wire.* The broker refuses that for its sequence
+//!   number, but only if it knows the producer in that partition: from a stranger it takes any number.
+//!   So the first record of a run is confirmed before the others are queued in the same producer.
+//! - *A refusal names every record of its batch.* A record is buried only when it was refused alone.
+//!   One that is larger than the topic's batches goes alone from the start, and stops no producer.
+//! - *A retry finds records of its earlier attempt queued,* perhaps in another producer. It waits for
+//!   their answers before it queues anything behind them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use rdkafka::error::RDKafkaErrorCode as Code;
+use relaybus::codec::{Binding, Message};
+use relaybus::transport::SendRequest;
+use relaybus::{Envelope, Result};
+
+use super::connection::{Connection, Way};
+use super::error::{closed, publish_timeout, refused, refused_for_good, unencodable};
+use super::message::record_of;
+use super::pending::Awaited;
+use super::producer::Producer;
+use super::settings::LARGEST_RECORD;
+use super::size::size_of_record;
+use super::topic::Topic;
+use crate::shared::background::within;
+
+pub(super) async fn publish(connection: &Arc<Connection>, request: SendRequest<'_>) -> Result<()> {
+    // Counted first: a close either waits for this send, or is seen by it.
+    let _working = connection.life.work.one_more();
+    connection.begin()?;
+    let topic = connection.topic(request.destination)?;
+    let mut run = Run {
+        connection,
+        topic: &topic,
+        request,
+        rest: request.events,
+        known: None,
+        is_suspect: false,
+    };
+    let limit = connection.options.publish_timeout;
+    let sent = connection
+        .life
+        .ended
+        .run_until_cancelled(within(limit, run.send()))
+        .await;
+    sent.ok_or_else(closed)?.unwrap_or_else(|| {
+        connection.health.doubt.notify_one();
+        Err(publish_timeout(
+            request.destination,
+            limit,
+            &connection.health.cause(),
+        ))
+    })
+}
+
+struct Run<'a> {
+    connection: &'a Arc<Connection>,
+    topic: &'a Arc<Topic>,
+    request: SendRequest<'a>,
+    /// The events that are not confirmed.
+    rest: &'a [&'a Envelope],
+    /// The producer that has had a record of this run confirmed, so the key's partition knows it.
+    known: Option<Arc<Producer>>,
+    /// The next event was in a batch that was refused.
+    is_suspect: bool,
+}
+
+/// An event, ready to be queued.
+struct Encoded<'a> {
+    event: &'a Envelope,
+    message: Message<'a>,
+    bytes: usize,
+}
+
+impl<'a> Run<'a> {
+    async fn send(&mut self) -> Result<()> {
+        while let Some(&event) = self.rest.first() {
+            if let Some(delivery) = self.topic.pending.take(event) {
+                let mut awaited = Awaited::new(&self.topic.pending);
+                awaited.push(event, delivery);
+                // An old refusal may be out of date: the event is then sent anew.
+                if self.confirm(awaited).await.is_ok() {
+                    continue;
+                }
+            }
+            let next = self.encode(event)?;
+            match self.way_of(&next).await {
+                Way::Alone => self.send_alone(&next).await?,
+                Way::Batched(bytes) => self.send_batched(&next, bytes).await?,
+            }
+        }
+        Ok(())
+    }
+
+    fn encode(&self, event: &'a Envelope) -> Result<Encoded<'a>> {
+        let topic = self.request.destination;
+        let message = self.connection.wire.encode(event, Binding::Kafka);
+        let message = message.map_err(|refusal| unencodable(topic, refusal))?;
+        let bytes = size_of_record(&message);
+        if bytes > LARGEST_RECORD {
+            return Err(unencodable(
+                topic,
+                format!("it has {bytes} bytes, and {LARGEST_RECORD} are the most"),
+            ));
+        }
+        if message.timestamp.is_some_and(|time| time.as_millis() <= 0) {
+            return Err(unencodable(
+                topic,
+                "a record's timestamp must lie after the start of 1970",
+            ));
+        }
+        Ok(Encoded {
+            event,
+            message,
+            bytes,
+        })
+    }
+
+    async fn way_of(&self, next: &Encoded<'_>) -> Way {
+        // A topic that goes on refusing would stop the producer of the other topics at every retry.
+        let is_doubtful = self.is_suspect || self.topic.is_refusing.load(Relaxed);
+        if is_doubtful || self.connection.options.producer.is_some() {
+            return Way::Alone;
+        }
+        match self.topic.batch_bytes().await {
+            bytes if next.bytes <= bytes => Way::Batched(bytes),
+            _ => Way::Alone,
+        }
+    }
+
+    async fn send_alone(&mut self, next: &Encoded<'a>) -> Result<()> {
+        let producer = self.connection.producer(Way::Alone)?;
+        let Err(code) = self.send_through(&producer, next, None).await else {
+            self.topic.is_refusing.store(false, Relaxed);
+            return Ok(());
+        };
+        let options = &self.connection.options;
+        let is_final = match options.producer {
+            // The application's producer makes batches as it likes.
+            Some(_) => is_about_size(code) && next.bytes > options.max_record_bytes,
+            None => {
+                is_about_size(code) || matches!(code, Code::InvalidRecord | Code::InvalidTimestamp)
+            }
+        };
+        Err(if is_final {
+            refused_for_good(self.request.destination, code, next.bytes)
+        } else {
+            refused(self.request.destination, producer.stopped().unwrap_or(code))
+        })
+    }
+
+    /// `Ok` also when events are left that can be tried again at once.
+    async fn send_batched(&mut self, next: &Encoded<'a>, bytes: usize) -> Result<()> {
+        let name = self.request.destination;
+        let producer = self.connection.producer(Way::Batched(bytes))?;
+        let is_known = self
+            .known
+            .as_ref()
+            .is_some_and(|known| Arc::ptr_eq(known, &producer));
+        let Err(code) = self
+            .send_through(&producer, next, is_known.then_some(bytes))
+            .await
+        else {
+            self.known = Some(producer);
+            return Ok(());
+        };
+        let Some(cause) = producer.stopped() else {
+            return Err(refused(name, code));
+        };
+        let is_bystander = matches!(code, Code::PurgeQueue | Code::PurgeInflight | Code::Fatal);
+        if !is_bystander || cause != Code::GaplessGuarantee {
+            self.is_suspect = true;
+            self.topic.is_refusing.store(true, Relaxed);
+        }
+        if is_about_size(code) && self.topic.forget_size(bytes) {
+            self.connection.measure(name, self.topic, bytes / 2);
+        }
+        Ok(())
+    }
+
+    /// Sends the next event and, with `followers_up_to`, those behind it that have at most so many
+    /// bytes. A follower that cannot be queued ends the stretch, and is dealt with when it is the next.
+    async fn send_through(
+        &mut self,
+        producer: &Producer,
+        next: &Encoded<'a>,
+        followers_up_to: Option<usize>,
+    ) -> Result<(), Code> {
+        let name = self.request.destination;
+        let mut awaited = Awaited::new(&self.topic.pending);
+        awaited.push(
+            next.event,
+            producer.queue(|| record_of(name, &next.message)).await?,
+        );
+        let followers = self.rest.iter().skip(1).map_while(|&event| {
+            let limit = followers_up_to?;
+            let follower = self.encode(event).ok().filter(|one| one.bytes <= limit)?;
+            Some((
+                event,
+                producer.offer(record_of(name, &follower.message)).ok()?,
+            ))
+        });
+        followers.for_each(|(event, delivery)| awaited.push(event, delivery));
+        self.confirm(awaited).await
+    }
+
+    /// Confirms records as the broker does, up to the first that it refuses.
+    async fn confirm(&mut self, mut awaited: Awaited<'_>) -> Result<(), Code> {
+        while let Some(answer) = awaited.next().await {
+            answer?;
+            self.request.confirm(1);
+            self.rest = &self.rest[1..];
+            self.is_suspect = false;
+        }
+        Ok(())
+    }
+}
+
+fn is_about_size(code: Code) -> bool {
+    matches!(code, Code::MessageSizeTooLarge | Code::MessageBatchTooLarge)
+}

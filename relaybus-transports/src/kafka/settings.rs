@@ -1,0 +1,200 @@
+//! The settings of librdkafka, in three layers: our defaults, the user's, and those that the guarantees
+//! stand on.
+
+use rdkafka::ClientConfig;
+use relaybus::Result;
+
+use super::error::unusable;
+
+/// A larger record is not offered to the broker, which hangs up on a request of 100 MiB without a reason.
+pub(super) const LARGEST_RECORD: usize = 64 << 20;
+
+type Layer<'a> = &'a [(&'a str, &'a str)];
+
+const CLIENT_DEFAULTS: Layer<'_> = &[
+    ("client.id", "relaybus"),
+    ("reconnect.backoff.ms", "50"),
+    ("reconnect.backoff.max.ms", "1000"),
+    ("socket.keepalive.enable", "true"),
+    // A topic that is made later is found soon, and a missing one is reported soon.
+    ("topic.metadata.refresh.interval.ms", "5000"),
+    ("topic.metadata.propagation.max.ms", "1000"),
+    // Else it would be three intervals.
+    ("metadata.max.age.ms", "900000"),
+];
+
+const PRODUCER_DEFAULTS: Layer<'_> = &[
+    ("linger.ms", "1"),
+    // Java's. The client's own default puts a key into another partition.
+    ("partitioner", "murmur2_random"),
+];
+
+const PRODUCER_FIXED: Layer<'_> = &[
+    ("acks", "all"),
+    ("enable.idempotence", "true"),
+    ("enable.gapless.guarantee", "true"),
+    // A record that the client gives up would leave a gap in its key.
+    ("message.timeout.ms", "0"),
+    ("retries", "2147483647"),
+    ("delivery.report.only.error", "false"),
+    // Sizes are for the broker to judge.
+    ("message.max.bytes", "100000000"),
+];
+
+const CONSUMER_DEFAULTS: Layer<'_> = &[
+    ("auto.commit.interval.ms", "1000"),
+    // Else fetching pauses for a second whenever the local queue was full.
+    ("fetch.queue.backoff.ms", "10"),
+];
+
+/// The client refuses these with `group.protocol=consumer`, where they are the broker's.
+const CLASSIC_GROUP_DEFAULTS: Layer<'_> = &[
+    ("partition.assignment.strategy", "cooperative-sticky"),
+    ("session.timeout.ms", "30000"),
+];
+
+const CONSUMER_FIXED: Layer<'_> = &[
+    // The client commits in the background, and only what we have marked as stored.
+    ("enable.auto.commit", "true"),
+    ("enable.auto.offset.store", "false"),
+    ("enable.partition.eof", "false"),
+];
+
+/// Other names of settings that we make. The client applies settings in no order, so with both names
+/// chance would decide.
+const ALIASES: Layer<'_> = &[
+    ("metadata.broker.list", "bootstrap.servers"),
+    ("max.in.flight.requests.per.connection", "max.in.flight"),
+    ("sasl.mechanisms", "sasl.mechanism"),
+    ("queue.buffering.max.ms", "linger.ms"),
+    ("message.send.max.retries", "retries"),
+    ("request.required.acks", "acks"),
+    ("delivery.timeout.ms", "message.timeout.ms"),
+];
+
+/// What the user has set. It has secrets, so it is not `Debug`.
+#[derive(Clone, Default)]
+pub(super) struct Settings {
+    pub(super) all: Vec<(String, String)>,
+    pub(super) producer: Vec<(String, String)>,
+    pub(super) consumer: Vec<(String, String)>,
+    pub(super) has_tls: bool,
+    pub(super) has_sasl: bool,
+}
+
+impl Settings {
+    pub(super) fn for_producers(&self, max_in_flight: u8) -> Result<ClientConfig> {
+        let mut config = self.of_user(&self.producer);
+        below(&mut config, PRODUCER_DEFAULTS);
+        above(&mut config, PRODUCER_FIXED);
+        above(
+            &mut config,
+            &[("max.in.flight", &max_in_flight.to_string())],
+        );
+        config.remove("transactional.id");
+        checked(config)
+    }
+
+    pub(super) fn for_consumer(&self, group: &str, start: &str) -> Result<ClientConfig> {
+        let mut config = self.of_user(&self.consumer);
+        below(&mut config, CONSUMER_DEFAULTS);
+        if config.get("group.protocol") != Some("consumer") {
+            below(&mut config, CLASSIC_GROUP_DEFAULTS);
+        }
+        above(&mut config, CONSUMER_FIXED);
+        above(
+            &mut config,
+            &[("group.id", group), ("auto.offset.reset", start)],
+        );
+        checked(config)
+    }
+
+    fn of_user(&self, own: &[(String, String)]) -> ClientConfig {
+        let mut config = ClientConfig::new();
+        for (name, value) in self.all.iter().chain(own) {
+            config.set(usual_name(name), value);
+        }
+        let protocol = match (self.has_sasl, self.has_tls) {
+            (false, false) => "plaintext",
+            (false, true) => "ssl",
+            (true, false) => "sasl_plaintext",
+            (true, true) => "sasl_ssl",
+        };
+        below(&mut config, &[("security.protocol", protocol)]);
+        below(&mut config, CLIENT_DEFAULTS);
+        config.set_log_level(rdkafka::config::RDKafkaLogLevel::Debug);
+        config
+    }
+}
+
+fn usual_name(name: &str) -> &str {
+    // The client takes each setting of topics with this prefix too.
+    let bare = name
+        .strip_prefix("topic.")
+        .filter(|rest| !rest.starts_with("metadata.") && *rest != "blacklist");
+    let name = bare.unwrap_or(name);
+    let alias = ALIASES.iter().find(|(other, _)| *other == name);
+    alias.map_or(name, |(_, usual)| usual)
+}
+
+fn below(config: &mut ClientConfig, defaults: Layer<'_>) {
+    for &(name, value) in defaults {
+        if config.get(name).is_none() {
+            config.set(name, value);
+        }
+    }
+}
+
+fn above(config: &mut ClientConfig, fixed: Layer<'_>) {
+    for &(name, value) in fixed {
+        if config.get(name).is_some_and(|given| given != value) {
+            tracing::warn!(
+                setting = name,
+                value,
+                "the Kafka transport keeps its own value of this setting"
+            );
+        }
+        config.set(name, value);
+    }
+}
+
+fn checked(config: ClientConfig) -> Result<ClientConfig> {
+    config.create_native_config().map_err(unusable)?;
+    Ok(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_name_of_a_setting_takes_a_guarantee_away() {
+        let given = [
+            ("request.required.acks", "0"),
+            ("topic.acks", "1"),
+            ("delivery.timeout.ms", "5"),
+            ("enable.auto.offset.store", "true"),
+            ("queue.buffering.max.ms", "7"),
+        ];
+        let all = given
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into();
+        let settings = Settings {
+            all,
+            ..Settings::default()
+        };
+        // The order in which the client applies them differs from one time to the next.
+        for _ in 0..20 {
+            let native = settings
+                .for_producers(5)
+                .unwrap()
+                .create_native_config()
+                .unwrap();
+            let values =
+                ["acks", "message.timeout.ms", "linger.ms"].map(|name| native.get(name).unwrap());
+            assert_eq!(values, ["-1", "0", "7"]);
+        }
+        let consumer = settings.for_consumer("billing", "earliest").unwrap();
+        assert_eq!(consumer.get("enable.auto.offset.store"), Some("false"));
+    }
+}

@@ -1,0 +1,190 @@
+//! The Kafka transport as the bus sees it.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::BoxFuture;
+use rdkafka::producer::FutureProducer;
+use rdkafka::{ClientConfig, ClientContext};
+use relaybus::transport::{ApplyWireTypes, Inbox, SendRequest, Transport, WireType};
+use relaybus::{Error, Result};
+use tokio::sync::{Mutex, watch};
+
+use super::connection::Connection;
+use super::options::KafkaOptions;
+use super::rebalance::Status;
+use super::{consume, send};
+use crate::shared::background::within;
+
+/// A connection to a Kafka cluster. Clones share it, and dropping the last one disconnects.
+#[derive(Clone)]
+pub struct KafkaTransport(Arc<Inner>);
+
+struct Inner {
+    connection: Arc<Connection>,
+    /// The settings of the consumer, if there is a group. Who subscribes holds the lock.
+    consumer: Mutex<Option<ClientConfig>>,
+    subscription: OnceLock<watch::Receiver<Status>>,
+}
+
+impl KafkaTransport {
+    /// The options of a transport to these brokers: `host:9092,other:9092`.
+    pub fn builder(brokers: impl Into<String>) -> KafkaOptions {
+        KafkaOptions::new(brokers.into())
+    }
+
+    /// The options of a transport that only sends, through the application's
+    /// [producer](KafkaOptions::producer).
+    pub fn with_producer<C: ClientContext + 'static>(producer: FutureProducer<C>) -> KafkaOptions {
+        Self::builder("").producer(producer)
+    }
+
+    /// Whether records reach the inbox: the cluster answers, the consumer is in its group, and no batch
+    /// is held up. A cooperative rebalance does not interrupt that.
+    #[must_use]
+    pub fn is_consuming(&self) -> bool {
+        let is_running = |status: &watch::Receiver<Status>| {
+            let (has_ended, status) = (status.has_changed().is_err(), status.borrow());
+            !has_ended && status.has_joined && !status.is_stalled
+        };
+        self.is_connected() && self.0.subscription.get().is_some_and(is_running)
+    }
+
+    fn is_connected(&self) -> bool {
+        let Connection {
+            health,
+            life,
+            options,
+            ..
+        } = &*self.0.connection;
+        let has_stopped = options
+            .producer
+            .as_ref()
+            .is_some_and(|lent| lent.stopped().is_some());
+        health.is_up() && !life.closing.is_cancelled() && !has_stopped
+    }
+}
+
+impl KafkaOptions {
+    /// Makes the transport. It connects when its bus starts.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` for an option out of range, or a setting that librdkafka does not take.
+    pub fn build(self) -> Result<KafkaTransport> {
+        self.check()?;
+        let start = if self.from_beginning {
+            "earliest"
+        } else {
+            "latest"
+        };
+        let consumer = self
+            .group
+            .as_ref()
+            .map(|group| self.settings.for_consumer(group, start));
+        Ok(KafkaTransport(Arc::new(Inner {
+            consumer: Mutex::new(consumer.transpose()?),
+            connection: Arc::new(Connection::new(self)?),
+            subscription: OnceLock::new(),
+        })))
+    }
+}
+
+impl Transport for KafkaTransport {
+    fn name(&self) -> &str {
+        &self.0.connection.options.name
+    }
+
+    fn system(&self) -> &str {
+        "kafka"
+    }
+
+    fn connect(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.0.connection.connect())
+    }
+
+    fn takes_runs(&self) -> bool {
+        self.0.connection.options.producer.is_none()
+    }
+
+    fn publish<'a>(&'a self, request: SendRequest<'a>) -> BoxFuture<'a, Result<()>> {
+        Box::pin(send::publish(&self.0.connection, request))
+    }
+
+    fn subscribe<'a>(
+        &'a self,
+        destinations: &'a [String],
+        inbox: Inbox,
+    ) -> BoxFuture<'a, Result<()>> {
+        let refusal =
+            |fault| Error::configuration(format!("the Kafka transport `{}` {fault}", self.name()));
+        Box::pin(async move {
+            let config = self.0.consumer.lock().await;
+            let Some(config) = &*config else {
+                return Err(refusal(
+                    "cannot receive without a consumer group: name one with `.group(..)`",
+                ));
+            };
+            if self.0.subscription.get().is_some() {
+                return Err(refusal(
+                    "has a subscription already: list all topics in one `receive_from`",
+                ));
+            }
+            let status =
+                consume::subscribe(&self.0.connection, config, destinations, inbox).await?;
+            self.0.subscription.get_or_init(|| status);
+            Ok(())
+        })
+    }
+
+    fn declare_wire_types(&self, names: &[WireType]) -> Result<ApplyWireTypes> {
+        self.0.connection.wire.declare(self.name(), names)
+    }
+
+    fn is_ready(&self) -> bool {
+        match self.0.subscription.get() {
+            Some(_) => self.is_consuming(),
+            None => self.is_connected(),
+        }
+    }
+
+    fn close(&self) -> BoxFuture<'_, Result<()>> {
+        let connection = &self.0.connection;
+        let in_order = async {
+            connection.life.closing.cancel();
+            connection.life.work.none_left().await;
+            connection.end();
+            connection.life.clients.none_left().await;
+        };
+        Box::pin(async move {
+            if within(connection.options.close_timeout, in_order)
+                .await
+                .is_none()
+            {
+                connection.end();
+                tracing::warn!(
+                    transport = self.name(),
+                    "the Kafka transport was cut off at its `close_timeout`: what is unconfirmed is sent or received again"
+                );
+            }
+            Ok(())
+        })
+    }
+
+    fn force_close(&self) {
+        self.0.connection.end();
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.connection.end();
+    }
+}
+
+impl fmt::Debug for KafkaTransport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("KafkaTransport")
+            .field(&self.0.connection.options)
+            .finish()
+    }
+}
