@@ -15,7 +15,7 @@ use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 
-use futures_util::StreamExt;
+use futures_util::stream::{StreamExt, poll_fn};
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::message::BorrowedMessage;
@@ -126,9 +126,14 @@ impl Subscription {
         let mut stream = consumer.stream();
         loop {
             let mut in_hand = None;
-            let mut noted = stream.by_ref().inspect(|_| {
-                in_hand.get_or_insert_with(|| InHand::new(consumer));
-            });
+            let mut noted = poll_fn(|context| {
+                let next = stream.poll_next_unpin(context);
+                if next.is_ready() {
+                    in_hand.get_or_insert_with(|| InHand::new(consumer));
+                }
+                next
+            })
+            .boxed();
             let polled = self
                 .stop
                 .run_until_cancelled(gather(&mut noted, options.batch_size, bytes_of))

@@ -7,7 +7,9 @@
     reason = "real processes, threads and time; nothing of it runs under virtual time"
 )]
 
+mod certificates;
 pub mod cluster;
+pub mod kafka;
 mod machine;
 pub mod mongodb;
 pub mod pgbouncer;
@@ -18,10 +20,12 @@ mod proxy;
 mod service;
 pub mod tools;
 
+pub use certificates::Certificates;
+pub use kafka::Kafka;
 pub use machine::{Folder, free_port, is_root, listens, run, variable};
 pub use process::Process;
 pub use proxy::Proxy;
 pub use service::{Running, Service, Started};
 
 /// The servers that tests share.
-pub const SERVICES: &[Service] = &[postgres::SERVICE, mongodb::SERVICE];
+pub const SERVICES: &[Service] = &[postgres::SERVICE, mongodb::SERVICE, kafka::SERVICE];

@@ -1,0 +1,273 @@
+//! A Kafka broker: Apache's jars, fetched by Maven and run by the machine's Java. Topics are not
+//! created on first use.
+
+use std::fs;
+use std::io::{Error, Result};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::certificates::Certificates;
+use crate::machine::{Folder, free_port, listens, run};
+use crate::process::Process;
+use crate::proxy::Proxy;
+use crate::service::{Service, Started};
+use crate::{programs, tools};
+
+/// One broker.
+pub const SERVICE: Service = Service {
+    name: "kafka",
+    variable: "RELAYBUS_TEST_KAFKA_BROKERS",
+    start: || Kafka::start().map(|kafka| Started::new(kafka.brokers(), kafka)),
+};
+
+/// The password of every user of a [secured](Kafka::secured) broker.
+pub const PASSWORD: &str = "open-sesame";
+
+const VERSION: &str = "4.4.0";
+const CLUSTER_ID: &str = "cmVsYXlidXMtdGVzdHMtMQ";
+
+/// A running broker. It ends with the value.
+#[derive(Debug)]
+pub struct Kafka {
+    process: Process,
+    proxy: Proxy,
+    ports: Ports,
+    _folder: Folder,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Ports {
+    plain: u16,
+    behind_proxy: u16,
+    controller: u16,
+    sasl: u16,
+    mutual: u16,
+}
+
+#[derive(Clone, Copy)]
+enum Kind<'a> {
+    Open,
+    Secured(&'a Certificates),
+    Second { controller: u16 },
+}
+
+impl Kafka {
+    /// Starts a cluster of one broker, whose id is 1.
+    ///
+    /// # Errors
+    /// When it cannot be installed, or does not start.
+    pub fn start() -> Result<Self> {
+        Self::launch(Kind::Open)
+    }
+
+    /// Starts one that also listens at [`Self::sasl_brokers`] and [`Self::mutual_brokers`].
+    ///
+    /// # Errors
+    /// When it cannot be installed, or does not start.
+    pub fn secured(certificates: &Certificates) -> Result<Self> {
+        Self::launch(Kind::Secured(certificates))
+    }
+
+    /// Starts the broker 2 of this cluster.
+    ///
+    /// # Errors
+    /// When it does not start.
+    pub fn second(&self) -> Result<Self> {
+        Self::launch(Kind::Second {
+            controller: self.ports.controller,
+        })
+    }
+
+    fn launch(kind: Kind<'_>) -> Result<Self> {
+        let folder = Folder::new("kafka")?;
+        let ports = Ports {
+            plain: free_port()?,
+            behind_proxy: free_port()?,
+            controller: match kind {
+                Kind::Second { controller } => controller,
+                Kind::Open | Kind::Secured(_) => free_port()?,
+            },
+            sasl: free_port()?,
+            mutual: free_port()?,
+        };
+        let proxy = Proxy::start(&address(ports.behind_proxy))?;
+        let file = folder.path().join("server.properties");
+        fs::write(&file, properties(kind, ports, proxy.port(), folder.path())?)?;
+
+        let mut format = java("kafka.tools.StorageTool")?;
+        format.args(["format", "-t", CLUSTER_ID, "-c"]).arg(&file);
+        if let Kind::Secured(_) = kind {
+            for bits in [256, 512] {
+                format
+                    .arg("--add-scram")
+                    .arg(format!("SCRAM-SHA-{bits}=[name=admin,password={PASSWORD}]"));
+            }
+        }
+        run(&mut format)?;
+        let mut broker = java("kafka.Kafka")?;
+        broker.arg(file);
+        let mut process = Process::start(broker, folder.path())?;
+        process.wait_until(|| listens(ports.plain) && listens(ports.behind_proxy))?;
+        if let Kind::Secured(_) = kind {
+            process.wait_until(|| listens(ports.sasl) && listens(ports.mutual))?;
+        }
+        Ok(Self {
+            process,
+            proxy,
+            ports,
+            _folder: folder,
+        })
+    }
+
+    /// The address for clients, who may do everything there.
+    pub fn brokers(&self) -> String {
+        address(self.ports.plain)
+    }
+
+    /// The address for clients all of whose connections go through [`Self::proxy`].
+    pub fn proxied_brokers(&self) -> String {
+        address(self.proxy.port())
+    }
+
+    /// The address for SASL over TLS. `admin` may do everything, by `PLAIN` or SCRAM; `guest` logs in by
+    /// `PLAIN` and has the rights that [`Self::acl`] gives.
+    pub fn sasl_brokers(&self) -> String {
+        address(self.ports.sasl)
+    }
+
+    /// The address for TLS with the client's certificate.
+    pub fn mutual_brokers(&self) -> String {
+        address(self.ports.mutual)
+    }
+
+    /// What stands before [`Self::proxied_brokers`].
+    pub fn proxy(&self) -> &Proxy {
+        &self.proxy
+    }
+
+    /// Its process, to be killed or frozen.
+    pub fn process(&mut self) -> &mut Process {
+        &mut self.process
+    }
+
+    /// Kills it if it runs, starts it with its data, and returns when it answers.
+    ///
+    /// # Errors
+    /// When it does not.
+    pub fn restart(&mut self) -> Result<()> {
+        self.process.restart()?;
+        self.process.wait_until(|| listens(self.ports.plain))
+    }
+
+    /// Changes the rights of `guest`: `--add --operation Write --topic orders`.
+    ///
+    /// # Errors
+    /// What Kafka's tool says.
+    pub fn acl(&self, arguments: &str) -> Result<()> {
+        run(java("org.apache.kafka.tools.AclCommand")?
+            .args([
+                "--bootstrap-server",
+                &self.brokers(),
+                "--force",
+                "--allow-principal",
+                "User:guest",
+            ])
+            .args(arguments.split(' ')))
+    }
+}
+
+fn address(port: u16) -> String {
+    format!("127.0.0.1:{port}")
+}
+
+fn properties(kind: Kind<'_>, ports: Ports, proxy: u16, folder: &Path) -> Result<String> {
+    let mut text = include_str!("server.properties").to_owned();
+    let mut direct = format!("PLAIN://{}", address(ports.plain));
+    if let Kind::Secured(certificates) = kind {
+        direct += &format!(
+            ",SASL://{},MUTUAL://{}",
+            address(ports.sasl),
+            address(ports.mutual)
+        );
+        text += &security(certificates, folder)?;
+    }
+    let controller = address(ports.controller);
+    let (id, roles, own) = match kind {
+        Kind::Second { .. } => (2, "broker", String::new()),
+        Kind::Open | Kind::Secured(_) => (
+            1,
+            "broker,controller",
+            format!(",CONTROLLER://{controller}"),
+        ),
+    };
+    // Clients go where the broker says that it is, so it names the proxy.
+    Ok(format!(
+        "{text}node.id={id}\nprocess.roles={roles}\ncontroller.quorum.voters=1@{controller}\n\
+         listeners={direct},PROXIED://{}{own}\nadvertised.listeners={direct},PROXIED://{}\nlog.dirs={}\n",
+        address(ports.behind_proxy),
+        address(proxy),
+        folder.join("data").display()
+    ))
+}
+
+fn security(certificates: &Certificates, folder: &Path) -> Result<String> {
+    let identity = folder.join("identity.pem");
+    let parts = [
+        fs::read(certificates.key("server"))?,
+        fs::read(certificates.certificate("server"))?,
+    ];
+    fs::write(&identity, parts.concat())?;
+    let login = "sasl.jaas.config=org.apache.kafka.common.security";
+    Ok(format!(
+        "ssl.keystore.type=PEM\nssl.keystore.location={}\nssl.truststore.type=PEM\nssl.truststore.location={}\n\
+         listener.name.mutual.ssl.client.auth=required\n\
+         sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512\n\
+         listener.name.sasl.plain.{login}.plain.PlainLoginModule required \
+         user_admin=\"{PASSWORD}\" user_guest=\"{PASSWORD}\";\n\
+         listener.name.sasl.scram-sha-256.{login}.scram.ScramLoginModule required;\n\
+         listener.name.sasl.scram-sha-512.{login}.scram.ScramLoginModule required;\n\
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+         super.users=User:ANONYMOUS;User:admin;User:CN=client\n",
+        identity.display(),
+        certificates.certificate("ca").display()
+    ))
+}
+
+/// A command that runs this class of Kafka, with settings that make Java start fast.
+///
+/// # Errors
+/// When Java or Kafka cannot be installed.
+pub fn java(class: &str) -> Result<Command> {
+    let mut java = Command::new(program("default-jre-headless", "java")?);
+    java.args([
+        "-Xmx512m",
+        "-XX:+UseSerialGC",
+        "-XX:TieredStopAtLevel=1",
+        "-XX:-UsePerfData",
+    ]);
+    java.arg("-cp").arg(install()?.join("libs/*")).arg(class);
+    Ok(java)
+}
+
+fn install() -> Result<PathBuf> {
+    tools::once(&format!("kafka-{VERSION}"), |tool| {
+        let (pom, repository) = (tool.join("pom.xml"), tool.join("repository"));
+        fs::create_dir(tool)?;
+        fs::write(&pom, include_str!("pom.xml"))?;
+        run(Command::new(program("maven", "mvn")?)
+            .args(["--batch-mode", "--quiet", "--strict-checksums", "--file"])
+            .arg(pom)
+            .arg(format!("-Dkafka.version={VERSION}"))
+            .arg(format!("-Dmaven.repo.local={}", repository.display()))
+            .arg(format!("-DoutputDirectory={}", tool.join("libs").display()))
+            .arg("-DincludeScope=runtime")
+            .arg("org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"))?;
+        fs::remove_dir_all(repository)
+    })
+}
+
+fn program(package: &str, name: &str) -> Result<PathBuf> {
+    let otherwise = "run the tests of Kafka elsewhere (`RELAYBUS_TEST_KAFKA_BROKERS` names a broker for most of them)";
+    programs::ensure(package, otherwise, || tools::on_path(name))
+        .map_err(|error| Error::other(error.to_string()))
+}
