@@ -7,13 +7,32 @@
 //! all work has ended.
 
 use std::collections::HashMap;
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::time::{Duration, Instant};
 
-use crate::config::Config;
-use crate::state::State;
-use crate::step::{Next, successors};
+/// A protocol in one configuration.
+pub(crate) trait Model {
+    type State: Hash + Display;
+    type Step: Display;
+
+    fn start(&self) -> Self::State;
+
+    /// Whether all work is done.
+    fn has_ended(&self, state: &Self::State) -> bool;
+
+    /// Adds every step that is possible.
+    fn successors(&self, state: &Self::State, found: &mut Vec<Next<Self::Step, Self::State>>);
+}
+
+/// A step, and where it leads.
+pub(crate) struct Next<Step, State> {
+    pub(crate) step: Step,
+    pub(crate) state: State,
+    /// Whether what is to end may rely on it.
+    pub(crate) helpful: bool,
+    pub(crate) broken: Option<&'static str>,
+}
 
 /// What a search found.
 #[derive(Clone, Debug)]
@@ -48,7 +67,7 @@ pub const STUCK: &str = "nothing is stuck for ever";
 struct Fingerprint(u64, u64);
 
 impl Fingerprint {
-    fn of(state: &State) -> u128 {
+    fn of(state: &impl Hash) -> u128 {
         let mut hasher = Self(0x9e37_79b9_7f4a_7c15, 0xc2b2_ae3d_27d4_eb4f);
         state.hash(&mut hasher);
         (u128::from(fold(hasher.0, 0xd6e8_feb8_6659_fd93)) << 64)
@@ -130,7 +149,7 @@ struct Graph {
 
 impl Graph {
     /// The place of a state, and whether it is new.
-    fn place(&mut self, state: &State, parent: u32) -> (u32, bool) {
+    fn place(&mut self, state: &impl Hash, parent: u32) -> (u32, bool) {
         let next = u32::try_from(self.parents.len()).unwrap_or(u32::MAX);
         let place = *self.index.entry(Fingerprint::of(state)).or_insert(next);
         if place == next {
@@ -176,8 +195,7 @@ impl Graph {
 }
 
 /// Searches a configuration, at most `limit` states of it.
-#[must_use]
-pub fn search(config: &Config, limit: usize) -> Report {
+pub(crate) fn explore(model: &impl Model, name: String, limit: usize) -> Report {
     let began = Instant::now();
     let mut graph = Graph {
         index: HashMap::default(),
@@ -185,7 +203,7 @@ pub fn search(config: &Config, limit: usize) -> Report {
         edges: Vec::new(),
         ended: Vec::new(),
     };
-    let start = State::start(config);
+    let start = model.start();
     graph.place(&start, u32::MAX);
     let (mut level, mut here) = (vec![start], 0_u32);
     let mut next_level = Vec::new();
@@ -194,7 +212,7 @@ pub fn search(config: &Config, limit: usize) -> Report {
     let mut complete = true;
     'search: while !level.is_empty() {
         for state in level.drain(..) {
-            if state.has_ended(config) {
+            if model.has_ended(&state) {
                 graph.ended.push(here);
             } else if graph.parents.len() >= limit {
                 // Not looked at any further: what is behind it is taken for good.
@@ -204,10 +222,10 @@ pub fn search(config: &Config, limit: usize) -> Report {
                 continue;
             }
             found.clear();
-            successors(config, &state, &mut found);
+            model.successors(&state, &mut found);
             for next in found.drain(..) {
                 if let Some(rule) = next.broken {
-                    fault = Some(traced(config, &graph, here, rule, Some(next)));
+                    fault = Some(traced(model, &graph, here, rule, Some(next)));
                     break 'search;
                 }
                 let (place, new) = graph.place(&next.state, here);
@@ -225,10 +243,10 @@ pub fn search(config: &Config, limit: usize) -> Report {
     if fault.is_none() {
         fault = graph
             .first_stuck()
-            .map(|place| traced(config, &graph, place, STUCK, None));
+            .map(|place| traced(model, &graph, place, STUCK, None));
     }
     Report {
-        name: config.name.clone(),
+        name,
         states: graph.parents.len(),
         time: began.elapsed(),
         complete,
@@ -237,12 +255,12 @@ pub fn search(config: &Config, limit: usize) -> Report {
 }
 
 /// The steps to a state, found again from the start, and one more.
-fn traced(
-    config: &Config,
+fn traced<M: Model>(
+    model: &M,
     graph: &Graph,
     to: u32,
     rule: &'static str,
-    last: Option<Next>,
+    last: Option<Next<M::Step, M::State>>,
 ) -> Fault {
     let mut path = vec![to];
     while let Some(&parent) = path
@@ -256,12 +274,13 @@ fn traced(
     }
     path.reverse();
     let mut text = String::new();
-    let mut state = State::start(config);
+    let mut state = model.start();
     let mut steps = path.len() - 1;
     for (number, &place) in path.iter().enumerate().skip(1) {
         let mut found = Vec::new();
-        successors(config, &state, &mut found);
-        let wanted = |next: &Next| graph.index.get(&Fingerprint::of(&next.state)) == Some(&place);
+        model.successors(&state, &mut found);
+        let wanted =
+            |next: &Next<_, _>| graph.index.get(&Fingerprint::of(&next.state)) == Some(&place);
         let Some(next) = found.into_iter().find(wanted) else {
             break;
         };

@@ -1,4 +1,5 @@
-//! An exhaustively searched model of the lease protocol, as the PostgreSQL store has it.
+//! An exhaustively searched model of the lease protocol, as the PostgreSQL store has it. That of
+//! the MongoDB store is in [`mongodb`].
 //!
 //! The model is the protocol with everything else taken away: a few deliveries, lanes, handlers
 //! and workers. A step is what the database does at once (a statement, a commit), or what a
@@ -48,8 +49,10 @@ mod explore;
 mod faults;
 mod invariants;
 mod lanes;
+pub mod mongodb;
 mod mutant;
 mod rank;
+mod search;
 mod show;
 mod sign;
 mod state;
@@ -62,5 +65,6 @@ mod work;
 pub use catches::{Catch, catches, made_up_for};
 pub use config::{Budget, Config, Delivery, Worker};
 pub use configurations::{every, few};
-pub use explore::{Fault, Report, STUCK, search};
+pub use explore::{Fault, Report, STUCK};
 pub use mutant::Mutant;
+pub use search::search;

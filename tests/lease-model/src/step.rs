@@ -54,14 +54,7 @@ impl fmt::Display for Step {
 }
 
 /// A step and the state behind it.
-#[derive(Clone, Debug)]
-pub(crate) struct Next {
-    pub(crate) step: Step,
-    pub(crate) state: State,
-    /// Whether what is to end may rely on it.
-    pub(crate) helpful: bool,
-    pub(crate) broken: Option<&'static str>,
-}
+pub(crate) type Next = crate::explore::Next<Step, State>;
 
 struct Steps<'a> {
     config: &'a Config,

@@ -4,7 +4,9 @@
 //! names contain it. With `--nocapture` the tests print what they searched, and the shortest
 //! trace to each fault.
 
-use relaybus_lease_model::{Config, Mutant, Report, catches, every, few, made_up_for, search};
+use relaybus_lease_model::{
+    Config, Mutant, Report, catches, every, few, made_up_for, mongodb, search,
+};
 
 /// States that are looked at in one configuration at most.
 const MOST: usize = 12_000_000;
@@ -93,5 +95,34 @@ fn what_two_rules_stop_needs_one_of_them() {
             "`{:?}` is in no pair",
             catch.mutants
         );
+    }
+}
+
+#[test]
+fn the_protocol_of_mongodb_holds() {
+    let all = std::env::var("RELAYBUS_MODEL").is_ok_and(|part| part == "all" || part == "mongodb");
+    for config in if all {
+        mongodb::every()
+    } else {
+        mongodb::few()
+    } {
+        let report = config.search(MOST);
+        print(&report);
+        assert!(report.fault.is_none() && report.complete, "{config:?}");
+    }
+}
+
+#[test]
+fn each_rule_of_mongodb_is_needed_and_mends_what_breaks_without_it() {
+    for catch in mongodb::catches() {
+        println!("without {:?}", catch.rules);
+        let report = catch.config.search(MOST);
+        print(&report);
+        assert_eq!(report.fault.map(|fault| fault.rule), Some(catch.promise));
+        for &rule in catch.rules {
+            let report = catch.config.with(rule).search(MOST);
+            print(&report);
+            assert!(report.fault.is_none() && report.complete, "with {rule:?}");
+        }
     }
 }

@@ -1,0 +1,100 @@
+//! The configurations that are searched, and for each rule one that breaks without it.
+
+use super::config::promise::{ALONE, CHARGE, CLAIM, DOUBT, DUE, DURABLE, FENCE, ORDER};
+use super::config::{Config, Rule};
+use crate::explore::STUCK;
+
+/// Searched in seconds.
+#[must_use]
+pub fn few() -> Vec<Config> {
+    let few = [
+        ("kk", "clfh"),
+        ("kk", "plfh"),
+        ("kk", "Tplf"),
+        ("kk", "Tclh"),
+        ("kkk", "clf"),
+        ("u", "cpllh"),
+        ("uo", "clh"),
+        ("klk", "Prc"),
+    ];
+    few.map(|(work, troubles)| Config::new(work, troubles))
+        .into()
+}
+
+/// Searched in a minute.
+#[must_use]
+pub fn every() -> Vec<Config> {
+    let mut all = few();
+    let (one_run, two_runs) = (
+        ["cllfh", "pllf", "cplf", "ppl", "Prclf"],
+        ["clfh", "plh", "plf", "cpf", "Prcl"],
+    );
+    for (work, troubles) in [
+        ("kkk", one_run),
+        ("klk", one_run),
+        ("kku", two_runs),
+        ("kko", two_runs),
+    ] {
+        for troubles in troubles {
+            all.push(Config::new(work, troubles));
+            all.push(Config::new(work, &format!("T{troubles}")));
+        }
+    }
+    all
+}
+
+/// What is left out, and where that shows.
+#[derive(Clone, Debug)]
+pub struct Catch {
+    /// Mostly one; several where each makes up for the others.
+    pub rules: &'static [Rule],
+    /// What is broken without them.
+    pub promise: &'static str,
+    /// The configuration, with the rules left out.
+    pub config: Config,
+}
+
+/// Every rule is in one.
+#[must_use]
+pub fn catches() -> Vec<Catch> {
+    const STALE_LIST: &[Rule] = &[
+        Rule::EveryCommandLists,
+        Rule::TakeoverWithinPairs,
+        Rule::LookAfterMiss,
+    ];
+    let catch = |rules: &'static [Rule], work, troubles, promise| Catch {
+        rules,
+        promise,
+        config: Config {
+            without: rules.to_vec(),
+            watched: Some(promise),
+            ..Config::new(work, troubles)
+        },
+    };
+    vec![
+        catch(&[Rule::AnswersTellPairs], "u", "l", STUCK),
+        catch(&[Rule::ListHasClaims], "u", "fc", CHARGE),
+        catch(&[Rule::WalkStopsAtSettled], "kk", "flc", CHARGE),
+        catch(&STALE_LIST[..2], "u", "lhc", CLAIM),
+        catch(STALE_LIST, "kk", "lhc", ORDER),
+        catch(&[Rule::ClaimsInWrites], "u", "Tp", FENCE),
+        catch(&[Rule::TakeoverCountsUp], "u", "p", FENCE),
+        catch(&[Rule::Numbers], "u", "lc", CLAIM),
+        catch(&[Rule::RecordNeedsDocument], "u", "p", ALONE),
+        catch(&[Rule::UniqueOwner], "u", "", ALONE),
+        catch(&[Rule::RecordBeforeHandOut], "u", "lc", CLAIM),
+        catch(&[Rule::HandLeftOut], "u", "", CLAIM),
+        catch(&[Rule::OrphansStayBusy], "kk", "p", ALONE),
+        catch(&[Rule::LeavingIsMasked], "u", "lh", ALONE),
+        catch(&[Rule::HandBackWhenIdle], "u", "h", ALONE),
+        catch(&[Rule::LocalDeadline], "u", "p", ALONE),
+        catch(&[Rule::NextAfterCompletion], "kk", "", ORDER),
+        catch(&[Rule::CutAtNotDue], "kl", "", DUE),
+        catch(&[Rule::GiveUpOnConflict], "u", "Tp", CLAIM),
+        catch(&[Rule::OnlyHeadsCharged], "kk", "c", CHARGE),
+        catch(&[Rule::KeyCounter], "kk", "P", ORDER),
+        catch(&[Rule::Margin], "u", "p", ALONE),
+        catch(&[Rule::DoubtWaits], "u", "Tl", DOUBT),
+        catch(&[Rule::MajorityReads], "u", "Pr", DURABLE),
+    ]
+}

@@ -1,0 +1,174 @@
+//! What the server does: commands, transactions, takeovers, and the passing of time.
+
+use super::config::{Config, Rule, promise};
+use super::state::{Change, Command, Delivery, Lease, Life, Open, Phase, State};
+
+/// A step under way. Its methods answer `None` where the step is not possible.
+pub(super) struct World<'a> {
+    pub(super) config: &'a Config,
+    pub(super) state: State,
+    pub(super) broken: Option<&'static str>,
+}
+
+pub(super) fn only_if(possible: bool) -> Option<()> {
+    possible.then_some(())
+}
+
+impl World<'_> {
+    pub(super) fn judge(&mut self, promise: &'static str, kept: bool) {
+        if !kept && self.config.watched.is_none_or(|watched| watched == promise) {
+            self.broken = Some(promise);
+        }
+    }
+
+    /// Whether the command found its document.
+    pub(super) fn execute(&mut self, command: Command) -> Option<bool> {
+        match command {
+            Command::Session(change) => self.change(change),
+            Command::Complete { delivery, claims } => {
+                let found = self.finds(delivery, claims)?;
+                if found {
+                    self.state.deliveries[delivery] = Delivery::default();
+                }
+                Some(found)
+            }
+            Command::Settle { failed, run } => {
+                for (delivery, claims) in run.into_iter().enumerate() {
+                    if let Some(claims) = claims
+                        && self.finds(delivery, claims)?
+                    {
+                        self.state.deliveries[delivery].end_claim();
+                        self.state.deliveries[delivery].due &= delivery != failed;
+                    }
+                }
+                Some(true)
+            }
+        }
+    }
+
+    /// Whether a write under these claims matches. It waits for an open transaction.
+    pub(super) fn finds(&mut self, delivery: usize, claims: u8) -> Option<bool> {
+        let document = self.state.deliveries[delivery];
+        only_if(document.open.is_none())?;
+        let blind = !self.config.has(Rule::ClaimsInWrites) && document.life == Life::Pending;
+        self.judge(promise::FENCE, !blind || document.is_under(claims));
+        Some(blind || document.is_under(claims))
+    }
+
+    fn change(&mut self, change: Change) -> Option<bool> {
+        let Some(mut session) = self.state.sessions[change.session].take() else {
+            return Some(false);
+        };
+        let mut others = self.state.sessions.iter().flatten();
+        only_if(
+            others.all(|other| other.pairs & change.take == 0)
+                || !self.config.has(Rule::UniqueOwner),
+        )?;
+        session.pairs = (session.pairs | change.take) & !change.hand_back;
+        session.list = change.list.unwrap_or(session.list);
+        self.state.sessions[change.session] = Some(session);
+        // Numbers would make the states endless. What they do is that an earlier command misses.
+        if self.config.has(Rule::Numbers) {
+            self.state.late.take_if(
+                |late| matches!(late, Command::Session(late) if late.session == change.session),
+            );
+        }
+        Some(true)
+    }
+
+    pub(super) fn arrive_late(&mut self) -> Option<()> {
+        let command = self.state.late.take()?;
+        self.execute(command).map(drop)
+    }
+
+    pub(super) fn take_over(&mut self, session: usize) -> Option<()> {
+        let (config, dead) = (self.config, self.state.sessions[session].take()?);
+        only_if(
+            dead.lease == Lease::Over
+                || (dead.lease == Lease::OverByAFastClock && !config.has(Rule::Margin)),
+        )?;
+        let snapshot = self.state.deliveries;
+        let is_there = |delivery: usize| {
+            dead.list[delivery].is_some() && snapshot[delivery].life == Life::Pending
+        };
+        let is_held = |delivery: usize| dead.list[delivery] == Some(snapshot[delivery].claims);
+        for delivery in config.deliveries().filter(|&delivery| is_there(delivery)) {
+            let owned = dead.pairs & config.pair(delivery) != 0;
+            if (!owned && config.has(Rule::TakeoverWithinPairs))
+                || (!is_held(delivery) && config.has(Rule::ListHasClaims))
+            {
+                continue;
+            }
+            if snapshot[delivery].open.is_some() {
+                only_if(!config.has(Rule::GiveUpOnConflict))?;
+                continue;
+            }
+            let stops =
+                |other| is_there(other) && (is_held(other) || config.has(Rule::WalkStopsAtSettled));
+            if config.before(delivery).any(stops) && config.has(Rule::OnlyHeadsCharged) {
+                self.judge(promise::CHARGE, !snapshot[delivery].ran);
+            } else {
+                self.judge(promise::CHARGE, is_held(delivery) && self.is_next(delivery));
+            }
+            if config.has(Rule::TakeoverCountsUp) {
+                self.state.deliveries[delivery].end_claim();
+            }
+        }
+        Some(())
+    }
+
+    /// Whether all of its key that were committed before it have completed.
+    pub(super) fn is_next(&self, delivery: usize) -> bool {
+        let all = &self.state.deliveries;
+        self.config.key_of(delivery).all(|other| {
+            all[other].life != Life::Pending || all[other].commit >= all[delivery].commit
+        })
+    }
+
+    pub(super) fn publish(&mut self, delivery: usize) -> Option<()> {
+        let all = &mut self.state.deliveries;
+        only_if(all[delivery].life == Life::Unpublished)?;
+        only_if(all.iter().all(|other| other.life != Life::OnPrimary))?;
+        // Who has a lower position and has not committed, has the counter.
+        let overtakes = self
+            .config
+            .before(delivery)
+            .any(|other| all[other].life == Life::Unpublished);
+        only_if(!overtakes || !self.config.has(Rule::KeyCounter))?;
+        all[delivery].commit = all
+            .iter()
+            .map(|other| u8::from(other.life != Life::Unpublished))
+            .sum();
+        all[delivery].life = Life::OnPrimary;
+        Some(())
+    }
+
+    /// A publish reaches a majority, or is rolled back.
+    pub(super) fn decide_publish(&mut self, delivery: usize, life: Life) -> Option<()> {
+        only_if(
+            std::mem::replace(&mut self.state.deliveries[delivery].life, life) == Life::OnPrimary,
+        )
+    }
+
+    pub(super) fn become_due(&mut self, delivery: usize) -> Option<()> {
+        let document = &mut self.state.deliveries[delivery];
+        only_if(document.life == Life::Pending && !std::mem::replace(&mut document.due, true))
+    }
+
+    pub(super) fn abort(&mut self, delivery: usize) -> Option<()> {
+        only_if(self.state.deliveries[delivery].open.take()? != Open::Attended)
+    }
+
+    pub(super) fn commit_late(&mut self, delivery: usize) -> Option<()> {
+        let document = std::mem::take(&mut self.state.deliveries[delivery]);
+        let failed = Some((document.claims, Phase::Failed));
+        self.judge(
+            promise::DOUBT,
+            self.state
+                .workers
+                .iter()
+                .all(|worker| worker.hand[delivery] != failed),
+        );
+        only_if(document.open? == Open::CommitSent)
+    }
+}

@@ -1,0 +1,186 @@
+//! The documents, the workers' memories and the network between them, at one moment.
+
+use std::fmt;
+
+use super::config::Config;
+
+pub(super) const WORKERS: usize = 2;
+const DELIVERIES: usize = 3;
+/// A worker opens a new one after each crash or pause, three times at most.
+pub(super) const SESSIONS: usize = 4 * WORKERS;
+const TROUBLES: [char; 6] = ['c', 'p', 'l', 'f', 'h', 'r'];
+
+/// Some deliveries, each with its claims. Those of a key are a run.
+pub(super) type List = [Option<u8>; DELIVERIES];
+
+/// Everything.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(super) struct State {
+    pub(super) deliveries: [Delivery; DELIVERIES],
+    pub(super) sessions: [Option<Session>; SESSIONS],
+    pub(super) workers: [Worker; WORKERS],
+    /// A command that its sender has given up on, and that may still arrive.
+    pub(super) late: Option<Command>,
+    /// How often each of [`TROUBLES`] may still happen.
+    left: [u8; TROUBLES.len()],
+}
+
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(super) struct Delivery {
+    pub(super) life: Life,
+    pub(super) claims: u8,
+    pub(super) due: bool,
+    /// An open transaction has written its completion: other writes wait, or conflict.
+    pub(super) open: Option<Open>,
+    /// For the judge alone: its place among the commits, and whether it ran under these claims.
+    pub(super) commit: u8,
+    pub(super) ran: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
+pub(super) enum Life {
+    Unpublished,
+    OnPrimary,
+    Pending,
+    #[default]
+    Completed,
+}
+
+#[derive(Clone, Copy, Debug, Hash, PartialEq)]
+pub(super) enum Open {
+    Attended,
+    Abandoned,
+    CommitSent,
+}
+
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(super) struct Session {
+    pub(super) pairs: u8,
+    pub(super) list: List,
+    pub(super) lease: Lease,
+}
+
+#[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
+pub(super) enum Lease {
+    #[default]
+    Running,
+    OverByAFastClock,
+    Over,
+}
+
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(super) struct Worker {
+    pub(super) session: usize,
+    pub(super) past_deadline: bool,
+    pub(super) pairs: u8,
+    pub(super) leaving: u8,
+    /// What a claim has read, and not yet recorded.
+    pub(super) read: List,
+    pub(super) hand: [Option<(u8, Phase)>; DELIVERIES],
+    /// Handlers that still run for a session that is lost.
+    pub(super) orphans: List,
+}
+
+#[derive(Clone, Copy, Debug, Hash, PartialEq)]
+pub(super) enum Phase {
+    Waiting,
+    Running,
+    Succeeded,
+    Failed,
+    Committing,
+    InDoubt,
+}
+
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) enum Command {
+    Session(Change),
+    Complete {
+        delivery: usize,
+        claims: u8,
+    },
+    /// A statement for the failed one, then one for each of the rest of its run.
+    Settle {
+        failed: usize,
+        run: List,
+    },
+}
+
+/// A command on a session's document.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) struct Change {
+    pub(super) session: usize,
+    pub(super) list: Option<List>,
+    pub(super) take: u8,
+    pub(super) hand_back: u8,
+}
+
+impl State {
+    pub(super) fn start(config: &Config) -> Self {
+        let count = |trouble| u8::try_from(config.troubles.matches(trouble).count()).unwrap_or(0);
+        let mut state = Self {
+            left: TROUBLES.map(count),
+            ..Self::default()
+        };
+        let life = if count('P') > 0 {
+            Life::Unpublished
+        } else {
+            Life::Pending
+        };
+        for ((delivery, letter), commit) in state
+            .deliveries
+            .iter_mut()
+            .zip(config.work.chars())
+            .zip(0..)
+        {
+            *delivery = Delivery {
+                life,
+                due: letter != 'l',
+                commit,
+                ..*delivery
+            };
+        }
+        for worker in 0..WORKERS {
+            state.open_session(worker, worker);
+        }
+        state
+    }
+
+    pub(super) fn open_session(&mut self, worker: usize, session: usize) {
+        self.sessions[session] = Some(Session::default());
+        self.workers[worker] = Worker {
+            session,
+            ..Worker::default()
+        };
+    }
+
+    /// Uses a trouble up, if one is left.
+    pub(super) fn spend(&mut self, trouble: char) -> Option<()> {
+        let left = &mut self.left[TROUBLES.iter().position(|&other| other == trouble)?];
+        *left = left.checked_sub(1)?;
+        Some(())
+    }
+}
+
+impl Delivery {
+    pub(super) fn is_under(&self, claims: u8) -> bool {
+        self.life == Life::Pending && self.claims == claims
+    }
+
+    pub(super) fn end_claim(&mut self) {
+        self.claims += 1;
+        self.ran = false;
+    }
+}
+
+impl Worker {
+    pub(super) fn is(&self, delivery: usize, phase: Phase) -> bool {
+        self.hand[delivery].is_some_and(|held| held.1 == phase)
+    }
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{:?}\n{:?}", self.deliveries, self.sessions)?;
+        writeln!(f, "{:?}\nlate: {:?}", self.workers, self.late)
+    }
+}
