@@ -2,5 +2,7 @@
 
 #[cfg(feature = "kafka")]
 pub mod kafka;
+#[cfg(feature = "rabbitmq")]
+pub mod rabbitmq;
 #[cfg(any(feature = "kafka", feature = "rabbitmq"))]
 mod shared;

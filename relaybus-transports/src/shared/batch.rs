@@ -50,6 +50,12 @@ impl Batch {
         batch
     }
 
+    /// The messages that are no events, in their order.
+    #[cfg(feature = "rabbitmq")]
+    pub(crate) fn malformed(&self) -> &[Invalid] {
+        &self.malformed
+    }
+
     /// One attempt to store the events. Gives the messages that can never be stored, in their order.
     /// An error is of the moment and for the whole batch.
     pub(crate) async fn store(&self, inbox: &Inbox) -> Result<Vec<Invalid>> {

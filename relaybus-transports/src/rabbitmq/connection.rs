@@ -1,0 +1,192 @@
+//! One connection to the broker, on a socket that the transport can cut.
+//!
+//! The client can only ask the broker to close, and a broker that is frozen or blocks the connection
+//! never answers. So the socket is opened here and a second handle of it is kept. Shutting that down ends
+//! the client's thread and all its calls, in a handshake too.
+
+use std::io;
+use std::net::{Shutdown, TcpStream};
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_compat::Compat;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use lapin::tcp::OwnedTLSConfig;
+use lapin::uri::{AMQPScheme, AMQPUri};
+use lapin::{AsyncTcpStream, Channel, Connection, ConnectionProperties, Event};
+use relaybus::{BoxError, Error, Result};
+
+use super::error::{cannot, unavailable};
+use crate::shared::background::{lock, pause};
+
+/// Seconds between heartbeats unless the URL says otherwise. A silent broker is noticed after two.
+const HEARTBEAT: u16 = 30;
+/// The client does not tell of every end of a connection.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(super) const REPLY_SUCCESS: u16 = 200;
+
+type FindUrl = dyn Fn() -> BoxFuture<'static, Result<String, BoxError>> + Send + Sync;
+
+#[derive(Clone)]
+pub(super) enum Url {
+    Fixed(String),
+    Asked(Arc<FindUrl>),
+}
+
+/// Where the broker is, and how both sides prove who they are.
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    pub(super) url: Url,
+    pub(super) tls: OwnedTLSConfig,
+}
+
+impl Endpoint {
+    pub(super) fn check(&self) -> Result<()> {
+        match &self.url {
+            Url::Fixed(url) => self.parse(url).map(drop),
+            Url::Asked(_) => Ok(()),
+        }
+    }
+
+    async fn uri(&self) -> Result<AMQPUri> {
+        match &self.url {
+            Url::Fixed(url) => self.parse(url),
+            Url::Asked(find) => match find().await {
+                Ok(url) => self.parse(&url),
+                Err(error) => Err(unavailable(format!(
+                    "cannot get the URL of RabbitMQ ({error})"
+                ))),
+            },
+        }
+    }
+
+    /// No error quotes the URL: it has a password.
+    fn parse(&self, url: &str) -> Result<AMQPUri> {
+        let refuse = |why: &str| Err(Error::configuration(format!("the URL of RabbitMQ {why}")));
+        let Ok(mut uri) = url.parse::<AMQPUri>() else {
+            return refuse(
+                "cannot be read: write `amqp://user:password@host:5672/vhost`, with special characters percent-encoded",
+            );
+        };
+        let has_certificates = self.tls.identity.is_some() || self.tls.cert_chain.is_some();
+        if uri.scheme == AMQPScheme::AMQP && has_certificates {
+            return refuse("is without TLS, and certificates are given: begin it with `amqps://`");
+        }
+        if uri.scheme == AMQPScheme::AMQPS && !cfg!(feature = "rabbitmq-tls") {
+            return refuse("asks for TLS: switch on the feature `rabbitmq-tls`");
+        }
+        // `amqp://host/` names the empty virtual host, which no broker has.
+        if uri.vhost.is_empty() {
+            "/".clone_into(&mut uri.vhost);
+        }
+        uri.query.heartbeat.get_or_insert(HEARTBEAT);
+        Ok(uri)
+    }
+}
+
+/// A connection. Dropping it cuts it.
+pub(super) struct Link {
+    connection: Connection,
+    socket: Socket,
+}
+
+impl Link {
+    /// Connects under a name that the broker's tools show.
+    pub(super) async fn open(endpoint: &Endpoint, name: String) -> Result<Self> {
+        let uri = endpoint.uri().await?;
+        let (host, port) = (&uri.authority.host, uri.authority.port);
+        let what = format!("connect to RabbitMQ at `{host}:{port}`");
+        let link = Self::handshake(uri, &endpoint.tls, name).await;
+        link.map_err(|error| cannot(&what, &error))
+    }
+
+    async fn handshake(uri: AMQPUri, tls: &OwnedTLSConfig, name: String) -> lapin::Result<Self> {
+        let host = uri.authority.host.as_str();
+        let stream = tokio::net::TcpStream::connect((host, uri.authority.port)).await?;
+        stream.set_nodelay(true)?;
+        let socket = Socket(stream.into_std()?);
+        let stream = tokio::net::TcpStream::from_std(socket.0.try_clone()?)?;
+        let mut stream = AsyncTcpStream::Plain(Compat::new(stream));
+        if uri.scheme == AMQPScheme::AMQPS {
+            stream = stream.into_tls(host, tls.as_ref()).await?;
+        }
+        let stream = Mutex::new(Some(stream));
+        let hand_over = move |_, _| {
+            let gone = || io::Error::from(io::ErrorKind::ConnectionAborted).into();
+            std::future::ready(lock(&stream).take().ok_or_else(gone))
+        };
+        let properties = ConnectionProperties::default().with_connection_name(name.into());
+        let runtime = lapin::runtime::default_runtime()?;
+        let connection = Connection::connector(uri, runtime, hand_over, properties).await?;
+        Ok(Self { connection, socket })
+    }
+
+    pub(super) async fn channel(&self) -> lapin::Result<Channel> {
+        self.connection.create_channel().await
+    }
+
+    pub(super) fn is_up(&self) -> bool {
+        self.connection.status().connected()
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.connection.status().blocked()
+    }
+
+    /// The bytes that one frame may have.
+    pub(super) fn frame_max(&self) -> usize {
+        self.connection.configuration().frame_max() as usize
+    }
+
+    /// Resolves when the connection has ended, with the reason. Logs blocks until then.
+    pub(super) async fn lost(&self, transport: &str) -> Error {
+        let mut events = pin!(self.connection.events_listener());
+        while self.is_up() {
+            let event = tokio::select! {
+                Some(event) = events.next() => event,
+                () = pause(LOOK_EVERY) => continue,
+            };
+            match event {
+                Event::ConnectionBlocked(reason) => {
+                    tracing::warn!(transport, reason, "RabbitMQ takes no messages for now");
+                }
+                Event::ConnectionUnblocked => {
+                    tracing::info!(transport, "RabbitMQ takes messages again");
+                }
+                Event::Error(error) if !self.is_up() => {
+                    return unavailable(format!("the connection was lost ({error})"));
+                }
+                _ => {}
+            }
+        }
+        unavailable("the connection was lost")
+    }
+
+    /// Says goodbye, unless the broker is known not to listen. The caller sets the limit of time.
+    pub(super) async fn close(&self) {
+        if !self.is_blocked() {
+            let _ = self.connection.close(REPLY_SUCCESS, "OK".into()).await;
+        }
+    }
+
+    pub(super) fn cut(&self) {
+        self.socket.cut();
+    }
+}
+
+struct Socket(TcpStream);
+
+impl Socket {
+    fn cut(&self) {
+        // It fails when the other side was first.
+        let _ = self.0.shutdown(Shutdown::Both);
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.cut();
+    }
+}

@@ -1,0 +1,98 @@
+//! The copies of a received message that go to a retry queue or to the dead letters.
+
+use std::collections::BTreeMap;
+
+use lapin::BasicProperties;
+use lapin::message::Delivery;
+use lapin::types::{AMQPValue, ShortString};
+use relaybus::clock::Timestamp;
+
+use super::message::{COUNTERS, ROUTING_KEY, number, routing_key, text};
+use crate::shared::invalid::Invalid;
+
+const REDELIVERIES: &str = "x-relaybus-redeliveries";
+/// In milliseconds since the Unix epoch.
+const FIRST_FAILURE_AT: &str = "x-relaybus-first-failure-at";
+
+/// How often it has been through a retry queue.
+pub(super) fn redeliveries(delivery: &Delivery) -> usize {
+    number::<u16>(delivery, REDELIVERIES).map_or(0, usize::from)
+}
+
+/// When a member of the group first failed to store it, if it has been through a retry queue.
+pub(super) fn first_failure(delivery: &Delivery) -> Option<Timestamp> {
+    let millis: i64 = number(delivery, FIRST_FAILURE_AT)?;
+    millis.checked_mul(1000).map(Timestamp::from_micros)
+}
+
+pub(super) fn for_retry(delivery: &Delivery, failed_at: Timestamp) -> BasicProperties {
+    let count = u16::try_from(redeliveries(delivery) + 1).unwrap_or(u16::MAX);
+    let since = first_failure(delivery).unwrap_or(failed_at);
+    let state = [
+        (REDELIVERIES, AMQPValue::LongInt(count.into())),
+        (FIRST_FAILURE_AT, AMQPValue::LongLongInt(since.as_millis())),
+    ];
+    copy(delivery, state)
+}
+
+/// It has no retry state, so it gets the whole time again when it is replayed.
+pub(super) fn for_dead_letters(delivery: &Delivery, why: &Invalid) -> BasicProperties {
+    let reasons = [
+        ("x-relaybus-dead-letter-reason", text(why.reason.as_str())),
+        ("x-relaybus-dead-letter-error-name", text(why.class.name)),
+        ("x-relaybus-dead-letter-error-code", text(why.class.code)),
+    ];
+    copy(delivery, reasons)
+}
+
+/// Without `expiration`, by which a dead letter would vanish, and `user_id`, which the broker takes only
+/// from that user.
+fn copy(
+    delivery: &Delivery,
+    added: impl IntoIterator<Item = (&'static str, AMQPValue)>,
+) -> BasicProperties {
+    type Setter = fn(BasicProperties, ShortString) -> BasicProperties;
+    let given = &delivery.properties;
+    let kept = given
+        .headers()
+        .iter()
+        .flatten()
+        .filter(|(name, _)| is_kept(name.as_str()));
+    let mut headers: BTreeMap<_, _> = kept
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect();
+    headers.insert(ROUTING_KEY.into(), text(routing_key(delivery)));
+    headers.extend(added.into_iter().map(|(name, value)| (name.into(), value)));
+    let mut copy = BasicProperties::default().with_headers(headers.into());
+    let texts: [(_, Setter); 7] = [
+        (given.content_type(), BasicProperties::with_content_type),
+        (
+            given.content_encoding(),
+            BasicProperties::with_content_encoding,
+        ),
+        (given.correlation_id(), BasicProperties::with_correlation_id),
+        (given.reply_to(), BasicProperties::with_reply_to),
+        (given.message_id(), BasicProperties::with_message_id),
+        (given.kind(), BasicProperties::with_type),
+        (given.app_id(), BasicProperties::with_app_id),
+    ];
+    for (value, set) in texts {
+        if let Some(value) = value {
+            copy = set(copy, value.clone());
+        }
+    }
+    if let Some(priority) = given.priority() {
+        copy = copy.with_priority(*priority);
+    }
+    if let Some(timestamp) = given.timestamp() {
+        copy = copy.with_timestamp(*timestamp);
+    }
+    copy
+}
+
+/// `CC` would route the copy to further queues, and by `x-death` the broker would take its way back for a
+/// circle and stop it.
+fn is_kept(header: &str) -> bool {
+    !["CC", "x-death", REDELIVERIES, FIRST_FAILURE_AT].contains(&header)
+        && !COUNTERS.contains(&header)
+}

@@ -1,0 +1,83 @@
+//! The errors of the transport, each with its code.
+
+use lapin::ErrorKind;
+use relaybus::Error;
+
+use crate::shared::invalid::ErrorClass;
+
+pub(super) const MALFORMED: ErrorClass = ErrorClass {
+    name: "MalformedMessageError",
+    code: "RELAYBUS_RABBITMQ_MALFORMED_MESSAGE",
+};
+
+pub(super) const ACCESS_REFUSED: u16 = 403;
+pub(super) const NOT_FOUND: u16 = 404;
+pub(super) const PRECONDITION_FAILED: u16 = 406;
+const NOT_ALLOWED: u16 = 530;
+
+/// The code with which the broker has closed a channel or a connection.
+pub(super) fn reply_code(error: &lapin::Error) -> Option<u16> {
+    match error.kind() {
+        ErrorKind::ProtocolError(error) => Some(error.get_id()),
+        _ => None,
+    }
+}
+
+/// A failure while connecting or declaring. What no waiting mends is an error of the configuration.
+pub(super) fn cannot(what: &str, error: &lapin::Error) -> Error {
+    let advice = match reply_code(error) {
+        Some(ACCESS_REFUSED | NOT_ALLOWED) => {
+            "check the user, its password and its permissions in the virtual host"
+        }
+        Some(PRECONDITION_FAILED) => {
+            "use the options that it was declared with, or another name; it is never altered"
+        }
+        _ => return unavailable(format!("cannot {what} ({error})")),
+    };
+    Error::configuration(format!("cannot {what} ({error}): {advice}"))
+}
+
+pub(super) fn unavailable(message: impl Into<String>) -> Error {
+    for_now("RELAYBUS_RABBITMQ_UNAVAILABLE", message.into())
+}
+
+pub(super) fn rejected(routing_key: &str) -> Error {
+    let message = format!(
+        "the broker did not take a message for `{routing_key}`: see whether a queue is full or down"
+    );
+    for_now("RELAYBUS_RABBITMQ_PUBLISH_REJECTED", message)
+}
+
+pub(super) fn unroutable(exchange: &str, routing_key: &str) -> Error {
+    let message = format!(
+        "no queue is bound to `{routing_key}` at the exchange `{exchange}`: start its consumer, or set `allow_unroutable`"
+    );
+    for_now("RELAYBUS_RABBITMQ_UNROUTABLE_MESSAGE", message)
+}
+
+pub(super) fn unencodable(reason: &str) -> Error {
+    let message = format!("the event cannot be written as a message: {reason}");
+    for_good("RELAYBUS_RABBITMQ_UNENCODABLE_EVENT", message)
+}
+
+pub(super) fn limit_exceeded(message: String) -> Error {
+    for_good("RELAYBUS_RABBITMQ_AMQP_LIMIT_EXCEEDED", message)
+}
+
+fn for_now(code: &'static str, message: String) -> Error {
+    Error::Transport {
+        message,
+        code,
+        retryable: true,
+        source: None,
+    }
+}
+
+fn for_good(code: &'static str, message: String) -> Error {
+    Error::Transport {
+        message,
+        code,
+        retryable: false,
+        source: None,
+    }
+}

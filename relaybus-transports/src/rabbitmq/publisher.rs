@@ -1,0 +1,168 @@
+//! The connection that publishes: events, and the consumer's copies. It has a writer for each address.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use lapin::ExchangeKind;
+use lapin::types::ShortString;
+use relaybus::{Error, Result};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::connection::Link;
+use super::error::{cannot, unavailable};
+use super::message::Outgoing;
+use super::options::RabbitMqOptions;
+use super::reconnect::Duty;
+use super::topology::{channel_to, name};
+use super::writer::{Address, Answer, Run, Writer};
+use crate::shared::background::{lock, spawn};
+
+/// Runs that wait for a writer; further senders wait for room.
+const WAITING_RUNS: usize = 1024;
+/// Brokers limit the channels of a connection. Beyond this a writer ends for each that begins.
+const MAX_WRITERS: usize = 100;
+
+/// The publishing side of a transport, across its connections.
+pub(super) struct Publishing {
+    options: Arc<RabbitMqOptions>,
+    pub(super) exchange: ShortString,
+    /// The publisher of the moment, or why there is none.
+    current: Mutex<Result<Arc<Publisher>, String>>,
+}
+
+impl Publishing {
+    pub(super) fn new(options: Arc<RabbitMqOptions>) -> Result<Self> {
+        Ok(Self {
+            exchange: name(&options.exchange)?,
+            options,
+            current: Mutex::new(Err("the transport has not started".to_owned())),
+        })
+    }
+
+    pub(super) fn current(&self) -> Result<Arc<Publisher>> {
+        let current = lock(&self.current).clone();
+        current.map_err(|why| unavailable(format!("not connected to RabbitMQ: {why}")))
+    }
+}
+
+impl Duty for Publishing {
+    const ROLE: &'static str = "publisher";
+    type Session = Owned;
+
+    async fn prepare(&self, link: Link) -> Result<Owned> {
+        let declared = channel_to(&link, &self.exchange, ExchangeKind::Topic).await;
+        declared.map_err(|error| {
+            cannot(&format!("declare the exchange `{}`", self.exchange), &error)
+        })?;
+        let publisher = Arc::new(Publisher {
+            link: Arc::new(link),
+            exchange: self.exchange.clone(),
+            patience: self.options.publish_timeout,
+            writers: Mutex::default(),
+            alone: tokio::sync::Mutex::default(),
+            ended: CancellationToken::new(),
+        });
+        *lock(&self.current) = Ok(publisher.clone());
+        Ok(Owned(publisher))
+    }
+
+    async fn serve(&self, session: Owned) -> Result<()> {
+        Err(session.0.link.lost(&self.options.name).await)
+    }
+
+    fn went_down(&self, why: &Error) {
+        *lock(&self.current) = Err(why.to_string());
+    }
+}
+
+/// Ends the publisher when dropped, however many sends still hold it.
+pub(super) struct Owned(Arc<Publisher>);
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        self.0.ended.cancel();
+        self.0.link.cut();
+    }
+}
+
+/// One connection and its writers.
+pub(super) struct Publisher {
+    pub(super) link: Arc<Link>,
+    exchange: ShortString,
+    patience: Duration,
+    writers: Mutex<HashMap<Address, mpsc::Sender<Run>>>,
+    /// A writer that is known to have nothing in flight.
+    alone: tokio::sync::Mutex<Option<(Address, mpsc::Sender<Run>)>>,
+    ended: CancellationToken,
+}
+
+impl Publisher {
+    /// Queues messages in their order, and gives the answer to come for each.
+    pub(super) async fn queue(
+        &self,
+        to: &Address,
+        messages: Vec<Outgoing>,
+    ) -> Vec<impl Future<Output = Answer> + use<>> {
+        let (run, answers): (Run, Vec<_>) = messages.into_iter().map(awaited).unzip();
+        // A writer that has ended drops the run, which answers it.
+        let _ = self.writer(to).send(run).await;
+        answers
+    }
+
+    /// Sends a message with no other on its channel: the answer is about this one.
+    pub(super) async fn send_alone(&self, to: &Address, message: Outgoing) -> Answer {
+        let mut idle = self.alone.lock().await;
+        // Taken out, so that a send which is dropped leaves nobody a channel with its message on it.
+        let fitting = idle.take().filter(|(address, _)| address == to);
+        let (address, writer) = fitting.unwrap_or_else(|| (to.clone(), self.start_writer(to)));
+        let (message, answer) = awaited(message);
+        let _ = writer.send(vec![message]).await;
+        let answer = answer.await;
+        *idle = Some((address, writer));
+        answer
+    }
+
+    fn writer(&self, to: &Address) -> mpsc::Sender<Run> {
+        let mut writers = lock(&self.writers);
+        if let Some(writer) = writers.get(to) {
+            return writer.clone();
+        }
+        if writers.len() >= MAX_WRITERS {
+            // It still answers what it has been given.
+            writers.extract_if(|_, _| true).next();
+        }
+        let writer = self.start_writer(to);
+        writers.insert(to.clone(), writer.clone());
+        writer
+    }
+
+    fn start_writer(&self, to: &Address) -> mpsc::Sender<Run> {
+        let (sender, runs) = mpsc::channel(WAITING_RUNS);
+        let writer = Writer {
+            link: self.link.clone(),
+            address: to.clone(),
+            declares: to.exchange == self.exchange,
+            patience: self.patience,
+        };
+        spawn(
+            self.ended
+                .clone()
+                .run_until_cancelled_owned(writer.work(runs)),
+        );
+        sender
+    }
+}
+
+fn awaited(
+    message: Outgoing,
+) -> (
+    (Outgoing, oneshot::Sender<Answer>),
+    impl Future<Output = Answer>,
+) {
+    let (answer, answered) = oneshot::channel();
+    let answered = answered.map(|answer| answer.unwrap_or(Answer::Missing));
+    ((message, answer), answered)
+}

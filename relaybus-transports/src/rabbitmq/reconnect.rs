@@ -1,0 +1,97 @@
+//! Keeps a connection: whatever ends it, a new one is made from nothing, with its channels and topology.
+//!
+//! The client's own recovery is off. It leaves confirms unanswered while the broker is away, and does not
+//! restore a consumer that the broker has cancelled.
+
+use std::sync::Arc;
+
+use relaybus::{Error, Result};
+use tokio_util::sync::CancellationToken;
+
+use super::connection::Link;
+use super::error::unavailable;
+use super::options::RabbitMqOptions;
+use crate::shared::background::{pause, within};
+
+/// What a connection is for.
+pub(super) trait Duty: Send + Sync + 'static {
+    const ROLE: &'static str;
+    type Session: Send;
+
+    /// Makes a new connection ready for work.
+    fn prepare(&self, link: Link) -> impl Future<Output = Result<Self::Session>> + Send;
+
+    /// Works until the transport stops, or until something fails.
+    fn serve(&self, session: Self::Session) -> impl Future<Output = Result<()>> + Send;
+
+    /// Hears that there is no connection.
+    fn went_down(&self, why: &Error);
+}
+
+/// Makes the first attempt, and gives the future that works and reconnects until `stopping`.
+pub(super) async fn start<D: Duty>(
+    duty: Arc<D>,
+    options: Arc<RabbitMqOptions>,
+    stopping: CancellationToken,
+) -> Result<impl Future<Output = ()> + Send> {
+    match open(&*duty, &options).await {
+        Err(error)
+            if options.fail_on_connect_error || matches!(error, Error::Configuration { .. }) =>
+        {
+            Err(error)
+        }
+        first => Ok(async move { keep(&*duty, &options, &stopping, first).await }),
+    }
+}
+
+async fn keep<D: Duty>(
+    duty: &D,
+    options: &RabbitMqOptions,
+    stopping: &CancellationToken,
+    mut opened: Result<D::Session>,
+) {
+    let (transport, role) = (options.name.as_str(), D::ROLE);
+    let mut backoff = options.reconnect_backoff;
+    loop {
+        let ended = match opened {
+            Ok(session) => {
+                tracing::info!(transport, role, "connected to RabbitMQ");
+                backoff = options.reconnect_backoff;
+                duty.serve(session).await
+            }
+            Err(error) => Err(error),
+        };
+        let Some(error) = ended.err().filter(|_| !stopping.is_cancelled()) else {
+            return;
+        };
+        duty.went_down(&error);
+        if !options.reconnect {
+            tracing::error!(transport, role, %error, "no connection to RabbitMQ, and `reconnect` is off");
+            return;
+        }
+        let wait = backoff.next_wait();
+        tracing::warn!(transport, role, %error, ?wait, "no connection to RabbitMQ: trying again");
+        let again = async {
+            pause(wait).await;
+            open(duty, options).await
+        };
+        match stopping.run_until_cancelled(again).await {
+            Some(next) => opened = next,
+            None => return,
+        }
+    }
+}
+
+async fn open<D: Duty>(duty: &D, options: &RabbitMqOptions) -> Result<D::Session> {
+    let name = format!("relaybus {} {}", options.name, D::ROLE);
+    let opening = async {
+        duty.prepare(Link::open(&options.endpoint, name).await?)
+            .await
+    };
+    let limit = options.startup_timeout;
+    within(limit, Box::pin(opening)).await.unwrap_or_else(|| {
+        Err(unavailable(format!(
+            "RabbitMQ did not answer within {limit:?}: check its address, or raise `startup_timeout`"
+        )))
+    })
+}

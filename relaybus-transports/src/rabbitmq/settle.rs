@@ -1,0 +1,268 @@
+//! What becomes of a batch of deliveries: each goes to the inbox, to a retry queue or to the dead letters.
+//!
+//! **A message is acknowledged only when another durable place has it**: after the inbox's commit, or after
+//! the broker's confirm of its copy. A crash between the two steps doubles it, and the inbox drops the
+//! double. An acknowledgement of many covers every earlier message of the channel, so it is sent only when
+//! none of the batch is left over, and the next batch begins only then.
+//!
+//! A message that can go nowhere stays in hand. Giving it back would count towards the delivery limit, and
+//! an outage would make dead letters.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lapin::message::Delivery;
+use lapin::options::{BasicAckOptions, BasicRejectOptions};
+use lapin::types::ShortString;
+use lapin::{BasicProperties, Channel};
+use relaybus::clock::{Clock, SystemClock, Timestamp};
+use relaybus::transport::Inbox;
+use relaybus::{Error, Result};
+use tokio_util::sync::CancellationToken;
+
+use super::copies;
+use super::error::{MALFORMED, unavailable};
+use super::message::{Outgoing, incoming, routing_key};
+use super::options::RabbitMqOptions;
+use super::publisher::Publishing;
+use super::send::outcome;
+use super::topology::Topology;
+use super::writer::{Address, Answer};
+use crate::shared::background::{lock, pause, within};
+use crate::shared::batch::Batch;
+use crate::shared::invalid::Invalid;
+use crate::shared::wire::Wire;
+
+/// How often a batch that waits looks whether its channel is still there.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+pub(super) struct Settler {
+    pub(super) options: Arc<RabbitMqOptions>,
+    pub(super) topology: Topology,
+    pub(super) wire: Wire,
+    pub(super) inbox: Inbox,
+    pub(super) publishing: Arc<Publishing>,
+    pub(super) stopping: CancellationToken,
+    /// The id of the message that waits in hand, and since when. It outlasts a connection, because the
+    /// broker's `consumer_timeout` ends that sooner than a message gets too old.
+    pub(super) waiting: Mutex<Option<(Option<ShortString>, Timestamp)>>,
+}
+
+impl Settler {
+    /// Leaves messages unsettled only when the transport stops or the channel has ended.
+    pub(super) async fn settle(
+        &self,
+        channel: &Channel,
+        mut held: Vec<Delivery>,
+    ) -> lapin::Result<()> {
+        let mut rounds = 0;
+        while !held.is_empty() {
+            let batch = self.decode(&held);
+            let error = match self.store(channel, &batch).await {
+                None => return Ok(()),
+                Some(Ok(invalid)) => {
+                    let stored = self.bury_among(channel, held, &invalid).await?;
+                    if let Some(last) = stored.last() {
+                        channel
+                            .basic_ack(last.delivery_tag, BasicAckOptions { multiple: true })
+                            .await?;
+                    }
+                    break;
+                }
+                Some(Err(error)) => error,
+            };
+            held = self.bury_among(channel, held, batch.malformed()).await?;
+            held = self.put_off(channel, held, &error).await?;
+            let delay = Duration::from_millis(self.options.tiers.draw(rounds));
+            if !held.is_empty() && self.wait(channel, delay).await.is_none() {
+                return Ok(());
+            }
+            rounds += 1;
+        }
+        *lock(&self.waiting) = None;
+        Ok(())
+    }
+
+    fn decode(&self, deliveries: &[Delivery]) -> Batch {
+        let now = SystemClock::default().now();
+        let messages = deliveries.iter().map(|delivery| incoming(delivery, now));
+        Batch::decode(messages, &self.wire, &self.inbox, MALFORMED)
+    }
+
+    /// A few attempts in quick succession. None when a wait was cut short.
+    async fn store(&self, channel: &Channel, batch: &Batch) -> Option<Result<Vec<Invalid>>> {
+        let mut backoff = self.options.store_backoff;
+        for _ in 1..self.options.store_attempts {
+            if let Ok(invalid) = batch.store(&self.inbox).await {
+                return Some(Ok(invalid));
+            }
+            self.wait(channel, backoff.next_wait()).await?;
+        }
+        Some(batch.store(&self.inbox).await)
+    }
+
+    /// None when the transport stops or the channel ends first.
+    async fn wait(&self, channel: &Channel, delay: Duration) -> Option<()> {
+        let ended = async {
+            while channel.status().connected() {
+                pause(LOOK_EVERY).await;
+            }
+        };
+        let cut_short = within(delay, self.stopping.run_until_cancelled(ended)).await;
+        cut_short.is_none().then_some(())
+    }
+
+    /// Moves messages that could not be stored to retry queues. Gives those that stay in hand.
+    async fn put_off(
+        &self,
+        channel: &Channel,
+        held: Vec<Delivery>,
+        error: &Error,
+    ) -> lapin::Result<Vec<Delivery>> {
+        let (transport, messages) = (self.options.name.as_str(), held.len());
+        tracing::warn!(transport, messages, %error, code = error.code(), "received messages cannot be stored for now");
+        let now = SystemClock::default().now();
+        let since = held
+            .first()
+            .map_or(now, |first| self.waits_since(first, now));
+        let (old, young): (Vec<_>, Vec<_>) = held.into_iter().partition(|delivery| {
+            now.since(copies::first_failure(delivery).unwrap_or(since)) >= self.options.max_age
+        });
+        for delivery in &old {
+            self.last_attempt(channel, delivery).await?;
+        }
+        let copied = join_all(
+            young
+                .iter()
+                .map(|delivery| self.copy_for_retry(delivery, since)),
+        )
+        .await;
+        let mut left = Vec::new();
+        for (delivery, is_copied) in young.into_iter().zip(copied) {
+            if is_copied {
+                acknowledge(channel, &delivery).await?;
+            } else {
+                left.push(delivery);
+            }
+        }
+        Ok(left)
+    }
+
+    fn waits_since(&self, first: &Delivery, now: Timestamp) -> Timestamp {
+        let id = first.properties.message_id();
+        let mut waiting = lock(&self.waiting);
+        waiting.take_if(|(other, _)| other != id);
+        waiting.get_or_insert_with(|| (id.clone(), now)).1
+    }
+
+    /// Alone, so that a message which the store always fails on takes no neighbour along.
+    async fn last_attempt(&self, channel: &Channel, delivery: &Delivery) -> lapin::Result<()> {
+        let batch = self.decode(std::slice::from_ref(delivery));
+        let invalid = batch.store(&self.inbox).await.unwrap_or_else(|error| {
+            let last = Invalid::refused(0, &error);
+            let reason = format!("not stored within {:?}: {error}", self.options.max_age);
+            vec![Invalid::new(0, &reason, last.class)]
+        });
+        match invalid.first() {
+            Some(why) => self.bury(channel, delivery, why).await,
+            None => acknowledge(channel, delivery).await,
+        }
+    }
+
+    /// Whether a retry queue has it now.
+    async fn copy_for_retry(&self, delivery: &Delivery, since: Timestamp) -> bool {
+        let delay = self.options.tiers.draw(copies::redeliveries(delivery));
+        let Some(queue) = self.topology.retry_queue(delay) else {
+            return false;
+        };
+        let properties = copies::for_retry(delivery, since);
+        let copied = self
+            .copy(&ShortString::default(), queue, properties, delivery)
+            .await;
+        copied
+            .inspect_err(|error| tracing::debug!(%queue, %error, "a message waits in hand"))
+            .is_ok()
+    }
+
+    /// Buries the invalid ones, and gives the others.
+    async fn bury_among(
+        &self,
+        channel: &Channel,
+        held: Vec<Delivery>,
+        invalid: &[Invalid],
+    ) -> lapin::Result<Vec<Delivery>> {
+        if invalid.is_empty() {
+            return Ok(held);
+        }
+        let (mut others, mut burials) = (Vec::new(), Vec::new());
+        for (index, delivery) in held.into_iter().enumerate() {
+            match invalid.iter().find(|why| why.index == index) {
+                Some(why) => burials.push(async move { self.bury(channel, &delivery, why).await }),
+                None => others.push(delivery),
+            }
+        }
+        join_all(burials)
+            .await
+            .into_iter()
+            .collect::<lapin::Result<()>>()?;
+        Ok(others)
+    }
+
+    async fn bury(
+        &self,
+        channel: &Channel,
+        delivery: &Delivery,
+        why: &Invalid,
+    ) -> lapin::Result<()> {
+        let (transport, queue) = (self.options.name.as_str(), &self.topology.queue);
+        tracing::error!(
+            transport,
+            routing_key = routing_key(delivery),
+            reason = why.reason,
+            error_name = why.class.name,
+            code = why.class.code,
+            "a message goes to the dead letters"
+        );
+        let properties = copies::for_dead_letters(delivery, why);
+        let Err(error) = self
+            .copy(&self.topology.dead_exchange, queue, properties, delivery)
+            .await
+        else {
+            return acknowledge(channel, delivery).await;
+        };
+        tracing::warn!(transport, %error, "the broker moves the dead letter itself, without its reason");
+        channel
+            .basic_reject(delivery.delivery_tag, BasicRejectOptions { requeue: false })
+            .await
+    }
+
+    async fn copy(
+        &self,
+        exchange: &ShortString,
+        routing_key: &ShortString,
+        properties: BasicProperties,
+        of: &Delivery,
+    ) -> Result<()> {
+        let publisher = self.publishing.current()?;
+        // Waiting here would stop the consumer, which is who can end the broker's shortage.
+        if publisher.link.is_blocked() {
+            return Err(unavailable("the broker takes no messages for now"));
+        }
+        let to = Address {
+            exchange: exchange.clone(),
+            routing_key: routing_key.clone(),
+            mandatory: true,
+        };
+        let message = Outgoing::new(properties, of.data.clone(), publisher.link.frame_max())?;
+        let sending = async { Some(publisher.queue(&to, vec![message]).await.pop()?.await) };
+        let answer = within(self.options.publish_timeout, sending).await;
+        outcome(answer.flatten().unwrap_or(Answer::Missing), &to)
+    }
+}
+
+async fn acknowledge(channel: &Channel, delivery: &Delivery) -> lapin::Result<()> {
+    channel
+        .basic_ack(delivery.delivery_tag, BasicAckOptions { multiple: false })
+        .await
+}

@@ -1,0 +1,292 @@
+//! The transport as the bus sees it: its start, its readiness and its end.
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use relaybus::transport::{ApplyWireTypes, Inbox, SendRequest, Transport, WireType};
+use relaybus::{BoxError, Error, Result};
+use tokio::sync::{OnceCell, OwnedRwLockReadGuard, RwLock};
+use tokio_util::sync::CancellationToken;
+
+use super::connection::Url;
+use super::consume::Consuming;
+use super::error::unavailable;
+use super::message::short;
+use super::options::RabbitMqOptions;
+use super::publisher::Publishing;
+use super::reconnect;
+use super::send::Sending;
+use super::settle::Settler;
+use super::topology::{Topology, name};
+use super::writer::Address;
+use crate::shared::background::{spawn, within};
+use crate::shared::wire::Wire;
+
+/// Sends events to an exchange of RabbitMQ, and receives them from one queue.
+///
+/// Clones are the same transport. Dropping the last one cuts its connections.
+#[derive(Clone)]
+pub struct RabbitMqTransport(Arc<Inner>);
+
+struct Inner {
+    options: Arc<RabbitMqOptions>,
+    topology: Option<Topology>,
+    wire: Wire,
+    publishing: Arc<Publishing>,
+    started: OnceCell<()>,
+    consuming: OnceCell<Arc<Consuming>>,
+    /// Shared by sends and the consumer: closing waits for them by taking it whole.
+    work: Arc<RwLock<()>>,
+    /// Nothing new begins. A child of `ended`.
+    stopping: CancellationToken,
+    /// All tasks are dropped, which cuts their connections.
+    ended: CancellationToken,
+}
+
+impl RabbitMqTransport {
+    /// The settings for the broker at `amqp://user:password@host:5672/vhost?heartbeat=30`, or `amqps://..`
+    /// with the feature `rabbitmq-tls`.
+    pub fn builder(url: impl Into<String>) -> RabbitMqOptions {
+        RabbitMqOptions::new(Url::Fixed(url.into()))
+    }
+
+    /// The same with a URL that is asked for at every attempt to connect: for passwords that change, or to
+    /// go through the nodes of a cluster.
+    pub fn builder_with<F>(url: impl Fn() -> F + Send + Sync + 'static) -> RabbitMqOptions
+    where
+        F: Future<Output = Result<String, BoxError>> + Send + 'static,
+    {
+        RabbitMqOptions::new(Url::Asked(Arc::new(move || url().boxed())))
+    }
+
+    /// Whether the connection that publishes is up. Unlike [`Transport::is_ready`] it is true while the
+    /// broker blocks publishers, and while the consumer is being restored.
+    #[must_use]
+    pub fn is_connected(&self) -> bool {
+        let publisher = self.0.publishing.current();
+        !self.0.ended.is_cancelled() && publisher.is_ok_and(|publisher| publisher.link.is_up())
+    }
+
+    /// Whether it is subscribed and receives, or stands by for an ordered queue.
+    #[must_use]
+    pub fn is_consuming(&self) -> bool {
+        let consuming = self.0.consuming.get();
+        !self.0.stopping.is_cancelled() && consuming.is_some_and(|consuming| consuming.is_up())
+    }
+}
+
+impl RabbitMqOptions {
+    /// The transport. It connects when its bus starts.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` for a URL, a name or a number that cannot work.
+    pub fn build(self) -> Result<RabbitMqTransport> {
+        self.check()?;
+        let (options, ended) = (Arc::new(self), CancellationToken::new());
+        Ok(RabbitMqTransport(Arc::new(Inner {
+            topology: Topology::of(&options)?,
+            wire: Wire::new(options.codec.clone()),
+            publishing: Arc::new(Publishing::new(options.clone())?),
+            options,
+            started: OnceCell::new(),
+            consuming: OnceCell::new(),
+            work: Arc::default(),
+            stopping: ended.child_token(),
+            ended,
+        })))
+    }
+}
+
+impl Transport for RabbitMqTransport {
+    fn name(&self) -> &str {
+        &self.0.options.name
+    }
+
+    fn system(&self) -> &'static str {
+        "rabbitmq"
+    }
+
+    fn connect(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.0.unless_closed(self.0.connect()))
+    }
+
+    /// The broker goes on behind a message that it returns or rejects, so a run can lose its order.
+    fn takes_runs(&self) -> bool {
+        !self.0.options.ordered
+    }
+
+    fn publish<'a>(&'a self, request: SendRequest<'a>) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let sent = within(self.0.options.publish_timeout, self.0.send(request)).await;
+            sent.unwrap_or_else(|| Err(self.0.timed_out()))
+        })
+    }
+
+    fn subscribe<'a>(
+        &'a self,
+        destinations: &'a [String],
+        inbox: Inbox,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.0.unless_closed(async move {
+            let mut is_first = false;
+            let subscribe = || {
+                is_first = true;
+                self.0.subscribe(destinations, inbox)
+            };
+            self.0.consuming.get_or_try_init(subscribe).await?;
+            is_first.then_some(()).ok_or_else(|| {
+                Error::configuration(format!(
+                    "the transport `{}` has one queue and is subscribed already: name all destinations in one subscription",
+                    self.name()
+                ))
+            })
+        }))
+    }
+
+    fn declare_wire_types(&self, names: &[WireType]) -> Result<ApplyWireTypes> {
+        self.0.wire.declare(self.name(), names)
+    }
+
+    fn is_ready(&self) -> bool {
+        let can_send =
+            self.is_connected() && !self.0.is_blocked() && !self.0.stopping.is_cancelled();
+        can_send && (self.is_consuming() || !self.0.consuming.initialized())
+    }
+
+    fn close(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.0.close().map(Ok))
+    }
+
+    fn force_close(&self) {
+        self.0.ended.cancel();
+    }
+}
+
+impl Inner {
+    async fn connect(&self) -> Result<()> {
+        let start = || async {
+            self.wire.settle();
+            let (duty, options) = (self.publishing.clone(), self.options.clone());
+            let keeping = reconnect::start(duty, options, self.stopping.clone()).await?;
+            spawn(self.ended.clone().run_until_cancelled_owned(keeping));
+            Ok(())
+        };
+        self.started.get_or_try_init(start).await.copied()
+    }
+
+    async fn send(&self, request: SendRequest<'_>) -> Result<()> {
+        let _work = self.begin_work()?;
+        let to = Address {
+            exchange: self.publishing.exchange.clone(),
+            routing_key: short("the destination", request.destination)?,
+            mandatory: !self.options.allow_unroutable,
+        };
+        if !self.started.initialized() {
+            Box::pin(self.unless_closed(self.connect())).await?;
+        }
+        let sending = Sending {
+            publisher: &*self.publishing.current()?,
+            wire: &self.wire,
+            to,
+            max_message_size: self.options.max_message_size,
+        };
+        sending.send(request).await
+    }
+
+    async fn subscribe(&self, destinations: &[String], inbox: Inbox) -> Result<Arc<Consuming>> {
+        let work = self.begin_work()?;
+        let Some(topology) = self.topology.clone() else {
+            return Err(Error::configuration(format!(
+                "the transport `{}` has no queue to subscribe with: set `group` or `queue`",
+                self.options.name
+            )));
+        };
+        let patterns = destinations
+            .iter()
+            .map(|pattern| name(pattern))
+            .collect::<Result<_>>()?;
+        self.connect().await?;
+        let settler = Settler {
+            options: self.options.clone(),
+            topology,
+            wire: self.wire.clone(),
+            inbox,
+            publishing: self.publishing.clone(),
+            stopping: self.stopping.clone(),
+            waiting: Mutex::default(),
+        };
+        let duty = Arc::new(Consuming::new(settler, patterns));
+        let keeping =
+            reconnect::start(duty.clone(), self.options.clone(), self.stopping.clone()).await?;
+        spawn(
+            self.ended
+                .clone()
+                .run_until_cancelled_owned(keeping.map(|()| drop(work))),
+        );
+        Ok(duty)
+    }
+
+    /// What is unconfirmed at the end stays in the outbox, and what is unacknowledged in its queue.
+    async fn close(&self) {
+        self.stopping.cancel();
+        let _cut = self.ended.clone().drop_guard();
+        let closing = self.ended.run_until_cancelled(async {
+            let _alone = self.work.write().await;
+            if let Ok(publisher) = self.publishing.current() {
+                publisher.link.close().await;
+            }
+        });
+        if within(self.options.close_timeout, closing).await.is_none() {
+            tracing::warn!(
+                transport = self.options.name,
+                "`close_timeout` has passed: cutting the connections"
+            );
+        }
+    }
+
+    fn begin_work(&self) -> Result<OwnedRwLockReadGuard<()>> {
+        let work = self.work.clone().try_read_owned().ok();
+        work.filter(|_| !self.stopping.is_cancelled())
+            .ok_or_else(|| self.closed())
+    }
+
+    async fn unless_closed(&self, starting: impl Future<Output = Result<()>>) -> Result<()> {
+        let started = self.stopping.run_until_cancelled(starting).await;
+        started.unwrap_or_else(|| Err(self.closed()))
+    }
+
+    fn closed(&self) -> Error {
+        unavailable(format!("the transport `{}` is closed", self.options.name))
+    }
+
+    fn is_blocked(&self) -> bool {
+        let publisher = self.publishing.current();
+        publisher.is_ok_and(|publisher| publisher.link.is_blocked())
+    }
+
+    fn timed_out(&self) -> Error {
+        let why = if self.is_blocked() {
+            "it is short of memory or disk and blocks publishers"
+        } else {
+            "see whether it and its queues are up"
+        };
+        let limit = self.options.publish_timeout;
+        unavailable(format!("RabbitMQ did not confirm within {limit:?}: {why}"))
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.ended.cancel();
+    }
+}
+
+impl fmt::Debug for RabbitMqTransport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("RabbitMqTransport")
+            .field(&self.0.options)
+            .finish()
+    }
+}

@@ -1,0 +1,225 @@
+//! The task that writes to one channel, and gives each message the broker's answer to it.
+//!
+//! **A message is confirmed only when a queue has it.** The broker returns a message that no queue is bound
+//! to, and then confirms it. The client hangs a return on whichever confirm comes next. When one
+//! acknowledgement covers a routed message and the returned one behind it, the first gets the return and the
+//! second looks delivered. So confirms are read in the order of writing, in which a return is never seen
+//! later than its own confirm, and a return counts for every message in flight that has its id.
+//!
+//! Reading in order makes all messages of a channel wait for the slowest queue. That is why a channel
+//! serves one routing key.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use lapin::options::{BasicPublishOptions, ConfirmSelectOptions};
+use lapin::types::ShortString;
+use lapin::{Channel, Confirmation, ExchangeKind};
+use relaybus::clock::{Clock, SystemClock};
+use tokio::sync::{mpsc, oneshot};
+
+use super::connection::Link;
+use super::message::Outgoing;
+use super::topology::channel_to;
+use crate::shared::background::within;
+
+/// With so many unconfirmed messages a channel takes no further run.
+const MAX_IN_FLIGHT: usize = 2000;
+
+/// Where messages go.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Address {
+    pub(super) exchange: ShortString,
+    pub(super) routing_key: ShortString,
+    /// Whether the broker returns what no queue is bound to.
+    pub(super) mandatory: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Answer {
+    Confirmed,
+    Returned,
+    Rejected,
+    /// The channel ended, because of this message or of any other.
+    Closed(lapin::Error),
+    /// There was no channel to write it to.
+    Unwritten(lapin::Error),
+    /// The connection ended, or the broker stayed silent.
+    Missing,
+}
+
+/// Messages that are written to one channel in their order, each with who waits for its answer.
+pub(super) type Run = Vec<(Outgoing, oneshot::Sender<Answer>)>;
+
+pub(super) struct Writer {
+    pub(super) link: Arc<Link>,
+    pub(super) address: Address,
+    /// Whether the exchange is the one of events, which a new channel declares: it may have been deleted.
+    pub(super) declares: bool,
+    /// How long a confirm may take before the channel is given up.
+    pub(super) patience: Duration,
+}
+
+struct InFlight {
+    confirm: BoxFuture<'static, lapin::Result<Confirmation>>,
+    id: Option<ShortString>,
+    is_returned: bool,
+    written_at: Duration,
+    answer: oneshot::Sender<Answer>,
+}
+
+impl Writer {
+    /// Writes runs until nobody can hand one in, on a new channel whenever one has ended.
+    pub(super) async fn work(self, mut runs: mpsc::Receiver<Run>) {
+        while let Some(run) = runs.recv().await {
+            match self.open().await {
+                Ok(channel) => self.serve(&Arc::new(channel), run, &mut runs).await,
+                Err(error) => {
+                    let waiting = std::iter::from_fn(|| runs.try_recv().ok()).flatten();
+                    for (_, answer) in run.into_iter().chain(waiting) {
+                        let _ = answer.send(Answer::Unwritten(error.clone()));
+                    }
+                }
+            }
+        }
+    }
+
+    async fn open(&self) -> lapin::Result<Channel> {
+        let channel = if self.declares {
+            channel_to(&self.link, &self.address.exchange, ExchangeKind::Topic).await?
+        } else {
+            self.link.channel().await?
+        };
+        channel
+            .confirm_select(ConfirmSelectOptions::default())
+            .await?;
+        Ok(channel)
+    }
+
+    async fn serve(&self, channel: &Arc<Channel>, first: Run, runs: &mut mpsc::Receiver<Run>) {
+        let mut flight = VecDeque::new();
+        self.write(channel, first, &mut flight);
+        let end = loop {
+            let has_room = flight.len() < MAX_IN_FLIGHT;
+            tokio::select! {
+                biased;
+                Some(confirm) = self.oldest(&mut flight) => match confirm {
+                    Ok(confirm) => answer_oldest(&mut flight, confirm),
+                    Err(end) => break end,
+                },
+                Some(run) = runs.recv(), if has_room => self.write(channel, run, &mut flight),
+                else => return,
+            }
+        };
+        for message in flight {
+            let _ = message.answer.send(end.clone());
+        }
+    }
+
+    /// The confirm of the oldest message, or how the channel has ended. None when nothing is in flight.
+    async fn oldest(
+        &self,
+        flight: &mut VecDeque<InFlight>,
+    ) -> Option<Result<Confirmation, Answer>> {
+        let oldest = flight.front_mut()?;
+        let waited = SystemClock::default()
+            .monotonic()
+            .saturating_sub(oldest.written_at);
+        let confirm = within(self.patience.saturating_sub(waited), &mut oldest.confirm).await;
+        Some(confirm.map_or(Err(Answer::Missing), |confirm| {
+            confirm.map_err(Answer::Closed)
+        }))
+    }
+
+    fn write(&self, channel: &Arc<Channel>, run: Run, flight: &mut VecDeque<InFlight>) {
+        let written_at = SystemClock::default().monotonic();
+        // A sender that has given up sends again: an outage must not pile up copies.
+        for (message, answer) in run
+            .into_iter()
+            .take_while(|(_, answer)| !answer.is_closed())
+        {
+            let id = message.properties.message_id().clone();
+            let mut confirm = publish(channel.clone(), self.address.clone(), message).boxed();
+            // The first poll queues the frames. Waiting for the socket here would cost a write a message.
+            if let Some(early) = (&mut confirm).now_or_never() {
+                confirm = std::future::ready(early).boxed();
+            }
+            flight.push_back(InFlight {
+                confirm,
+                id,
+                is_returned: false,
+                written_at,
+                answer,
+            });
+        }
+    }
+}
+
+async fn publish(
+    channel: Arc<Channel>,
+    to: Address,
+    message: Outgoing,
+) -> lapin::Result<Confirmation> {
+    let options = BasicPublishOptions {
+        mandatory: to.mandatory,
+        immediate: false,
+    };
+    let Outgoing { properties, body } = message;
+    let written = channel.basic_publish(to.exchange, to.routing_key, options, &body, properties);
+    written.await?.await
+}
+
+fn answer_oldest(flight: &mut VecDeque<InFlight>, confirm: Confirmation) {
+    let is_taken = confirm.is_ack();
+    if let Some(returned) = confirm.take_message() {
+        for message in flight.iter_mut() {
+            message.is_returned |= message.id == *returned.properties.message_id();
+        }
+    }
+    if let Some(oldest) = flight.pop_front() {
+        let _ = oldest.answer.send(match (oldest.is_returned, is_taken) {
+            (true, _) => Answer::Returned,
+            (false, true) => Answer::Confirmed,
+            (false, false) => Answer::Rejected,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lapin::message::{BasicReturnMessage, Delivery};
+
+    use super::*;
+
+    /// A broker does this only in the instant in which a binding goes.
+    #[test]
+    fn a_return_on_the_confirm_of_a_neighbour_counts_for_its_own_message() {
+        let mut flight = VecDeque::new();
+        let [mut routed, mut returned] = ["routed", "returned"].map(|id| {
+            let (answer, answered) = oneshot::channel();
+            let (confirm, id) = (std::future::pending().boxed(), Some(id.into()));
+            flight.push_back(InFlight {
+                confirm,
+                id,
+                is_returned: false,
+                written_at: Duration::ZERO,
+                answer,
+            });
+            answered
+        });
+        let mut delivery = Delivery::mock(0, "".into(), "".into(), false, Vec::new());
+        delivery.properties = delivery.properties.with_message_id("returned".into());
+        let message = BasicReturnMessage {
+            delivery,
+            reply_code: 312,
+            reply_text: "NO_ROUTE".into(),
+        };
+        answer_oldest(&mut flight, Confirmation::Ack(Some(message)));
+        answer_oldest(&mut flight, Confirmation::Ack(None));
+        assert!(matches!(routed.try_recv(), Ok(Answer::Confirmed)));
+        assert!(matches!(returned.try_recv(), Ok(Answer::Returned)));
+    }
+}
