@@ -17,6 +17,7 @@ pub mod postgres;
 mod process;
 pub mod programs;
 mod proxy;
+pub mod rabbitmq;
 mod service;
 pub mod tools;
 
@@ -28,4 +29,9 @@ pub use proxy::Proxy;
 pub use service::{Running, Service, Started};
 
 /// The servers that tests share.
-pub const SERVICES: &[Service] = &[postgres::SERVICE, mongodb::SERVICE, kafka::SERVICE];
+pub const SERVICES: &[Service] = &[
+    postgres::SERVICE,
+    mongodb::SERVICE,
+    kafka::SERVICE,
+    rabbitmq::SERVICE,
+];

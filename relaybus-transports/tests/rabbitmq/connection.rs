@@ -1,0 +1,147 @@
+//! Settings, the start, connections that are cut, and the end.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use relaybus::transport::Transport;
+use relaybus_testing::transport_suite::kit::{Listener, send_all};
+use relaybus_transports::rabbitmq::RabbitMqTransport;
+use tokio::io::AsyncReadExt;
+
+use crate::rig::*;
+
+#[test]
+fn settings_that_cannot_work_are_refused_and_no_text_has_the_password() {
+    let options = || RabbitMqTransport::builder("amqp://user:secret@host").group("g");
+    for (options, words) in [
+        (
+            RabbitMqTransport::builder("amqp://user:secret@host:port"),
+            "cannot be read",
+        ),
+        (options().ca_certificates("pem"), "amqps://"),
+        (options().prefetch(0), "`prefetch`"),
+        (options().ordered(true).prefetch(2), "`ordered`"),
+        (options().exchange(""), "cannot be a name"),
+        (
+            options().queue("q".repeat(248)),
+            ".retry.2000` cannot be a name",
+        ),
+        (options().dead_letter_queue("relaybus.g"), "come back"),
+        (options().dead_letter_exchange("relaybus"), "come back"),
+        (
+            options().redelivery_backoff(NEVER, SOON),
+            "`redelivery_backoff`",
+        ),
+        (
+            options().reconnect(false).fail_on_connect_error(false),
+            "never connect",
+        ),
+    ] {
+        let error = options.build().unwrap_err();
+        assert_eq!(error.code(), "RELAYBUS_CONFIGURATION");
+        assert!(error.to_string().contains(words), "{error}");
+        assert!(!format!("{error:?}").contains("secret"));
+    }
+    assert!(!format!("{:?}", options().build().unwrap()).contains("secret"));
+}
+
+#[tokio::test]
+async fn subscriptions_that_cannot_work_are_refused() {
+    let rig = Rig::new();
+    for (transport, words) in [
+        (listening(rig.options()).await.0, "subscribed already"),
+        (
+            connected(rig.options().delivery_limit(3)).await,
+            "x-delivery-limit",
+        ),
+        (
+            connected(rig.options().ordered(true)).await,
+            "x-single-active-consumer",
+        ),
+        (
+            RabbitMqTransport::builder(&rig.url).build().unwrap(),
+            "set `group` or `queue`",
+        ),
+    ] {
+        let error = subscribe(&transport, Listener::new(PATIENCE))
+            .await
+            .unwrap_err();
+        assert_eq!(error.code(), "RELAYBUS_CONFIGURATION");
+        assert!(error.to_string().contains(words), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn without_a_broker_the_start_fails_or_is_made_up_for() {
+    let rig = Rig::new();
+    rig.proxy.refuse();
+    let strict = rig.options().build().unwrap();
+    assert_eq!(strict.connect().await.unwrap_err().code(), UNAVAILABLE);
+    let (patient, heard) = listening(rig.options().fail_on_connect_error(false)).await;
+    assert!(!patient.is_ready() && !patient.is_connected() && !patient.is_consuming());
+    fails_with(&patient, UNAVAILABLE).await;
+    rig.proxy.resume();
+    until("ready", async || patient.is_ready()).await;
+    send_all(&strict, THERE, &events(1)).await;
+    heard.until(1).await;
+}
+
+#[tokio::test]
+async fn a_peer_that_stays_silent_ends_the_start_and_keeps_no_socket() {
+    let peer = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let options = RabbitMqTransport::builder(format!("amqp://{}", peer.local_addr().unwrap()));
+    let transport = options.startup_timeout(SOON * 4).build().unwrap();
+    assert_eq!(transport.connect().await.unwrap_err().code(), UNAVAILABLE);
+    let (mut socket, _) = peer.accept().await.unwrap();
+    assert!(
+        tokio::time::timeout(PATIENCE, socket.read_to_end(&mut Vec::new()))
+            .await
+            .is_ok()
+    );
+}
+
+#[tokio::test]
+async fn the_url_is_asked_for_at_every_attempt() {
+    let rig = Rig::new();
+    let (url, calls) = (rig.url.clone(), AtomicUsize::new(0));
+    let options = RabbitMqTransport::builder_with(move || {
+        std::future::ready(match calls.fetch_add(1, Ordering::SeqCst) {
+            0 => Err("the vault is sealed".into()),
+            1 => Ok("amqp://127.0.0.1:1".to_owned()),
+            _ => Ok(url.clone()),
+        })
+    });
+    let options = options
+        .exchange(&rig.exchange)
+        .reconnect_backoff(SOON, SOON);
+    let transport = connected(options.fail_on_connect_error(false)).await;
+    until("ready", async || transport.is_ready()).await;
+}
+
+#[tokio::test]
+async fn connections_that_are_cut_lose_nothing_and_keep_the_order() {
+    let rig = Rig::new().ordered();
+    let (transport, heard) = listening(rig.options()).await;
+    let unrestored = connected(rig.options().reconnect(false)).await;
+    let events = events(200);
+    tokio::join!(deliver(&transport, &events), async {
+        for count in (20..200).step_by(25) {
+            heard.until(count).await;
+            rig.proxy.cut();
+        }
+    });
+    heard.until(200).await;
+    assert_eq!(heard.ids(), ids(200));
+    fails_with(&unrestored, UNAVAILABLE).await;
+}
+
+#[tokio::test]
+async fn closing_waits_for_a_send_and_closing_by_force_ends_it() {
+    let rig = Rig::new();
+    let options = rig.options().allow_unroutable(true).publish_timeout(NEVER);
+    let (gentle, forced) = (connected(options.clone()).await, connected(options).await);
+    let events = events(5);
+    rig.proxy.stall();
+    tokio::join!(biased; fails_with(&forced, UNAVAILABLE), async { forced.force_close() });
+    let closing = async { gentle.close().await.unwrap() };
+    tokio::join!(biased; send_all(&gentle, THERE, &events), closing, async { rig.proxy.resume() });
+}

@@ -1,0 +1,91 @@
+//! A broker that is killed, frozen and short of memory. One serves for all, because its start takes long.
+
+use std::time::Duration;
+
+use lapin::BasicProperties;
+use relaybus::transport::Transport;
+use relaybus_servers::rabbitmq::RabbitMq;
+use relaybus_testing::transport_suite::kit::{event, send, send_all};
+
+use crate::rig::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_harmed_broker_loses_nothing_and_holds_up_no_stop() {
+    let mut broker = RabbitMq::start("").unwrap();
+    killed_under_load(&mut broker).await;
+    frozen(&mut broker).await;
+    short_of_memory(&broker).await;
+}
+
+async fn killed_under_load(broker: &mut RabbitMq) {
+    let rig = Rig::at(&broker.url());
+    let (transport, heard) = listening(rig.options()).await;
+    let events = events(3000);
+    // What was confirmed before is in the queue or in a retry queue when the broker dies.
+    heard.fail_always(true);
+    send_all(&transport, THERE, &events[..1000]).await;
+    let rest = Vec::from_iter(&events[1000..]);
+    let kill = async { broker.process().kill() };
+    let ((confirmed, _), ()) = tokio::join!(biased; send(&transport, THERE, &rest), kill);
+    until("down", async || {
+        !transport.is_connected() && !transport.is_consuming()
+    })
+    .await;
+    fails_with(&transport, UNAVAILABLE).await;
+    heard.fail_always(false);
+    broker.restart().unwrap();
+    deliver(&transport, &events[1000 + confirmed..]).await;
+    heard.until(3000).await;
+    assert!(rig.take(&rig.queue(".dead"), 0).await.is_empty());
+}
+
+async fn frozen(broker: &mut RabbitMq) {
+    let rig = Rig::at(&broker.url());
+    let watchful = rig.options_at(&format!("{}?heartbeat=2", rig.url));
+    let (transport, heard) = listening(watchful.publish_timeout(NEVER)).await;
+    let deaf = rig.options_at(&format!("{}?heartbeat=600", rig.url));
+    let (leaving, _) = listening(deaf.close_timeout(SOON)).await;
+    broker.process().freeze().unwrap();
+    until("closed", async || leaving.close().await.is_ok()).await;
+    fails_with(&transport, UNAVAILABLE).await;
+    until("down", async || {
+        !transport.is_connected() && !transport.is_consuming()
+    })
+    .await;
+    broker.process().thaw().unwrap();
+    deliver(&transport, &events(10)).await;
+    heard.until(10).await;
+}
+
+async fn short_of_memory(broker: &RabbitMq) {
+    let rig = Rig::at(&broker.url()).ordered();
+    let options = rig.options().publish_timeout(Duration::from_secs(1));
+    let (transport, heard) = listening(options.clone()).await;
+    let leaving = connected(options.close_timeout(NEVER)).await;
+    let events = events(10);
+    heard.fail_always(true);
+    deliver(&transport, &events[..3]).await;
+    rig.put_plain(THERE, b"no event", BasicProperties::default())
+        .await;
+    deliver(&transport, &events[3..5]).await;
+    broker.raise_alarm().unwrap();
+    for blocked in [&transport, &leaving] {
+        until("blocked", async || {
+            let (_, answer) = send(blocked, THERE, &[&event("e0", None)]).await;
+            answer.is_err_and(|error| error.to_string().contains("short of memory"))
+                && !blocked.is_ready()
+        })
+        .await;
+        assert!(blocked.is_connected());
+    }
+    until("closed", async || leaving.close().await.is_ok()).await;
+    // Consuming goes on, also past a dead letter that cannot be published.
+    heard.fail_always(false);
+    heard.until(5).await;
+    broker.clear_alarm().unwrap();
+    deliver(&transport, &events[5..]).await;
+    heard.until(10).await;
+    assert_eq!(heard.ids(), ids(10));
+    assert_eq!(rig.take(&rig.queue(".dead"), 1).await[0].data, b"no event");
+    assert!(transport.is_ready());
+}

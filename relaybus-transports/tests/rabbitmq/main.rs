@@ -1,0 +1,19 @@
+//! The RabbitMQ transport on real brokers: the one of `RELAYBUS_TEST_AMQP_URL`, and own ones to harm.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::disallowed_methods,
+    reason = "tests of a real broker, in real time: a failed expectation is their result"
+)]
+
+mod connection;
+mod harmed;
+mod receiving;
+mod restricted;
+mod rig;
+mod sending;
+
+use rig::Rig;
+
+relaybus_testing::transport_contract! { mod contract; factory = Rig::new() }
+relaybus_testing::transport_contract! { mod ordered_contract; factory = Rig::new().ordered() }

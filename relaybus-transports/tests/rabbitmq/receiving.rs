@@ -1,0 +1,239 @@
+//! Receiving: retry queues, dead letters, the delivery limit and the ordered queue.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use lapin::BasicProperties;
+use lapin::types::AMQPValue;
+use relaybus::codec::{PlainJson, fixed};
+use relaybus::transport::{Receive, ReceiveOutcome, Received, Transport};
+use relaybus::{Error, Result};
+use relaybus_testing::transport_suite::kit::{Listener, send_all};
+use tokio::sync::Notify;
+
+use crate::rig::*;
+
+/// An inbox that has trouble with every batch in which `e3` is.
+#[derive(Debug)]
+enum Troubled {
+    Fails(Listener),
+    /// It tells the first, and goes on when the second is told.
+    Halts(Listener, Arc<[Notify; 2]>),
+}
+
+impl Receive for Troubled {
+    fn receive_all<'a>(
+        &'a self,
+        transport: &'a str,
+        batch: Vec<Received>,
+    ) -> BoxFuture<'a, Result<Vec<Result<ReceiveOutcome>>>> {
+        Box::pin(async move {
+            if batch.iter().any(|one| one.event.id.as_str() == "e3") {
+                let Self::Halts(_, signals) = self else {
+                    return Err(Error::store_retryable("the store chokes", "by plan"));
+                };
+                signals[0].notify_one();
+                signals[1].notified().await;
+            }
+            let (Self::Fails(heard) | Self::Halts(heard, _)) = self;
+            heard.receive_all(transport, batch).await
+        })
+    }
+
+    fn invalid(&self, _: &str, _: &str, _: &str) {}
+}
+
+/// Leaves events in the queue, and nobody who consumes them.
+async fn backlog(options: relaybus_transports::rabbitmq::RabbitMqOptions, count: usize) {
+    listening(options.clone()).await.0.close().await.unwrap();
+    send_all(&connected(options).await, THERE, &events(count)).await;
+}
+
+#[tokio::test]
+async fn what_cannot_be_stored_waits_in_a_retry_queue_and_only_there() {
+    let rig = Rig::new();
+    let (transport, heard) = listening(rig.options().redelivery_backoff(NEVER, NEVER)).await;
+    heard.fail_always(true);
+    send_all(&transport, THERE, &events(20)).await;
+    let copies = rig.take(&rig.queue(".retry.3600000"), 20).await;
+    assert_eq!(
+        header(&copies[0], "x-relaybus-redeliveries"),
+        Some(AMQPValue::LongInt(1))
+    );
+    assert!(header(&copies[0], "x-relaybus-first-failure-at").is_some());
+    transport.close().await.unwrap();
+    assert!(rig.take(&rig.queue(""), 0).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_foreign_message_is_the_same_event_after_more_retries_than_the_delivery_limit() {
+    let rig = Rig::new();
+    let options = rig
+        .options()
+        .codec(PlainJson::typed_by(fixed("order.placed.v1")));
+    let (_transport, heard) = listening(options.store_attempts(1).delivery_limit(1)).await;
+    heard.fail_next(4);
+    let properties = BasicProperties::default()
+        .with_message_id("m-1".into())
+        .with_timestamp(7);
+    let headers = table([
+        ("tenant", AMQPValue::LongInt(42)),
+        ("nothing", AMQPValue::Void),
+    ]);
+    rig.put_plain(THERE, b"12.50", properties.with_headers(headers))
+        .await;
+    heard.until(1).await;
+    let Received {
+        event, destination, ..
+    } = heard.stored().remove(0);
+    assert_eq!(
+        [event.id.as_str(), &event.source, &destination],
+        ["m-1", THERE, THERE]
+    );
+    assert_eq!(
+        (event.headers.as_json(), event.occurred_at.as_millis()),
+        (r#"{"tenant":"42"}"#, 7000)
+    );
+}
+
+#[tokio::test]
+async fn without_its_retry_queue_a_message_waits_in_hand() {
+    let rig = Rig::new();
+    let (transport, heard) = listening(rig.options().store_attempts(1).delivery_limit(1)).await;
+    rig.delete_queue(".retry.50").await;
+    heard.fail_next(4);
+    send_all(&transport, THERE, &events(5)).await;
+    heard.until(5).await;
+}
+
+#[tokio::test]
+async fn a_message_that_fails_for_too_long_is_a_dead_letter_and_its_neighbours_are_not() {
+    for rig in [Rig::new(), Rig::new().ordered()] {
+        backlog(rig.options(), 10).await;
+        let transport = connected(rig.options().redelivery_max_age(SOON * 6)).await;
+        let heard = Listener::new(PATIENCE);
+        subscribe(&transport, Troubled::Fails(heard.clone()))
+            .await
+            .unwrap();
+        heard.until(9).await;
+        let dead = rig.take(&rig.queue(".dead"), 1).await;
+        assert_eq!(ids_of(&dead), ["e3"]);
+        let reason = text("not stored within 300ms: the store chokes");
+        assert_eq!(
+            header(&dead[0], "x-relaybus-dead-letter-reason"),
+            Some(reason)
+        );
+        assert_eq!(header(&dead[0], "x-relaybus-first-failure-at"), None);
+    }
+}
+
+#[tokio::test]
+async fn a_dead_letter_tells_why_keeps_its_headers_and_does_not_expire() {
+    let rig = Rig::new();
+    let _listening = listening(rig.options()).await;
+    let properties = BasicProperties::default()
+        .with_expiration("600000".into())
+        .with_timestamp(u64::MAX >> 12);
+    rig.put_plain(
+        THERE,
+        b"\xFF",
+        properties.with_headers(table([("tenant", text("acme"))])),
+    )
+    .await;
+    let dead = rig.take(&rig.queue(".dead"), 1).await.remove(0);
+    for (name, value) in [
+        ("tenant", "acme"),
+        ("x-relaybus-routing-key", THERE),
+        ("x-relaybus-dead-letter-error-name", "MalformedMessageError"),
+        (
+            "x-relaybus-dead-letter-error-code",
+            "RELAYBUS_RABBITMQ_MALFORMED_MESSAGE",
+        ),
+    ] {
+        assert_eq!(header(&dead, name), Some(text(value)));
+    }
+    assert_eq!(
+        (dead.properties.expiration(), &dead.data[..]),
+        (&None, &b"\xFF"[..])
+    );
+}
+
+#[tokio::test]
+async fn a_dead_letter_that_cannot_be_copied_is_moved_by_the_broker() {
+    let rig = Rig::new();
+    let (transport, heard) = listening(rig.options()).await;
+    let nearly_a_frame = table([("padding", text(&"x".repeat(128_000)))]);
+    rig.put_plain(
+        THERE,
+        b"?",
+        BasicProperties::default().with_headers(nearly_a_frame),
+    )
+    .await;
+    send_all(&transport, THERE, &events(3)).await;
+    heard.until(3).await;
+    let dead = rig.take(&rig.queue(".dead"), 1).await;
+    assert_eq!(
+        header(&dead[0], "x-first-death-reason"),
+        Some(text("rejected"))
+    );
+}
+
+#[tokio::test]
+async fn a_message_that_kills_its_consumers_reaches_the_delivery_limit_alone() {
+    let rig = Rig::new();
+    let (options, heard) = (rig.options().delivery_limit(6), Listener::new(PATIENCE));
+    backlog(options.clone(), 30).await;
+    let crashes = async {
+        loop {
+            let (transport, signals) = (
+                connected(options.clone()).await,
+                Arc::<[Notify; 2]>::default(),
+            );
+            subscribe(&transport, Troubled::Halts(heard.clone(), signals.clone()))
+                .await
+                .unwrap();
+            signals[0].notified().await;
+        }
+    };
+    let ending = async {
+        assert_eq!(ids_of(&rig.take(&rig.queue(".dead"), 1).await), ["e3"]);
+        heard.until(29).await;
+    };
+    tokio::select! { () = crashes => {}, () = ending => {} }
+}
+
+#[tokio::test]
+async fn closing_waits_for_the_batch_in_hand_and_the_standby_goes_on_behind_it() {
+    let rig = Rig::new().ordered();
+    backlog(rig.options(), 8).await;
+    let (active, first, signals) = (
+        connected(rig.options()).await,
+        Listener::new(PATIENCE),
+        Arc::<[Notify; 2]>::default(),
+    );
+    subscribe(&active, Troubled::Halts(first.clone(), signals.clone()))
+        .await
+        .unwrap();
+    signals[0].notified().await;
+    let (standby, second) = listening(rig.options()).await;
+    assert!(standby.is_ready());
+    let mut closing = active.close();
+    assert!(tokio::time::timeout(SOON * 4, &mut closing).await.is_err());
+    assert!(second.ids().is_empty());
+    signals[1].notify_one();
+    closing.await.unwrap();
+    second.until(4).await;
+    assert_eq!([first.ids(), second.ids()].concat(), ids(8));
+}
+
+#[tokio::test]
+async fn a_queue_that_is_deleted_under_its_consumer_is_declared_again() {
+    let rig = Rig::new();
+    let (transport, heard) = listening(rig.options().redeclare_interval(NEVER)).await;
+    let events = events(10);
+    send_all(&transport, THERE, &events[..5]).await;
+    heard.until(5).await;
+    rig.delete_queue("").await;
+    deliver(&transport, &events[5..]).await;
+    heard.until(10).await;
+}

@@ -1,0 +1,181 @@
+//! Sending: confirmed is what a queue has, and refused for good only what can never be sent.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use lapin::types::AMQPValue;
+use relaybus::event::{Headers, RawPayload};
+use relaybus_testing::transport_suite::kit::{event, send, send_all};
+
+use crate::rig::*;
+
+const UNROUTABLE: &str = "RELAYBUS_RABBITMQ_UNROUTABLE_MESSAGE";
+
+#[tokio::test]
+async fn a_plain_client_finds_the_event_in_body_headers_and_properties() {
+    let rig = Rig::new();
+    let sender = connected(rig.options()).await;
+    rig.plain_queue(table([])).await;
+    send_all(&sender, THERE, &events(1)).await;
+    let message = rig.take(&rig.queue(""), 1).await.remove(0);
+    assert_eq!(message.data, br#"{"id":"e0"}"#);
+    assert_eq!(header(&message, "cloudEvents:subject"), Some(text("k")));
+    let given = message.properties;
+    let texts = [
+        given.content_type(),
+        given.message_id(),
+        given.kind(),
+        given.app_id(),
+    ];
+    assert_eq!(
+        texts.map(|text| text.as_ref().unwrap().as_str()),
+        ["application/json", "e0", "suite.happened.v1", "suite"]
+    );
+    assert_eq!(
+        (*given.delivery_mode(), *given.timestamp()),
+        (Some(2), Some(1_767_225_600))
+    );
+}
+
+/// There are more routing keys than a connection keeps channels for.
+#[tokio::test]
+async fn of_mixed_messages_exactly_those_without_a_queue_are_unroutable() {
+    let rig = Rig::new();
+    let (transport, heard) = listening(rig.options()).await;
+    let events = events(150);
+    join_all(events.iter().enumerate().map(async |(number, event)| {
+        let is_bound = number % 3 != 0;
+        let key = format!("{}.{number}", if is_bound { "orders" } else { "nobody" });
+        let (_, answer) = send(&transport, &key, &[event]).await;
+        assert_eq!(
+            answer.err().map(|error| error.code()),
+            (!is_bound).then_some(UNROUTABLE)
+        );
+    }))
+    .await;
+    heard.until(100).await;
+    let careless = connected(rig.options().allow_unroutable(true)).await;
+    send_all(&careless, "nobody", &events).await;
+}
+
+#[tokio::test]
+async fn while_a_binding_comes_and_goes_the_queue_has_exactly_what_was_confirmed() {
+    let rig = Rig::new();
+    let sender = connected(rig.options()).await;
+    rig.plain_queue(table([])).await;
+    let (confirmed, returned, is_over) = (
+        RefCell::new(BTreeSet::new()),
+        Cell::new(0),
+        Cell::new(false),
+    );
+    let sends = join_all((0..50).map(async |lane| {
+        for number in (0..u64::MAX).take_while(|_| !is_over.get()) {
+            let id = format!("{lane}-{number}");
+            match send(&sender, THERE, &[&event(&id, None)]).await.1 {
+                Ok(()) => drop(confirmed.borrow_mut().insert(id)),
+                Err(_) => returned.set(returned.get() + 1),
+            }
+        }
+    }));
+    let changes = async {
+        let channel = rig.plain().await;
+        for _ in 0..10 {
+            let before = (confirmed.borrow().len(), returned.get());
+            until("a confirm", async || confirmed.borrow().len() > before.0).await;
+            let (queue, exchange) = (rig.queue("").into(), rig.exchange.as_str().into());
+            channel
+                .queue_unbind(queue, exchange, THERE.into(), table([]))
+                .await
+                .unwrap();
+            until("a return", async || returned.get() > before.1).await;
+            rig.bind(&channel).await;
+        }
+        is_over.set(true);
+    };
+    tokio::join!(sends, changes);
+    let queued = BTreeSet::from_iter(ids_of(&rig.take(&rig.queue(""), 0).await));
+    assert_eq!(&queued ^ &confirmed.take(), BTreeSet::new());
+}
+
+#[tokio::test]
+async fn a_full_queue_ends_a_run_for_the_moment() {
+    let rig = Rig::new();
+    let sender = connected(rig.options()).await;
+    rig.plain_queue(table([
+        ("x-max-length", AMQPValue::LongInt(3)),
+        ("x-overflow", text("reject-publish")),
+    ]))
+    .await;
+    let (confirmed, _) = send(&sender, THERE, &Vec::from_iter(&events(10))).await;
+    assert_eq!(confirmed, 3);
+    fails_with(&sender, "RELAYBUS_RABBITMQ_PUBLISH_REJECTED").await;
+}
+
+#[tokio::test]
+async fn what_exceeds_a_limit_is_refused_for_good_and_costs_no_connection() {
+    let rig = Rig::new();
+    let (transport, heard) = listening(rig.options().max_message_size(1000)).await;
+    let with_header = |name: usize, value: usize| {
+        let mut event = event("e0", None);
+        event.headers = Headers::new([("n".repeat(name), "v".repeat(value))]).unwrap();
+        event
+    };
+    let mut large = event("large", None);
+    large.payload = RawPayload::new(format!("\"{}\"", "x".repeat(999))).unwrap();
+    for (destination, event) in [
+        (THERE, large),
+        (THERE, with_header(247, 1)),
+        (THERE, with_header(1, 131_000)),
+        (&"é".repeat(128), event("e0", None)),
+        ("orders.\0", event("e0", None)),
+    ] {
+        let error = send(&transport, destination, &[&event])
+            .await
+            .1
+            .unwrap_err();
+        assert_eq!(
+            (error.code(), error.is_retryable()),
+            (LIMIT_EXCEEDED, false),
+            "{error}"
+        );
+    }
+    send_all(&transport, THERE, &[with_header(246, 120_000)]).await;
+    heard.until(1).await;
+    assert_eq!(rig.proxy.accepted(), 2);
+}
+
+#[tokio::test]
+async fn a_deleted_exchange_comes_back_with_the_sender_and_its_bindings_with_the_consumer() {
+    let rig = Rig::new();
+    let (sender, channel) = (connected(rig.options()).await, rig.plain().await);
+    let delete = || channel.exchange_delete(rig.exchange.as_str().into(), Default::default());
+    fails_with(&sender, UNROUTABLE).await;
+    delete().await.unwrap();
+    fails_with(&sender, UNAVAILABLE).await;
+    fails_with(&sender, UNROUTABLE).await;
+
+    let (_receiver, heard) = listening(rig.options().redeclare_interval(SOON * 4)).await;
+    delete().await.unwrap();
+    deliver(&sender, &events(50)).await;
+    heard.until(50).await;
+}
+
+#[tokio::test]
+async fn sends_that_time_out_pile_up_no_copies() {
+    let rig = Rig::new();
+    let sender = connected(rig.options().publish_timeout(SOON * 10)).await;
+    rig.plain_queue(table([])).await;
+    deliver(&sender, &[event("before", None)]).await;
+    rig.proxy.stall();
+    for _ in 0..5 {
+        fails_with(&sender, UNAVAILABLE).await;
+    }
+    rig.proxy.resume();
+    deliver(&sender, &[event("after", None)]).await;
+    let queued = ids_of(&rig.take(&rig.queue(""), 2).await);
+    assert!(
+        queued.iter().filter(|id| *id == "e0").count() <= 2,
+        "{queued:?}"
+    );
+}

@@ -1,0 +1,176 @@
+//! A RabbitMQ node in a folder, with ports and a port mapper of its own.
+//!
+//! It is conda-forge's where `micromamba` can get that, else the distribution's.
+//! `RELAYBUS_TEST_RABBITMQ_PROGRAMS` names the folder of another `rabbitmq-server` and `rabbitmqctl`.
+
+use std::fs;
+use std::io::{Error, Result};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::machine::{Folder, free_port, listens, run, variable};
+use crate::process::Process;
+use crate::service::{Service, Started};
+use crate::{programs, tools};
+
+/// A node without further settings.
+pub const SERVICE: Service = Service {
+    name: "rabbitmq",
+    variable: "RELAYBUS_TEST_AMQP_URL",
+    start: || RabbitMq::start("").map(|node| Started::new(node.url(), node)),
+};
+
+const VERSION: &str = "4.2";
+const MEMORY: &str = "2GB";
+/// Schedulers that spin while they wait would take the cores from the tests.
+const ERLANG_OPTIONS: &str = "+S 2:2 +sbwt none +sbwtdcpu none +sbwtdio none -start_epmd false -kernel inet_dist_use_interface {127,0,0,1}";
+
+/// A running node with the user `guest`.
+#[derive(Debug)]
+pub struct RabbitMq {
+    process: Process,
+    _mapper: Process,
+    port: u16,
+    place: Place,
+}
+
+impl RabbitMq {
+    /// Starts one, and returns when it takes clients. `settings` are more lines of its `rabbitmq.conf`.
+    ///
+    /// # Errors
+    /// When it cannot be installed or does not start.
+    pub fn start(settings: &str) -> Result<Self> {
+        let place = Place {
+            programs: install()?,
+            mapper_port: free_port()?,
+            folder: Folder::new("rabbitmq")?,
+        };
+        let (port, folder) = (free_port()?, place.folder.path());
+        let settings = format!(
+            "listeners.tcp.1 = 127.0.0.1:{port}\nvm_memory_high_watermark.absolute = {MEMORY}\n\
+             log.console = true\nlog.file = false\n{settings}\n"
+        );
+        fs::write(folder.join("rabbitmq.conf"), settings)?;
+        fs::write(folder.join("plugins"), "[].\n")?;
+        // The node would start one that outlives it.
+        let mut mapper = Process::start(place.command("epmd")?, folder)?;
+        mapper.wait_until(|| listens(place.mapper_port))?;
+        let mut server = place.command("rabbitmq-server")?;
+        server.env("RABBITMQ_DIST_PORT", free_port()?.to_string());
+        let mut process = Process::start(server, folder)?;
+        process.wait_until(|| listens(port))?;
+        Ok(Self {
+            process,
+            _mapper: mapper,
+            port,
+            place,
+        })
+    }
+
+    /// The address for clients.
+    pub fn url(&self) -> String {
+        format!("amqp://guest:guest@127.0.0.1:{}/%2f", self.port)
+    }
+
+    /// The port of that address.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// Its process, to kill or freeze it.
+    pub fn process(&mut self) -> &mut Process {
+        &mut self.process
+    }
+
+    /// Kills it if it runs, and starts it with the data that it had.
+    ///
+    /// # Errors
+    /// When it does not start.
+    pub fn restart(&mut self) -> Result<()> {
+        self.process.restart()?;
+        // The port of the killed one may be open for another moment.
+        self.process.wait_until(|| !listens(self.port))?;
+        self.process.wait_until(|| listens(self.port))
+    }
+
+    /// Makes it short of memory: it blocks every connection that publishes.
+    ///
+    /// # Errors
+    /// As [`Self::control`].
+    pub fn raise_alarm(&self) -> Result<()> {
+        self.control(&["set_vm_memory_high_watermark", "absolute", "1MB"])
+    }
+
+    /// Gives it its memory back.
+    ///
+    /// # Errors
+    /// As [`Self::control`].
+    pub fn clear_alarm(&self) -> Result<()> {
+        self.control(&["set_vm_memory_high_watermark", "absolute", MEMORY])
+    }
+
+    /// Runs `rabbitmqctl`.
+    ///
+    /// # Errors
+    /// What that said when it failed.
+    pub fn control(&self, arguments: &[&str]) -> Result<()> {
+        run(self.place.command("rabbitmqctl")?.args(arguments))
+    }
+}
+
+/// What keeps a node and its tools apart from all others on the machine.
+#[derive(Debug)]
+struct Place {
+    programs: Vec<PathBuf>,
+    mapper_port: u16,
+    folder: Folder,
+}
+
+impl Place {
+    fn command(&self, program: &str) -> Result<Command> {
+        let inherited = std::env::var_os("PATH").unwrap_or_default();
+        let path = self
+            .programs
+            .iter()
+            .cloned()
+            .chain(std::env::split_paths(&inherited));
+        let folder = self.folder.path();
+        let mut command = Command::new(program);
+        command
+            .env("PATH", std::env::join_paths(path).map_err(Error::other)?)
+            .env("HOME", folder)
+            .env("LC_ALL", "C.UTF-8")
+            .env("ERL_EPMD_ADDRESS", "127.0.0.1")
+            .env("ERL_EPMD_PORT", self.mapper_port.to_string())
+            .env("RABBITMQ_NODENAME", "rabbit@localhost")
+            .env("RABBITMQ_CONF_ENV_FILE", folder.join("environment"))
+            .env("RABBITMQ_CONFIG_FILE", folder.join("rabbitmq.conf"))
+            .env("RABBITMQ_ENABLED_PLUGINS_FILE", folder.join("plugins"))
+            .env("RABBITMQ_MNESIA_BASE", folder.join("data"))
+            .env("RABBITMQ_LOG_BASE", folder.join("log"))
+            .env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", ERLANG_OPTIONS)
+            .env("RABBITMQ_CTL_ERL_ARGS", ERLANG_OPTIONS);
+        Ok(command)
+    }
+}
+
+/// The folders of its programs and of Erlang's. The wrappers on `PATH` would change user and folder.
+fn install() -> Result<Vec<PathBuf>> {
+    if let Some(given) = variable("RELAYBUS_TEST_RABBITMQ_PROGRAMS") {
+        return Ok(vec![given.into()]);
+    }
+    match tools::conda("rabbitmq-server", VERSION) {
+        Ok(prefix) => return Ok(vec![prefix.join("lib/rabbitmq/sbin"), prefix.join("bin")]),
+        Err(error) => eprintln!("using the distribution's RabbitMQ: {error}"),
+    }
+    let folder = Path::new("/usr/lib/rabbitmq/bin");
+    let find = || {
+        folder
+            .join("rabbitmq-server")
+            .exists()
+            .then(|| vec![folder.to_owned()])
+    };
+    let otherwise = "name the folder of its programs in `RELAYBUS_TEST_RABBITMQ_PROGRAMS`";
+    programs::ensure("rabbitmq-server", otherwise, find)
+        .map_err(|error| Error::other(error.to_string()))
+}
