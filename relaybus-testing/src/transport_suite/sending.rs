@@ -13,7 +13,8 @@ pub async fn an_event_arrives_whole<F: TransportFactory>(factory: &F) {
     let (receiver, heard) = listening(factory, "whole", std::slice::from_ref(&there)).await;
     let sender = connected(factory, "senders").await;
     let mut sent = event("e1", Some("order-1"));
-    sent.headers = Headers::new([("traceparent", "00-ab-cd-01"), ("tenant", "acmé")]).unwrap();
+    // In the order of their names, because AMQP keeps no other.
+    sent.headers = Headers::new([("tenant", "acmé"), ("traceparent", "00-ab-cd-01")]).unwrap();
     sent.correlation_id = "flow-1".into();
     sent.causation_id = Some("command-1".into());
     send_all(&sender, &there, std::slice::from_ref(&sent)).await;
