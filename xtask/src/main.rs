@@ -9,6 +9,7 @@
 mod bench;
 mod child;
 mod features;
+mod fuzz;
 mod leftovers;
 mod licences;
 mod newest;
@@ -35,6 +36,7 @@ usage: cargo xtask <command>
                               what needs a PostgreSQL server and nothing else
   ci                          the same as test
   tidy                        house style: fails on what is never right, reports the rest
+  fuzz <seconds>              the decoders under libFuzzer
   licences                    licence and origin of every dependency
   packages                    what a registry would get: the archives of all published packages
   services up|down|status     the servers that tests talk to: all, or those whose names follow
@@ -48,6 +50,7 @@ fn main() -> ExitCode {
         ["test" | "ci", "--quick"] => test_command::run(test_command::Extent::Quick),
         ["test", "--postgres"] => test_command::run(test_command::Extent::Postgres),
         ["tidy"] => tidy::run(),
+        ["fuzz", seconds] => fuzz::run(seconds),
         ["licences"] => licences::run(),
         ["packages"] => packages::run(),
         ["services", action, names @ ..] => services::run(action, names),
