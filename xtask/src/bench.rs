@@ -1,6 +1,8 @@
 //! `cargo xtask bench`: the benchmarks in the release profile, with servers of their own where
 //! they need one.
 
+use std::process::Command;
+
 use relaybus_servers::{Running, Service, mongodb, postgres};
 
 use crate::test_command::finished;
@@ -66,14 +68,14 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     }
 }
 
-/// A little of every benchmark that is quick to show that it runs.
+/// A little of every benchmark that is quick to show that it runs, as the test command has built it.
 ///
 /// # Errors
 ///
 /// When one does not.
 pub(crate) fn smoke() -> Outcome {
     let servers = Running::start(SERVERS)?;
-    let mut command = workspace::cargo();
-    command.args(["run", "--package", "relaybus-bench", "--all-features"]);
-    finished(command.envs(servers.variables()).args(["--", "--smoke"]))
+    let mut command = Command::new(workspace::target().join("debug/relaybus-bench"));
+    command.current_dir(workspace::root());
+    finished(command.envs(servers.variables()).arg("--smoke"))
 }

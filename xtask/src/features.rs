@@ -1,19 +1,27 @@
 //! Each feature alone, and none: what compiles with the default features need not compile without.
 
+use std::process::Command;
+
 use serde_json::Value;
 
 use crate::Outcome;
 use crate::test_command::finished;
 use crate::workspace::{cargo, metadata, packages};
 
-/// Lints every member that has features once without any and once with each alone.
+/// Lints every published member that has features once without any and once with each alone.
 ///
 /// # Errors
 ///
 /// When one of these choices does not compile or has a warning: it is named.
 pub(crate) fn run() -> Outcome {
     let metadata = metadata(&["--no-deps"])?;
-    let choices: Vec<Choice> = packages(&metadata).iter().flat_map(choices).collect();
+    let published = packages(&metadata)
+        .iter()
+        .filter(|package| package["publish"].is_null());
+    let choices: Vec<Choice> = published.flat_map(choices).collect();
+    // Lints link nothing, and each choice would compile librdkafka anew.
+    let host = finished(Command::new("rustc").args(["--print", "host-tuple"]))?;
+    let unbuilt = format!("target.{host}.rdkafka.rustc-link-lib=[]");
     for choice in &choices {
         println!(
             "--- {} with {}",
@@ -23,6 +31,8 @@ pub(crate) fn run() -> Outcome {
         let mut command = cargo();
         command.args([
             "clippy",
+            "--config",
+            &unbuilt,
             "--package",
             &choice.package,
             "--no-default-features",

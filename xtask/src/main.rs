@@ -32,8 +32,8 @@ type Outcome = Result<String, Box<dyn std::error::Error>>;
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
-  test [--quick|--postgres]   everything a change must pass; --quick leaves out formatting, lints and docs, --postgres is
-                              what needs a PostgreSQL server and nothing else
+  test [--quick|--embedded]   everything a change must pass; --quick leaves out formatting, lints and docs, --embedded is
+                              the tests that need no server
   ci                          the same as test
   tidy                        house style: fails on what is never right, reports the rest
   fuzz <seconds>              the decoders under libFuzzer
@@ -48,7 +48,7 @@ fn main() -> ExitCode {
     let outcome = match arguments.as_slice() {
         ["test" | "ci"] => test_command::run(test_command::Extent::Whole),
         ["test" | "ci", "--quick"] => test_command::run(test_command::Extent::Quick),
-        ["test", "--postgres"] => test_command::run(test_command::Extent::Postgres),
+        ["test", "--embedded"] => test_command::run(test_command::Extent::Embedded),
         ["tidy"] => tidy::run(),
         ["fuzz", seconds] => fuzz::run(seconds),
         ["licences"] => licences::run(),

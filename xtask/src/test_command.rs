@@ -1,14 +1,17 @@
 //! `cargo xtask test`: everything a change must pass, the quick checks first.
+//!
+//! Tests, doc tests and benchmarks come from one build, of all members with all features: each other
+//! choice would compile the clients of the servers again.
 
 use std::fs;
 use std::process::Command;
 
-use relaybus_servers::postgres;
+use relaybus_servers::{Running, SERVICES, postgres};
 
 use crate::steps::Steps;
 use crate::tally::Tally;
 use crate::{
-    Outcome, bench, child, features, licences, newest, packages, quickstart, services, tidy,
+    Outcome, bench, child, features, fuzz, licences, newest, packages, quickstart, services, tidy,
     workspace,
 };
 
@@ -17,10 +20,10 @@ use crate::{
 pub(crate) enum Extent {
     /// Everything.
     Whole,
-    /// Without formatting, lints, style, licences and docs.
+    /// Without formatting, lints, style, licences, docs and the fuzzer.
     Quick,
-    /// What needs a PostgreSQL server.
-    Postgres,
+    /// The tests that need no server.
+    Embedded,
 }
 
 /// Runs the steps and sums them up.
@@ -32,38 +35,42 @@ pub(crate) fn run(extent: Extent) -> Outcome {
     let mut steps = Steps::default();
     services::announce();
     steps.step("toolchain", |_| toolchain());
+    if extent == Extent::Embedded {
+        steps.step("tests", embedded_tests);
+        return steps.finish();
+    }
     if extent == Extent::Whole {
-        steps.step("format", |_| cargo(&["fmt", "--all", "--", "--check"]));
+        steps.step("format", |_| {
+            succeeded(workspace::cargo().args(["fmt", "--all", "--", "--check"]))
+        });
         steps.step("tidy", |_| tidy::run());
         steps.step("licences", |_| licences::run());
         steps.step("lints", |_| {
-            cargo(&[
-                "clippy",
-                "--workspace",
-                "--all-targets",
-                "--",
-                "-D",
-                "warnings",
-            ])
+            succeeded(of_everything("clippy").args(["--all-targets", "--", "-D", "warnings"]))
         });
         steps.step("features", |_| features::run());
         steps.step("packages", |_| packages::run());
         steps.step("docs", |_| docs());
+        steps.step("fuzz", |_| fuzz::briefly());
     }
-    if extent == Extent::Postgres {
-        steps.step("postgres", postgres_tests);
-        steps.step("newest postgres", newest_postgres_tests);
-        return steps.finish();
-    }
-    steps.step("tests", |tally| {
-        tests(&["--lib", "--bins", "--tests", "--examples"], tally)
-    });
-    steps.step("postgres", postgres_tests);
+    steps.step("build", |_| succeeded(of_everything("build").args(TARGETS)));
+    steps.step("tests", all_tests);
     steps.step("newest postgres", newest_postgres_tests);
-    steps.step("doc tests", |tally| tests(&["--doc"], tally));
+    steps.step("doc tests", |tally| {
+        tests(of_everything("test").arg("--doc"), tally)
+    });
     steps.step("quickstart", |_| quickstart::run());
-    steps.step("bench", |_| bench_smoke());
+    steps.step("bench", |_| bench::smoke());
     steps.finish()
+}
+
+/// Everything but doc tests.
+const TARGETS: [&str; 4] = ["--lib", "--bins", "--tests", "--examples"];
+
+fn of_everything(verb: &str) -> Command {
+    let mut command = workspace::cargo();
+    command.args([verb, "--workspace", "--all-features"]);
+    command
 }
 
 /// The expected compiler messages of the UI tests are those of one version.
@@ -91,25 +98,35 @@ fn channel(toolchain_file: &str) -> Option<&str> {
 }
 
 fn docs() -> Outcome {
-    let mut command = workspace::cargo();
-    command
-        .args(["doc", "--workspace", "--no-deps"])
-        .env("RUSTDOCFLAGS", "-D warnings");
-    finished(&mut command).map(|_| String::new())
+    succeeded(
+        of_everything("doc")
+            .arg("--no-deps")
+            .env("RUSTDOCFLAGS", "-D warnings"),
+    )
 }
 
-/// The example on PostgreSQL. In one build with the stores it would switch on their tests
-/// that need a server.
-const SHOP: &str = "shop";
+fn embedded_tests(tally: &mut Tally) -> Outcome {
+    // The example on PostgreSQL would switch on the tests of that store.
+    let arguments = ["test", "--workspace", "--exclude", "shop"];
+    tests(workspace::cargo().args(arguments), tally)
+}
 
-/// One half of `cargo test --workspace`: with `--doc` the doc tests, else all others; so
-/// each test runs once.
-fn tests(which: &[&str], tally: &mut Tally) -> Outcome {
-    let mut command = workspace::cargo();
-    command
-        .args(["test", "--workspace", "--exclude", SHOP, "--no-fail-fast"])
-        .args(which);
-    let ended = child::run(&mut command)?;
+/// With the servers that the environment names, or those of this run. Tests that harm a server start
+/// their own.
+fn all_tests(tally: &mut Tally) -> Outcome {
+    postgres::install()?;
+    postgres::install_pooler()?;
+    let servers = Running::start(SERVICES)?;
+    tests(
+        of_everything("test")
+            .args(TARGETS)
+            .envs(servers.variables()),
+        tally,
+    )
+}
+
+fn tests(command: &mut Command, tally: &mut Tally) -> Outcome {
+    let ended = child::run(command.arg("--no-fail-fast"))?;
     let note = format!(
         "{} passed, {} failed",
         ended.output.tally.passed, ended.output.tally.failed
@@ -127,86 +144,6 @@ fn tests(which: &[&str], tally: &mut Tally) -> Outcome {
     Ok(note)
 }
 
-/// The variable that names the PostgreSQL server of the tests.
-const SERVER: &str = "RELAYBUS_TEST_POSTGRES_URL";
-
-/// What needs a PostgreSQL server: arguments of `cargo test --package`.
-const POSTGRES_PARTS: [&[&str]; 7] = [
-    &[
-        "relaybus-stores",
-        "--features",
-        "postgres",
-        "--lib",
-        "--test",
-        "postgres",
-        "--test",
-        "postgres_counters",
-    ],
-    &[
-        "relaybus-stores",
-        "--features",
-        "postgres",
-        "--test",
-        "postgres_pooler",
-    ],
-    &[
-        "relaybus-stores",
-        "--features",
-        "postgres",
-        "--test",
-        "postgres_failures",
-    ],
-    &[
-        "relaybus-tests",
-        "--features",
-        "postgres",
-        "--test",
-        "crash_postgres",
-    ],
-    &[
-        "relaybus-tests",
-        "--features",
-        "postgres",
-        "--doc",
-        "pages::Postgres",
-    ],
-    &[
-        "quickstart",
-        "--features",
-        "postgres",
-        "--test",
-        "quickstart",
-        "postgres::",
-    ],
-    &[SHOP],
-];
-
-/// The tests that need a PostgreSQL server: one that the environment names, or one of this run. The
-/// crash test restarts its server, so it has one of its own.
-fn postgres_tests(tally: &mut Tally) -> Outcome {
-    postgres::install()?;
-    postgres::install_pooler()?;
-    let server = postgres::SERVICE.given_or_started()?;
-    let url = server.address();
-    let (mut all, mut failed) = (Tally::default(), false);
-    for arguments in POSTGRES_PARTS {
-        let mut command = workspace::cargo();
-        command
-            .args(["test", "--no-fail-fast", "--package"])
-            .args(arguments);
-        let ended = child::run(command.env(SERVER, url))?;
-        failed |= !ended.status.success();
-        all.add(ended.output.tally);
-    }
-    let note = format!("{} passed, {} failed", all.passed, all.failed);
-    tally.add(all);
-    if failed {
-        Err(format!("{note}; cargo test failed").into())
-    } else {
-        Ok(note)
-    }
-}
-
 /// The store's tests on the newest server, where one can be had.
 fn newest_postgres_tests(tally: &mut Tally) -> Outcome {
     let (server, version) = match newest::start() {
@@ -219,40 +156,15 @@ fn newest_postgres_tests(tally: &mut Tally) -> Outcome {
             ));
         }
     };
-    let mut command = workspace::cargo();
-    command.args([
-        "test",
-        "--features",
-        "postgres",
-        "--no-fail-fast",
-        "--package",
-        "relaybus-stores",
-        "--test",
-        "postgres",
-    ]);
-    let ended = child::run(command.env(SERVER, server.address()))?;
-    let note = format!(
-        "{version}: {} passed, {} failed",
-        ended.output.tally.passed, ended.output.tally.failed
-    );
-    tally.add(ended.output.tally);
-    if ended.status.success() {
-        Ok(note)
-    } else {
-        Err(format!("{note}; cargo test failed").into())
-    }
+    let mut command = of_everything("test");
+    command
+        .args(["--test", "postgres"])
+        .env(postgres::SERVICE.variable, server.address());
+    tests(&mut command, tally).map(|note| format!("{version}: {note}"))
 }
 
-/// One iteration of every benchmark, so that they cannot rot.
-fn bench_smoke() -> Outcome {
-    if !workspace::has_package("relaybus-bench")? {
-        return Ok("the workspace has no benchmarks".to_owned());
-    }
-    bench::smoke()
-}
-
-fn cargo(arguments: &[&str]) -> Outcome {
-    finished(workspace::cargo().args(arguments)).map(|_| String::new())
+fn succeeded(command: &mut Command) -> Outcome {
+    finished(command).map(|_| String::new())
 }
 
 /// Runs a child that must succeed; answers its last line.
@@ -266,7 +178,8 @@ pub(crate) fn finished(command: &mut Command) -> Outcome {
         .map(|argument| argument.to_string_lossy())
         .collect();
     Err(format!(
-        "`cargo {}` ended with {}",
+        "`{} {}` ended with {}",
+        command.get_program().display(),
         arguments.join(" "),
         ended.status
     )

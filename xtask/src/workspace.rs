@@ -29,17 +29,6 @@ pub(crate) fn cargo() -> Command {
     command
 }
 
-/// Whether the workspace has a member of this name.
-///
-/// # Errors
-///
-/// When `cargo metadata` fails.
-pub(crate) fn has_package(name: &str) -> Result<bool, Box<dyn Error>> {
-    Ok(packages(&metadata(&["--no-deps"])?)
-        .iter()
-        .any(|package| package["name"] == name))
-}
-
 /// What `cargo metadata` prints.
 ///
 /// # Errors

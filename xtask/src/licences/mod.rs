@@ -15,7 +15,7 @@ use expression::Expression;
 
 /// Licences that go with `MIT OR Apache-2.0`. `MPL-2.0` would too, file by file: it is listed when
 /// a package needs it.
-const ALLOWED: [&str; 12] = [
+const ALLOWED: [&str; 13] = [
     "0BSD",
     "Apache-2.0",
     "Apache-2.0 WITH LLVM-exception",
@@ -23,6 +23,8 @@ const ALLOWED: [&str; 12] = [
     "BSD-3-Clause",
     "BSL-1.0",
     "CC0-1.0",
+    // Of data: the root certificates that the MongoDB driver brings.
+    "CDLA-Permissive-2.0",
     "ISC",
     "MIT",
     "Unicode-3.0",
@@ -40,7 +42,7 @@ const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 /// When `cargo metadata` fails or a package has a licence or an origin that is not allowed:
 /// each is printed.
 pub(crate) fn run() -> Outcome {
-    let metadata = metadata(&[])?;
+    let metadata = metadata(&["--all-features"])?;
     let packages = packages(&metadata);
     let objections: Vec<String> = packages.iter().flat_map(objections).collect();
     if objections.is_empty() {
