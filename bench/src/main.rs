@@ -76,10 +76,7 @@ fn main() -> Result<(), relaybus::BoxError> {
         }
     }
     #[cfg(feature = "postgres")]
-    for group in postgres::GROUPS
-        .into_iter()
-        .filter(|group| is_wanted(group))
-    {
+    for group in postgres::GROUPS.iter().filter(|group| is_wanted(group)) {
         if !(smoke && wanted.is_empty() && postgres::is_slow(group)) {
             postgres::run(group, smoke)?;
         }

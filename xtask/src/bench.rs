@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use relaybus_servers::{Running, Service, mongodb, postgres};
+use relaybus_servers::{Running, Service, kafka, mongodb, postgres, rabbitmq};
 
 use crate::test_command::finished;
 use crate::{Outcome, peers, workspace};
@@ -18,6 +18,14 @@ const SERVERS: &[Service] = &[
     Service {
         variable: "RELAYBUS_BENCH_MONGODB_URL",
         ..mongodb::SERVICE
+    },
+    Service {
+        variable: "RELAYBUS_BENCH_KAFKA_BROKERS",
+        ..kafka::SERVICE
+    },
+    Service {
+        variable: "RELAYBUS_BENCH_AMQP_URL",
+        ..rabbitmq::SERVICE
     },
 ];
 /// The group that needs peers.
@@ -46,7 +54,9 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
                 .any(|wanted| group.starts_with(wanted) || wanted.starts_with(group))
     };
     let mut wanted = SERVERS.to_vec();
-    wanted.retain(|server| wants(server.name));
+    // The brokers get their events from PostgreSQL.
+    let has_broker = wants("kafka") || wants("rabbitmq");
+    wanted.retain(|server| wants(server.name) || has_broker && server.name == "postgres");
     let mut command = workspace::cargo();
     command.args(["run", "--release", "--package", "relaybus-bench"]);
     for server in &wanted {

@@ -1,6 +1,8 @@
 //! The PostgreSQL store beside raw statements and beside other queues, on one server,
 //! interleaved in one run.
 
+#[cfg(any(feature = "kafka", feature = "rabbitmq"))]
+mod brokers;
 mod claims;
 mod cost;
 mod dispatch;
@@ -21,7 +23,7 @@ use report::{Machine, Report};
 use server::Server;
 
 /// The groups, in the order in which they run.
-pub(crate) const GROUPS: [&str; 8] = [
+pub(crate) const GROUPS: &[&str] = &[
     "postgres-publish",
     "postgres-dispatch",
     "postgres-slots",
@@ -30,6 +32,10 @@ pub(crate) const GROUPS: [&str; 8] = [
     "postgres-latency",
     "postgres-workers",
     "postgres-peers",
+    #[cfg(feature = "kafka")]
+    "kafka",
+    #[cfg(feature = "rabbitmq")]
+    "rabbitmq",
 ];
 
 /// Those that take seconds even when they measure nothing: they wait for processes, or
@@ -92,6 +98,21 @@ async fn group_of(
         "postgres-latency" => latency::run(server, rounds.min(3), percent).await,
         "postgres-workers" => workers::run(server, rounds.min(3), percent).await,
         "postgres-peers" => peers::run(server, machine, rounds.min(2), percent).await,
+        #[cfg(feature = "kafka")]
+        "kafka" => {
+            brokers::run(
+                brokers::kafka::Kafka::connect()?,
+                server,
+                rounds.min(3),
+                percent,
+            )
+            .await
+        }
+        #[cfg(feature = "rabbitmq")]
+        "rabbitmq" => {
+            let broker = brokers::rabbitmq::RabbitMq::connect().await?;
+            brokers::run(broker, server, rounds.min(3), percent).await
+        }
         other => Err(format!("`{other}` is not a group").into()),
     }
 }
