@@ -115,6 +115,9 @@ impl Subscription {
             drop(consumer);
             let (error, wait) = (error?, backoff.next_wait());
             tracing::error!(transport = options.name, %error, ?wait, "the Kafka consumer cannot go on, and is replaced");
+            if error.rdkafka_error_code() == Some(Code::NotImplemented) {
+                tracing::error!("records compressed by zstd need the feature `zstd` of `rdkafka`");
+            }
             self.stop.run_until_cancelled(pause(wait)).await?;
             consumer = self.insist(|| async { self.join() }).await?;
         }

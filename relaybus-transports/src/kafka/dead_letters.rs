@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rdkafka::Message as _;
+use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::message::{BorrowedHeaders, BorrowedMessage, Header};
 use relaybus::codec::Message;
 use relaybus::{BoxError, Error, Result};
@@ -127,9 +128,15 @@ impl DeadLetters {
         producer: &Producer,
     ) -> Result<()> {
         if let Some(target) = self.targets.get(record.topic()) {
-            let sent =
-                async { answer(&mut producer.queue(|| copy_of(record, why, target)).await?).await };
-            sent.await.map_err(|code| refused(target, code))?;
+            let send = |why| async move {
+                answer(&mut producer.queue(|| copy_of(record, why, target)).await?).await
+            };
+            let sent = match send(Some(why)).await {
+                // A record that just fitted into its topic has no room for more headers. The log has them.
+                Err(Code::MessageSizeTooLarge) => send(None).await,
+                sent => sent,
+            };
+            sent.map_err(|code| refused(target, code))?;
         } else if let Policy::Call(callback) = &self.policy.0 {
             let invalid = InvalidMessage {
                 message: message_of(record).into_owned(),
@@ -157,23 +164,29 @@ impl DeadLetters {
     }
 }
 
-fn copy_of<'m>(record: &'m BorrowedMessage<'_>, why: &Invalid, topic: &'m str) -> Record<'m> {
+fn copy_of<'m>(
+    record: &'m BorrowedMessage<'_>,
+    why: Option<&Invalid>,
+    topic: &'m str,
+) -> Record<'m> {
     let mut headers = record
         .headers()
         .map(BorrowedHeaders::detach)
         .unwrap_or_default();
-    for (key, value) in [
-        ("relaybus-invalid-reason", why.reason.as_str()),
-        ("relaybus-source-topic", record.topic()),
-        ("relaybus-source-partition", &record.partition().to_string()),
-        ("relaybus-source-offset", &record.offset().to_string()),
-        ("relaybus-error-name", why.class.name),
-        ("relaybus-error-code", why.class.code),
-    ] {
-        headers = headers.insert(Header {
-            key,
-            value: Some(value),
-        });
+    if let Some(why) = why {
+        for (key, value) in [
+            ("relaybus-invalid-reason", why.reason.as_str()),
+            ("relaybus-source-topic", record.topic()),
+            ("relaybus-source-partition", &record.partition().to_string()),
+            ("relaybus-source-offset", &record.offset().to_string()),
+            ("relaybus-error-name", why.class.name),
+            ("relaybus-error-code", why.class.code),
+        ] {
+            headers = headers.insert(Header {
+                key,
+                value: Some(value),
+            });
+        }
     }
     Record {
         topic,

@@ -53,18 +53,27 @@ impl Health {
 
     /// A rejection stays: it says more.
     pub(super) fn unreachable(&self) {
-        self.reach.send_modify(|reach| {
-            if !matches!(reach, Reach::Rejected(_)) {
+        let is_news = self.reach.send_if_modified(|reach| {
+            let is_news = matches!(reach, Reach::Unknown | Reach::Up);
+            if is_news {
                 *reach = Reach::Down;
             }
+            is_news
         });
+        if is_news {
+            tracing::warn!(transport = %self.transport, "no broker of Kafka answers");
+        }
     }
 
     /// The likely cause of a timeout.
     pub(super) fn cause(&self) -> String {
         match &*lock(&self.last_error) {
             Some(error) => format!("the client's last error was `{error}`"),
-            None => "check that the brokers run and can be reached".to_owned(),
+            None if self.is_up() => "no connection has failed, so see the brokers' logs".to_owned(),
+            None => {
+                "no broker answers, so check their addresses and whether they ask for TLS or SASL"
+                    .to_owned()
+            }
         }
     }
 }

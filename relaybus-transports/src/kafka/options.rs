@@ -85,6 +85,9 @@ impl KafkaOptions {
     }
 
     /// Whether a partition without a committed offset is read from its first record. Defaults to yes.
+    ///
+    /// If not, it is read from its end each time it is assigned, until one of its records is stored. What
+    /// was written between two such assignments is never received.
     pub fn from_beginning(mut self, from_beginning: bool) -> Self {
         self.from_beginning = from_beginning;
         self

@@ -12,7 +12,7 @@ use rdkafka::consumer::{
 };
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::types::RDKafkaRespErr;
-use rdkafka::{ClientContext, TopicPartitionList};
+use rdkafka::{ClientContext, Statistics, TopicPartitionList};
 use tokio::sync::watch;
 
 use super::health::Health;
@@ -137,6 +137,16 @@ impl ConsumerContext for Member {
 impl ClientContext for Member {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         self.health.log(level, facility, text);
+    }
+
+    /// With `group.protocol=consumer` a member without partitions is never told that it has joined. It
+    /// counts as joined when it is connected to the group's coordinator.
+    fn stats(&self, statistics: Statistics) {
+        if statistics.cgrp.is_some_and(|group| {
+            group.state == "up" && ["init", "steady"].contains(&&*group.join_state)
+        }) {
+            self.report(|status| status.has_joined = true);
+        }
     }
 
     fn error(&self, error: KafkaError, reason: &str) {

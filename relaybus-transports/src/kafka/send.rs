@@ -68,7 +68,8 @@ struct Run<'a> {
     rest: &'a [&'a Envelope],
     /// The producer that has had a record of this run confirmed, so the key's partition knows it.
     known: Option<Arc<Producer>>,
-    /// The next event was in a batch that was refused.
+    /// A batch with events of this run was refused. Any of them may have been the cause, and would stop
+    /// the next producer too, so the rest goes alone.
     is_suspect: bool,
 }
 
@@ -217,7 +218,6 @@ impl<'a> Run<'a> {
             answer?;
             self.request.confirm(1);
             self.rest = &self.rest[1..];
-            self.is_suspect = false;
         }
         Ok(())
     }

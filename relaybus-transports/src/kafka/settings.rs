@@ -50,7 +50,8 @@ const CONSUMER_DEFAULTS: Layer<'_> = &[
 /// The client refuses these with `group.protocol=consumer`, where they are the broker's.
 const CLASSIC_GROUP_DEFAULTS: Layer<'_> = &[
     ("partition.assignment.strategy", "cooperative-sticky"),
-    ("session.timeout.ms", "30000"),
+    // A service that starts after a crash waits so long for its dead self, within `startup_timeout`.
+    ("session.timeout.ms", "20000"),
 ];
 
 const CONSUMER_FIXED: Layer<'_> = &[
@@ -98,7 +99,9 @@ impl Settings {
     pub(super) fn for_consumer(&self, group: &str, start: &str) -> Result<ClientConfig> {
         let mut config = self.of_user(&self.consumer);
         below(&mut config, CONSUMER_DEFAULTS);
-        if config.get("group.protocol") != Some("consumer") {
+        if config.get("group.protocol") == Some("consumer") {
+            above(&mut config, &[("statistics.interval.ms", "1000")]);
+        } else {
             below(&mut config, CLASSIC_GROUP_DEFAULTS);
         }
         above(&mut config, CONSUMER_FIXED);

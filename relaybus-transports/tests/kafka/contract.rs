@@ -1,0 +1,82 @@
+//! The contract of all transports.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use rdkafka::Message as _;
+use rdkafka::producer::FutureRecord;
+use relaybus::codec::Message;
+use relaybus_servers::Kafka;
+use relaybus_testing::transport_suite::TransportFactory;
+use relaybus_transports::kafka::KafkaTransport;
+
+use crate::kit::{Cluster, PATIENCE, unique};
+
+relaybus_testing::transport_contract! {
+    mod kafka;
+    factory = Factory { groups: unique("contract"), own: Mutex::default() };
+}
+
+struct Factory {
+    groups: String,
+    /// The broker of the case that stops it.
+    own: Mutex<Option<Kafka>>,
+}
+
+impl Factory {
+    fn cluster(&self) -> Cluster {
+        let own = self.own.lock().unwrap();
+        own.as_ref()
+            .map_or_else(Cluster::shared, |kafka| Cluster(kafka.brokers()))
+    }
+}
+
+impl TransportFactory for Factory {
+    type Transport = KafkaTransport;
+
+    async fn create(&self, group: &str) -> KafkaTransport {
+        self.cluster()
+            .member(&format!("{}-{group}", self.groups))
+            .build()
+            .unwrap()
+    }
+
+    async fn destination(&self, name: &str) -> String {
+        if name == "away" {
+            *self.own.lock().unwrap() = Some(Kafka::start().unwrap());
+        }
+        self.cluster().topic(3, &[]).await
+    }
+
+    async fn put(&self, destination: &str, message: Message<'_>) {
+        let mut record = FutureRecord::to(destination);
+        (record.key, record.payload) = (message.key.as_deref(), message.body.as_deref());
+        self.cluster().put(record).await;
+    }
+
+    async fn dead_letters(&self, destination: &str, _group: &str) -> Vec<Vec<u8>> {
+        let records = self.cluster().records(&format!("{destination}.dead")).await;
+        records
+            .iter()
+            .map(|record| record.payload().unwrap().to_vec())
+            .collect()
+    }
+
+    async fn stop_broker(&self) {
+        self.own.lock().unwrap().as_mut().unwrap().process().kill();
+    }
+
+    async fn start_broker(&self) {
+        self.own
+            .lock()
+            .unwrap()
+            .as_mut()
+            .unwrap()
+            .restart()
+            .unwrap();
+    }
+
+    fn patience(&self) -> Duration {
+        PATIENCE / 2
+    }
+}

@@ -1,0 +1,19 @@
+//! The Kafka transport on real brokers: the one of `RELAYBUS_TEST_KAFKA_BROKERS`, and one of their own
+//! for tests that harm it.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "tests of real brokers, in real time"
+)]
+
+mod bus;
+mod contract;
+mod groups;
+mod invalid;
+mod kit;
+mod options;
+mod outages;
+mod security;
+mod sending;

@@ -1,0 +1,106 @@
+//! What is refused before anything is sent or received.
+
+use std::time::Duration;
+
+use rdkafka::producer::FutureProducer;
+use relaybus::transport::Transport;
+use relaybus_transports::kafka::{KafkaTransport, Sasl};
+
+use crate::kit::*;
+
+#[test]
+fn wrong_options_are_named_and_secrets_are_not() {
+    let options = || KafkaTransport::builder("localhost:1").sasl(Sasl::Plain, "me", "hunter2");
+    let producer: FutureProducer = rdkafka::ClientConfig::new().create().unwrap();
+    for (options, words) in [
+        (KafkaTransport::builder(" "), "no brokers"),
+        (KafkaTransport::builder("kafka://me:hunter2@host"), "a URL"),
+        (
+            KafkaTransport::with_producer(producer.clone()).group("g"),
+            "no brokers",
+        ),
+        (
+            options().producer(producer).max_in_flight(1),
+            "`max_in_flight`",
+        ),
+        (options().max_in_flight(6), "1 to 5"),
+        (options().batch_size(0), "`batch_size`"),
+        (options().group(""), "`group`"),
+        (
+            options().publish_timeout(Duration::ZERO),
+            "`publish_timeout`",
+        ),
+        (options().store_backoff(PATIENCE, MOMENT), "`store_backoff`"),
+        (options().set("sasl.pasword", "hunter2"), "`sasl.pasword`"),
+        (options().set("sasl.password", "hunter2\0"), "settings"),
+        (
+            options()
+                .group("g")
+                .consumer_set("session.timeout.ms", "soon"),
+            "`session.timeout.ms`",
+        ),
+    ] {
+        let error = options.clone().build().unwrap_err();
+        assert_error(&error, "RELAYBUS_CONFIGURATION", words);
+        assert!(!format!("{options:?} {error:?}").contains("hunter2"));
+    }
+}
+
+#[tokio::test]
+async fn subscriptions_that_cannot_work_are_refused() {
+    let cluster = Cluster::shared();
+    let refused = async |transport, topics: &[&str], words| {
+        let error = subscribe(transport, topics, Listener::new(PATIENCE))
+            .await
+            .unwrap_err();
+        assert_error(&error, "RELAYBUS_CONFIGURATION", words);
+    };
+    let topic = cluster.topic(1, &[]).await;
+    let (sender, member) = (
+        cluster.options().build().unwrap(),
+        cluster.member(&topic).build().unwrap(),
+    );
+    refused(&sender, &["orders"], "`.group(..)`").await;
+    refused(&member, &["orders", "orders.dead"], "a loop").await;
+    for name in ["^orders.*", "", "a\0b"] {
+        refused(&member, &[name], "cannot be a topic").await;
+        assert!(
+            refusal(&sender, name, &event("e1", None))
+                .await
+                .is_retryable()
+        );
+    }
+    subscribe(&member, &[&topic], Listener::new(PATIENCE))
+        .await
+        .unwrap();
+    refused(&member, &["orders"], "one `receive_from`").await;
+    tokio::try_join!(sender.close(), member.close()).unwrap();
+}
+
+#[tokio::test]
+async fn a_start_that_fails_for_its_topic_leaves_no_consumer_and_can_be_repeated() {
+    let (cluster, topic) = (Cluster::shared(), unique("late"));
+    let member = connected(
+        cluster
+            .member(&unique("g"))
+            .startup_timeout(Duration::from_secs(2)),
+    )
+    .await;
+    let (failed, heard) = (Listener::new(PATIENCE), Listener::new(PATIENCE));
+    eventually("the error names the topic", async || {
+        subscribe(&member, &[&topic], failed.clone())
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains(&topic)
+    })
+    .await;
+    cluster.create(&[new_topic(&topic, 4)]).await;
+    eventually("it starts", async || {
+        subscribe(&member, &[&topic], heard.clone()).await.is_ok()
+    })
+    .await;
+    route(&member, &topic, &runs(20, 0..1)).await;
+    heard.until(20).await;
+    member.close().await.unwrap();
+}

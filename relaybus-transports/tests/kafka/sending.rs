@@ -1,0 +1,264 @@
+//! Sending to a broker that refuses: who is buried, and what order the rest has.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::process::Stdio;
+
+use rdkafka::Message as _;
+use rdkafka::producer::{FutureProducer, FutureRecord};
+use relaybus::Envelope;
+use relaybus::clock::Timestamp;
+use relaybus::codec::{Binding, CloudEvents, Codec, Message, Refusal};
+use relaybus::transport::Transport;
+use relaybus_transports::kafka::KafkaTransport;
+
+use crate::kit::*;
+
+const UNENCODABLE: &str = "RELAYBUS_KAFKA_UNENCODABLE_EVENT";
+
+fn with_three_large() -> Vec<Vec<Envelope>> {
+    let mut runs = runs(40, 1..51);
+    for (key, place) in [(3, 0), (7, 20), (9, 49)] {
+        runs[key][place].payload = payload_of(30_000);
+    }
+    runs
+}
+
+#[tokio::test]
+async fn large_events_among_small_ones_are_buried_alone_and_nothing_is_doubled() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic(2, &[("max.message.bytes", "20000")]).await;
+    let sender = connected(cluster.options()).await;
+    let runs = with_three_large();
+    assert_eq!(route(&sender, &topic, &runs).await, ["3-1", "7-21", "9-50"]);
+    let ids = cluster.ids(&topic).await;
+    assert_in_order(&ids, 1997);
+    assert_eq!(ids.len(), 1997);
+
+    assert_error(
+        &refusal(&sender, &topic, &runs[3][0]).await,
+        UNENCODABLE,
+        "`max.message.bytes`",
+    );
+    cluster.set_limit(&topic, "40000").await;
+    let requeued = async || send(&sender, &topic, &[&runs[3][0]]).await.1.is_ok();
+    eventually("it passes without a restart", requeued).await;
+    sender.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_limit_that_is_lowered_under_a_producer_buries_no_small_event() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic(2, &[]).await;
+    let sender = connected(cluster.options()).await;
+    route(&sender, &topic, &runs(40, 0..1)).await;
+    cluster.set_limit(&topic, "20000").await;
+    assert_eq!(
+        route(&sender, &topic, &with_three_large()).await,
+        ["3-1", "7-21", "9-50"]
+    );
+    assert_in_order(&cluster.ids(&topic).await, 2037);
+    sender.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_size_in_the_error_is_the_limit_that_the_record_needs() {
+    let cluster = Cluster::shared();
+    let sender = connected(cluster.options()).await;
+    let mut large = event("large", Some("k"));
+    large.payload = payload_of(2_000_000);
+    let error = refusal(&sender, &cluster.topic(1, &[]).await, &large)
+        .await
+        .to_string();
+    let bytes: usize = error.split(' ').find_map(|word| word.parse().ok()).unwrap();
+    for (limit, passes) in [(bytes - 1, false), (bytes, true)] {
+        let topic = cluster
+            .topic(1, &[("max.message.bytes", &limit.to_string())])
+            .await;
+        assert_eq!(send(&sender, &topic, &[&large]).await.1.is_ok(), passes);
+    }
+    sender.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_event_that_fits_when_it_is_compressed_is_sent() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic(1, &[("max.message.bytes", "5000")]).await;
+    let (both, heard) = listening(
+        cluster
+            .member(&topic)
+            .producer_set("compression.type", "lz4"),
+        &topic,
+    )
+    .await;
+    let mut large = event("large", None);
+    large.payload = payload_of(100_000);
+    send_all(&both, &topic, &[large.clone()]).await;
+    heard.until(1).await;
+    assert_eq!(heard.stored()[0].event, large);
+    both.close().await.unwrap();
+}
+
+/// Gives each record the time of its event, which only the broker can judge.
+struct Timed;
+
+impl Codec for Timed {
+    fn encode<'e>(&'e self, event: &'e Envelope, binding: Binding) -> Result<Message<'e>, Refusal> {
+        Ok(CloudEvents::Binary
+            .encode(event, binding)?
+            .with_timestamp(event.occurred_at))
+    }
+
+    fn decode(&self, message: &Message<'_>) -> Result<Envelope, Refusal> {
+        CloudEvents::Binary.decode(message)
+    }
+}
+
+const YEAR_2200: Timestamp = Timestamp::from_micros(7_258_118_400_000_000);
+const NO_FUTURE: (&str, &str) = ("message.timestamp.after.max.ms", "3600000");
+
+/// With a record to each request, the followers are on the wire when the refusal comes.
+#[tokio::test]
+async fn nothing_lands_behind_a_refused_record_be_it_the_first_of_its_producer_or_not() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic(1, &[NO_FUTURE]).await;
+    let mut runs = runs(3, 0..10);
+    for (run, refused) in runs.iter_mut().zip([2, 0, 1]) {
+        let options = cluster
+            .options()
+            .codec(Timed)
+            .producer_set("batch.num.messages", "1");
+        let sender = connected(options).await;
+        run[refused].occurred_at = YEAR_2200;
+        let (confirmed, answer) = send(&sender, &topic, &run.iter().collect::<Vec<_>>()).await;
+        assert_error(&answer.unwrap_err(), UNENCODABLE, "InvalidTimestamp");
+        assert_eq!(confirmed, refused);
+        sender.close().await.unwrap();
+    }
+    assert_eq!(cluster.ids(&topic).await, ["0-0", "0-1", "2-0"]);
+}
+
+#[tokio::test]
+async fn neighbours_of_a_refused_record_go_on_in_order() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic(3, &[NO_FUTURE]).await;
+    let sender = connected(cluster.options().codec(Timed)).await;
+    let mut runs = runs(20, 0..90);
+    runs[4][80].occurred_at = YEAR_2200;
+    runs[11][0].occurred_at = YEAR_2200;
+    runs[12][5].occurred_at = Timestamp::EPOCH;
+    assert_eq!(
+        route(&sender, &topic, &runs).await,
+        ["4-80", "11-0", "12-5"]
+    );
+    assert_in_order(&cluster.ids(&topic).await, 1797);
+    sender.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_topic_that_is_missing_or_deleted_is_named_and_used_when_it_is_there() {
+    let (cluster, topic) = (Cluster::shared(), unique("late"));
+    let sender = connected(
+        cluster
+            .options()
+            .set("topic.metadata.refresh.interval.ms", "300"),
+    )
+    .await;
+    for _ in 0..2 {
+        eventually("a send fails", async || {
+            let (_, answer) = send(&sender, &topic, &[&event("probe", None)]).await;
+            answer.is_err_and(|error| {
+                error.is_retryable() && error.to_string().contains("create the topic")
+            })
+        })
+        .await;
+        let (runs, topics) = (runs(5, 0..20), [new_topic(&topic, 2)]);
+        let (buried, ()) = tokio::join!(route(&sender, &topic, &runs), cluster.create(&topics));
+        assert!(buried.is_empty() && sender.is_ready());
+        assert_in_order(&cluster.ids(&topic).await, 100);
+        cluster.delete(&topic).await;
+    }
+    sender.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_key_goes_where_the_java_producer_puts_it() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic(15, &[]).await;
+    let mut keys: Vec<String> = (0..40).map(|number| format!("order-{number}")).collect();
+    keys.extend(["TT0124".to_owned(), "k".to_owned(), "long".repeat(50)]);
+    let mut java = relaybus_servers::kafka::java("org.apache.kafka.tools.ConsoleProducer").unwrap();
+    java.args([
+        "--bootstrap-server",
+        &cluster.0,
+        "--topic",
+        &topic,
+        "--reader-property",
+        "parse.key=true",
+    ]);
+    let mut java = java.stdin(Stdio::piped()).spawn().unwrap();
+    let sender = connected(cluster.options()).await;
+    for key in &keys {
+        writeln!(java.stdin.as_ref().unwrap(), "{key}\tjava").unwrap();
+        send_all(&sender, &topic, &[event("ours", Some(key))]).await;
+    }
+    assert!(java.wait().unwrap().success());
+    let mut counts = BTreeMap::new();
+    for record in cluster.records(&topic).await {
+        *counts
+            .entry((record.key().unwrap().to_vec(), record.partition()))
+            .or_insert(0) += 1;
+    }
+    assert_eq!(
+        counts.into_values().collect::<Vec<_>>(),
+        vec![2; keys.len()]
+    );
+    sender.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_producer_of_an_application_is_used_and_left_open() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic(1, &[("max.message.bytes", "5000")]).await;
+    let producer: FutureProducer = cluster
+        .client()
+        .set("enable.idempotence", "true")
+        .create()
+        .unwrap();
+    let sender = KafkaTransport::with_producer(producer.clone())
+        .max_record_bytes(8000)
+        .build()
+        .unwrap();
+    assert!(!sender.takes_runs());
+    send_all(&sender, &topic, &runs(1, 0..3)[0]).await;
+    until("it is ready", || sender.is_ready()).await;
+    for (bytes, is_retryable) in [(6000, true), (9000, false)] {
+        let mut large = event("large", None);
+        large.payload = payload_of(bytes);
+        assert_eq!(
+            refusal(&sender, &topic, &large).await.is_retryable(),
+            is_retryable
+        );
+    }
+    sender.close().await.unwrap();
+    drop(sender);
+    producer
+        .send(FutureRecord::to(&topic).key("k").payload("own"), PATIENCE)
+        .await
+        .unwrap();
+    assert_eq!(cluster.records(&topic).await.len(), 4);
+}
+
+#[tokio::test]
+async fn closing_waits_for_a_send_that_has_begun() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic(1, &[]).await;
+    let (sender, runs) = (connected(cluster.options()).await, runs(1, 0..50));
+    let ((), closed) = tokio::join!(send_all(&sender, &topic, &runs[0]), sender.close());
+    closed.unwrap();
+    assert_error(
+        &refusal(&sender, &topic, &runs[0][0]).await,
+        "RELAYBUS_KAFKA_TRANSPORT_CLOSED",
+        "closed",
+    );
+}
