@@ -1,0 +1,171 @@
+//! A destination of either broker that keeps its order, and our transports on it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lapin::options::{ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions};
+use lapin::types::{AMQPValue, FieldTable};
+use lapin::{Connection, ConnectionProperties, ExchangeKind};
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use relaybus::Envelope;
+use relaybus::codec::Codec;
+use relaybus::transport::{Inbox, Transport};
+use relaybus_servers::{kafka, rabbitmq, variable};
+use relaybus_testing::transport_suite::kit::{Listener, send_all, within};
+use relaybus_transports::kafka::{KafkaTransport, OnInvalid};
+use relaybus_transports::rabbitmq::RabbitMqTransport;
+
+pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+const MOMENT: Duration = Duration::from_millis(50);
+const UNSET: &str = "set the variables that `cargo xtask services up` prints";
+
+pub(crate) struct Place {
+    pub(crate) address: String,
+    pub(crate) name: String,
+}
+
+impl Place {
+    pub(crate) async fn both() -> [Self; 2] {
+        [Self::kafka().await, Self::rabbitmq().await]
+    }
+
+    pub(crate) async fn kafka() -> Self {
+        let place = Self::at(kafka::SERVICE.variable);
+        let admin: AdminClient<_> = rdkafka::ClientConfig::new()
+            .set("bootstrap.servers", &place.address)
+            .create()
+            .unwrap();
+        let topic = NewTopic::new(&place.name, 1, TopicReplication::Fixed(1));
+        admin
+            .create_topics([&topic], &AdminOptions::new())
+            .await
+            .unwrap();
+        assert!(
+            within(PATIENCE, || admin
+                .inner()
+                .fetch_watermarks(&place.name, 0, MOMENT * 10)
+                .is_ok())
+            .await
+        );
+        place
+    }
+
+    /// A routing key, with a queue that peers read.
+    pub(crate) async fn rabbitmq() -> Self {
+        let place = Self::at(rabbitmq::SERVICE.variable);
+        let connection = Connection::connect(&place.address, ConnectionProperties::default())
+            .await
+            .unwrap();
+        let channel = connection.create_channel().await.unwrap();
+        let (exchange, queue, none) = (
+            || "relaybus".into(),
+            || format!("{}.peer", place.name).into(),
+            FieldTable::default,
+        );
+        let durable = ExchangeDeclareOptions {
+            durable: true,
+            ..Default::default()
+        };
+        channel
+            .exchange_declare(exchange(), ExchangeKind::Topic, durable, none())
+            .await
+            .unwrap();
+        let mut expiring = none();
+        expiring.insert("x-expires".into(), AMQPValue::LongInt(3_600_000));
+        let durable = QueueDeclareOptions {
+            durable: true,
+            ..Default::default()
+        };
+        channel
+            .queue_declare(queue(), durable, expiring)
+            .await
+            .unwrap();
+        let key = place.name.as_str().into();
+        channel
+            .queue_bind(
+                queue(),
+                exchange(),
+                key,
+                QueueBindOptions::default(),
+                none(),
+            )
+            .await
+            .unwrap();
+        connection.close(200, "OK".into()).await.unwrap();
+        place
+    }
+
+    fn at(name: &str) -> Self {
+        Self {
+            address: variable(name).expect(UNSET),
+            name: format!("interop-{:x}", fastrand::u64(..)),
+        }
+    }
+
+    pub(crate) fn transport(&self, codec: impl Codec) -> Box<dyn Transport> {
+        let group = format!("{}-{:x}", self.name, fastrand::u32(..));
+        if self.address.starts_with("amqp") {
+            let options = RabbitMqTransport::builder(&self.address)
+                .group(group)
+                .codec(codec);
+            let options = options
+                .redelivery_backoff(MOMENT, MOMENT)
+                .reconnect_backoff(MOMENT, MOMENT);
+            Box::new(options.build().unwrap())
+        } else {
+            let options = KafkaTransport::builder(&self.address)
+                .group(group)
+                .codec(codec);
+            Box::new(
+                options
+                    .on_invalid(OnInvalid::skip())
+                    .consumer_set("fetch.wait.max.ms", "50")
+                    .build()
+                    .unwrap(),
+            )
+        }
+    }
+
+    pub(crate) async fn send(&self, codec: impl Codec, events: &[Envelope]) {
+        let transport = self.transport(codec);
+        send_all(&*transport, &self.name, events).await;
+        transport.close().await.unwrap();
+    }
+
+    pub(crate) async fn listen(&self, codec: impl Codec) -> (Box<dyn Transport>, Listener) {
+        let (transport, heard) = (self.transport(codec), Listener::new(PATIENCE));
+        let inbox = Inbox::new(Arc::new(heard.clone()), transport.name());
+        transport.connect().await.unwrap();
+        transport
+            .subscribe(std::slice::from_ref(&self.name), inbox)
+            .await
+            .unwrap();
+        (transport, heard)
+    }
+
+    /// What a new group makes of `count` messages: the events, and why the others are none.
+    pub(crate) async fn receive(
+        &self,
+        codec: impl Codec,
+        count: usize,
+        writing: impl Future,
+    ) -> (Vec<Envelope>, Vec<String>) {
+        let (transport, heard) = self.listen(codec).await;
+        writing.await;
+        let came = within(PATIENCE, || {
+            heard.ids().len() + heard.invalid().len() >= count
+        })
+        .await;
+        assert!(
+            came,
+            "there came {:?} and {:?}",
+            heard.ids(),
+            heard.invalid()
+        );
+        transport.close().await.unwrap();
+        (
+            heard.stored().into_iter().map(|one| one.event).collect(),
+            heard.invalid(),
+        )
+    }
+}

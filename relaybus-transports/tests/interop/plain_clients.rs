@@ -1,0 +1,108 @@
+//! Clients that know nothing of CloudEvents, and what they can write that our clients choke on.
+
+use relaybus::codec::{CloudEvents, PlainJson, fixed, from_field, from_header};
+use relaybus_testing::transport_suite::kit::{event, within};
+use serde_json::json;
+
+use crate::peers::{Peer, kcat, output};
+use crate::place::{PATIENCE, Place};
+
+fn any_json() -> PlainJson {
+    PlainJson::typed_by(fixed("order.placed.v1")).id(from_field("id"))
+}
+
+#[tokio::test]
+async fn kcat_shows_our_record_and_writes_one_like_it() {
+    const HEADERS: &str = "ce_specversion=1.0,ce_id=e1,ce_type=suite.happened.v1,ce_source=suite,\
+        ce_time=2026-01-01T00:00:00.123Z,ce_subject=order-1,content-type=application/json,ce_correlationid=e1";
+    let (place, sent) = (Place::kafka().await, [event("e1", Some("order-1"))]);
+    place.send(CloudEvents::Binary, &sent).await;
+    let shown = output(kcat(&place, &["-C", "-c1", "-f", "%k %s %h"]), "").await;
+    assert_eq!(shown, format!(r#"order-1 {{"id":"e1"}} {HEADERS}"#));
+
+    let place = Place::kafka().await;
+    let mut command = kcat(&place, &["-P", "-k", "order-1"]);
+    command.args(HEADERS.split(',').flat_map(|header| ["-H", header]));
+    assert_eq!(
+        place
+            .receive(CloudEvents::Binary, 1, output(command, r#"{"id":"e1"}"#))
+            .await
+            .0,
+        sent
+    );
+}
+
+#[tokio::test]
+async fn bare_json_with_its_type_in_a_header_keeps_its_text() {
+    const BODY: &str = r#"{"id": "o-1", "total": 12.50}"#;
+    for place in Place::both().await {
+        let codec = PlainJson::typed_by(from_header("event-type")).id(from_field("id"));
+        let steps = json!([{ "body": BODY }, { "body": BODY, "headers": { "event-type": "order.placed.v1" } }]);
+        let (events, invalid) = place
+            .receive(codec, 2, Peer::Python.does(&place, steps))
+            .await;
+        assert_eq!(
+            (
+                events[0].id.as_str(),
+                events[0].payload.as_str(),
+                invalid.len()
+            ),
+            ("o-1", BODY, 1)
+        );
+    }
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_kafka_header_whose_name_is_no_text_is_left_out() {
+    use std::os::unix::ffi::OsStrExt;
+    let place = Place::kafka().await;
+    let mut command = kcat(&place, &["-P", "-H", "tenant=acme", "-H"]);
+    command.arg(std::ffi::OsStr::from_bytes(b"\xff\xfe=1"));
+    let (events, _) = place
+        .receive(any_json(), 1, output(command, r#"{"id":"e1"}"#))
+        .await;
+    assert_eq!(
+        events[0].headers.iter().collect::<Vec<_>>(),
+        [("tenant", "acme")]
+    );
+}
+
+/// The client is built without zstd.
+#[tokio::test]
+async fn compressed_records_are_read_and_those_that_cannot_be_are_not_skipped() {
+    let place = Place::kafka().await;
+    for id in ["gzip", "snappy", "lz4", "zstd", "none"] {
+        let body = json!({ "id": id, "filler": "x".repeat(5000) }).to_string();
+        output(
+            kcat(&place, &["-P", "-X", &format!("compression.codec={id}")]),
+            &body,
+        )
+        .await;
+    }
+    let (transport, heard) = place.listen(any_json()).await;
+    heard.until(3).await;
+    assert!(
+        within(PATIENCE, || !transport.is_ready()).await,
+        "{:?}",
+        heard.ids()
+    );
+    transport.close().await.unwrap();
+    assert_eq!(heard.ids(), ["gzip", "snappy", "lz4"]);
+}
+
+/// The client ends its connection at such a message, until the broker makes it a dead letter.
+#[tokio::test]
+async fn an_amqp_property_that_is_no_text_takes_no_neighbour_along() {
+    let place = Place::rabbitmq().await;
+    let mut steps: Vec<_> = (0..20)
+        .map(|id| json!({ "body": format!(r#"{{"id":"e{id}"}}"#) }))
+        .collect();
+    for poisoned in [3, 4, 11] {
+        steps[poisoned]["correlation_id"] = json!([255, 254]);
+    }
+    let (events, _) = place
+        .receive(any_json(), 17, Peer::Python.does(&place, json!(steps)))
+        .await;
+    assert_eq!(events.len(), 17);
+}
