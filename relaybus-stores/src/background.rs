@@ -35,11 +35,19 @@ pub(crate) fn spawn(future: impl Future<Output = ()> + Send + 'static) -> AbortO
 
 /// Runs `future` to its end even if the caller goes away. `None` when it panicked or
 /// the runtime ends.
-#[cfg(feature = "postgres")]
+#[cfg(any(feature = "mongodb", feature = "postgres"))]
 pub(crate) async fn to_its_end<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
     tokio::spawn(future).await.ok()
+}
+
+/// Runs `future` while nobody waits for it, if there is a runtime: for what a `Drop` must send.
+#[cfg(feature = "mongodb")]
+pub(crate) fn detach(future: impl Future<Output = ()> + Send + 'static) {
+    if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        drop(runtime.spawn(future));
+    }
 }
 
 /// A moment of real time, by a clock that is never set.

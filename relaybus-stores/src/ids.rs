@@ -5,6 +5,7 @@
 //! makes. Stored, so it never changes.
 
 /// The stored form of an id or of a correlation id.
+#[cfg(any(feature = "postgres", feature = "sqlite", test))]
 pub(crate) fn encode_id(id: &str) -> Vec<u8> {
     if let Some(bytes) = uuid_bytes(id) {
         return bytes.to_vec();
@@ -20,6 +21,7 @@ pub(crate) fn encode_id(id: &str) -> Vec<u8> {
 }
 
 /// The text of a stored id; `None` when another program wrote something else there.
+#[cfg(any(feature = "postgres", feature = "sqlite", test))]
 pub(crate) fn decode_id(bytes: &[u8]) -> Option<String> {
     if let Ok(uuid) = <&[u8; 16]>::try_from(bytes) {
         return Some(uuid_text(uuid));
@@ -47,7 +49,7 @@ const VALUES: [u8; 256] = {
     values
 };
 
-fn uuid_bytes(id: &str) -> Option<[u8; 16]> {
+pub(crate) fn uuid_bytes(id: &str) -> Option<[u8; 16]> {
     let text: &[u8; 36] = id.as_bytes().try_into().ok()?;
     let mut bytes = [0; 16];
     let mut seen = 0;
@@ -62,7 +64,7 @@ fn uuid_bytes(id: &str) -> Option<[u8; 16]> {
     (seen < 16 && HYPHENS.iter().all(|&place| text[place] == b'-')).then_some(bytes)
 }
 
-fn uuid_text(bytes: &[u8; 16]) -> String {
+pub(crate) fn uuid_text(bytes: &[u8; 16]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut text = String::with_capacity(36);
     for (index, byte) in bytes.iter().enumerate() {

@@ -202,7 +202,9 @@ pub enum Error {
     #[error("the worker's session with the store has ended: it opens a new one")]
     SessionLost,
     /// The database refused to serialize the transaction; the whole of it may be run again.
-    #[error("the database could not serialize the transaction: run it again")]
+    #[error(
+        "the database could not serialize the transaction: run it again, as `transaction_at` does"
+    )]
     SerializationFailure {
         /// The database's error.
         #[source]

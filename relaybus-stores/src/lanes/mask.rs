@@ -26,6 +26,7 @@ impl Mask {
     }
 
     /// As a store sends it: bit `lane % 8` of byte `lane / 8`.
+    #[cfg(feature = "postgres")]
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.0
     }
@@ -39,6 +40,7 @@ impl Mask {
     }
 
     /// The lanes of worker number `no` in a table with the owner of each lane.
+    #[cfg(any(feature = "postgres", test))]
     pub(crate) fn owned(owners: &[u8], no: i16) -> Self {
         let lanes = (0..=u8::MAX).zip(owners);
         lanes
@@ -48,6 +50,7 @@ impl Mask {
     }
 
     /// The same table with these lanes free.
+    #[cfg(any(feature = "postgres", test))]
     pub(crate) fn freed_in(&self, owners: &[u8]) -> Vec<u8> {
         let lanes = (0..=u8::MAX).zip(owners);
         lanes

@@ -15,6 +15,7 @@
 pub(crate) mod ended_sessions;
 mod mask;
 pub(crate) mod sharing;
+#[cfg(feature = "postgres")]
 pub(crate) mod takeover;
 
 pub(crate) use mask::Mask;

@@ -40,16 +40,16 @@ pub(crate) struct Decision {
     pub(crate) has_new: bool,
 }
 
-/// The lanes of a handler that a worker owns.
+/// The lanes of a handler that a worker owns, of the `ALL` that the store shares out.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Owned {
+pub(crate) struct Owned<const ALL: usize = LANES> {
     claimed: Mask,
     leaving: Mask,
     /// The epoch at which lanes were seen free.
     free_since: Option<i64>,
 }
 
-impl Owned {
+impl<const ALL: usize> Owned<ALL> {
     /// Those that it claims from.
     pub(crate) fn claimed(&self) -> &Mask {
         &self.claimed
@@ -65,14 +65,14 @@ impl Owned {
             has_new: !self.claimed.without(before).is_empty(),
             ..Decision::default()
         };
-        let share = LANES.div_ceil(seen.workers.max(1));
+        let share = ALL.div_ceil(seen.workers.max(1));
         let (claimed, leaving) = (self.claimed.count(), self.leaving.count());
         let nobody_came = self.free_since == Some(seen.epoch);
         self.free_since = (seen.free > 0).then_some(seen.epoch);
         if claimed > share && seen.wanting > 0 && seen.free == 0 {
             self.leave(claimed - share, busy());
         } else if seen.free > 0 && leaving == 0 && (claimed < share || nobody_came) {
-            let most = if nobody_came { LANES } else { share };
+            let most = if nobody_came { ALL } else { share };
             decision.take = most.saturating_sub(claimed);
             decision.wants = claimed + seen.free < share;
         } else {

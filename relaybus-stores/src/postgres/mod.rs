@@ -58,9 +58,9 @@ use std::sync::Arc;
 
 use relaybus::store::{
     AppendBatch, Appended, Capabilities, Completed, DeliveryId, DeliveryPage, DeliveryQuery,
-    EventPage, EventQuery, HandlerBacklog, Lease, LeaseState, PurgeRequest, Purged, Requeued,
-    SessionRequest, Settled, Settlement, Share, Statistics, StoreFault, TransactionOptions, Turn,
-    TurnRequest, TypeRef, WakeUp, WatchGuard,
+    EventPage, EventQuery, HandlerBacklog, IsolationLevel, Lease, LeaseState, PurgeRequest, Purged,
+    Requeued, SessionRequest, Settled, Settlement, Share, Statistics, StoreFault,
+    TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
 };
 use relaybus::{Error, Result, clock::Timestamp, store::EventStore};
 use sqlx::PgPool;
@@ -180,7 +180,7 @@ impl EventStore for PostgresStore {
         capabilities.completion_history = self.inner.builder.history;
         capabilities.concurrent_writers = true;
         capabilities.reports_commits = self.inner.wakeups.hears_others();
-        capabilities.isolation_levels = true;
+        capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
         capabilities.handler_transactions = Some(self.inner.shares.most_handlers);
         capabilities
     }

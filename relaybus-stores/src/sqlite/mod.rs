@@ -94,9 +94,10 @@ use std::sync::{Arc, Mutex};
 
 use relaybus::store::{
     AppendBatch, Appended, Capabilities, Completed, Database, DeliveryId, DeliveryPage,
-    DeliveryQuery, EventPage, EventQuery, HandlerBacklog, Lease, LeaseState, PurgeRequest, Purged,
-    Requeued, SessionRequest, Settled, Settlement, Share, Statistics, StoreFault, StoreTransaction,
-    TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp, WatchGuard, Watchers,
+    DeliveryQuery, EventPage, EventQuery, HandlerBacklog, IsolationLevel, Lease, LeaseState,
+    PurgeRequest, Purged, Requeued, SessionRequest, Settled, Settlement, Share, Statistics,
+    StoreFault, StoreTransaction, TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp,
+    WatchGuard, Watchers,
 };
 use relaybus::{Result, clock::Timestamp, store::EventStore};
 use sqlx::Row;
@@ -303,7 +304,7 @@ impl EventStore for SqliteStore {
         capabilities.completion_history = self.inner.sql.history();
         capabilities.reports_commits = self.inner.can_watch;
         // Every transaction runs as if it were alone, so each level is kept.
-        capabilities.isolation_levels = true;
+        capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
         capabilities
     }
 

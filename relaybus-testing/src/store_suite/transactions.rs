@@ -227,10 +227,12 @@ pub async fn a_transaction_knows_its_own_ids<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A store with isolation levels opens a transaction at each; one without says so instead of
+/// A store opens a transaction at each level that it has; of another it says so instead of
 /// ignoring the wish.
 pub async fn isolation_levels_are_kept_or_refused<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
+    let strictest = rig.store().capabilities().strictest_isolation;
+    let mut expected = 1;
     for level in [
         IsolationLevel::ReadCommitted,
         IsolationLevel::RepeatableRead,
@@ -240,11 +242,8 @@ pub async fn isolation_levels_are_kept_or_refused<F: StoreFactory>(f: &F) {
         options.isolation = Some(level);
         match rig.store().begin(&options).await {
             Ok(mut tx) => {
-                assert!(
-                    rig.store().capabilities().isolation_levels,
-                    "`{}` was ignored",
-                    level.as_str()
-                );
+                expected += 1;
+                assert!(Some(level) <= strictest, "`{}` was ignored", level.as_str());
                 append_in(
                     &**rig.store(),
                     &mut tx,
@@ -256,7 +255,7 @@ pub async fn isolation_levels_are_kept_or_refused<F: StoreFactory>(f: &F) {
             }
             Err(error) => {
                 assert!(
-                    !rig.store().capabilities().isolation_levels,
+                    Some(level) > strictest,
                     "`{}` is refused: {error}",
                     level.as_str()
                 );
@@ -266,11 +265,6 @@ pub async fn isolation_levels_are_kept_or_refused<F: StoreFactory>(f: &F) {
     }
     rig.append([event("after").key("k")], at(1)).await;
     let mut worker = rig.worker(&["h"], at(2)).await;
-    let expected = if rig.store().capabilities().isolation_levels {
-        4
-    } else {
-        1
-    };
     assert_eq!(worker.drain(at(2)).await.len(), expected);
     rig.close().await;
 }

@@ -30,29 +30,20 @@ const LAST_LOOK: Duration = Duration::from_secs(1);
 
 /// Runs of a handler within one attempt.
 const RUNS: u32 = 10;
-/// Longest pause after the first conflict, doubled after each up to the last. Chance takes a part
-/// of it, so that those who met do not meet again.
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LAST_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) async fn run_in_transaction(attempt: &Attempt<'_>, part: RunPart) -> Ending<Error> {
-    let mut longest = FIRST_PAUSE;
-    for _ in 1..RUNS {
+    for run in 1..RUNS {
         let ending = run_once(attempt, part).await;
         if !met_another(attempt, &ending) {
             return ending;
         }
         dropped(ending);
-        let pause = attempt
-            .engine
-            .clock
-            .sleep(longest.mul_f64(attempt.engine.chance.unit()));
+        let pause = attempt.engine.pause_after_conflict(run);
         tokio::select! {
             biased;
             () = attempt.cancel.token.cancelled() => return Ending::of_cancelled(attempt.cancel),
             () = pause => {}
         }
-        longest = (longest * 2).min(LAST_PAUSE);
     }
     run_once(attempt, part).await
 }

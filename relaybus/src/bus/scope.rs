@@ -157,11 +157,12 @@ where
             Where::Open(engine) => engine,
             Where::Join(handle) => return join(handle, Some(level), work).await,
         };
-        for _ in 1..attempts {
+        for run in 1..attempts {
             match attempt(engine, &engine.store, Some(level), lend, work.clone()).await {
                 Err(unfinished) if unfinished.may_run_again(&engine.store) => {}
                 ended => return ended.map_err(Unfinished::into_error),
             }
+            engine.pause_after_conflict(run).await;
         }
         attempt(engine, &engine.store, Some(level), lend, work)
             .await

@@ -82,8 +82,8 @@ impl<S: EventStore> RelayBus<S> {
     }
 
     /// As [`RelayBus::transaction`], at an isolation level. A serialization failure reruns all of
-    /// `work`, at most `attempts` times in all; what it captured is cloned for each run. At
-    /// [`IsolationLevel::ReadCommitted`] nothing is rerun.
+    /// `work`, at most `attempts` times in all, after random pauses that grow from 5 to 500 ms; what
+    /// it captured is cloned for each run. At [`IsolationLevel::ReadCommitted`] nothing is rerun.
     ///
     /// It may be met by the store, by the commit, or by a statement of `work`: an error of the
     /// store's own database client is found among the causes of what `work` returned, where
@@ -93,8 +93,8 @@ impl<S: EventStore> RelayBus<S> {
     /// until that run has committed, and is never said of one that has not.
     ///
     /// # Errors
-    /// As [`RelayBus::transaction`]; `RELAYBUS_CONFIGURATION` when the store has no isolation
-    /// levels or `attempts` is 0.
+    /// As [`RelayBus::transaction`]; `RELAYBUS_CONFIGURATION` when the store lacks the
+    /// level or `attempts` is 0.
     ///
     /// # Cancel safety
     /// As [`RelayBus::transaction`].
@@ -119,7 +119,7 @@ impl<S: EventStore> RelayBus<S> {
                 )
                 .into());
             }
-            for _ in 1..attempts {
+            for run in 1..attempts {
                 match attempt(
                     &self.engine,
                     &*self.store,
@@ -134,6 +134,7 @@ impl<S: EventStore> RelayBus<S> {
                             && unfinished.may_run_again(&*self.store) => {}
                     ended => return ended.map_err(Unfinished::into_error),
                 }
+                self.engine.pause_after_conflict(run).await;
             }
             attempt(&self.engine, &*self.store, Some(level), itself, work)
                 .await
@@ -255,11 +256,17 @@ async fn open<S: EventStore>(
     store: &S,
     level: Option<IsolationLevel>,
 ) -> Result<S::Transaction> {
-    if level.is_some() && !store.capabilities().isolation_levels {
-        return Err(Error::configuration(format!(
-            "the {} store has no isolation levels: use `transaction`",
-            store.name()
-        )));
+    let strictest = store.capabilities().strictest_isolation;
+    if level > strictest {
+        let name = store.name();
+        return Err(Error::configuration(
+            match strictest.map(IsolationLevel::as_str) {
+                Some(level) => {
+                    format!("the {name} store has no isolation level above `{level}`: ask for that")
+                }
+                None => format!("the {name} store has no isolation levels: use `transaction`"),
+            },
+        ));
     }
     store
         .begin(&TransactionOptions {

@@ -126,6 +126,16 @@ impl Engine {
         retry.delay(attempts, self.chance.unit())
     }
 
+    /// Waits before a transaction runs again that has met another in so many runs. The longest wait
+    /// doubles with each. Chance takes a part of it, so that those who met do not meet again.
+    pub(crate) fn pause_after_conflict(&self, runs: u32) -> impl Future<Output = ()> {
+        const FIRST: Duration = Duration::from_millis(5);
+        const LAST: Duration = Duration::from_millis(500);
+        let longest = FIRST.saturating_mul(2_u32.saturating_pow(runs.saturating_sub(1)));
+        self.clock
+            .sleep(longest.min(LAST).mul_f64(self.chance.unit()))
+    }
+
     /// Something was committed through this bus. Wakes the dispatcher where the store does not: it
     /// knows what is due.
     pub(crate) fn committed(&self) {

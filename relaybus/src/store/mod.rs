@@ -122,8 +122,8 @@ pub struct Capabilities {
     pub concurrent_writers: bool,
     /// [`EventStore::watch`] reports commits of the caller's own transactions too, of any process.
     pub reports_commits: bool,
-    /// Isolation levels that [`EventStore::begin`] accepts beside the default.
-    pub isolation_levels: bool,
+    /// The strictest level that [`EventStore::begin`] accepts; it accepts the weaker ones too.
+    pub strictest_isolation: Option<IsolationLevel>,
     /// Transactions of handlers that can be open at once, where the store has such a limit:
     /// more of them wait.
     pub handler_transactions: Option<usize>,
@@ -139,7 +139,7 @@ impl Capabilities {
             completion_history: false,
             concurrent_writers: false,
             reports_commits: false,
-            isolation_levels: false,
+            strictest_isolation: None,
             handler_transactions: None,
         }
     }

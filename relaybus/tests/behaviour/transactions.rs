@@ -45,7 +45,9 @@ async fn it_commits_on_ok_and_rolls_back_on_err() {
 #[tokio::test(start_paused = true)]
 async fn a_commit_costs_a_claim_if_it_published_and_none_if_not() {
     let store = Probe::new(MemoryStore::new());
-    store.set_capabilities(|capabilities| capabilities.isolation_levels = true);
+    store.set_capabilities(|capabilities| {
+        capabilities.strictest_isolation = Some(IsolationLevel::Serializable)
+    });
     let seldom = DispatcherOptions::default().poll_interval("1h").lease("1d");
     let bus = builder(store.clone())
         .dispatcher(seldom)
@@ -179,7 +181,9 @@ async fn it_has_five_seconds_unless_told_otherwise() {
 #[tokio::test(start_paused = true)]
 async fn a_serialization_failure_reruns_all_of_it() {
     let store = Probe::new(MemoryStore::new());
-    store.set_capabilities(|capabilities| capabilities.isolation_levels = true);
+    store.set_capabilities(|capabilities| {
+        capabilities.strictest_isolation = Some(IsolationLevel::Serializable)
+    });
     let bus = builder(store.clone()).handler(notes()).build().unwrap();
     let runs = Arc::new(AtomicU32::new(0));
     let (work_bus, counted) = (bus.clone(), runs.clone());
@@ -232,7 +236,9 @@ async fn a_serialization_failure_reruns_all_of_it() {
 #[tokio::test(start_paused = true)]
 async fn other_failures_are_not_rerun_and_a_store_may_have_no_levels() {
     let store = Probe::new(MemoryStore::new());
-    store.set_capabilities(|capabilities| capabilities.isolation_levels = true);
+    store.set_capabilities(|capabilities| {
+        capabilities.strictest_isolation = Some(IsolationLevel::Serializable)
+    });
     let bus = builder(store.clone()).build().unwrap();
     let failing = async |_: &mut relaybus::memory::MemoryTransaction| -> Result {
         Err(Error::non_retryable("no"))

@@ -95,7 +95,7 @@ impl EventStore for Levels {
 
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = self.inner.capabilities();
-        capabilities.isolation_levels = true;
+        capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
         capabilities
     }
 

@@ -1,0 +1,328 @@
+//! What operators ask: lists, counts and requeueing.
+//!
+//! No document says that it is processing: that is what the sessions list. Whatever a caller gives
+//! reaches a query as a text in a filter, where it is never an operator or the name of a field.
+
+use std::collections::{BTreeMap, HashMap};
+
+use mongodb::bson::spec::BinarySubtype;
+use mongodb::bson::{Binary, Bson, Document, doc};
+use relaybus::event::EventType;
+use relaybus::registry::HandlerId;
+use relaybus::store::{
+    DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
+    EventPage, EventQuery, HandlerBacklog, Lease, MAX_PAGE, Requeued, Statistics,
+};
+use relaybus::{Result, clock::Timestamp};
+
+use super::connection::commands::{Query, id_parts, rows};
+use super::documents::{Row, apart_id, bucket_of, due_field, event_id, id_of, lane, number_at};
+use super::inner::Inner;
+use super::lease::document::{Peer, epoch_of};
+
+const LISTING: &str = "list what is stored";
+const COUNTING: &str = "count deliveries";
+
+type Processing = HashMap<DeliveryId, Lease>;
+
+/// The deliveries that have this time: `u`, `d`, `x` or `z`. One index answers it.
+fn having(time: &str) -> Document {
+    doc! { "h": { "$gte": "" }, time: { "$gte": i64::MIN } }
+}
+
+impl Inner {
+    pub(super) async fn list_deliveries(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
+        let limit = query.limit.clamp(1, MAX_PAGE);
+        let processing = self.processing().await?;
+        let mut commands = self.server.to(LISTING);
+        let mut found = Vec::new();
+        for row in rows(commands.ask(self.listed(query, limit, &processing)).await?)? {
+            found.extend(
+                record(row, &processing)
+                    .filter(|(_, one)| query.status.is_none_or(|status| status == one.status)),
+            );
+        }
+        found.sort_by(|a, b| (&a.0, &a.1.id).cmp(&(&b.0, &b.1.id)));
+        found.dedup_by(|a, b| a.1.id == b.1.id);
+        let mut next = None;
+        if let Some((behind, _)) = found.get(limit) {
+            // Two processes may have drawn one position: a page does not end between the two.
+            let before = found.partition_point(|(place, _)| place < behind);
+            found.truncate(if before == 0 { limit } else { before });
+            next = found.last().map(|(place, _)| place.clone());
+        }
+        let mut deliveries: Vec<DeliveryRecord> = found.into_iter().map(|(_, one)| one).collect();
+        let ids = deliveries
+            .iter()
+            .map(|one| event_id(one.id.event_id()))
+            .collect();
+        let events = commands.states(ids).await?;
+        let stored: HashMap<_, _> = events
+            .into_iter()
+            .filter_map(|row| row.event_id.zip(row.stored_at))
+            .collect();
+        for one in &mut deliveries {
+            one.stored_at = stored.get(one.id.event_id()).copied().unwrap_or(one.due_at);
+        }
+        Ok(DeliveryPage { deliveries, next })
+    }
+
+    /// The first of each state that is asked for.
+    fn listed(
+        &self,
+        query: &DeliveryQuery,
+        mut limit: usize,
+        processing: &Processing,
+    ) -> Vec<Query<'_>> {
+        let history = self.options.history.then(|| having("z"));
+        let states: Vec<Document> = match query.status {
+            None => ["u", "d", "x"]
+                .map(having)
+                .into_iter()
+                .chain(history)
+                .collect(),
+            Some(DeliveryStatus::Pending) => {
+                limit += processing.len();
+                vec![having("u"), having("d")]
+            }
+            Some(DeliveryStatus::Processing) => {
+                let parts = id_parts(processing.values().map(id_of).collect()).into_iter();
+                parts
+                    .map(|ids| doc! { "_id": { "$in": ids }, "l": { "$exists": true } })
+                    .collect()
+            }
+            Some(DeliveryStatus::Dead) => vec![having("x")],
+            Some(DeliveryStatus::Completed) => history.into_iter().collect(),
+        };
+        let first = |state| {
+            self.server
+                .query(doc! { "$and": conditions(query, state) })
+                .first(limit + 1, doc! { "n": 1, "h": 1 })
+                .then(doc! { "$project": { "p": 0, "hd": 0 } })
+        };
+        states.into_iter().map(first).collect()
+    }
+
+    async fn processing(&self) -> Result<Processing> {
+        let mut commands = self.server.to(LISTING);
+        let sessions = Query {
+            collection: &self.server.sessions,
+            stages: Vec::new(),
+        };
+        let mut processing = Processing::new();
+        for session in commands.ask(vec![sessions]).await? {
+            let session = Peer::read(&session);
+            for held in session.in_flight(&mut commands).await? {
+                let lease = held.row.lease(epoch_of(&session.lease.owner));
+                processing.extend(lease.map(|lease| (lease.delivery_id(), lease)));
+            }
+        }
+        Ok(processing)
+    }
+
+    pub(super) async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
+        let limit = query.limit.clamp(1, MAX_PAGE);
+        // A comparison matches values of its own type: texts come first, then UUIDs.
+        let uuids = doc! { "$gte": Binary { subtype: BinarySubtype::Uuid, bytes: vec![0; 16] } };
+        let ranges = match query.after.as_ref().map(event_id) {
+            Some(uuid @ Bson::Binary(_)) => vec![doc! { "$gt": uuid }],
+            Some(text) => vec![doc! { "$gt": text }, uuids],
+            None => vec![doc! { "$gte": "" }, uuids],
+        };
+        let mut events = Vec::new();
+        for range in ranges {
+            let mut filter = doc! { "_id": range, "p": { "$type": "string" } };
+            if let Some(event_type) = &query.event_type {
+                filter.insert("t", event_type.as_str());
+            }
+            if events.len() <= limit {
+                let page = self
+                    .server
+                    .query(filter)
+                    .first(limit + 1 - events.len(), doc! { "_id": 1 });
+                let mut found = rows(self.server.to(LISTING).ask(vec![page]).await?)?;
+                events.extend(found.iter_mut().filter_map(Row::take_event));
+            }
+        }
+        Ok(EventPage::of(events, limit))
+    }
+
+    pub(super) async fn requeue(
+        &self,
+        ids: &[DeliveryId],
+        now: Timestamp,
+    ) -> Result<Vec<Requeued>> {
+        let mut commands = self.server.to("requeue deliveries");
+        let both = ids
+            .iter()
+            .flat_map(|id| {
+                [
+                    event_id(id.event_id()),
+                    apart_id(id.event_id(), id.handler()),
+                ]
+            })
+            .collect();
+        let found = commands
+            .states(both)
+            .await?
+            .into_iter()
+            .filter(Row::is_unfinished);
+        let mut found: HashMap<_, _> = found
+            .filter_map(|row| Some((row.delivery_id()?, row)))
+            .collect();
+        let (mut answers, mut changes) = (Vec::new(), Vec::new());
+        for id in ids {
+            answers.push(
+                match found.get_mut(id).map(|row| (row.died_at.take(), row)) {
+                    None => Requeued::Unknown,
+                    Some((None, _)) => Requeued::NotDead,
+                    Some((Some(died_at), row)) => {
+                        let bucket = i32::from(bucket_of(lane(id.event_id(), row.key.as_ref())));
+                        let pending =
+                            doc! { due_field(row.key.as_ref()): now.as_micros(), "l": bucket };
+                        let change =
+                            doc! { "$set": pending, "$unset": { "x": 1, "v": 1, "a": 1, "y": 1 } };
+                        changes.push((
+                            row.position,
+                            (doc! { "_id": &row.id, "x": died_at.as_micros() }, change),
+                        ));
+                        Requeued::Requeued
+                    }
+                },
+            );
+        }
+        // A claim may come between two of a key.
+        changes.sort_by_key(|&(position, _)| position);
+        let changes = changes.into_iter().map(|(_, change)| change).collect();
+        commands.update(changes).await?;
+        Ok(answers)
+    }
+
+    pub(super) async fn statistics(&self, now: Timestamp) -> Result<Statistics> {
+        let processing = self.processing().await?;
+        let times = &["u", "d", "x", "z"][..3 + usize::from(self.options.history)];
+        let (mut statistics, mut oldest) = (Statistics::default(), Vec::new());
+        for (time, handler, count) in self.counts(times).await? {
+            match time.as_str() {
+                "x" => statistics.dead += count,
+                "z" => statistics.completed += count,
+                due => {
+                    statistics.pending += count;
+                    let held = processing
+                        .keys()
+                        .filter(|id| *id.handler() == handler)
+                        .count();
+                    let query = self
+                        .server
+                        .query(doc! { "h": handler.as_str(), due: { "$lte": now.as_micros() } });
+                    oldest.push(
+                        query
+                            .first(held + 1, doc! { due: 1 })
+                            .then(doc! { "$project": { "h": 1, due: 1 } }),
+                    );
+                }
+            }
+        }
+        statistics.processing = processing.len() as u64;
+        statistics.pending = statistics.pending.saturating_sub(statistics.processing);
+        let mut oldest = rows(self.server.to(COUNTING).ask(oldest).await?)?;
+        oldest.retain(|row| {
+            row.delivery_id()
+                .is_some_and(|id| !processing.contains_key(&id))
+        });
+        statistics.oldest_due_at = oldest
+            .iter()
+            .map(|row| Timestamp::from_micros(row.due))
+            .min();
+        Ok(statistics)
+    }
+
+    pub(super) async fn backlog(&self) -> Result<Vec<HandlerBacklog>> {
+        let mut backlog = BTreeMap::new();
+        for (_, handler, count) in self.counts(&["u", "d"]).await? {
+            *backlog.entry(handler).or_default() += count;
+        }
+        Ok(backlog
+            .into_iter()
+            .map(|(handler, unfinished)| HandlerBacklog {
+                handler,
+                unfinished,
+            })
+            .collect())
+    }
+
+    /// How many deliveries of each handler have each of these times.
+    async fn counts(&self, times: &[&str]) -> Result<Vec<(String, HandlerId, u64)>> {
+        let mut queries = Vec::new();
+        for &time in times {
+            let count = doc! { "_id": "$h", "count": { "$sum": 1 }, "time": { "$first": time } };
+            queries.push(
+                self.server
+                    .query(having(time))
+                    .then(doc! { "$group": count }),
+            );
+        }
+        let counts = self.server.to(COUNTING).ask(queries).await?;
+        let counts = counts.iter().filter_map(|count| {
+            let text = |name| count.get_str(name).ok().map(str::to_owned);
+            Some((
+                text("time")?,
+                HandlerId::stored(text("_id")?),
+                number_at(count, "count")?,
+            ))
+        });
+        Ok(counts.collect())
+    }
+}
+
+fn conditions(query: &DeliveryQuery, state: Document) -> Vec<Document> {
+    let mut all = vec![state];
+    all.extend(
+        query
+            .handler
+            .as_ref()
+            .map(|handler| doc! { "h": handler.as_str() }),
+    );
+    all.extend(
+        query
+            .event_type
+            .as_ref()
+            .map(|name| doc! { "t": name.as_str() }),
+    );
+    all.extend(
+        query
+            .key
+            .as_ref()
+            .map(|key| doc! { "$or": [{ "k": key.as_str() }, { "ko": key.as_str() }] }),
+    );
+    if let Some(DeliveryCursor { position, handler }) = &query.after {
+        all.push(doc! { "$or": [{ "n": { "$gt": position } }, { "n": position, "h": { "$gt": handler.as_str() } }] });
+    }
+    all
+}
+
+/// Its place in the list, and the record without the time of storing, which is the event's.
+fn record(row: Row, processing: &Processing) -> Option<(DeliveryCursor, DeliveryRecord)> {
+    let id = row.delivery_id()?;
+    let lease = processing.get(&id).filter(|_| row.bucket.is_some());
+    let due_at = Timestamp::from_micros(row.due);
+    let mut record = DeliveryRecord::new(id, EventType::stored(row.event_type), due_at, due_at);
+    record.status = match (lease, row.bucket, row.died_at) {
+        (Some(_), ..) => DeliveryStatus::Processing,
+        (None, Some(_), _) => DeliveryStatus::Pending,
+        (None, None, Some(_)) => DeliveryStatus::Dead,
+        (None, None, None) => DeliveryStatus::Completed,
+    };
+    record.token = lease.map(|lease| lease.token.to_string());
+    record.key = row.key.or(row.loose_key);
+    record.attempts = row.attempts;
+    record.ended_at = row.died_at.or(row.completed_at);
+    record.last_error = row.error;
+    Some((
+        DeliveryCursor {
+            position: row.position,
+            handler: row.handler?,
+        },
+        record,
+    ))
+}

@@ -1,0 +1,228 @@
+//! Publishing: read what is known, draw the positions, insert.
+//!
+//! An insert that meets a known id would end the caller's transaction, so ids that may be known are
+//! read first. Read and insert see one snapshot: an id that another has stored since is a write
+//! conflict, and the next run finds it. Whatever is refused is refused before the first write.
+//!
+//! A conflict ends the transaction too. If the store opened it and the publish is its first
+//! command, nothing is lost by beginning anew, and the caller sees a wait. Otherwise it gets a
+//! serialization failure.
+
+mod plan;
+mod positions;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use mongodb::ClientSession;
+use relaybus::store::{
+    AppendBatch, Appended, CommitError, NewEvent, StoreTransaction, stable_hash,
+};
+use relaybus::{Error, Result, clock::Timestamp};
+
+use super::connection::commands::Commands;
+use super::connection::lock;
+use super::connection::server::PATIENCE;
+use super::connection::transaction::{Own, Tries, abort, is_open};
+use super::documents::{LARGE, event_id};
+use super::error::{DUPLICATE, code_in, may_run_again};
+use super::inner::Inner;
+use crate::background::within;
+use plan::Plan;
+
+/// Largest event, in bytes of its payload and its headers: a document's 16 MiB, less 256 KiB for
+/// its key, its handlers and the rest.
+pub const MAX_EVENT_BYTES: usize = (16 << 20) - (256 << 10);
+
+const STORING: &str = "store events";
+
+/// Which ids are read first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Doubt {
+    GivenIds,
+    /// One that was said to be fresh was there.
+    AllIds,
+}
+
+impl Inner {
+    pub(super) async fn append(
+        &self,
+        session: &mut ClientSession,
+        batch: &AppendBatch,
+    ) -> Result<Appended> {
+        let Some(first) = batch.events.first() else {
+            return Ok(Appended::default());
+        };
+        let now = self.admit(batch).await?;
+        if !is_open(session).await {
+            return Err(Error::TransactionRequired {
+                message: format!(
+                    "the session that `{}` is published through has no started transaction: call `start_transaction` on it, or use `publish_detached`",
+                    first.envelope.event_type
+                ),
+            });
+        }
+        let Some(own) = self.transactions.own(session) else {
+            return self
+                .write(
+                    self.server.to(STORING).inside(session),
+                    batch,
+                    now,
+                    Doubt::GivenIds,
+                )
+                .await;
+        };
+        self.stand_in_line(session, &own, batch).await?;
+        let was_torn = own.is_torn.swap(true, Ordering::Relaxed);
+        let answer = self.write_or_begin_anew(session, &own, batch, now).await;
+        if matches!(answer, Ok(_) | Err(Error::EventIdConflict { .. })) {
+            own.is_torn.store(was_torn, Ordering::Relaxed);
+        }
+        own.has_due.fetch_or(
+            answer
+                .as_ref()
+                .is_ok_and(|appended| has_due(batch, appended)),
+            Ordering::Relaxed,
+        );
+        answer
+    }
+
+    pub(super) async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
+        if matches!(&batch.events[..], [event] if is_one_document(event)) {
+            let now = self.admit(batch).await?;
+            match self
+                .write(self.server.to(STORING), batch, now, Doubt::GivenIds)
+                .await
+            {
+                Err(error) if code_in(&error) == Some(DUPLICATE) => {}
+                Ok(appended) if has_due(batch, &appended) => {
+                    self.wakeups.committed();
+                    return Ok(appended);
+                }
+                answer => return answer,
+            }
+        }
+        batch.refuse_larger(MAX_EVENT_BYTES)?;
+        let mut tries = Tries::within(PATIENCE);
+        loop {
+            let mut transaction = self.begin_own(None).await?;
+            let appended = self.append(&mut transaction, batch).await?;
+            match transaction.commit().await {
+                Ok(()) => return Ok(appended),
+                Err(CommitError::RolledBack(error))
+                    if may_run_again(&error) && tries.again().await => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Refuses what cannot be stored; the time of storing.
+    async fn admit(&self, batch: &AppendBatch) -> Result<Timestamp> {
+        batch.refuse_larger(MAX_EVENT_BYTES)?;
+        self.server.require_fit().await?;
+        if batch.by_store_clock {
+            self.server.now().await
+        } else {
+            Ok(batch.now)
+        }
+    }
+
+    async fn stand_in_line(
+        &self,
+        session: &mut ClientSession,
+        own: &Own,
+        batch: &AppendBatch,
+    ) -> Result<()> {
+        let keys = batch.events.iter().filter_map(NewEvent::order_key);
+        let keys: BTreeSet<u64> = keys.map(|key| stable_hash(key.as_str())).collect();
+        let mut may_wait = session.operation_time().is_none();
+        for key in keys {
+            let place = match self.key_lines.holder(key) {
+                Some(holder) if holder == own.name => continue,
+                Some(holder) if holder.is_around() => {
+                    return Err(Error::TransactionRequired {
+                        message: "this call is made inside a transaction that has published to the same key, and would wait for it: publish through that transaction".to_owned(),
+                    });
+                }
+                _ if may_wait => within(
+                    own.budget.unwrap_or(PATIENCE),
+                    self.key_lines.wait(key, &own.name),
+                )
+                .await
+                .flatten(),
+                _ => self.key_lines.take(key, &own.name),
+            };
+            may_wait &= place.is_some();
+            lock(&own.places).extend(place);
+        }
+        Ok(())
+    }
+
+    async fn write_or_begin_anew(
+        &self,
+        session: &mut ClientSession,
+        own: &Own,
+        batch: &AppendBatch,
+        now: Timestamp,
+    ) -> Result<Appended> {
+        // Every answer of the server has a time.
+        let is_first = session.operation_time().is_none();
+        let (mut tries, mut doubt) = (
+            Tries::within(own.budget.unwrap_or(PATIENCE)),
+            Doubt::GivenIds,
+        );
+        loop {
+            let error = match self
+                .write(self.server.to(STORING).inside(session), batch, now, doubt)
+                .await
+            {
+                Err(error) if is_first => error,
+                answer => return answer,
+            };
+            if code_in(&error) == Some(DUPLICATE) && doubt == Doubt::GivenIds {
+                doubt = Doubt::AllIds;
+            } else if !may_run_again(&error) {
+                return Err(error);
+            }
+            if !tries.again().await {
+                return Err(error);
+            }
+            abort(session).await;
+            own.start(session).await?;
+        }
+    }
+
+    async fn write(
+        &self,
+        mut commands: Commands<'_>,
+        batch: &AppendBatch,
+        now: Timestamp,
+        doubt: Doubt,
+    ) -> Result<Appended> {
+        let doubted = batch
+            .events
+            .iter()
+            .filter(|event| doubt == Doubt::AllIds || !event.fresh_id);
+        let doubted = doubted.map(|event| event_id(&event.envelope.id)).collect();
+        let mut plan = Plan::new(batch, commands.states(doubted).await?, now)?;
+        self.draw_positions(&mut commands, &mut plan, now).await?;
+        commands.insert(&plan.documents()).await?;
+        // It writes the event, so a purge that has not seen the new deliveries misses it.
+        commands.update(plan.added_handlers()).await?;
+        Ok(Appended {
+            outcomes: plan.outcomes,
+        })
+    }
+}
+
+/// Whether one insert, which is atomic by itself, stores all of it.
+fn is_one_document(event: &NewEvent) -> bool {
+    event.fresh_id
+        && event.order_key().is_none()
+        && event.handlers.len() <= usize::from(event.size() <= LARGE)
+}
+
+fn has_due(batch: &AppendBatch, appended: &Appended) -> bool {
+    let mut events = batch.events.iter().zip(&appended.outcomes);
+    events.any(|(event, outcome)| event.due_at <= batch.now && outcome.deliveries() > 0)
+}

@@ -1,0 +1,225 @@
+//! What a batch adds to what is known, and the documents of that.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use mongodb::bson::raw::cstr;
+use mongodb::bson::spec::BinarySubtype;
+use mongodb::bson::{Document, RawArrayBuf, RawBinaryRef, RawBsonRef, RawDocumentBuf, doc};
+use relaybus::event::{EventId, EventType, OrderingKey};
+use relaybus::registry::HandlerId;
+use relaybus::store::{AppendBatch, AppendOutcome, NewEvent};
+use relaybus::{Result, clock::Timestamp};
+
+use crate::ids::uuid_bytes;
+use crate::mongodb::documents::{LARGE, Row, bucket_of, event_id, lane, long};
+
+pub(super) struct Plan<'b> {
+    /// One for each id.
+    pub(super) events: Vec<Planned<'b>>,
+    pub(super) outcomes: Vec<AppendOutcome>,
+    /// The time of the batch, and the one that it is stored at.
+    given: Timestamp,
+    now: Timestamp,
+}
+
+/// An event as it is, or will be, stored: the first copy stays.
+pub(super) struct Planned<'b> {
+    event: &'b NewEvent,
+    pub(super) is_new: bool,
+    pub(super) position: i64,
+    pub(super) key: Option<OrderingKey>,
+    loose_key: Option<OrderingKey>,
+    event_type: EventType,
+    bytes: usize,
+    had: Vec<HandlerId>,
+    added: Vec<(&'b HandlerId, Timestamp)>,
+}
+
+impl<'b> Plan<'b> {
+    pub(super) fn new(batch: &'b AppendBatch, known: Vec<Row>, now: Timestamp) -> Result<Self> {
+        let mut known: HashMap<EventId, Row> = known
+            .into_iter()
+            .filter_map(|row| Some((row.event_id.clone()?, row)))
+            .collect();
+        let mut places = HashMap::with_capacity(batch.events.len());
+        let (mut events, mut outcomes) = (Vec::new(), Vec::new());
+        for event in &batch.events {
+            let place = places.entry(&event.envelope.id);
+            let is_first = matches!(place, Entry::Vacant(_));
+            let place = *place.or_insert(events.len());
+            if is_first {
+                events.push(Planned::new(event, known.remove(&event.envelope.id)));
+            }
+            let planned = &mut events[place];
+            if let Some(conflict) = event.conflict_with(&planned.event_type) {
+                return Err(conflict);
+            }
+            let added = planned.add(event);
+            outcomes.push(if is_first && planned.is_new {
+                AppendOutcome::Stored { deliveries: added }
+            } else {
+                AppendOutcome::Known { added }
+            });
+        }
+        Ok(Self {
+            events,
+            outcomes,
+            given: batch.now,
+            now,
+        })
+    }
+
+    pub(super) fn documents(&self) -> Vec<RawDocumentBuf> {
+        let mut documents = Vec::with_capacity(self.events.len());
+        for planned in &self.events {
+            let text = planned.event.envelope.id.as_str();
+            let uuid = uuid_bytes(text);
+            let id = uuid.as_ref().map_or(RawBsonRef::String(text), |bytes| {
+                RawBsonRef::Binary(RawBinaryRef {
+                    subtype: BinarySubtype::Uuid,
+                    bytes,
+                })
+            });
+            let mut deliveries = planned.added.iter();
+            if planned.is_new {
+                let mut document = planned.document(id);
+                planned.write_event(&mut document, self.now);
+                if planned.bytes <= LARGE
+                    && let Some(first) = deliveries.next()
+                {
+                    self.write_delivery(&mut document, planned, *first);
+                }
+                documents.push(document);
+            }
+            for delivery in deliveries {
+                let mut apart = RawDocumentBuf::new();
+                apart.append(cstr!("e"), id);
+                apart.append(cstr!("h"), delivery.0.as_str());
+                let mut document = planned.document(RawBsonRef::Document(&apart));
+                self.write_delivery(&mut document, planned, *delivery);
+                documents.push(document);
+            }
+        }
+        documents
+    }
+
+    fn write_delivery(
+        &self,
+        document: &mut RawDocumentBuf,
+        planned: &Planned<'_>,
+        (handler, due_at): (&HandlerId, Timestamp),
+    ) {
+        let shift = self.now.as_micros().saturating_sub(self.given.as_micros());
+        let due = if planned.key.is_some() {
+            cstr!("d")
+        } else {
+            cstr!("u")
+        };
+        let lane = lane(&planned.event.envelope.id, planned.key.as_ref());
+        document.append(cstr!("h"), handler.as_str());
+        document.append(due, due_at.as_micros().saturating_add(shift));
+        document.append(cstr!("l"), i32::from(bucket_of(lane)));
+        if due_at > self.given {
+            document.append(cstr!("y"), true);
+        }
+    }
+
+    /// The changes of known events that get further handlers.
+    pub(super) fn added_handlers(&self) -> Vec<(Document, Document)> {
+        let grown = self
+            .events
+            .iter()
+            .filter(|planned| !planned.is_new && !planned.added.is_empty());
+        let change = |planned: &Planned<'_>| {
+            let added: Vec<&str> = planned.names().collect();
+            (
+                doc! { "_id": event_id(&planned.event.envelope.id) },
+                doc! { "$push": { "hs": { "$each": added } } },
+            )
+        };
+        grown.map(change).collect()
+    }
+}
+
+impl<'b> Planned<'b> {
+    fn new(event: &'b NewEvent, known: Option<Row>) -> Self {
+        let new = Self {
+            event,
+            is_new: true,
+            position: 0,
+            key: event.order_key().cloned(),
+            loose_key: event.envelope.key.clone().filter(|_| event.is_unordered),
+            event_type: event.envelope.event_type.clone(),
+            bytes: event.size(),
+            had: Vec::new(),
+            added: Vec::new(),
+        };
+        let Some(row) = known else {
+            return new;
+        };
+        Self {
+            is_new: false,
+            position: row.position,
+            key: row.key,
+            loose_key: row.loose_key,
+            event_type: EventType::stored(row.event_type),
+            bytes: row.bytes,
+            had: row.handlers,
+            ..new
+        }
+    }
+
+    /// Adds the handlers of a copy that it lacks; how many.
+    fn add(&mut self, copy: &'b NewEvent) -> usize {
+        let before = self.added.len();
+        for handler in copy.handlers.iter() {
+            if !self.had.contains(handler) && self.added.iter().all(|(added, _)| *added != handler)
+            {
+                self.added.push((handler, copy.due_at));
+            }
+        }
+        self.added.len() - before
+    }
+
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.added.iter().map(|(handler, _)| handler.as_str())
+    }
+
+    /// What the event and each of its deliveries have.
+    fn document(&self, id: RawBsonRef<'_>) -> RawDocumentBuf {
+        let mut document = RawDocumentBuf::new();
+        document.append(cstr!("_id"), id);
+        document.append(cstr!("n"), self.position);
+        document.append(cstr!("t"), self.event_type.as_str());
+        for (name, key) in [(cstr!("k"), &self.key), (cstr!("ko"), &self.loose_key)] {
+            if let Some(key) = key {
+                document.append(name, key.as_str());
+            }
+        }
+        if self.bytes > LARGE {
+            document.append(cstr!("b"), long(self.bytes));
+        }
+        document
+    }
+
+    fn write_event(&self, document: &mut RawDocumentBuf, now: Timestamp) {
+        let envelope = &self.event.envelope;
+        document.append(cstr!("at"), now.as_micros());
+        if envelope.occurred_at != now {
+            document.append(cstr!("oc"), envelope.occurred_at.as_micros());
+        }
+        document.append(cstr!("s"), &*envelope.source);
+        if *envelope.correlation_id != *envelope.id.as_str() {
+            document.append(cstr!("co"), &*envelope.correlation_id);
+        }
+        if let Some(cause) = &envelope.causation_id {
+            document.append(cstr!("ca"), &**cause);
+        }
+        document.append(cstr!("p"), envelope.payload.as_str());
+        if !envelope.headers.is_empty() {
+            document.append(cstr!("hd"), envelope.headers.as_json());
+        }
+        document.append(cstr!("hs"), self.names().collect::<RawArrayBuf>());
+    }
+}

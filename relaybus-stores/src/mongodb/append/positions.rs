@@ -1,0 +1,121 @@
+//! Positions: the order of storing, which for a key is the order of commits.
+//!
+//! A position comes from the clock. Those of a key are raised above its counter, a document of the
+//! collection `keys` that the same transaction writes. Of two transactions that overlap only one
+//! can write it, so whoever does has seen every earlier commit of the key, whatever the clocks say.
+
+use std::collections::{BTreeMap, HashMap};
+
+use mongodb::bson::{Bson, doc};
+use relaybus::event::OrderingKey;
+use relaybus::{Result, clock::Timestamp};
+
+use super::plan::Plan;
+use crate::mongodb::connection::commands::Commands;
+use crate::mongodb::connection::{lock, random_byte};
+use crate::mongodb::documents::{long, number_at, position_at};
+use crate::mongodb::error::malformed;
+use crate::mongodb::inner::Inner;
+
+/// The positions that a key has in a batch, and by how much its counter raises them.
+struct Span {
+    first: i64,
+    last: i64,
+    raise: i64,
+}
+
+impl Inner {
+    pub(super) async fn draw_positions(
+        &self,
+        commands: &mut Commands<'_>,
+        plan: &mut Plan<'_>,
+        now: Timestamp,
+    ) -> Result<()> {
+        // Sorted: of two batches with the same keys, one gets them all.
+        let mut spans = BTreeMap::new();
+        let first = self.reserve(plan.events.len(), now);
+        for (position, event) in (first..)
+            .zip(&mut plan.events)
+            .filter(|(_, event)| event.is_new)
+        {
+            event.position = position;
+            if let Some(key) = event.key.clone() {
+                spans
+                    .entry(key)
+                    .or_insert(Span {
+                        first: position,
+                        last: 0,
+                        raise: 0,
+                    })
+                    .last = position;
+            }
+        }
+        if spans.len() > 1 {
+            self.count_many(commands, &mut spans).await?;
+        } else if let Some((key, span)) = spans.iter_mut().next() {
+            self.count_one(commands, key, span).await?;
+        }
+        for event in plan.events.iter_mut().filter(|event| event.is_new) {
+            event.position += event
+                .key
+                .as_ref()
+                .and_then(|key| spans.get(key))
+                .map_or(0, |span| span.raise);
+        }
+        Ok(())
+    }
+
+    fn reserve(&self, count: usize, now: Timestamp) -> i64 {
+        let mut next = lock(&self.next_position);
+        let first = (position_at(now) + i64::from(random_byte())).max(*next);
+        *next = first + long(count);
+        first
+    }
+
+    async fn count_one(
+        &self,
+        commands: &mut Commands<'_>,
+        key: &OrderingKey,
+        span: &mut Span,
+    ) -> Result<()> {
+        let last = doc! { "$max": [{ "$add": ["$n", span.last - span.first + 1] }, span.last] };
+        let count = doc! {
+            "findAndModify": &self.server.keys, "query": { "_id": key.as_str() },
+            "update": [{ "$set": { "n": last, "x": "$$NOW" } }], "upsert": true, "new": true,
+        };
+        let answer = commands.write(count).await?;
+        let last = answer
+            .get_document("value")
+            .and_then(|counter| counter.get_i64("n"));
+        span.raise = last.map_err(malformed)? - span.last;
+        Ok(())
+    }
+
+    async fn count_many(
+        &self,
+        commands: &mut Commands<'_>,
+        spans: &mut BTreeMap<OrderingKey, Span>,
+    ) -> Result<()> {
+        let ids = spans.keys().map(|key| Bson::from(key.as_str())).collect();
+        let found = commands
+            .by_ids(&self.server.keys, ids, doc! { "n": 1 })
+            .await?;
+        let counters: HashMap<&str, i64> = found
+            .iter()
+            .filter_map(|counter| Some((counter.get_str("_id").ok()?, number_at(counter, "n")?)))
+            .collect();
+        let mut statements = Vec::with_capacity(spans.len());
+        for (key, span) in spans {
+            span.raise = counters
+                .get(key.as_str())
+                .map_or(0, |last| (last + 1 - span.first).max(0));
+            let change =
+                doc! { "$set": { "n": span.last + span.raise }, "$currentDate": { "x": true } };
+            statements.push(doc! { "q": { "_id": key.as_str() }, "u": change, "upsert": true });
+        }
+        commands
+            .each("update", &self.server.keys, statements)
+            .await
+            .map(drop)
+    }
+}

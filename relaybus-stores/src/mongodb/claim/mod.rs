@@ -1,0 +1,181 @@
+//! The turn: complete, read what is due, record it in the session's document, hand it out.
+//!
+//! A claim writes no delivery. Nobody else reads in the session's buckets, and the session leaves
+//! out what it holds and the keys of that. Nothing is handed out before the record is answered: so
+//! a takeover knows all that may have started, and a session that was taken over starts nothing.
+//!
+//! A turn may fail or be dropped between any two commands. What is in hand changes only with an
+//! answer, and the next turn searches from the beginning.
+
+mod answer;
+mod clock;
+mod runs;
+mod scan;
+pub(super) mod search;
+mod wanted;
+
+use std::collections::HashSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use relaybus::store::{Turn, TurnRequest};
+use relaybus::{Error, Result};
+
+use super::inner::Inner;
+use super::lease::session::{Along, HeldRun, MongoSession};
+use clock::SMALL_STEP;
+use runs::Found;
+use scan::Scanned;
+use search::Search;
+use wanted::Wanted;
+
+/// When a session that has lost a race for buckets looks again.
+const AFTER_A_RACE: Duration = Duration::from_millis(20);
+
+impl Inner {
+    pub(super) async fn turn(
+        &self,
+        session: &mut MongoSession,
+        request: &TurnRequest<'_>,
+    ) -> Result<Turn> {
+        let sweeps = prepare(session, request);
+        let mut turn = Turn::default();
+        turn.completed = self
+            .complete(session, request.completed, request.now)
+            .await?;
+        let mut wanted = Wanted::new(request, session.held());
+        let scanned = if sweeps {
+            self.sweep(session, request, &wanted, &mut turn).await?
+        } else {
+            self.scan(session, &wanted, Vec::new()).await?
+        };
+        let found = self.find(session, &mut wanted, scanned, &mut turn).await?;
+        let held;
+        (turn.runs, held) = self.with_events(session, found, request.now).await?;
+        session.hand_back();
+        // A turn that asks for nothing asks whether the session is still there.
+        let is_bare = request.claim.is_none()
+            && request.completed.is_empty()
+            && request.finished.is_empty()
+            && !sweeps;
+        if !held.is_empty() || session.must_record || request.renew.is_some() || is_bare {
+            self.record(session, &held, Vec::new(), request.renew)
+                .await?;
+        }
+        let lanes: HashSet<u8> = held
+            .iter()
+            .flat_map(|run| &run.leases)
+            .map(|lease| lease.token.lane)
+            .collect();
+        turn.lanes = lanes.len();
+        held.into_iter().for_each(|run| hold(session, run));
+        let asked = wanted
+            .slots
+            .keys()
+            .filter_map(|id| session.handlers.get(*id));
+        turn.more |= asked
+            .filter(|own| !own.buckets.claimed().is_empty())
+            .any(|own| own.search.has_more());
+        turn.full = wanted.deliveries == 0;
+        session.was_cut_off = false;
+        Ok(turn)
+    }
+
+    /// A scan that also looks at the other sessions and at the clock, and acts on what it sees.
+    async fn sweep(
+        &self,
+        session: &mut MongoSession,
+        request: &TurnRequest<'_>,
+        wanted: &Wanted<'_>,
+        turn: &mut Turn,
+    ) -> Result<Scanned> {
+        let looks = vec![self.all_sessions(), self.stored_ahead(request.now)];
+        let mut scanned = self.scan(session, wanted, looks).await?;
+        let others = &mut scanned.sessions;
+        let own = others
+            .iter()
+            .position(|one| one.lease.owner == session.owner);
+        others.swap_remove(own.ok_or(Error::SessionLost)?);
+        turn.store_time = scanned.server_time;
+        turn.taken_over = self.take_over(session, others, request).await;
+        let took = self.share(session, others).await?;
+        if took && session.must_record {
+            turn.look_again = Some(AFTER_A_RACE);
+        }
+        let brought = self
+            .follow_the_clock(session, scanned.ahead, request.now)
+            .await?;
+        if brought {
+            turn.look_again = Some(Duration::ZERO);
+        } else if !took {
+            return Ok(scanned);
+        }
+        session
+            .handlers
+            .values_mut()
+            .for_each(|handler| handler.search = Search::default());
+        self.scan(session, wanted, Vec::new()).await
+    }
+
+    /// What is to be handed out; `wanted` is what is left then.
+    async fn find(
+        &self,
+        session: &mut MongoSession,
+        wanted: &mut Wanted<'_>,
+        scanned: Scanned,
+        turn: &mut Turn,
+    ) -> Result<Vec<Found>> {
+        let mut unkeyed = scanned.unkeyed;
+        unkeyed.sort_by_key(|row| row.due);
+        let last = unkeyed.get(wanted.runs.saturating_sub(1));
+        let before = last.map_or(i64::MAX, |row| row.due);
+        let mut found = self.read_runs(session, wanted, before).await?;
+        found.extend(unkeyed.into_iter().map(|row| Found {
+            rows: vec![row],
+            is_all: true,
+        }));
+        let read = found.len();
+        answer::choose(session, wanted, &mut found);
+        turn.more = scanned.more || found.len() < read || (read > 0 && wanted.runs == 0);
+        Ok(found)
+    }
+}
+
+/// Takes in what has happened since the last turn. Whether this one sweeps.
+fn prepare(session: &mut MongoSession, request: &TurnRequest<'_>) -> bool {
+    let was_cut_off = std::mem::replace(&mut session.was_cut_off, true);
+    let soon = request.steady.after(session.lease / 3);
+    if was_cut_off && soon >= session.ends {
+        session.patient_until = Some(soon.after(session.limit()));
+    }
+    let went_back = session.last_now > request.now.after(SMALL_STEP);
+    session.last_now = session.last_now.max(request.now);
+    session.latest_now = session.latest_now.max(request.now);
+    let heard = session.earliest_heard.swap(i64::MAX, Ordering::SeqCst);
+    for handler in session.handlers.values_mut() {
+        if was_cut_off || went_back {
+            handler.search = Search::default();
+        } else if request.sweep {
+            handler.search.sweep();
+        }
+        handler.search.go_back_to(heard);
+    }
+    for lease in request.finished {
+        session.forget(lease, Along::Nothing);
+    }
+    request.sweep || was_cut_off
+}
+
+fn hold(session: &mut MongoSession, mut run: HeldRun) {
+    let Some(first) = run.leases.first() else {
+        return;
+    };
+    let Some(handler) = session.handlers.get_mut(&first.handler) else {
+        return;
+    };
+    if let Some(key) = first.key.clone() {
+        handler.held.runs.insert(key, run);
+    } else if let Some(lease) = run.leases.pop() {
+        handler.held.unkeyed.insert(lease.event_id.clone(), lease);
+    }
+}

@@ -1,0 +1,67 @@
+//! What a claim may take: the request, within what a session can hold.
+
+use std::collections::BTreeMap;
+
+use relaybus::registry::HandlerId;
+use relaybus::store::{ClaimRequest, TurnRequest};
+
+/// Deliveries that a session holds at most. Its document lists them all, with ids of up to 1.3 kB,
+/// and is written with each claim.
+const MOST_HELD: usize = 4_000;
+
+#[derive(Clone, Debug)]
+pub(super) struct Wanted<'r> {
+    pub(super) now: i64,
+    pub(super) sweeps: bool,
+    /// Most runs of each handler that may have any, and of all.
+    pub(super) slots: BTreeMap<&'r HandlerId, usize>,
+    pub(super) runs: usize,
+    pub(super) run_length: usize,
+    pub(super) deliveries: usize,
+    pub(super) bytes: usize,
+}
+
+impl<'r> Wanted<'r> {
+    pub(super) fn new(request: &TurnRequest<'r>, held: usize) -> Self {
+        let claim = request.claim.unwrap_or(ClaimRequest::new(&[], 0, 0));
+        let deliveries = MOST_HELD.saturating_sub(held);
+        let runs = claim.limit.min(deliveries);
+        let slots = claim
+            .handlers
+            .iter()
+            .map(|slots| (&slots.handler, slots.limit.min(runs)));
+        Self {
+            now: request.now.as_micros(),
+            sweeps: request.sweep,
+            slots: slots.filter(|&(_, limit)| limit > 0).collect(),
+            runs,
+            run_length: claim.run_length.clamp(1, MOST_HELD),
+            deliveries,
+            bytes: claim.bytes.max(1),
+        }
+    }
+
+    pub(super) fn runs_of(&self, handler: &HandlerId) -> usize {
+        self.slots
+            .get(handler)
+            .map_or(0, |&slots| slots.min(self.runs))
+    }
+
+    /// Counts a run of `handler`.
+    pub(super) fn take_run(&mut self, handler: &HandlerId) {
+        self.runs = self.runs.saturating_sub(1);
+        if let Some(slots) = self.slots.get_mut(handler) {
+            *slots = slots.saturating_sub(1);
+        }
+    }
+
+    /// Counts a delivery of so many bytes, if there is room for another.
+    pub(super) fn take_delivery(&mut self, bytes: usize) -> bool {
+        let has_room = self.deliveries > 0 && self.bytes > 0;
+        if has_room {
+            self.deliveries -= 1;
+            self.bytes = self.bytes.saturating_sub(bytes);
+        }
+        has_room
+    }
+}

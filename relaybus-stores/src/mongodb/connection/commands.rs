@@ -1,0 +1,289 @@
+//! The store's commands: each is sent once, to the primary, whatever the client's defaults are.
+//!
+//! Outside of a transaction a write is answered when a majority has it, and a read sees what a
+//! majority has. So nothing is handled, or counted as done, that a fail-over takes back. A read
+//! also waits for the last write of this process: a primary that is new, or deposed and does not
+//! know yet, would show a completed delivery as pending.
+//!
+//! A command is one document of at most 16 MB, so long lists are sent in parts. Neither they nor a
+//! single `update` are atomic outside of a transaction: each statement must be right for each
+//! document alone.
+
+use std::time::Duration;
+
+use futures_util::{FutureExt, TryStreamExt};
+use mongodb::ClientSession;
+use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
+use mongodb::options::WriteConcern;
+use mongodb::raw_batch_cursor::RawBatch;
+use relaybus::Result;
+
+use super::server::{PATIENCE, Server};
+use crate::mongodb::documents::{Row, long};
+use crate::mongodb::error::{DriverError, checked, malformed};
+
+const PART_BYTES: usize = 6 << 20;
+const PART_LENGTH: usize = 20_000;
+/// Queries of one command. A pipeline may have 1,000 stages, and each is a frame of a stack.
+const MOST_QUERIES: usize = 100;
+
+/// A pipeline on a collection.
+#[derive(Debug)]
+pub(crate) struct Query<'a> {
+    pub(crate) collection: &'a str,
+    pub(crate) stages: Vec<Document>,
+}
+
+impl Query<'_> {
+    pub(crate) fn first(self, limit: usize, order: Document) -> Self {
+        self.then(doc! { "$sort": order })
+            .then(doc! { "$limit": long(limit) })
+    }
+
+    pub(crate) fn then(mut self, stage: Document) -> Self {
+        self.stages.push(stage);
+        self
+    }
+}
+
+/// Sends the commands of one operation.
+pub(crate) struct Commands<'a> {
+    server: &'a Server,
+    what: &'static str,
+    limit: Duration,
+    transaction: Option<&'a mut ClientSession>,
+}
+
+impl Server {
+    /// Commands that are to do `what`, as an error says it.
+    pub(crate) fn to(&self, what: &'static str) -> Commands<'_> {
+        Commands {
+            server: self,
+            what,
+            limit: PATIENCE,
+            transaction: None,
+        }
+    }
+
+    /// The documents of the outbox that match.
+    pub(crate) fn query(&self, filter: Document) -> Query<'_> {
+        Query {
+            collection: self.outbox.name(),
+            stages: vec![doc! { "$match": filter }],
+        }
+    }
+}
+
+impl<'a> Commands<'a> {
+    pub(crate) fn within(mut self, limit: Duration) -> Self {
+        self.limit = limit;
+        self
+    }
+
+    pub(crate) fn inside(mut self, transaction: &'a mut ClientSession) -> Self {
+        self.transaction = Some(transaction);
+        self
+    }
+
+    fn millis(&self) -> i32 {
+        i32::try_from(self.limit.as_millis())
+            .unwrap_or(i32::MAX)
+            .max(1)
+    }
+
+    /// The server's own word that the time is over gets a moment to arrive.
+    fn patience(&self) -> Duration {
+        self.limit.saturating_add(Duration::from_millis(250))
+    }
+
+    pub(crate) async fn write(&mut self, mut command: Document) -> Result<Document> {
+        let (server, patience) = (self.server, self.patience());
+        if let Some(session) = self.transaction.as_deref_mut() {
+            let sent = server.db.run_command(command).session(session);
+            return server
+                .call(self.what, patience, async { checked(sent.await?) })
+                .await;
+        }
+        command.insert("maxTimeMS", self.millis());
+        command.insert(
+            "writeConcern",
+            doc! { "w": "majority", "wtimeout": self.millis() },
+        );
+        let sent = server.db.run_command(command);
+        let answer = server
+            .call(self.what, patience, async { checked(sent.await?) })
+            .await?;
+        server.wrote(answer.get_timestamp("operationTime").ok());
+        Ok(answer)
+    }
+
+    /// Inserts into the outbox. The driver makes the parts, and may repeat one, which the server
+    /// recognizes.
+    pub(crate) async fn insert(&mut self, documents: &[RawDocumentBuf]) -> Result<()> {
+        if documents.is_empty() {
+            return Ok(());
+        }
+        let (insert, patience) = (self.server.outbox.insert_many(documents), self.patience());
+        let insert = match self.transaction.as_deref_mut() {
+            Some(session) => insert.session(session),
+            None => insert.write_concern(WriteConcern::majority()),
+        };
+        self.server
+            .call(self.what, patience, insert.into_future())
+            .await
+            .map(drop)
+    }
+
+    /// Changes all that each filter matches in the outbox, in their order. How many matched.
+    pub(crate) async fn update(&mut self, changes: Vec<(Document, Document)>) -> Result<usize> {
+        let statements = changes
+            .into_iter()
+            .map(|(filter, change)| doc! { "q": filter, "u": change, "multi": true });
+        self.each("update", self.server.outbox.name(), statements.collect())
+            .await
+    }
+
+    /// As [`Self::update`], but deletes.
+    pub(crate) async fn delete(&mut self, filters: Vec<Document>) -> Result<usize> {
+        let statements = filters
+            .into_iter()
+            .map(|filter| doc! { "q": filter, "limit": 0 });
+        self.each("delete", self.server.outbox.name(), statements.collect())
+            .await
+    }
+
+    pub(crate) async fn each(
+        &mut self,
+        verb: &str,
+        collection: &str,
+        statements: Vec<Document>,
+    ) -> Result<usize> {
+        let mut matched = 0;
+        for part in parts(statements, PART_LENGTH, size_of_document) {
+            let answer = self
+                .write(doc! { verb: collection, format!("{verb}s"): part })
+                .await?;
+            matched += usize::try_from(answer.get_i32("n").map_err(malformed)?).unwrap_or(0);
+        }
+        Ok(matched)
+    }
+
+    /// Those of the outbox that exist, without payload and headers.
+    pub(crate) async fn states(&mut self, ids: Vec<Bson>) -> Result<Vec<Row>> {
+        rows(
+            self.by_ids(self.server.outbox.name(), ids, doc! { "p": 0, "hd": 0 })
+                .await?,
+        )
+    }
+
+    pub(crate) async fn by_ids(
+        &mut self,
+        collection: &str,
+        ids: Vec<Bson>,
+        fields: Document,
+    ) -> Result<Vec<RawDocumentBuf>> {
+        let mut found = Vec::new();
+        for part in id_parts(ids) {
+            let find = doc! { "find": collection, "filter": { "_id": { "$in": part } }, "projection": &fields, "batchSize": i32::MAX };
+            found.extend(self.read(find).await?);
+        }
+        Ok(found)
+    }
+
+    /// The answers to all queries, one behind the other. They share a command.
+    pub(crate) async fn ask(&mut self, queries: Vec<Query<'_>>) -> Result<Vec<RawDocumentBuf>> {
+        let mut found = Vec::new();
+        for part in parts(queries, MOST_QUERIES, |query| {
+            query.stages.iter().map(size_of_document).sum()
+        }) {
+            let joined = part.into_iter().reduce(|all, next| {
+                all.then(
+                    doc! { "$unionWith": { "coll": next.collection, "pipeline": next.stages } },
+                )
+            });
+            if let Some(Query { collection, stages }) = joined {
+                let command = doc! { "aggregate": collection, "pipeline": stages, "cursor": { "batchSize": i32::MAX } };
+                found.extend(self.read(command).await?);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn read(&mut self, mut command: Document) -> Result<Vec<RawDocumentBuf>> {
+        let (server, patience) = (self.server, self.patience());
+        if self.transaction.is_none() {
+            let mut concern = doc! { "level": "majority" };
+            if let Some(time) = server.written() {
+                concern.insert("afterClusterTime", time);
+            }
+            command.insert("readConcern", concern);
+            command.insert("maxTimeMS", self.millis());
+        }
+        let all = all_of(server, command, self.transaction.as_deref_mut());
+        server.call(self.what, patience, all.boxed()).await
+    }
+}
+
+async fn all_of(
+    server: &Server,
+    command: Document,
+    session: Option<&mut ClientSession>,
+) -> Result<Vec<RawDocumentBuf>, DriverError> {
+    let sent = server.db.run_cursor_command(command);
+    let batches: Vec<RawBatch> = match session {
+        Some(session) => {
+            let mut cursor = sent.session(&mut *session).batch().await?;
+            cursor.stream(session).try_collect().await?
+        }
+        None => sent.batch().await?.try_collect().await?,
+    };
+    let mut found = Vec::new();
+    for batch in batches {
+        for document in batch.doc_slices()? {
+            found.extend(document?.as_document().map(ToOwned::to_owned));
+        }
+    }
+    Ok(found)
+}
+
+pub(crate) fn rows(documents: Vec<RawDocumentBuf>) -> Result<Vec<Row>> {
+    documents
+        .into_iter()
+        .map(|document| Row::read(&document).map_err(malformed))
+        .collect()
+}
+
+/// Lists that each fit into a statement.
+pub(crate) fn id_parts(ids: Vec<Bson>) -> Vec<Vec<Bson>> {
+    parts(ids, PART_LENGTH, size)
+}
+
+fn parts<T>(items: Vec<T>, most: usize, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+    let (mut parts, mut bytes) = (Vec::<Vec<T>>::new(), 0);
+    for item in items {
+        let more = size(&item);
+        bytes += more;
+        match parts.last_mut() {
+            Some(part) if part.len() < most && bytes <= PART_BYTES => part.push(item),
+            _ => {
+                parts.push(vec![item]);
+                bytes = more;
+            }
+        }
+    }
+    parts
+}
+
+/// No less than a value of this store takes with its name.
+fn size(value: &Bson) -> usize {
+    32 + match value {
+        Bson::String(text) => text.len(),
+        Bson::Array(values) => values.iter().map(size).sum(),
+        Bson::Document(document) => size_of_document(document),
+        _ => 0,
+    }
+}
+
+fn size_of_document(document: &Document) -> usize {
+    document.values().map(size).sum()
+}

@@ -1,0 +1,134 @@
+//! The replica set: where the collections are, and what this process has learned about it.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mongodb::bson::{self, RawDocumentBuf, doc};
+use mongodb::{Collection, Database};
+use relaybus::{Error, Result, clock::Timestamp};
+
+use super::clock::ServerClock;
+use super::lock;
+use crate::background::{instant, within};
+use crate::mongodb::error::{DriverError, is_outage, store_error, timed_out};
+
+/// How long a command may take where nothing else says. It outlasts an election.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+
+/// That of MongoDB 6.0.
+const OLDEST_WIRE_VERSION: i32 = 17;
+
+#[derive(Debug)]
+pub(crate) struct Server {
+    pub(crate) db: Database,
+    pub(crate) outbox: Collection<RawDocumentBuf>,
+    pub(crate) keys: String,
+    pub(crate) sessions: String,
+    pub(crate) clock: ServerClock,
+    /// The latest write of this process that was confirmed.
+    written: Mutex<Option<bson::Timestamp>>,
+    is_fit: AtomicBool,
+    is_down: AtomicBool,
+    is_closed: AtomicBool,
+}
+
+impl Server {
+    pub(crate) fn new(db: Database, prefix: &str) -> Self {
+        Self {
+            outbox: db.collection(&format!("{prefix}outbox")),
+            keys: format!("{prefix}keys"),
+            sessions: format!("{prefix}sessions"),
+            db,
+            clock: ServerClock::default(),
+            written: Mutex::default(),
+            is_fit: AtomicBool::new(false),
+            is_down: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
+        }
+    }
+
+    /// The answer to a call of the driver, which by itself would wait for a silent server for ever.
+    pub(crate) async fn call<T>(
+        &self,
+        what: &str,
+        limit: Duration,
+        call: impl Future<Output = Result<T, DriverError>>,
+    ) -> Result<T> {
+        self.require_open()?;
+        let answer = within(limit, call)
+            .await
+            .unwrap_or_else(|| Err(timed_out()));
+        self.is_down
+            .store(answer.as_ref().is_err_and(is_outage), Ordering::Relaxed);
+        answer.map_err(|error| store_error(what, error))
+    }
+
+    /// Asks the server what it is, and for its time.
+    pub(crate) async fn hello(&self) -> Result<Timestamp> {
+        let sent = instant();
+        let hello = self.db.run_command(doc! { "hello": 1 }).into_future();
+        // Longer than the driver looks for a server: its error says which it has tried.
+        let hello = self.call("reach MongoDB", PATIENCE * 2, hello).await?;
+        if !hello.contains_key("setName") && hello.get_str("msg").ok() != Some("isdbgrid") {
+            return Err(Error::configuration(
+                "the MongoDB server is standalone, and only a replica set has transactions: start it with `mongod --replSet rs0` and run `rs.initiate()` once, a set of one will do",
+            ));
+        }
+        match (
+            hello.get_i32("maxWireVersion"),
+            hello.get_datetime("localTime"),
+        ) {
+            (Ok(OLDEST_WIRE_VERSION..), Ok(time)) => {
+                self.is_fit.store(true, Ordering::Relaxed);
+                Ok(self.clock.learn(sent, *time))
+            }
+            _ => Err(Error::configuration(
+                "the MongoDB server is older than 6.0: upgrade it",
+            )),
+        }
+    }
+
+    /// Refuses a server that the store cannot work with. It is asked once.
+    pub(crate) async fn require_fit(&self) -> Result<()> {
+        if !self.is_fit.load(Ordering::Relaxed) {
+            self.hello().await?;
+        }
+        self.require_open()
+    }
+
+    pub(crate) async fn now(&self) -> Result<Timestamp> {
+        match self.clock.now() {
+            Some(now) => Ok(now),
+            None => self.hello().await,
+        }
+    }
+
+    pub(crate) fn wrote(&self, time: Option<bson::Timestamp>) {
+        let mut written = lock(&self.written);
+        *written = time.max(*written);
+    }
+
+    pub(crate) fn written(&self) -> Option<bson::Timestamp> {
+        *lock(&self.written)
+    }
+
+    /// Whether the store's own last command found no primary.
+    pub(crate) fn is_down(&self) -> bool {
+        self.is_down.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+    }
+
+    fn require_open(&self) -> Result<()> {
+        if self.is_closed.load(Ordering::Relaxed) {
+            return Err(Error::store(
+                "the MongoDB store is closed: open a new one",
+                None,
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,396 @@
+//! Transactions that the store opens, and how they end.
+//!
+//! A transaction of MongoDB outlives its connection: one that nobody ends keeps its documents for
+//! a minute. So each end runs in a task of its own, whether or not its caller stays.
+//!
+//! - *The answer to the commit is lost.* The commit is sent again, which the server answers as the
+//!   first one ended. Only its word that nothing was kept counts as a rollback; all else is in
+//!   doubt, and nobody runs the body again.
+//! - *The abort overtakes the first command*, whose caller went away, and that opens the
+//!   transaction afterwards. Where this may be, an empty transaction follows on the same session:
+//!   the server then ends, or refuses, every earlier one.
+
+use std::any::{Any, TypeId};
+use std::collections::HashMap;
+use std::fmt;
+use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use mongodb::ClientSession;
+use mongodb::bson::{Bson, Uuid, doc};
+use mongodb::error::{ErrorKind, UNKNOWN_TRANSACTION_COMMIT_RESULT};
+use mongodb::options::TransactionOptions;
+use relaybus::store::{CommitError, Database, Family, HandleOf, Lends, StoreTransaction};
+use relaybus::{Error, Result};
+
+use super::key_lines::Place;
+use super::server::{PATIENCE, Server};
+use super::{lock, random_byte};
+use crate::background::{detach, instant, passed_since, pause, to_its_end, within};
+use crate::mongodb::error::{
+    DriverError, TOOK_TOO_LONG, code, is_transient, store_error, timed_out,
+};
+use crate::mongodb::wakeups::Wakeups;
+
+/// How long a caller waits for a rollback. Nothing of the transaction is kept in any case.
+const ROLLBACK_WAIT: Duration = Duration::from_secs(2);
+
+/// The family of MongoDB's handles: the driver's `ClientSession`, and [`MongoTransaction`].
+#[derive(Debug)]
+pub enum MongoDb {}
+
+impl Family for MongoDb {
+    type Handle<'c> = &'c mut ClientSession;
+    const NAME: &'static str = "MongoDB";
+}
+
+impl Lends<ClientSession> for MongoDb {}
+impl Lends<MongoTransaction> for MongoDb {}
+
+impl HandleOf<MongoDb> for ClientSession {
+    fn handle(&mut self) -> &mut ClientSession {
+        self
+    }
+}
+
+impl HandleOf<MongoDb> for MongoTransaction {
+    fn handle(&mut self) -> &mut ClientSession {
+        self
+    }
+}
+
+/// A transaction of the bus: a `ClientSession` with a started transaction. Give it to each of your
+/// own operations, as `.session(&mut *tx)`. Dropping it rolls it back.
+pub struct MongoTransaction {
+    /// There until it ends.
+    session: Option<Box<ClientSession>>,
+    own: Arc<Own>,
+    all: Arc<Transactions>,
+}
+
+/// What the store knows of a transaction that it opened.
+#[derive(Debug)]
+pub(crate) struct Own {
+    /// Tells whether running code is inside of it.
+    pub(crate) name: Database,
+    pub(crate) budget: Option<Duration>,
+    pub(crate) places: Mutex<Vec<Place>>,
+    /// A publish was given up between its commands.
+    pub(crate) is_torn: AtomicBool,
+    pub(crate) has_due: AtomicBool,
+    options: TransactionOptions,
+}
+
+/// The open transactions of a store, by their sessions: handlers publish through the bare session.
+#[derive(Debug)]
+pub(crate) struct Transactions {
+    server: Arc<Server>,
+    wakeups: Arc<Wakeups>,
+    open: Mutex<HashMap<Uuid, Arc<Own>>>,
+}
+
+impl Transactions {
+    pub(crate) fn new(server: Arc<Server>, wakeups: Arc<Wakeups>) -> Arc<Self> {
+        Arc::new(Self {
+            server,
+            wakeups,
+            open: Mutex::default(),
+        })
+    }
+
+    pub(crate) async fn begin(
+        self: &Arc<Self>,
+        mut options: TransactionOptions,
+        budget: Option<Duration>,
+    ) -> Result<MongoTransaction> {
+        self.server.require_fit().await?;
+        // The server takes whole milliseconds of 31 bits, and 0 for no limit.
+        let most = budget.map(|budget| budget.clamp(Duration::from_millis(1), PATIENCE));
+        options.max_commit_time = options.max_commit_time.or(most);
+        let mut session = Box::new(
+            self.server
+                .db
+                .client()
+                .start_session()
+                .await
+                .map_err(not_begun)?,
+        );
+        let id = id_of(&session);
+        let own = Arc::new(Own {
+            name: Database::new(id.to_string()),
+            budget,
+            places: Mutex::default(),
+            is_torn: AtomicBool::new(false),
+            has_due: AtomicBool::new(false),
+            options,
+        });
+        own.start(&mut session).await?;
+        lock(&self.open).insert(id, Arc::clone(&own));
+        Ok(MongoTransaction {
+            session: Some(session),
+            own,
+            all: Arc::clone(self),
+        })
+    }
+
+    pub(crate) fn own(&self, session: &ClientSession) -> Option<Arc<Own>> {
+        lock(&self.open).get(&id_of(session)).cloned()
+    }
+}
+
+fn id_of(session: &ClientSession) -> Uuid {
+    match session.id().get("id") {
+        Some(Bson::Binary(id)) => id.to_uuid().unwrap_or_default(),
+        _ => Uuid::default(),
+    }
+}
+
+fn not_begun(error: DriverError) -> Error {
+    store_error("begin a transaction", error)
+}
+
+impl Own {
+    pub(crate) async fn start(&self, session: &mut ClientSession) -> Result<()> {
+        session
+            .start_transaction()
+            .with_options(self.options.clone())
+            .await
+            .map_err(not_begun)
+    }
+}
+
+/// Whether a session has a started transaction. The driver tells only by refusing another one; no
+/// command is sent either way.
+pub(crate) async fn is_open(session: &mut ClientSession) -> bool {
+    match session.start_transaction().await {
+        Ok(()) => {
+            abort(session).await;
+            false
+        }
+        Err(error) => {
+            matches!(&*error.kind, ErrorKind::Transaction { message, .. } if message.contains("already in progress"))
+        }
+    }
+}
+
+pub(crate) async fn abort(session: &mut ClientSession) {
+    // It fails only where there is nothing to abort.
+    drop(within(PATIENCE, session.abort_transaction().into_future()).await);
+}
+
+pub(crate) fn ended_early() -> Error {
+    Error::store(
+        "the transaction was committed or aborted by its own code: leave its end to the bus, and return errors",
+        None,
+    )
+}
+
+/// Pauses between tries: random, growing, and for a limited time.
+pub(crate) struct Tries {
+    began: Instant,
+    limit: Duration,
+    longest: Duration,
+}
+
+impl Tries {
+    pub(crate) fn within(limit: Duration) -> Self {
+        Self {
+            began: instant(),
+            limit,
+            longest: Duration::from_millis(4),
+        }
+    }
+
+    /// Waits for the next one, if there is time for it.
+    pub(crate) async fn again(&mut self) -> bool {
+        if passed_since(self.began) >= self.limit {
+            return false;
+        }
+        pause(self.longest * u32::from(random_byte()) / 255).await;
+        self.longest = (self.longest * 3 / 2).min(Duration::from_millis(100));
+        true
+    }
+}
+
+/// A transaction on its way out. It keeps its places in the lines until it has ended.
+struct Ending {
+    session: Box<ClientSession>,
+    own: Arc<Own>,
+    all: Arc<Transactions>,
+}
+
+impl Ending {
+    async fn commit(mut self) -> Result<(), CommitError> {
+        if !is_open(&mut self.session).await {
+            return Err(CommitError::InDoubt(ended_early()));
+        }
+        if self.own.is_torn.load(Ordering::Relaxed) {
+            detach(self.roll_back());
+            return Err(CommitError::RolledBack(Error::store(
+                "the transaction was rolled back, because a publish in it failed or was dropped half-way: await each publish, and return its error",
+                None,
+            )));
+        }
+        let ended = self.insist().await;
+        if ended.is_err() {
+            detach(self.supersede());
+            return ended;
+        }
+        self.all.server.wrote(self.session.operation_time());
+        if self.own.has_due.load(Ordering::Relaxed) {
+            self.all.wakeups.committed();
+        }
+        ended
+    }
+
+    /// Sends the commit until its end is known.
+    async fn insist(&mut self) -> Result<(), CommitError> {
+        let limit = self
+            .own
+            .budget
+            .map_or(PATIENCE, |budget| budget.min(PATIENCE));
+        let (mut tries, mut overrun) = (None, None);
+        loop {
+            let answer = within(PATIENCE, self.session.commit_transaction().into_future()).await;
+            let error = match answer {
+                Some(Ok(())) => return Ok(()),
+                Some(Err(error)) => error,
+                None => return Err(in_doubt(Some(timed_out()))),
+            };
+            let is_unknown = error.contains_label(UNKNOWN_TRANSACTION_COMMIT_RESULT);
+            if is_transient(&error) && !is_unknown {
+                return Err(CommitError::RolledBack(match overrun {
+                    // Without its cause, whose label would make it run again.
+                    Some(budget) => Error::TransactionTimeout {
+                        budget,
+                        source: None,
+                    },
+                    None => store_error("commit", error),
+                }));
+            }
+            if code(&error) == Some(TOOK_TOO_LONG) {
+                overrun = self.own.budget;
+            }
+            if !is_unknown
+                || !tries
+                    .get_or_insert_with(|| Tries::within(limit))
+                    .again()
+                    .await
+            {
+                return Err(in_doubt(Some(error)));
+            }
+        }
+    }
+
+    async fn roll_back(mut self) {
+        let may_be_overtaken =
+            self.session.operation_time().is_none() || self.own.is_torn.load(Ordering::Relaxed);
+        abort(&mut self.session).await;
+        if may_be_overtaken {
+            self.supersede().await;
+        }
+    }
+
+    async fn supersede(mut self) {
+        if self.own.start(&mut self.session).await.is_ok() {
+            let server = &self.all.server;
+            let nothing = server
+                .db
+                .run_command(doc! { "find": &server.keys, "filter": { "_id": 0 } });
+            // If the server does not get it, its own limit on transactions is what is left.
+            drop(within(PATIENCE, nothing.session(&mut *self.session).into_future()).await);
+            abort(&mut self.session).await;
+        }
+    }
+}
+
+fn in_doubt(cause: Option<DriverError>) -> CommitError {
+    CommitError::InDoubt(Error::Store {
+        message: "it is not known whether the transaction committed: look before you repeat it, or give its events ids of your own".to_owned(),
+        retryable: true,
+        source: cause.filter(|cause| !is_transient(cause)).map(Into::into),
+    })
+}
+
+impl MongoTransaction {
+    fn end(&mut self) -> Option<Ending> {
+        let session = self.session.take()?;
+        lock(&self.all.open).remove(&id_of(&session));
+        Some(Ending {
+            session,
+            own: Arc::clone(&self.own),
+            all: Arc::clone(&self.all),
+        })
+    }
+}
+
+impl StoreTransaction for MongoTransaction {
+    async fn commit(mut self) -> Result<(), CommitError> {
+        let ending = self.end().ok_or_else(|| in_doubt(None))?;
+        drop(self);
+        to_its_end(ending.commit())
+            .await
+            .unwrap_or_else(|| Err(in_doubt(None)))
+    }
+
+    async fn rollback(mut self) -> Result<()> {
+        if let Some(ending) = self.end() {
+            within(ROLLBACK_WAIT, to_its_end(ending.roll_back())).await;
+        }
+        Ok(())
+    }
+
+    fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)> {
+        if wanted == TypeId::of::<Self>() {
+            Some(self)
+        } else if wanted == TypeId::of::<ClientSession>() {
+            Some(&mut **self)
+        } else {
+            None
+        }
+    }
+
+    fn database(&self) -> Option<&Database> {
+        Some(&self.own.name)
+    }
+}
+
+impl Drop for MongoTransaction {
+    fn drop(&mut self) {
+        if let Some(ending) = self.end() {
+            detach(ending.roll_back());
+        }
+    }
+}
+
+impl Deref for MongoTransaction {
+    type Target = ClientSession;
+
+    fn deref(&self) -> &ClientSession {
+        self.session
+            .as_deref()
+            .unwrap_or_else(|| unreachable!("its end consumes it"))
+    }
+}
+
+impl DerefMut for MongoTransaction {
+    fn deref_mut(&mut self) -> &mut ClientSession {
+        self.session
+            .as_deref_mut()
+            .unwrap_or_else(|| unreachable!("its end consumes it"))
+    }
+}
+
+impl<'a> From<&'a mut MongoTransaction> for &'a mut ClientSession {
+    fn from(transaction: &'a mut MongoTransaction) -> Self {
+        transaction
+    }
+}
+
+impl fmt::Debug for MongoTransaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("MongoTransaction")
+    }
+}

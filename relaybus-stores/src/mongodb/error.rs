@@ -1,0 +1,164 @@
+//! How the driver's errors become the bus's, and get back to the driver.
+//!
+//! A conflict of two transactions is a serialization failure. A server that cannot be reached or
+//! is not the primary is a retryable error of the store. Both keep the driver's error as their
+//! cause, with its labels: they decide whether a transaction may run again.
+
+use std::io;
+
+use mongodb::bson::{self, Document};
+pub(super) use mongodb::error::Error as DriverError;
+use mongodb::error::{ErrorKind, TRANSIENT_TRANSACTION_ERROR, WriteFailure};
+use relaybus::Error;
+
+/// The driver's error in an error of the bus, with its labels: what the closure of the driver's
+/// `and_run` must return, so that the driver runs it again after a conflict.
+///
+/// Any other error is wrapped, and `get_custom::<relaybus::Error>()` gives it back.
+#[must_use]
+pub fn driver_error(error: Error) -> mongodb::error::Error {
+    cause(&error)
+        .cloned()
+        .unwrap_or_else(|| DriverError::custom(error))
+}
+
+fn cause(error: &Error) -> Option<&DriverError> {
+    std::error::Error::source(error)?.downcast_ref()
+}
+
+pub(super) const NO_COLLECTION: i32 = 26;
+pub(super) const TOOK_TOO_LONG: i32 = 50;
+pub(super) const DUPLICATE: i32 = 11_000;
+
+/// `LockTimeout`, `WriteConflict`, `SnapshotTooOld`, `SnapshotUnavailable`, `NoSuchTransaction`.
+const CONFLICTS: [i32; 5] = [24, 112, 239, 246, 251];
+/// The server stops, is not the primary, or does not reach enough of the others.
+const OUTAGES: [i32; 15] = [
+    6, 7, 64, 89, 91, 134, 189, 262, 9_001, 10_107, 11_600, 11_601, 11_602, 13_435, 13_436,
+];
+
+/// The server's number of the error behind one of the bus.
+pub(super) fn code_in(error: &Error) -> Option<i32> {
+    code(cause(error)?)
+}
+
+pub(super) fn code(error: &DriverError) -> Option<i32> {
+    match &*error.kind {
+        ErrorKind::Command(error) => Some(error.code),
+        ErrorKind::Write(WriteFailure::WriteError(error)) => Some(error.code),
+        ErrorKind::Write(WriteFailure::WriteConcernError(error)) => Some(error.code),
+        ErrorKind::InsertMany(many) => {
+            let first = many.write_errors.iter().flatten().next();
+            let unconfirmed = many.write_concern_error.as_ref();
+            unconfirmed
+                .map(|error| error.code)
+                .or(first.map(|error| error.code))
+        }
+        _ => None,
+    }
+}
+
+/// Whether the transaction was rolled back, and may succeed when all of it runs again.
+pub(super) fn is_transient(error: &DriverError) -> bool {
+    error.contains_label(TRANSIENT_TRANSACTION_ERROR)
+}
+
+/// The same of an error of the bus.
+pub(super) fn may_run_again(error: &Error) -> bool {
+    is_conflict(error) || cause(error).is_some_and(is_transient)
+}
+
+pub(super) fn is_conflict(error: &Error) -> bool {
+    matches!(error, Error::SerializationFailure { .. })
+}
+
+/// Whether there is no primary that answers and reaches a majority.
+pub(super) fn is_outage(error: &DriverError) -> bool {
+    matches!(
+        *error.kind,
+        ErrorKind::Io(_)
+            | ErrorKind::ConnectionPoolCleared { .. }
+            | ErrorKind::ServerSelection { .. }
+    ) || code(error).is_some_and(|code| OUTAGES.contains(&code))
+}
+
+pub(super) fn timed_out() -> DriverError {
+    io::Error::new(io::ErrorKind::TimedOut, "no primary answered in time").into()
+}
+
+/// The server says `ok` to a write command whose writes failed, or reached no majority.
+pub(super) fn checked(answer: Document) -> Result<Document, DriverError> {
+    let refused = answer
+        .get("writeErrors")
+        .and_then(|all| all.as_array()?.first());
+    let failure = match (answer.get("writeConcernError"), refused) {
+        (Some(error), _) => {
+            WriteFailure::WriteConcernError(bson::deserialize_from_bson(error.clone())?)
+        }
+        (None, Some(error)) => {
+            WriteFailure::WriteError(bson::deserialize_from_bson(error.clone())?)
+        }
+        (None, None) => return Ok(answer),
+    };
+    Err(ErrorKind::Write(failure).into())
+}
+
+/// The bus's error for what happened while the store did `what`.
+pub(super) fn store_error(what: &str, error: DriverError) -> Error {
+    let (retryable, reason) = match (code(&error), &*error.kind) {
+        (Some(code), _) if CONFLICTS.contains(&code) => {
+            return Error::SerializationFailure {
+                source: Some(error.into()),
+            };
+        }
+        (Some(TOOK_TOO_LONG), _) => (
+            true,
+            "because the command took too long: look for transactions that stay open, and try again",
+        ),
+        _ if is_outage(&error) || is_transient(&error) => (
+            true,
+            "because the replica set has no primary that answers and reaches a majority: try again, and check the hosts of the URL if it lasts",
+        ),
+        (Some(14_031), _) => (true, "because the server's disk is full: free some space"),
+        (Some(13), _) => (
+            false,
+            "because the user lacks a right: grant it the role `readWrite` on the database",
+        ),
+        (_, ErrorKind::Authentication { .. }) => (
+            false,
+            "because the server refuses the login: correct the user, the password and `authSource`",
+        ),
+        (_, ErrorKind::InvalidArgument { .. }) => (
+            false,
+            "because the driver refuses the call: use a session of the store's own client, see the cause",
+        ),
+        _ => (false, "see the cause"),
+    };
+    Error::Store {
+        message: format!("could not {what}, {reason}"),
+        retryable,
+        source: Some(error.into()),
+    }
+}
+
+/// The error of a document that is not BSON, or cannot become it.
+pub(super) fn malformed(error: bson::error::Error) -> Error {
+    store_error("encode or decode a document", error.into())
+}
+
+/// The error of a URL. What the driver says of one that it cannot parse may quote the password.
+pub(super) fn of_url(error: DriverError) -> Error {
+    match *error.kind {
+        ErrorKind::DnsResolve { .. } => Error::store_retryable(
+            "could not look up the hosts of the MongoDB URL, see the cause",
+            error,
+        ),
+        ErrorKind::Io(_) | ErrorKind::InvalidTlsConfig { .. } => Error::configuration(format!(
+            "the TLS files of the MongoDB URL cannot be used ({}): correct them",
+            error.kind
+        )),
+        _ => Error::configuration(
+            "the MongoDB URL is not valid: write `mongodb://user:password@host:27017/database?option=value` with the password percent-encoded, and for `mongodb+srv://` switch on the driver's feature `dns-resolver`",
+        ),
+    }
+}

@@ -1,0 +1,79 @@
+//! What the clones of a store share.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use mongodb::Client;
+use mongodb::options::{ReadConcern, WriteConcern};
+use relaybus::store::{IsolationLevel, Share, TransactionOptions};
+use relaybus::{Error, Result};
+
+use super::connection::key_lines::KeyLines;
+use super::connection::server::Server;
+use super::connection::transaction::{MongoTransaction, Transactions};
+use super::options::{MongoOptions, with_defaults};
+use super::wakeups::Wakeups;
+use crate::lanes::ended_sessions::Sightings;
+
+/// A snapshot shows one state of the database, and lets two transactions commit that each wrote
+/// what the other has read.
+pub(super) const STRICTEST: Option<IsolationLevel> = Some(IsolationLevel::RepeatableRead);
+
+pub(super) struct Inner {
+    pub(super) options: MongoOptions,
+    pub(super) server: Arc<Server>,
+    pub(super) wakeups: Arc<Wakeups>,
+    pub(super) transactions: Arc<Transactions>,
+    pub(super) key_lines: KeyLines,
+    /// The least position that was not given out yet.
+    pub(super) next_position: Mutex<i64>,
+    /// Time and position of the last event that an unfinished purge has looked at.
+    pub(super) purged_to: Mutex<Option<(i64, i64)>>,
+    pub(super) sightings: Mutex<Sightings>,
+    pub(super) share: Share,
+}
+
+impl Inner {
+    pub(super) fn open(options: MongoOptions, client: &Client) -> Result<Self> {
+        let named = options.database.as_ref().map(|name| client.database(name));
+        let db = named.or_else(|| client.default_database()).ok_or_else(|| {
+            Error::configuration("the MongoDB store has no database: name one in the URL, as in `mongodb://localhost/shop`, or with `MongoOptions::database`")
+        })?;
+        options.check(db.name())?;
+        let (server, wakeups) = (Arc::new(Server::new(db, &options.prefix)), Arc::default());
+        Ok(Self {
+            transactions: Transactions::new(Arc::clone(&server), Arc::clone(&wakeups)),
+            options,
+            server,
+            wakeups,
+            key_lines: KeyLines::default(),
+            next_position: Mutex::default(),
+            purged_to: Mutex::default(),
+            sightings: Mutex::default(),
+            share: Share::default(),
+        })
+    }
+
+    pub(super) async fn begin(&self, asked: &TransactionOptions) -> Result<MongoTransaction> {
+        if asked.isolation > STRICTEST {
+            return Err(Error::configuration(
+                "MongoDB has no isolation level above `repeatable read`: ask for that",
+            ));
+        }
+        let mut options = self.options.transactions.clone();
+        if asked.isolation == STRICTEST {
+            options.read_concern = Some(ReadConcern::snapshot());
+        }
+        if asked.completes {
+            options.write_concern = Some(WriteConcern::majority());
+        }
+        self.transactions.begin(options, asked.budget).await
+    }
+
+    /// A transaction for the store's own work, which no option weakens.
+    pub(super) async fn begin_own(&self, budget: Option<Duration>) -> Result<MongoTransaction> {
+        self.transactions
+            .begin(with_defaults(Default::default()), budget)
+            .await
+    }
+}

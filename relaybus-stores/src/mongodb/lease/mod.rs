@@ -1,0 +1,84 @@
+//! Sessions: one document each, which is its lease, owns its buckets and lists what it may run.
+//!
+//! A session claims only from buckets that its document has for certain. Nobody else changes that
+//! document; a takeover deletes it.
+//!
+//! - *A command runs late*, after its successor. Each has a number, and changes the document only
+//!   if that is higher than the last.
+//! - *Two take one bucket.* The unique index refuses all of the second one's command.
+//! - *The answer to a take or a hand back is lost.* The session counts the buckets as not its own
+//!   either way, and its next command writes the whole list anew. So none stays with a session
+//!   that does not know of it.
+//! - *The answer to a claim is lost.* Nothing was handed out, and each command writes anew what is
+//!   in flight.
+
+pub(super) mod document;
+mod lanes;
+pub(super) mod session;
+mod takeover;
+
+use mongodb::bson::{Bson, doc};
+use relaybus::registry::HandlerId;
+use relaybus::store::SessionRequest;
+use relaybus::{Error, Result, clock::Timestamp};
+
+use super::inner::Inner;
+use document::Peer;
+use session::{HeldRun, MongoSession};
+
+impl Inner {
+    pub(super) async fn open_session(&self, request: &SessionRequest) -> Result<MongoSession> {
+        // An insert would create the collection, without the index that keeps sessions apart.
+        self.verify().await?;
+        let mut session = MongoSession::new(request, self.wakeups.earliest_heard());
+        let mut commands = self.server.to("open a session").within(session.limit());
+        let others = commands.ask(vec![self.all_sessions()]).await?;
+        let others: Vec<Peer> = others.iter().map(|other| Peer::read(other)).collect();
+        let document = doc! {
+            "_id": &session.owner, "t": session.number, "own": session.pairs(),
+            "x": session.ends.as_micros(), "ls": Timestamp::EPOCH.after(session.lease).as_micros(),
+            "ck": takeover::own_clock(),
+            "hs": request.handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
+        };
+        commands
+            .write(doc! { "insert": &self.server.sessions, "documents": [document] })
+            .await?;
+        // The session exists now, and may own buckets: its first turn goes on from here.
+        session.was_cut_off = self.share(&mut session, &others).await.is_err();
+        Ok(session)
+    }
+
+    /// Writes what the session remembers into its document, with the runs that it is about to hand
+    /// out and the pairs that it takes.
+    pub(super) async fn record(
+        &self,
+        session: &mut MongoSession,
+        runs: &[HeldRun],
+        taken: Vec<Bson>,
+        renew: Option<Timestamp>,
+    ) -> Result<()> {
+        session.number += 1;
+        let ends = renew.map_or(session.ends, |ends| ends.max(session.ends));
+        let mut fields = doc! { "t": session.number, "f": session.in_flight(runs) };
+        // Each write of `own` makes the server compare all its keys in the index.
+        if std::mem::replace(&mut session.must_record, true) || !taken.is_empty() {
+            let wanted = session.handlers.iter().filter(|(_, handler)| handler.wants);
+            fields.insert("w", wanted.map(|(id, _)| id.as_str()).collect::<Vec<_>>());
+            fields.insert("own", [session.pairs(), taken].concat());
+        }
+        let statement = doc! {
+            "q": { "_id": &session.owner, "t": { "$lt": session.number } },
+            "u": { "$set": fields, "$max": { "x": ends.as_micros() } },
+        };
+        let mut commands = self.server.to("record a turn").within(session.limit());
+        if commands
+            .each("update", &self.server.sessions, vec![statement])
+            .await?
+            == 0
+        {
+            return Err(Error::SessionLost);
+        }
+        (session.must_record, session.ends) = (false, ends);
+        Ok(())
+    }
+}

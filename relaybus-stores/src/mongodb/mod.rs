@@ -1,0 +1,335 @@
+//! The MongoDB store: the application's own replica set, one document an event, nothing lost.
+//!
+//! An event commits with the documents it tells of, and the completion of a transactional handler
+//! with its effects. MongoDB 6.0 or newer. [`relaybus::docs::mongodb`] says how to use and run it.
+//!
+//! ```no_run
+//! # async fn example() -> relaybus::Result<()> {
+//! use relaybus_stores::MongoStore;
+//! let store = MongoStore::connect("mongodb://localhost/shop?replicaSet=rs0").await?;
+//! # Ok(()) }
+//! ```
+//!
+//! # Invariant
+//!
+//! A delivery is written once and finished once. What a worker holds is told by its session's
+//! document alone, and every write about a delivery compares its claims, which each end of a claim
+//! counts up. Only a takeover ends somebody else's claims, and it ends all of a session at once.
+//!
+//! # Interleavings
+//!
+//! They are told where they are stopped:
+//!
+//! - `append`: known ids, the order of a key, conflicts;
+//! - `claim`: the turn, and where it looks;
+//! - `lease`: late commands, lost answers, who owns a bucket, takeover;
+//! - `connection`: fail-over, commits in doubt, transactions that nobody ends;
+//! - `settle`, `purge`, `wakeups`: each its own.
+//!
+//! `documents` has the layout.
+
+mod admin;
+mod append;
+mod claim;
+mod connection;
+mod documents;
+mod error;
+mod inner;
+mod lease;
+mod options;
+mod purge;
+mod settle;
+mod setup;
+mod wakeups;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use mongodb::options::ClientOptions;
+use mongodb::{Client, ClientSession, Database};
+use relaybus::store::{
+    AppendBatch, Appended, Capabilities, Completed, DeliveryId, DeliveryPage, DeliveryQuery,
+    EventPage, EventQuery, EventStore, HandlerBacklog, Lease, LeaseState, PurgeRequest, Purged,
+    Requeued, SessionRequest, Settled, Settlement, Share, Statistics, StoreFault,
+    TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
+};
+use relaybus::{Result, clock::Timestamp};
+
+pub use append::MAX_EVENT_BYTES;
+pub use connection::transaction::{MongoDb, MongoTransaction};
+pub use error::driver_error;
+pub use lease::session::MongoSession;
+pub use options::{
+    DEFAULT_COLLECTION_PREFIX, DEFAULT_PURGE_BATCH, DEFAULT_TAKEOVER_MARGIN, MongoOptions,
+};
+
+use crate::background::{detach, within};
+use inner::Inner;
+
+/// Connections of a client that the store opens, unless the URL has `maxPoolSize`. Each command
+/// that waits for a majority keeps one.
+const CONNECTIONS: u32 = 100;
+/// How long closing waits for sessions and cursors of the store's own client to end.
+const CLOSE_WAIT: Duration = Duration::from_secs(1);
+
+/// The MongoDB store; the module page has its contract. Cloning is cheap and shares everything;
+/// the last bus on one of the clones that stops closes them all.
+#[derive(Clone)]
+pub struct MongoStore {
+    inner: Arc<Inner>,
+    owns_client: bool,
+}
+
+impl MongoStore {
+    /// A store with the default options on the application's client.
+    ///
+    /// # Errors
+    /// As [`MongoOptions::with_client`].
+    pub fn new(client: Client) -> Result<Self> {
+        MongoOptions::new().with_client(client)
+    }
+
+    /// A store with the default options at a URL that names its database.
+    ///
+    /// # Errors
+    /// As [`MongoOptions::connect`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future leaves nothing open.
+    pub async fn connect(url: impl AsRef<str>) -> Result<Self> {
+        MongoOptions::new().connect(url).await
+    }
+
+    /// The client. A session that is published through must be one of this client.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        self.db().client()
+    }
+
+    /// The database of the store's collections.
+    #[must_use]
+    pub fn db(&self) -> &Database {
+        &self.inner.server.db
+    }
+}
+
+impl MongoOptions {
+    /// Opens the store on the application's client, which it never closes. Nothing is sent yet.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` when an option is not valid, or no database is named.
+    pub fn with_client(self, client: Client) -> Result<MongoStore> {
+        Ok(MongoStore {
+            inner: Arc::new(Inner::open(self, &client)?),
+            owns_client: false,
+        })
+    }
+
+    /// Opens the store on a client of its own, which is closed with it. It does not wait for the
+    /// server: the first call does.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` when the URL or an option is not valid, or no database is named;
+    /// `RELAYBUS_STORE` when the hosts of a `mongodb+srv://` URL cannot be looked up.
+    ///
+    /// # Cancel safety
+    /// Dropping the future leaves nothing open.
+    pub async fn connect(self, url: impl AsRef<str>) -> Result<MongoStore> {
+        let mut options = ClientOptions::parse(url.as_ref())
+            .await
+            .map_err(error::of_url)?;
+        options
+            .max_pool_size
+            .get_or_insert(CONNECTIONS.max(options.min_pool_size.unwrap_or(0)));
+        let store = self.with_client(Client::with_options(options).map_err(error::of_url)?)?;
+        Ok(MongoStore {
+            owns_client: true,
+            ..store
+        })
+    }
+}
+
+impl fmt::Debug for MongoStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MongoStore")
+            .field("database", &self.db().name())
+            .field("options", &self.inner.options)
+            .finish_non_exhaustive()
+    }
+}
+
+impl EventStore for MongoStore {
+    type Family = MongoDb;
+    type Transaction = MongoTransaction;
+    type Session = MongoSession;
+
+    fn name(&self) -> &'static str {
+        "mongodb"
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let mut capabilities = Capabilities::none();
+        capabilities.durable = true;
+        capabilities.several_processes = true;
+        capabilities.completion_history = self.inner.options.history;
+        capabilities.concurrent_writers = true;
+        capabilities.reports_commits = self.inner.options.change_streams;
+        capabilities.strictest_isolation = inner::STRICTEST;
+        capabilities
+    }
+
+    fn handles(&self) -> &'static [TypeRef] {
+        const {
+            &[
+                TypeRef::of::<MongoTransaction>(),
+                TypeRef::of::<ClientSession>(),
+            ]
+        }
+    }
+
+    fn is_serialization_failure(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        error.downcast_ref().is_some_and(error::is_transient)
+    }
+
+    fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
+        let error = error.downcast_ref()?;
+        let is_outage = error::is_outage(error);
+        if is_outage && self.inner.server.is_down() {
+            Some(StoreFault::Unavailable)
+        } else if error::is_transient(error) {
+            Some(StoreFault::Conflict)
+        } else {
+            is_outage.then_some(StoreFault::Broken)
+        }
+    }
+
+    async fn setup(&self) -> Result<()> {
+        self.inner.setup().await
+    }
+
+    async fn verify(&self) -> Result<()> {
+        self.inner.verify().await
+    }
+
+    async fn begin(&self, options: &TransactionOptions) -> Result<MongoTransaction> {
+        self.inner.begin(options).await
+    }
+
+    async fn append<'c>(
+        &'c self,
+        session: &'c mut ClientSession,
+        batch: &AppendBatch,
+    ) -> Result<Appended> {
+        self.inner.append(session, batch).boxed().await
+    }
+
+    async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
+        self.inner.append_alone(batch).boxed().await
+    }
+
+    async fn open_session(&self, request: &SessionRequest) -> Result<MongoSession> {
+        self.inner.open_session(request).await
+    }
+
+    async fn turn(&self, session: &mut MongoSession, request: &TurnRequest<'_>) -> Result<Turn> {
+        self.inner.turn(session, request).boxed().await
+    }
+
+    async fn settle(
+        &self,
+        session: &mut MongoSession,
+        settlements: &[Settlement],
+        now: Timestamp,
+    ) -> Result<Vec<Settled>> {
+        self.inner.settle(session, settlements, now).await
+    }
+
+    async fn complete_in(
+        &self,
+        transaction: &mut MongoTransaction,
+        completed: &Completed,
+        now: Timestamp,
+    ) -> Result<Settled> {
+        self.inner
+            .complete_in(transaction, &completed.lease, now)
+            .await
+    }
+
+    async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
+        self.inner.inspect(lease).await
+    }
+
+    async fn close_session(&self, session: MongoSession, _now: Timestamp) -> Result<()> {
+        self.inner.close_session(session).await
+    }
+
+    async fn list_deliveries(
+        &self,
+        query: &DeliveryQuery,
+        _now: Timestamp,
+    ) -> Result<DeliveryPage> {
+        self.inner.list_deliveries(query).await
+    }
+
+    async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
+        self.inner.list_events(query).await
+    }
+
+    async fn requeue(&self, ids: &[DeliveryId], now: Timestamp) -> Result<Vec<Requeued>> {
+        self.inner.requeue(ids, now).await
+    }
+
+    async fn statistics(&self, now: Timestamp) -> Result<Statistics> {
+        self.inner.statistics(now).await
+    }
+
+    async fn backlog(&self) -> Result<Vec<HandlerBacklog>> {
+        self.inner.backlog().await
+    }
+
+    async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
+        self.inner.purge(request).await
+    }
+
+    async fn server_time(&self) -> Result<Option<Timestamp>> {
+        self.inner.server.hello().await.map(Some)
+    }
+
+    async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
+        let server = self
+            .inner
+            .options
+            .change_streams
+            .then_some(&self.inner.server);
+        Ok(Some(self.inner.wakeups.watch(server, wake).await))
+    }
+
+    fn share(&self) -> Option<&Share> {
+        Some(&self.inner.share)
+    }
+
+    async fn close(&self) -> Result<()> {
+        self.inner.wakeups.close();
+        if self.owns_client {
+            within(CLOSE_WAIT, self.client().clone().shutdown().into_future()).await;
+        }
+        self.force_close();
+        Ok(())
+    }
+
+    fn force_close(&self) {
+        self.inner.wakeups.close();
+        self.inner.server.close();
+        if self.owns_client {
+            detach(
+                self.client()
+                    .clone()
+                    .shutdown()
+                    .immediate(true)
+                    .into_future(),
+            );
+        }
+    }
+}

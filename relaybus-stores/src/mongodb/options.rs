@@ -1,0 +1,165 @@
+//! The options of the store, and what they may be.
+
+use std::time::Duration;
+
+use mongodb::options::{
+    Acknowledgment, ReadConcern, ReadConcernLevel, ReadPreference, SelectionCriteria,
+    TransactionOptions, WriteConcern,
+};
+use relaybus::{Error, Result};
+
+/// What the names of the store's collections begin with.
+pub const DEFAULT_COLLECTION_PREFIX: &str = "relaybus_";
+/// Events that one step of a purge looks at.
+pub const DEFAULT_PURGE_BATCH: usize = 500;
+/// How long after the end of its lease a worker is taken over.
+pub const DEFAULT_TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
+
+const MOST_PURGED: usize = 10_000;
+
+/// Options of a [`MongoStore`](super::MongoStore); [`connect`](Self::connect) or
+/// [`with_client`](Self::with_client) opens it.
+#[derive(Clone, Debug)]
+#[must_use = "call `connect` or `with_client` to open the store"]
+pub struct MongoOptions {
+    pub(super) database: Option<String>,
+    pub(super) prefix: String,
+    pub(super) history: bool,
+    pub(super) transactions: TransactionOptions,
+    pub(super) purge_batch: usize,
+    pub(super) change_streams: bool,
+    pub(super) takeover_margin: Duration,
+}
+
+impl Default for MongoOptions {
+    fn default() -> Self {
+        Self {
+            database: None,
+            prefix: DEFAULT_COLLECTION_PREFIX.to_owned(),
+            history: false,
+            transactions: with_defaults(TransactionOptions::default()),
+            purge_batch: DEFAULT_PURGE_BATCH,
+            change_streams: true,
+            takeover_margin: DEFAULT_TAKEOVER_MARGIN,
+        }
+    }
+}
+
+impl MongoOptions {
+    /// The defaults.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// The database of the collections: 1 to 63 letters, digits, `_` and `-`. Defaults to the one
+    /// that the client's URL names.
+    pub fn database(mut self, name: impl Into<String>) -> Self {
+        self.database = Some(name.into());
+        self
+    }
+
+    /// What the names of the collections begin with: up to 63 letters, digits, `_` and `-`.
+    /// Defaults to [`DEFAULT_COLLECTION_PREFIX`].
+    pub fn collection_prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.prefix = prefix.into();
+        self
+    }
+
+    /// Keeps a record of each completed delivery until its event is purged. Off by default; give
+    /// every process the same value.
+    pub fn completion_history(mut self, keep: bool) -> Self {
+        self.history = keep;
+        self
+    }
+
+    /// Options of the transactions that the bus opens. What they leave out is a snapshot on the
+    /// primary and `w: "majority"`, whatever the client's defaults are. A handler's transaction
+    /// always waits for a majority, because the next delivery of its key relies on it.
+    pub fn transaction_options(mut self, options: TransactionOptions) -> Self {
+        self.transactions = with_defaults(options);
+        self
+    }
+
+    /// Events that one step of a purge looks at, 1 to 10,000. Defaults to [`DEFAULT_PURGE_BATCH`].
+    pub fn purge_batch_size(mut self, events: usize) -> Self {
+        self.purge_batch = events;
+        self
+    }
+
+    /// Wakes the dispatcher by a change stream. On by default; without it, what other processes
+    /// publish waits for the next poll.
+    pub fn change_streams(mut self, watch: bool) -> Self {
+        self.change_streams = watch;
+        self
+    }
+
+    /// How long after the end of its lease a worker is taken over. Defaults to
+    /// [`DEFAULT_TAKEOVER_MARGIN`].
+    pub fn takeover_margin(mut self, margin: Duration) -> Self {
+        self.takeover_margin = margin;
+        self
+    }
+
+    pub(super) fn check(&self, database: &str) -> Result<()> {
+        let transactions = &self.transactions;
+        let w = transactions
+            .write_concern
+            .as_ref()
+            .and_then(|concern| concern.w.as_ref());
+        let level = transactions
+            .read_concern
+            .as_ref()
+            .map(|concern| &concern.level);
+        let fault = if database.is_empty() || !is_name(database) {
+            format!("`database` is `{database}`, expected 1 to 63 letters, digits, `_` and `-`")
+        } else if ["admin", "config", "local"].contains(&database) {
+            format!(
+                "`database` is `{database}`, which is the server's own: name that of your application"
+            )
+        } else if !is_name(&self.prefix) {
+            format!(
+                "`collection_prefix` is `{}`, expected up to 63 letters, digits, `_` and `-`",
+                self.prefix
+            )
+        } else if !(1..=MOST_PURGED).contains(&self.purge_batch) {
+            format!(
+                "`purge_batch_size` is `{}`, expected 1 to {MOST_PURGED}",
+                self.purge_batch
+            )
+        } else if w == Some(&Acknowledgment::Nodes(0)) {
+            "`transaction_options` has `w: 0`, but a commit needs an answer: leave it out"
+                .to_owned()
+        } else if !matches!(
+            level,
+            Some(ReadConcernLevel::Snapshot | ReadConcernLevel::Majority | ReadConcernLevel::Local)
+        ) {
+            "`transaction_options` has a read concern that transactions lack: use `snapshot`, `majority` or `local`".to_owned()
+        } else if transactions.selection_criteria != Some(PRIMARY) {
+            "`transaction_options` selects another server than the primary: leave that out"
+                .to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(Error::configuration(fault))
+    }
+}
+
+const PRIMARY: SelectionCriteria = SelectionCriteria::ReadPreference(ReadPreference::Primary);
+
+pub(super) fn with_defaults(mut options: TransactionOptions) -> TransactionOptions {
+    options
+        .read_concern
+        .get_or_insert_with(ReadConcern::snapshot);
+    options
+        .write_concern
+        .get_or_insert_with(WriteConcern::majority);
+    options.selection_criteria.get_or_insert(PRIMARY);
+    options
+}
+
+fn is_name(text: &str) -> bool {
+    text.len() < 64
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
+}

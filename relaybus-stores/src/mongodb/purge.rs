@@ -1,0 +1,140 @@
+//! Retention: events whose deliveries have all completed, and dead letters.
+//!
+//! Each step looks at a batch of old events and goes on behind it, so those that must stay hide
+//! nothing and no step reads a whole backlog.
+//!
+//! - *A publish adds a handler meanwhile.* It writes the event's list of handlers, and the delete
+//!   matches only the list that it has seen.
+//! - *Another purge was faster, and the id is stored anew.* The delete repeats the condition on age.
+//! - *A dead letter is requeued meanwhile.* It is deleted only while it is dead.
+//! - *A step stops half-way.* Records go before their event, which the next step finds again.
+
+use std::collections::{BTreeMap, HashSet};
+
+use mongodb::bson::{Bson, doc};
+use relaybus::store::{PurgeRequest, Purged};
+use relaybus::{Result, clock::Timestamp};
+
+use super::connection::commands::{id_parts, rows};
+use super::connection::lock;
+use super::documents::{Row, apart_id, long};
+use super::inner::Inner;
+use super::settle::SOON;
+
+const PURGING: &str = "purge";
+
+impl Inner {
+    pub(super) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
+        let limit = request.limit.clamp(1, self.options.purge_batch);
+        let mut purged = Purged::default();
+        if let Some(cutoff) = request.dead_before {
+            self.purge_dead(cutoff, limit, &mut purged).await?;
+        }
+        if let Some(cutoff) = request.completed_before.filter(|_| !purged.more) {
+            let events = self.old_events(cutoff, limit).await?;
+            let last = events
+                .get(limit - 1)
+                .and_then(|row| Some((row.stored_at?.as_micros(), row.position)));
+            self.purge_events(events, cutoff, &mut purged).await?;
+            *lock(&self.purged_to) = last;
+            purged.more = last.is_some();
+        }
+        Ok(purged)
+    }
+
+    async fn purge_dead(&self, cutoff: Timestamp, limit: usize, purged: &mut Purged) -> Result<()> {
+        let mut commands = self.server.to(PURGING);
+        let old = doc! { "$lt": cutoff.as_micros() };
+        let query = self
+            .server
+            .query(doc! { "x": &old })
+            .first(limit, doc! { "x": 1 });
+        let dead = rows(
+            commands
+                .ask(vec![query.then(doc! { "$project": { "_id": 1 } })])
+                .await?,
+        )?;
+        purged.more = dead.len() == limit;
+        let (mut changes, mut deletes) = (Vec::new(), Vec::new());
+        for row in dead {
+            let filter = doc! { "_id": &row.id, "x": &old };
+            if row.is_apart() {
+                deletes.push(filter);
+            } else {
+                changes.push((
+                    filter,
+                    doc! { "$unset": { "h": 1, "x": 1, "v": 1, "err": 1 } },
+                ));
+            }
+        }
+        purged.dead = (commands.update(changes).await? + commands.delete(deletes).await?) as u64;
+        Ok(())
+    }
+
+    async fn old_events(&self, cutoff: Timestamp, limit: usize) -> Result<Vec<Row>> {
+        let (at, position) = lock(&self.purged_to).unwrap_or((i64::MIN, i64::MIN));
+        let old = cutoff.before(SOON).as_micros();
+        let filter = doc! { "at": { "$gte": at, "$lt": old }, "$nor": [{ "at": at, "n": { "$lte": position } }] };
+        let query = self
+            .server
+            .query(filter)
+            .first(limit, doc! { "at": 1, "n": 1 });
+        let fields = doc! { "at": 1, "n": 1, "hs": 1, "h": 1, "l": 1, "x": 1, "z": 1 };
+        rows(
+            self.server
+                .to(PURGING)
+                .ask(vec![query.then(doc! { "$project": fields })])
+                .await?,
+        )
+    }
+
+    async fn purge_events(
+        &self,
+        mut events: Vec<Row>,
+        cutoff: Timestamp,
+        purged: &mut Purged,
+    ) -> Result<()> {
+        let stays = |row: &Row| row.is_unfinished() || row.completed_at >= Some(cutoff);
+        events.retain(|event| !stays(event));
+        let mut commands = self.server.to(PURGING);
+        let ids = events.iter().flat_map(deliveries_apart).collect();
+        let mut apart = commands.states(ids).await?;
+        let kept: HashSet<_> = apart
+            .iter()
+            .filter(|row| stays(row))
+            .map(|row| row.event_id.clone())
+            .collect();
+        events.retain(|row| !kept.contains(&row.event_id));
+        apart.retain(|row| !kept.contains(&row.event_id));
+        purged.records = events
+            .iter()
+            .chain(&apart)
+            .filter(|row| row.handler.is_some())
+            .count() as u64;
+        let mut deletes = Vec::new();
+        for ids in id_parts(apart.iter().map(|row| row.id.clone()).collect()) {
+            deletes.push(doc! { "_id": { "$in": ids }, "z": { "$lt": cutoff.as_micros() } });
+        }
+        let mut by_handlers = BTreeMap::<usize, Vec<Bson>>::new();
+        for event in events {
+            by_handlers
+                .entry(event.handlers.len())
+                .or_default()
+                .push(event.id);
+        }
+        let old = doc! { "$lt": cutoff.before(SOON).as_micros() };
+        for (count, ids) in by_handlers {
+            deletes
+                .push(doc! { "_id": { "$in": ids }, "at": &old, "hs": { "$size": long(count) } });
+        }
+        purged.events = commands.delete(deletes).await?.saturating_sub(apart.len()) as u64;
+        Ok(())
+    }
+}
+
+fn deliveries_apart(event: &Row) -> Vec<Bson> {
+    let handlers = event.handlers.iter();
+    handlers
+        .filter_map(|handler| Some(apart_id(event.event_id.as_ref()?, handler)))
+        .collect()
+}

@@ -1,0 +1,259 @@
+//! How a claim ends: completed, rescheduled, buried or released, always under its fence.
+//!
+//! The server tells only how many documents a command matched. When those are fewer than were
+//! asked for, they are read, and the session's document is written: it may have been taken over.
+//!
+//! - *A command stops half-way*, or a fail-over keeps a part of it. Several completions of one key
+//!   go in a transaction: were only a later one kept, the earlier would run again after it.
+//! - *A commit is in doubt.* A read would see the state before a transaction that is still open. So
+//!   `inspect` writes, which waits for its end.
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
+
+use mongodb::bson::{Bson, Document, doc};
+use relaybus::store::{
+    Completed, DeliveryId, Lease, LeaseState, RunPart, Settled, Settlement, StoreTransaction,
+    Verdict,
+};
+use relaybus::{Result, clock::Timestamp};
+
+use super::connection::commands::{Commands, id_parts};
+use super::connection::transaction::{MongoTransaction, Tries, ended_early, is_open};
+use super::documents::{Row, due_field, fence, id_of, is_apart, is_stored_before};
+use super::error::is_conflict;
+use super::inner::Inner;
+use super::lease::session::{Along, MongoSession};
+
+/// A delivery apart that completes this soon after its event leaves no trace. Retention counts from
+/// that much after the event at the earliest.
+pub(super) const SOON: Duration = Duration::from_secs(3_600);
+
+const COMPLETING: &str = "complete deliveries";
+
+impl Inner {
+    pub(super) async fn complete(
+        &self,
+        session: &mut MongoSession,
+        completed: &[Completed],
+        now: Timestamp,
+    ) -> Result<Vec<Settled>> {
+        let leases: Vec<&Lease> = completed.iter().map(|one| &one.lease).collect();
+        let mut commands = self.server.to(COMPLETING).within(session.limit());
+        let mut tries = Tries::within(session.limit());
+        let matched = loop {
+            if !share_a_key(&leases) {
+                break self.write_completions(&mut commands, &leases, now).await?;
+            }
+            match self.complete_together(session.limit(), &leases, now).await {
+                Err(error) if is_conflict(&error) && tries.again().await => {}
+                matched => break matched?,
+            }
+        };
+        let mut answers = vec![Settled::Applied; leases.len()];
+        if matched < leases.len() {
+            session.must_record = true;
+            let left = unfinished(&mut commands, &leases).await?;
+            for (answer, lease) in answers.iter_mut().zip(leases) {
+                if left.contains(&lease.delivery_id()) {
+                    *answer = Settled::Lost;
+                } else if matched == 0 || !session.holds(lease) {
+                    *answer = Settled::Gone;
+                }
+            }
+        }
+        for one in completed {
+            let along = if one.part == RunPart::Last {
+                Along::RestOfRun
+            } else {
+                Along::Nothing
+            };
+            session.forget(&one.lease, along);
+        }
+        Ok(answers)
+    }
+
+    async fn complete_together(
+        &self,
+        limit: Duration,
+        leases: &[&Lease],
+        now: Timestamp,
+    ) -> Result<usize> {
+        let mut transaction = self.begin_own(Some(limit)).await?;
+        let mut commands = self
+            .server
+            .to(COMPLETING)
+            .within(limit)
+            .inside(&mut transaction);
+        let matched = self.write_completions(&mut commands, leases, now).await?;
+        transaction.commit().await?;
+        Ok(matched)
+    }
+
+    async fn write_completions(
+        &self,
+        commands: &mut Commands<'_>,
+        leases: &[&Lease],
+        now: Timestamp,
+    ) -> Result<usize> {
+        let mut groups = BTreeMap::<_, Vec<Bson>>::new();
+        for lease in leases {
+            let stays = self.options.history
+                || !is_apart(lease)
+                || is_stored_before(lease, now.before(SOON));
+            let due = stays.then(|| due_field(lease.key.as_ref()));
+            groups
+                .entry((lease.token.claims, due))
+                .or_default()
+                .push(id_of(lease));
+        }
+        let (mut changes, mut deletes) = (Vec::new(), Vec::new());
+        for ((claims, due), ids) in groups {
+            for ids in id_parts(ids) {
+                match due {
+                    Some(due) => changes.push((fence(ids, claims), self.completion(due, now))),
+                    None => deletes.push(fence(ids, claims)),
+                }
+            }
+        }
+        Ok(commands.update(changes).await? + commands.delete(deletes).await?)
+    }
+
+    fn completion(&self, due: &str, now: Timestamp) -> Document {
+        let time = doc! { "z": now.as_micros() };
+        if self.options.history {
+            doc! { "$set": time, "$unset": { "l": 1, "err": 1 }, "$rename": { due: "v" } }
+        } else {
+            doc! { "$set": time, "$unset": { "l": 1, "err": 1, "h": 1, due: 1 } }
+        }
+    }
+
+    pub(super) async fn complete_in(
+        &self,
+        transaction: &mut MongoTransaction,
+        lease: &Lease,
+        now: Timestamp,
+    ) -> Result<Settled> {
+        // Outside of a transaction the completion would stand without the handler's writes.
+        if !is_open(transaction).await {
+            return Err(ended_early());
+        }
+        let mut commands = self.server.to(COMPLETING).inside(transaction);
+        Ok(
+            if self.write_completions(&mut commands, &[lease], now).await? == 1 {
+                Settled::Applied
+            } else if unfinished(&mut commands, &[lease]).await?.is_empty() {
+                Settled::Gone
+            } else {
+                Settled::Lost
+            },
+        )
+    }
+
+    pub(super) async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
+        let mut commands = self.server.to("look up a commit");
+        let touch = (fence_of(lease), doc! { "$inc": { "i": 1 } });
+        Ok(if commands.update(vec![touch]).await? == 1 {
+            LeaseState::Held
+        } else if unfinished(&mut commands, &[lease]).await?.is_empty() {
+            LeaseState::Gone
+        } else {
+            LeaseState::Lost
+        })
+    }
+
+    pub(super) async fn settle(
+        &self,
+        session: &mut MongoSession,
+        settlements: &[Settlement],
+        now: Timestamp,
+    ) -> Result<Vec<Settled>> {
+        let mut changes = Vec::new();
+        for Settlement {
+            lease,
+            verdict,
+            rest,
+            ..
+        } in settlements
+        {
+            let due = due_field(lease.key.as_ref());
+            changes.push((fence_of(lease), change(verdict, due, now)));
+            changes.extend(
+                rest.iter()
+                    .map(|behind| (fence_of(behind), change(&Verdict::Release, due, now))),
+            );
+        }
+        let mut commands = self.server.to("settle deliveries").within(session.limit());
+        let (asked, matched) = (changes.len(), commands.update(changes).await?);
+        let mut answers = vec![Settled::Applied; settlements.len()];
+        if matched < asked {
+            session.must_record = true;
+            let leases: Vec<&Lease> = settlements.iter().map(|one| &one.lease).collect();
+            let left = unfinished(&mut commands, &leases).await?;
+            for (answer, lease) in answers.iter_mut().zip(leases) {
+                if !left.contains(&lease.delivery_id()) {
+                    *answer = Settled::Gone;
+                } else if matched == 0 || !session.holds(lease) {
+                    *answer = Settled::Lost;
+                }
+            }
+        }
+        for Settlement {
+            lease,
+            verdict,
+            rest,
+            ..
+        } in settlements
+        {
+            let due_at = match verdict {
+                Verdict::Reschedule { due_at, .. } | Verdict::Postpone { due_at, .. } => *due_at,
+                Verdict::Bury { .. } => now,
+                Verdict::Release => lease.due_at,
+            };
+            for lease in std::iter::once(lease).chain(rest) {
+                session.give_back(lease, due_at);
+            }
+        }
+        Ok(answers)
+    }
+}
+
+/// What a verdict does to a delivery whose due time is in the field `due`.
+pub(super) fn change(verdict: &Verdict, due: &str, now: Timestamp) -> Document {
+    let is_charged = matches!(
+        verdict,
+        Verdict::Reschedule { .. } | Verdict::Bury { charge: true, .. }
+    );
+    let counts = doc! { "c": 1_i64, "a": i64::from(is_charged) };
+    match verdict {
+        Verdict::Reschedule { due_at, error } | Verdict::Postpone { due_at, error } => {
+            doc! { "$inc": counts, "$set": { due: due_at.as_micros(), "y": true, "err": error } }
+        }
+        Verdict::Bury { error, .. } => doc! {
+            "$inc": counts, "$set": { "x": now.as_micros(), "err": error },
+            "$unset": { "l": 1, "y": 1 }, "$rename": { due: "v" },
+        },
+        Verdict::Release => doc! { "$inc": counts, "$unset": { "y": 1 } },
+    }
+}
+
+fn fence_of(lease: &Lease) -> Document {
+    fence(vec![id_of(lease)], lease.token.claims)
+}
+
+fn share_a_key(leases: &[&Lease]) -> bool {
+    let mut seen = HashSet::new();
+    leases
+        .iter()
+        .any(|lease| lease.key.is_some() && !seen.insert((&lease.handler, &lease.key)))
+}
+
+async fn unfinished(commands: &mut Commands<'_>, leases: &[&Lease]) -> Result<HashSet<DeliveryId>> {
+    let ids = leases.iter().map(|lease| id_of(lease)).collect();
+    let rows = commands
+        .states(ids)
+        .await?
+        .into_iter()
+        .filter(Row::is_unfinished);
+    Ok(rows.filter_map(|row| row.delivery_id()).collect())
+}

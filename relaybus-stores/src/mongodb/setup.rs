@@ -1,0 +1,110 @@
+//! Collections and indexes: creating them, and checking that they are there.
+//!
+//! The indexes of the outbox are partial, so a delivery that has completed is in none. Each query
+//! of a claim implies the condition of exactly one of them, which leaves the planner no choice:
+//! queries that share a command cannot name their index.
+
+use std::time::Duration;
+
+use mongodb::bson::{Bson, Document, doc};
+use relaybus::{Error, Result};
+
+use super::connection::server::PATIENCE;
+use super::error::{NO_COLLECTION, code_in, malformed};
+use super::inner::Inner;
+
+/// The counter of a key is deleted after a week without an event. The next one starts from the
+/// clock, far beyond it.
+const IDLE_KEY_SECONDS: i32 = 7 * 86_400;
+/// An index that was dropped is built anew over everything that is stored.
+const BUILD_LIMIT: Duration = Duration::from_secs(3_600);
+
+impl Inner {
+    pub(super) async fn setup(&self) -> Result<()> {
+        self.server.hello().await?;
+        for (collection, indexes) in self.layout() {
+            // It creates the collection too, which transactions that did so would conflict about.
+            let create = doc! { "createIndexes": collection, "indexes": indexes };
+            self.server
+                .to("create the collections")
+                .within(BUILD_LIMIT)
+                .write(create)
+                .await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn verify(&self) -> Result<()> {
+        self.server.require_fit().await?;
+        for (collection, wanted) in self.layout() {
+            let found = self.indexes(collection).await?;
+            let is_there = |index: &Document| {
+                let mut found = found.iter().filter_map(Bson::as_document);
+                found.any(|found| {
+                    ["name", "unique"]
+                        .iter()
+                        .all(|part| found.get(part) == index.get(part))
+                })
+            };
+            if let Some(index) = wanted.iter().find(|index| !is_there(index)) {
+                return Err(Error::configuration(format!(
+                    "the collection `{collection}` lacks its index `{}`: call `setup` first, or leave it to `start`",
+                    index.get_str("name").unwrap_or_default()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    async fn indexes(&self, collection: &str) -> Result<Vec<Bson>> {
+        let list = self
+            .server
+            .db
+            .run_command(doc! { "listIndexes": collection });
+        match self
+            .server
+            .call("list the indexes", PATIENCE, list.into_future())
+            .await
+        {
+            Ok(answer) => answer
+                .get_document("cursor")
+                .and_then(|cursor| cursor.get_array("firstBatch"))
+                .cloned()
+                .map_err(malformed),
+            Err(error) if code_in(&error) == Some(NO_COLLECTION) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn layout(&self) -> [(&str, Vec<Document>); 3] {
+        let mut outbox = vec![
+            partial("due", &["h", "u", "l"], &["u"]),
+            partial("due_keyed", &["h", "d", "l"], &["d"]),
+            partial("order", &["h", "k", "n", "l"], &["k", "l"]),
+            partial("dead", &["x"], &["x"]),
+            partial("age", &["at", "n"], &["at"]),
+        ];
+        if self.options.history {
+            outbox.push(partial("history", &["z", "h"], &["z", "h"]));
+        }
+        let own = doc! { "name": "own", "key": { "own": 1 }, "unique": true };
+        let idle =
+            doc! { "name": "idle", "key": { "x": 1 }, "expireAfterSeconds": IDLE_KEY_SECONDS };
+        [
+            (self.server.outbox.name(), outbox),
+            (&self.server.sessions, vec![own]),
+            (&self.server.keys, vec![idle]),
+        ]
+    }
+}
+
+/// An index of the documents that have these fields.
+fn partial(name: &str, key: &[&str], having: &[&str]) -> Document {
+    let each = |fields: &[&str], value: Bson| -> Document {
+        fields
+            .iter()
+            .map(|&field| (field.to_owned(), value.clone()))
+            .collect()
+    };
+    doc! { "name": name, "key": each(key, 1.into()), "partialFilterExpression": each(having, doc! { "$exists": true }.into()) }
+}

@@ -1,0 +1,164 @@
+//! Wake-ups: one change stream a store tells of deliveries that were inserted and are due.
+//!
+//! It also tells when they became due. A claim does not read from the beginning, so one that a long
+//! transaction stored would lie behind it until the next sweep.
+//!
+//! While there is no stream, commits of this store wake its dispatchers and the poll finds the
+//! rest. A stream that comes back wakes once, for what it has missed.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use mongodb::bson::{Document, doc};
+use mongodb::change_stream::ChangeStream;
+use mongodb::options::{ReadConcern, ReadPreference};
+use relaybus::store::{WakeUp, WatchGuard, Watchers};
+use tokio::sync::oneshot;
+
+use super::connection::lock;
+use super::connection::server::{PATIENCE, Server};
+use super::error::{DriverError, timed_out};
+use crate::background::{AbortOnDrop, instant, passed_since, pause, spawn, within};
+
+/// How long the server keeps a question for changes: an idle stream costs one command in that time.
+const WAIT: Duration = Duration::from_secs(10);
+/// Pause before a new stream, doubled up to [`PATIENCE`].
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+
+type Listener = Mutex<Option<AbortOnDrop>>;
+
+#[derive(Debug, Default)]
+pub(super) struct Wakeups {
+    watchers: Watchers,
+    /// It ends with the last watch.
+    listener: Mutex<Weak<Listener>>,
+    is_listening: AtomicBool,
+    heard: Mutex<Vec<Weak<AtomicI64>>>,
+}
+
+impl Wakeups {
+    /// Without a server, only commits of this store wake.
+    pub(super) async fn watch(
+        self: &Arc<Self>,
+        server: Option<&Arc<Server>>,
+        wake: WakeUp,
+    ) -> WatchGuard {
+        let guard = self.watchers.add(wake);
+        let Some(server) = server else {
+            return guard;
+        };
+        let (opened, is_open) = oneshot::channel();
+        let listener = self.listener(server, opened);
+        within(WAIT, is_open).await;
+        Box::new((guard, listener))
+    }
+
+    fn listener(
+        self: &Arc<Self>,
+        server: &Arc<Server>,
+        opened: oneshot::Sender<()>,
+    ) -> Arc<Listener> {
+        let mut running = lock(&self.listener);
+        running.upgrade().unwrap_or_else(|| {
+            let task = spawn(Arc::clone(self).listen(Arc::clone(server), opened));
+            let listener = Arc::new(Mutex::new(Some(task)));
+            *running = Arc::downgrade(&listener);
+            listener
+        })
+    }
+
+    /// Where a session finds the earliest due time that was heard of since it last looked.
+    pub(super) fn earliest_heard(&self) -> Arc<AtomicI64> {
+        let earliest = Arc::new(AtomicI64::new(i64::MAX));
+        let mut all = lock(&self.heard);
+        all.retain(|session| session.strong_count() > 0);
+        all.push(Arc::downgrade(&earliest));
+        earliest
+    }
+
+    /// This store has committed something that is due.
+    pub(super) fn committed(&self) {
+        if !self.is_listening.load(Ordering::Relaxed) {
+            self.watchers.wake();
+        }
+    }
+
+    pub(super) fn close(&self) {
+        if let Some(listener) = lock(&self.listener).upgrade() {
+            lock(&listener).take();
+        }
+    }
+
+    async fn listen(self: Arc<Self>, server: Arc<Server>, opened: oneshot::Sender<()>) {
+        let (mut opened, mut wait) = (Some(opened), FIRST_PAUSE);
+        loop {
+            let began = instant();
+            let ended = self.follow(&server, opened.take()).await;
+            if self.is_listening.swap(false, Ordering::Relaxed) && passed_since(began) > WAIT {
+                wait = FIRST_PAUSE;
+            }
+            if let (Err(error), FIRST_PAUSE) = (ended, wait) {
+                tracing::warn!(
+                    error = %error.kind,
+                    "there is no change stream, so events of other processes wait for the next poll until it is back"
+                );
+            }
+            pause(wait).await;
+            wait = (wait * 2).min(PATIENCE);
+        }
+    }
+
+    async fn follow(
+        &self,
+        server: &Server,
+        opened: Option<oneshot::Sender<()>>,
+    ) -> Result<(), DriverError> {
+        let mut stream = within(PATIENCE, open(server))
+            .await
+            .ok_or_else(timed_out)??;
+        self.is_listening.store(true, Ordering::Relaxed);
+        // Whoever still waits for it claims afterwards anyway.
+        if opened.is_none_or(|opened| opened.send(()).is_err()) {
+            self.hear(i64::MIN);
+        }
+        let mut last = None;
+        while stream.is_alive() {
+            let Some(change) = within(PATIENCE, stream.next_if_any())
+                .await
+                .ok_or_else(timed_out)??
+            else {
+                continue;
+            };
+            let commit = change.get_timestamp("clusterTime").ok();
+            let due = change.get_i64("due").unwrap_or(i64::MIN);
+            // The changes of one commit come one by one.
+            if last.is_none_or(|(before, least)| before != commit || due < least) {
+                last = Some((commit, due));
+                self.hear(due);
+            }
+        }
+        Ok(())
+    }
+
+    fn hear(&self, due: i64) {
+        for earliest in lock(&self.heard).iter().filter_map(Weak::upgrade) {
+            earliest.fetch_min(due, Ordering::SeqCst);
+        }
+        self.watchers.wake();
+    }
+}
+
+async fn open(server: &Server) -> Result<ChangeStream<Document>, DriverError> {
+    let due = doc! { "operationType": "insert", "fullDocument.l": { "$exists": true }, "fullDocument.y": { "$exists": false } };
+    let told =
+        doc! { "clusterTime": 1, "due": { "$ifNull": ["$fullDocument.u", "$fullDocument.d"] } };
+    let stream = server
+        .outbox
+        .watch()
+        .pipeline([doc! { "$match": due }, doc! { "$project": told }])
+        .selection_criteria(ReadPreference::Primary.into())
+        .read_concern(ReadConcern::majority())
+        .max_await_time(WAIT);
+    Ok(stream.await?.with_type())
+}
