@@ -1,0 +1,79 @@
+//! The contract suite, without and with a completion history, directly and through a proxy.
+//!
+//! The cases expect each call to succeed, so the proxy does the harm that a store must hide: each
+//! write of a session arrives a second time, late, and the answer to every other commit leaves it
+//! in doubt. `fail_points` has the harm that makes calls fail.
+
+use std::sync::Mutex;
+
+use relaybus::store::EventStore;
+use relaybus_stores::mongodb::{MongoOptions, MongoStore};
+use relaybus_testing::{StoreFactory, store_contract};
+
+use crate::kit::{Place, proxied_client, url};
+use crate::proxy::{Fault, is_in_transaction};
+
+#[derive(Default)]
+struct Factory {
+    history: bool,
+    faults: bool,
+    places: Mutex<Vec<Place>>,
+}
+
+impl Factory {
+    async fn open(&self, database: &str) -> MongoStore {
+        let options = MongoOptions::new()
+            .database(database)
+            .completion_history(self.history);
+        if !self.faults {
+            return options.connect(url()).await.unwrap();
+        }
+        let (client, proxy) = proxied_client(url()).await;
+        let mut commits = 0;
+        proxy.harm(move |name, command| match name {
+            "commitTransaction" => {
+                commits += 1;
+                (commits % 2 == 1).then_some(Fault::Unconfirmed)
+            }
+            "update" | "delete" if !is_in_transaction(command) => Some(Fault::Twice),
+            _ => None,
+        });
+        options.with_client(client).unwrap()
+    }
+}
+
+impl StoreFactory for Factory {
+    type Store = MongoStore;
+
+    async fn create(&self) -> MongoStore {
+        let place = Place::new();
+        let store = self.open(&place.name).await;
+        self.places.lock().unwrap().push(place);
+        store.setup().await.unwrap();
+        store
+    }
+
+    async fn peer(&self, store: &MongoStore) -> Option<MongoStore> {
+        Some(self.open(store.db().name()).await)
+    }
+}
+
+store_contract! {
+    mod plain;
+    factory = Factory::default();
+}
+
+store_contract! {
+    mod with_history;
+    factory = Factory { history: true, ..Factory::default() };
+}
+
+store_contract! {
+    mod with_faults;
+    factory = Factory { faults: true, ..Factory::default() };
+}
+
+store_contract! {
+    mod with_history_and_faults;
+    factory = Factory { history: true, faults: true, ..Factory::default() };
+}

@@ -1,0 +1,147 @@
+//! What the tests share: a database that ends with its test, and stores on it.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use mongodb::bson::{Document, doc};
+use mongodb::options::{ClientOptions, ServerAddress};
+use mongodb::{Client, Collection};
+use relaybus::store::{Completed, EventStore, RunPart, Turn};
+use relaybus_servers::Started;
+use relaybus_stores::mongodb::{MongoOptions, MongoStore};
+pub use relaybus_testing::store_suite::kit::*;
+
+use crate::proxy::Proxy;
+
+/// Nothing that a test waits for takes longer.
+pub const PATIENCE: Duration = Duration::from_secs(50);
+
+pub fn url() -> &'static str {
+    static SERVER: LazyLock<Started> = LazyLock::new(|| {
+        relaybus_servers::mongodb::SERVICE
+            .given_or_started()
+            .unwrap()
+    });
+    SERVER.address()
+}
+
+/// A database, which is dropped with this.
+pub struct Place {
+    pub url: String,
+    pub name: String,
+}
+
+impl Place {
+    pub fn new() -> Self {
+        Self::at(url())
+    }
+
+    pub fn at(url: &str) -> Self {
+        Self {
+            url: url.to_owned(),
+            name: format!("relaybus_test_{:016x}", fastrand::u64(..)),
+        }
+    }
+
+    pub fn options(&self) -> MongoOptions {
+        MongoOptions::new().database(&self.name)
+    }
+
+    /// A store with a client of its own, set up.
+    pub async fn store(&self) -> Arc<MongoStore> {
+        let store = self.options().connect(&self.url).await.unwrap();
+        store.setup().await.unwrap();
+        Arc::new(store)
+    }
+
+    /// The same behind a proxy, which has seen nothing yet.
+    pub async fn proxied(&self) -> (Arc<MongoStore>, Proxy) {
+        let (client, proxy) = proxied_client(&self.url).await;
+        let store = self.options().with_client(client).unwrap();
+        store.setup().await.unwrap();
+        proxy.take();
+        (Arc::new(store), proxy)
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let dropped = async {
+            let client = Client::with_uri_str(&self.url).await.unwrap();
+            // A transaction that its test has left open would keep the database for a minute.
+            let command = doc! { "dropDatabase": 1, "maxTimeMS": 5_000 };
+            drop(client.database(&self.name).run_command(command).await);
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build()
+                    .unwrap()
+                    .block_on(dropped)
+            });
+        });
+    }
+}
+
+/// A client that reaches the primary through a proxy.
+pub async fn proxied_client(url: &str) -> (Client, Proxy) {
+    let mut options = ClientOptions::parse(url).await.unwrap();
+    let admin = Client::with_options(options.clone())
+        .unwrap()
+        .database("admin");
+    let primary = match &options.hosts[..] {
+        [only] => only.to_string(),
+        _ => admin
+            .run_command(doc! { "hello": 1 })
+            .await
+            .unwrap()
+            .get_str("me")
+            .unwrap()
+            .to_owned(),
+    };
+    let proxy = Proxy::start(primary, admin).await;
+    options.hosts = vec![ServerAddress::parse(&proxy.address).unwrap()];
+    options.app_name = Some(proxy.address.clone());
+    options.direct_connection = Some(true);
+    (Client::with_options(options).unwrap(), proxy)
+}
+
+pub fn collection(store: &MongoStore, name: &str) -> Collection<Document> {
+    store.db().collection(name)
+}
+
+pub async fn count(store: &MongoStore, name: &str) -> u64 {
+    collection(store, name)
+        .count_documents(doc! {})
+        .await
+        .unwrap()
+}
+
+/// Events with ids that nobody has used.
+pub fn fresh(count: usize) -> impl Iterator<Item = Draft> {
+    (0..count).map(|_| event(&format!("{:016x}", fastrand::u64(..))).fresh())
+}
+
+/// The completions of all that a turn has claimed.
+pub fn completions(turn: &Turn) -> Vec<Completed> {
+    let mut all = Vec::new();
+    for run in &turn.runs {
+        all.extend(
+            run.deliveries
+                .iter()
+                .map(|one| Completed::new(one.lease.clone(), RunPart::Continues)),
+        );
+        all.last_mut().unwrap().part = RunPart::Last;
+    }
+    all
+}
+
+pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+    let began = std::time::Instant::now();
+    while !is_so().await {
+        assert!(began.elapsed() < PATIENCE, "never: {what}");
+        // sleep: a server gives no signal
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}

@@ -1,0 +1,18 @@
+//! Tests of the MongoDB store: the contract that every store passes, and what only this one can do
+//! wrong.
+//!
+//! They use the replica set that `RELAYBUS_TEST_MONGODB_URL` names, each in a database of its own,
+//! or start one.
+#![allow(
+    clippy::disallowed_methods,
+    missing_docs,
+    unreachable_pub,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "tests of real servers, connections and tasks; their names say what they check"
+)]
+
+mod contract;
+mod kit;
+mod proxy;

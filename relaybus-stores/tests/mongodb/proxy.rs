@@ -1,0 +1,226 @@
+//! A proxy between a store and the primary that notes each command, and harms those that it is told
+//! to: on the way, or by the server's own fail point.
+
+use std::io::Result;
+use std::sync::{Arc, Mutex};
+
+use mongodb::Database;
+use mongodb::bson::{Document, RawDocument, doc};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+/// Header, flags and the kind of the first section, which is the command.
+const BODY: usize = 21;
+
+#[derive(Clone, Debug)]
+pub enum Fault {
+    /// `failCommand` with this data. A server has one such fail point, so it must be the test's own.
+    Point(Document),
+    /// The command runs, and its connection closes instead of an answer.
+    LostAnswer,
+    /// The command runs, and the answer says that no majority has confirmed it in time.
+    Unconfirmed,
+    /// The client hears this code, and the command is kept for [`Proxy::deliver`].
+    Held(i32),
+    /// The command runs, and once more behind the next one of its connection.
+    Twice,
+}
+
+/// A command, and how many documents it has written.
+#[derive(Debug)]
+pub struct Sent {
+    pub name: String,
+    pub written: i32,
+}
+
+type Rule = Box<dyn FnMut(&str, &RawDocument) -> Option<Fault> + Send>;
+
+struct Shared {
+    server: String,
+    admin: Database,
+    rule: Mutex<Rule>,
+    sent: Mutex<Vec<Sent>>,
+    held: Mutex<Vec<(TcpStream, Vec<u8>)>>,
+}
+
+/// It ends with the runtime of its test.
+#[derive(Clone)]
+pub struct Proxy {
+    pub address: String,
+    shared: Arc<Shared>,
+}
+
+impl Proxy {
+    pub async fn start(server: String, admin: Database) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let rule = Mutex::new(Box::new(|_: &str, _: &RawDocument| None) as Rule);
+        let proxy = Self {
+            address: listener.local_addr().unwrap().to_string(),
+            shared: Arc::new(Shared {
+                server,
+                admin,
+                rule,
+                sent: Mutex::default(),
+                held: Mutex::default(),
+            }),
+        };
+        let serving = proxy.clone();
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(serving.clone().serve(client));
+            }
+        });
+        proxy
+    }
+
+    /// From now on `rule` says what happens to each command.
+    pub fn harm(&self, rule: impl FnMut(&str, &RawDocument) -> Option<Fault> + Send + 'static) {
+        *self.shared.rule.lock().unwrap() = Box::new(rule);
+    }
+
+    /// Harms the next command of this name.
+    pub fn harm_next(&self, command: &'static str, fault: Fault) {
+        let mut fault = Some(fault);
+        self.harm(move |name, _| fault.take_if(|_| name == command));
+    }
+
+    pub fn heal(&self) {
+        self.harm(|_, _| None);
+    }
+
+    /// What was sent since the last call.
+    pub fn take(&self) -> Vec<Sent> {
+        std::mem::take(&mut self.shared.sent.lock().unwrap())
+    }
+
+    /// The names of that.
+    pub fn names(&self) -> Vec<String> {
+        self.take().into_iter().map(|sent| sent.name).collect()
+    }
+
+    /// What was held reaches the server after all.
+    pub async fn deliver(&self) {
+        let held = std::mem::take(&mut *self.shared.held.lock().unwrap());
+        for (mut server, question) in held {
+            exchange(&mut server, &question).await.unwrap();
+        }
+    }
+
+    async fn serve(self, mut client: TcpStream) -> Result<()> {
+        let mut server = TcpStream::connect(&self.shared.server).await?;
+        client.set_nodelay(true)?;
+        server.set_nodelay(true)?;
+        let mut again: Option<Vec<u8>> = None;
+        loop {
+            let mut question = read(&mut client).await?;
+            // One answer to each question: the driver's monitor would ask for a stream of them.
+            question[18] = 0;
+            let name = body(&question)
+                .iter()
+                .next()
+                .unwrap()
+                .unwrap()
+                .0
+                .to_string();
+            if [
+                "hello",
+                "isMaster",
+                "saslStart",
+                "saslContinue",
+                "endSessions",
+            ]
+            .contains(&&*name)
+            {
+                client
+                    .write_all(&exchange(&mut server, &question).await?)
+                    .await?;
+                continue;
+            }
+            let fault = self.shared.rule.lock().unwrap()(&name, body(&question));
+            self.shared.sent.lock().unwrap().push(Sent {
+                name: name.clone(),
+                written: 0,
+            });
+            if let Some(Fault::Point(data)) = &fault {
+                self.arm(&name, data.clone()).await;
+            }
+            if let Some(Fault::Held(code)) = fault {
+                let answer = reply(&question, &doc! { "ok": 0, "code": code, "errmsg": "held" });
+                let later = TcpStream::connect(&self.shared.server).await?;
+                self.shared.held.lock().unwrap().push((later, question));
+                client.write_all(&answer).await?;
+                continue;
+            }
+            let mut answer = exchange(&mut server, &question).await?;
+            self.note_written(body(&answer));
+            if let Some(earlier) = again.take().filter(|_| !is_in_transaction(body(&question))) {
+                exchange(&mut server, &earlier).await?;
+            }
+            match fault {
+                Some(Fault::LostAnswer) => return Ok(()),
+                Some(Fault::Unconfirmed) => {
+                    let mut told = Document::try_from(body(&answer)).unwrap();
+                    told.extend(unconfirmed());
+                    answer = reply(&question, &told);
+                }
+                Some(Fault::Twice) => again = Some(question),
+                _ => {}
+            }
+            client.write_all(&answer).await?;
+        }
+    }
+
+    fn note_written(&self, answer: &RawDocument) {
+        let counted = answer.get_document("lastErrorObject").unwrap_or(answer);
+        if let Some(last) = self.shared.sent.lock().unwrap().last_mut() {
+            last.written += counted.get_i32("n").unwrap_or(0);
+        }
+    }
+
+    async fn arm(&self, command: &str, mut data: Document) {
+        data.extend(doc! { "failCommands": [command], "appName": &self.address });
+        let point =
+            doc! { "configureFailPoint": "failCommand", "mode": { "times": 1 }, "data": data };
+        self.shared.admin.run_command(point).await.unwrap();
+    }
+}
+
+pub fn unconfirmed() -> Document {
+    doc! { "writeConcernError": { "code": 64, "errmsg": "no majority in time", "errInfo": { "wtimeout": true } } }
+}
+
+pub fn is_in_transaction(command: &RawDocument) -> bool {
+    command.get_bool("autocommit").is_ok()
+}
+
+fn body(message: &[u8]) -> &RawDocument {
+    let length = u32::from_le_bytes(message[BODY..BODY + 4].try_into().unwrap());
+    RawDocument::from_bytes(&message[BODY..BODY + length as usize]).unwrap()
+}
+
+fn reply(question: &[u8], answer: &Document) -> Vec<u8> {
+    let answer = answer.to_vec().unwrap();
+    let length = u32::try_from(BODY + answer.len()).unwrap().to_le_bytes();
+    [
+        &length[..],
+        &[0; 4],
+        &question[4..8],
+        &question[12..16],
+        &[0; 5],
+        &answer,
+    ]
+    .concat()
+}
+
+async fn exchange(server: &mut TcpStream, question: &[u8]) -> Result<Vec<u8>> {
+    server.write_all(question).await?;
+    read(server).await
+}
+
+async fn read(from: &mut TcpStream) -> Result<Vec<u8>> {
+    let length = from.read_u32_le().await?;
+    let mut message = vec![0; length as usize];
+    message[..4].copy_from_slice(&length.to_le_bytes());
+    from.read_exact(&mut message[4..]).await?;
+    Ok(message)
+}
