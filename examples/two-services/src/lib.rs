@@ -1,82 +1,86 @@
-//! Runs the two services in one process, each with a database of its own and a wire between them.
+//! A day of the two services: orders are placed, every fourth is cancelled, and each service waits until it
+//! knows what became of all of them.
 
 mod wire;
 
 pub use wire::Wire;
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use relaybus::BoxError;
 
-/// What became of the orders.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Summary {
-    /// Orders that the orders service knows to be on their way.
-    pub shipped: i64,
-    /// Orders that were cancelled.
-    pub cancelled: i64,
-    /// Parcels of the shipping service that are on their way.
-    pub parcels: i64,
-    /// Parcels that it called back or never sent.
-    pub called_back: i64,
+type Result<T> = std::result::Result<T, BoxError>;
+
+/// The orders of one run.
+#[derive(Clone, Debug)]
+pub struct Day {
+    /// What their ids begin with. A broker may still have events of an earlier run.
+    pub prefix: String,
+    /// How many there are.
+    pub orders: i64,
 }
 
-/// Places `count` orders, cancels every fourth of them, and waits until both services know.
-///
-/// # Errors
-/// A service's, or that they did not come to an end within a minute.
-///
-/// # Cancel safety
-/// Dropping the future leaves the services running until the program ends.
-pub async fn run(directory: &Path, count: i64) -> Result<Summary, BoxError> {
-    let wire = Wire::default();
-    let orders = orders::Service::start(directory, Arc::new(wire.end())).await?;
-    let shipping = shipping::Service::start(directory, Arc::new(wire.end())).await?;
-    for number in 0..count {
-        let order_id = format!("order-{number}");
-        orders.place(&order_id, "a kettle").await?;
-        if number % 4 == 3 {
-            orders.cancel(&order_id).await?;
-        }
-    }
-    let cancelled = count / 4;
-    let expected = Summary {
-        shipped: count - cancelled,
-        cancelled,
-        parcels: count - cancelled,
-        called_back: cancelled,
-    };
-    let summary = async {
-        loop {
-            let summary = Summary {
-                shipped: orders.count("shipped").await?,
-                cancelled: orders.count("cancelled").await?,
-                parcels: shipping.count("shipped").await?,
-                called_back: shipping.count("cancelled").await?,
-            };
-            if summary == expected {
-                return Ok::<_, BoxError>(summary);
+impl Day {
+    /// Places and cancels the orders, waits for the answers, and tells what the service knows.
+    ///
+    /// # Errors
+    /// The service's, or that nothing has happened for a minute.
+    ///
+    /// # Cancel safety
+    /// What was placed stays placed.
+    pub async fn of_orders(&self, service: &orders::Service) -> Result<String> {
+        for number in 0..self.orders {
+            let order_id = format!("{}{number}", self.prefix);
+            service.place(&order_id, "a kettle").await?;
+            if number % 4 == 3 {
+                service.cancel(&order_id).await?;
             }
-            pause().await;
         }
-    };
-    let summary = within_a_minute(summary).await?;
-    orders.stop().await?;
-    shipping.stop().await?;
-    Ok(summary)
-}
+        let (shipped, cancelled) = self
+            .end(|status| service.count(&self.prefix, status))
+            .await?;
+        Ok(format!(
+            "orders:   {shipped} shipped, {cancelled} cancelled"
+        ))
+    }
 
-#[allow(clippy::disallowed_methods, reason = "a program runs in real time")]
-async fn pause() {
-    tokio::time::sleep(Duration::from_millis(20)).await;
-}
+    /// Waits until the service has heard of every order, and tells what it knows.
+    ///
+    /// # Errors
+    /// The service's, or that nothing has happened for a minute.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn of_shipping(&self, service: &shipping::Service) -> Result<String> {
+        let (sent, kept) = self
+            .end(|status| service.count(&self.prefix, status))
+            .await?;
+        Ok(format!(
+            "shipping: {sent} parcels sent, {kept} called back or kept"
+        ))
+    }
 
-#[allow(clippy::disallowed_methods, reason = "a program runs in real time")]
-async fn within_a_minute<T>(
-    work: impl Future<Output = Result<T, BoxError>>,
-) -> Result<T, BoxError> {
-    let timed = tokio::time::timeout(Duration::from_secs(60), work).await;
-    timed.unwrap_or_else(|_| Err("the services did not come to an end within a minute".into()))
+    #[allow(clippy::disallowed_methods, reason = "a program runs in real time")]
+    async fn end<F: Future<Output = Result<i64>>>(
+        &self,
+        count: impl Fn(&'static str) -> F,
+    ) -> Result<(i64, i64)> {
+        const PAUSE: Duration = Duration::from_millis(20);
+        let expected = (self.orders - self.orders / 4, self.orders / 4);
+        let (mut last, mut quiet) = ((0, 0), Duration::ZERO);
+        while quiet < Duration::from_secs(60) {
+            let counted = (count("shipped").await?, count("cancelled").await?);
+            if counted == expected {
+                return Ok(counted);
+            }
+            quiet = if counted == last {
+                quiet + PAUSE
+            } else {
+                Duration::ZERO
+            };
+            last = counted;
+            tokio::time::sleep(PAUSE).await;
+        }
+        Err("nothing has come from the other service for a minute".into())
+    }
 }

@@ -3,10 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "a test fails where something is wrong")]
 
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 
 use relaybus_stores::SqliteStore;
-use two_services::{Summary, Wire};
+use two_services::Wire;
 
 /// A directory of this test's own, deleted at its end.
 struct Directory(PathBuf);
@@ -25,19 +26,68 @@ impl Drop for Directory {
     }
 }
 
-#[tokio::test]
-async fn every_order_reaches_the_other_service_and_the_answer_comes_back() {
+const TWELVE_ORDERS: &str =
+    "orders:   9 shipped, 3 cancelled\nshipping: 9 parcels sent, 3 called back or kept\n";
+
+/// What the program prints, or why it fails.
+fn run(arguments: &[&str]) -> Result<String, String> {
+    let output = Command::new(env!("CARGO_BIN_EXE_two-services"))
+        .args(arguments)
+        .output()
+        .unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    if output.status.success() {
+        Ok(text(output.stdout))
+    } else {
+        Err(text(output.stderr))
+    }
+}
+
+#[test]
+fn every_order_reaches_the_other_service_and_the_answer_comes_back() {
     let directory = Directory::new("all");
-    let summary = two_services::run(&directory.0, 12).await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(
+            run(&["12", directory.0.to_str().unwrap()]).unwrap(),
+            TWELVE_ORDERS
+        );
+    }
+}
+
+#[cfg(feature = "kafka")]
+#[test]
+fn two_processes_talk_through_kafka() {
+    let brokers =
+        std::env::var("RELAYBUS_TEST_KAFKA_BROKERS").expect("see `cargo xtask services up kafka`");
     assert_eq!(
-        summary,
-        Summary {
-            shipped: 9,
-            cancelled: 3,
-            parcels: 9,
-            called_back: 3
-        }
+        run(&["--broker", &format!("kafka://{brokers}"), "12"]).unwrap(),
+        TWELVE_ORDERS
     );
+}
+
+#[cfg(feature = "rabbitmq")]
+#[test]
+fn two_processes_talk_through_rabbitmq() {
+    let url =
+        std::env::var("RELAYBUS_TEST_AMQP_URL").expect("see `cargo xtask services up rabbitmq`");
+    assert_eq!(run(&["12", "--broker", &url]).unwrap(), TWELVE_ORDERS);
+    let said = run(&["--broker", "amqp://127.0.0.1:1"]).unwrap_err();
+    assert!(
+        said.contains("cannot connect to RabbitMQ at `127.0.0.1:1`"),
+        "{said}"
+    );
+}
+
+#[test]
+fn wrong_arguments_are_answered_with_the_right_ones() {
+    for arguments in [
+        &["--broker"][..],
+        &["--broker", "nats://host"],
+        &["many"],
+        &["-3"],
+    ] {
+        assert!(run(arguments).unwrap_err().contains("kafka://"));
+    }
 }
 
 #[tokio::test]

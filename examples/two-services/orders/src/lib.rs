@@ -38,7 +38,7 @@ pub fn route() -> CatalogRoute<OrderEvents> {
         produce::<OrderEvents>().only::<(OrderPlaced, OrderCancelled)>(),
         "wire",
     )
-    .destination("orders")
+    .destination("two-services.orders")
 }
 
 /// The bus of the service, but for its route.
@@ -47,7 +47,7 @@ pub fn builder(store: SqliteStore, wire: Arc<dyn Transport>) -> RelayBusBuilder<
         .source("orders")
         .module::<orders>()
         .transport(wire)
-        .receive_from("wire", ["shipments"])
+        .receive_from("wire", ["two-services.shipments"])
         .dispatcher(DispatcherOptions::default().poll_interval("100ms"))
 }
 
@@ -140,17 +140,18 @@ impl Service {
             .await
     }
 
-    /// How many orders have this status.
+    /// How many orders whose ids begin so have this status.
     ///
     /// # Errors
     /// The database's.
     ///
     /// # Cancel safety
     /// Reads only.
-    pub async fn count(&self, status: &str) -> Result<i64> {
-        let query = "SELECT COUNT(*) FROM orders WHERE status = ?";
+    pub async fn count(&self, prefix: &str, status: &str) -> Result<i64> {
+        let query = "SELECT COUNT(*) FROM orders WHERE status = ? AND instr(id, ?) = 1";
         Ok(sqlx::query_scalar(query)
             .bind(status)
+            .bind(prefix)
             .fetch_one(&mut *self.bus.store().reader().await?)
             .await?)
     }

@@ -69,10 +69,10 @@ pub fn builder(store: SqliteStore, wire: Arc<dyn Transport>) -> RelayBusBuilder<
         .source("shipping")
         .module::<shipping>()
         .transport(wire)
-        .receive_from("wire", ["orders"])
+        .receive_from("wire", ["two-services.orders"])
         .route(
             Route::catalog(produce::<OrderEvents>().only::<(OrderShipped,)>(), "wire")
-                .destination("shipments"),
+                .destination("two-services.shipments"),
         )
         .dispatcher(DispatcherOptions::default().poll_interval("100ms"))
 }
@@ -106,17 +106,18 @@ impl Service {
         Ok(Self { bus })
     }
 
-    /// How many parcels have this status.
+    /// How many parcels of orders whose ids begin so have this status.
     ///
     /// # Errors
     /// The database's.
     ///
     /// # Cancel safety
     /// Reads only.
-    pub async fn count(&self, status: &str) -> Result<i64> {
-        let query = "SELECT COUNT(*) FROM parcels WHERE status = ?";
+    pub async fn count(&self, prefix: &str, status: &str) -> Result<i64> {
+        let query = "SELECT COUNT(*) FROM parcels WHERE status = ? AND instr(order_id, ?) = 1";
         Ok(sqlx::query_scalar(query)
             .bind(status)
+            .bind(prefix)
             .fetch_one(&mut *self.bus.store().reader().await?)
             .await?)
     }
