@@ -2,6 +2,7 @@
 //!
 //! - `crash` runs workers and publishers as processes on one SQLite file, kills them at random, and
 //!   checks the same.
+//! - `exchange` lets two services talk through a broker that is harmed.
 //! - `pages` has the examples of the texts for readers.
 //! - `takeover` measures how long the deliveries of a killed worker wait.
 //! - [`sim`] runs several buses over one store under virtual time, by seed, and checks what
@@ -18,6 +19,8 @@
 
 #[cfg(unix)]
 pub mod crash;
+#[cfg(all(unix, feature = "brokers"))]
+pub mod exchange;
 #[cfg(doctest)]
 mod pages;
 pub mod sim;

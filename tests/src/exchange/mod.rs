@@ -1,0 +1,22 @@
+//! Two services exchange events through a real broker, while it and they are harmed.
+//!
+//! `payments` (PostgreSQL) sends numbered requests. `ledger` (SQLite) notes each and answers it, and
+//! `payments` notes the answer. Each service is two processes. In the end both must have noted every number
+//! once, in the order of its key and with its trace, but for those that are too large for the broker: these
+//! are the only dead letters anywhere.
+//!
+//! `RELAYBUS_EXCHANGE_EVENTS` is how many events cross the broker. More of them bring more rounds of harm.
+
+mod broker;
+mod kafka;
+mod plan;
+mod rabbitmq;
+mod run;
+mod service;
+mod verdict;
+
+pub use broker::Broker;
+pub use kafka::OnKafka;
+pub use rabbitmq::OnRabbitMq;
+pub use run::run;
+pub use service::member;

@@ -1,0 +1,341 @@
+//! One run: each harm strikes while events are on their way, and more are published while it lasts.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use relaybus::RelayBus;
+use relaybus::store::{DeliveryQuery, DeliveryStatus, EventStore};
+use relaybus::trace::TRACEPARENT;
+use relaybus_servers::{Folder, Process, postgres, variable};
+use relaybus_stores::{PostgresStore, SqliteStore};
+
+use super::broker::{Broker, Result};
+use super::plan::{LEDGER, PAYMENTS, PUBLISH_SPAN, is_too_large, request, traceparent};
+use super::service::{REPEATED, Site};
+use super::verdict::{Note, faults};
+
+const DEFAULT_EVENTS: i64 = 2000;
+const EVENTS_A_ROUND: i64 = 25_000;
+/// How long nothing may be handled, on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(150);
+/// Longer than a send waits, and than a member may be silent.
+const OUTAGE: Duration = Duration::from_secs(5);
+const MEMBERS: [&str; 4] = [LEDGER, PAYMENTS, LEDGER, PAYMENTS];
+
+#[derive(Clone, Copy, Debug)]
+enum Harm {
+    /// The broker takes what is sent, and the connections are cut before anybody learns of it.
+    AnswersLost,
+    KilledBeforeItsAcknowledgement(&'static str),
+    Alarm,
+    /// Both members of a service stop, one after the other, and others join.
+    Deployed(&'static str),
+    BrokerFrozen,
+    BrokerKilled,
+}
+
+const ROUND: [Harm; 8] = [
+    Harm::AnswersLost,
+    Harm::KilledBeforeItsAcknowledgement(LEDGER),
+    Harm::Deployed(PAYMENTS),
+    Harm::Alarm,
+    Harm::KilledBeforeItsAcknowledgement(PAYMENTS),
+    Harm::Deployed(LEDGER),
+    Harm::BrokerFrozen,
+    Harm::BrokerKilled,
+];
+
+/// Runs the exchange with `program` as the processes of the services, and tells how it went.
+///
+/// # Errors
+/// What was not as promised, or what kept the run from its end.
+///
+/// # Cancel safety
+/// Dropping the future ends all processes.
+pub async fn run<B: Broker>(program: &Path) -> Result<String> {
+    let events =
+        variable("RELAYBUS_EXCHANGE_EVENTS").map_or(Ok(DEFAULT_EVENTS), |count| count.parse())?;
+    let (folder, postgres) = (Folder::new("exchange")?, (postgres::SERVICE.start)()?);
+    let broker = B::start().await?;
+    let site = Site {
+        broker: broker.address(),
+        postgres: postgres.address().to_owned(),
+        folder: folder.path().to_owned(),
+    };
+    let mut run = Run::start(program, site, broker).await?;
+    let harms = ROUND.repeat((events / EVENTS_A_ROUND).max(1).try_into()?);
+    // Two portions a harm, and each request has an answer.
+    let portion = events / (4 * i64::try_from(harms.len())?) + 10;
+    let began = Instant::now();
+    for harm in harms {
+        let before = run.published;
+        run.publish(portion).await?;
+        run.until_noted(LEDGER, before + 2).await?;
+        println!("{} {:.0?}: {harm:?}", B::NAME, began.elapsed());
+        run.suffer(harm, portion).await?;
+        run.until_noted(PAYMENTS, run.published).await?;
+    }
+    run.judge().await
+}
+
+struct Run<B> {
+    members: Vec<(&'static str, Process)>,
+    broker: B,
+    site: Site,
+    /// These two are never started: they publish and look.
+    payments: RelayBus<PostgresStore>,
+    ledger: RelayBus<SqliteStore>,
+    published: i64,
+}
+
+impl<B: Broker> Run<B> {
+    async fn start(program: &Path, site: Site, broker: B) -> Result<Self> {
+        let (payments, ledger) = (site.payments::<B>()?, site.ledger::<B>().await?);
+        payments.store().setup().await?;
+        ledger.store().setup().await?;
+        let table = "CREATE TABLE noted (place bigserial PRIMARY KEY, number bigint, trace text)";
+        sqlx::query(table).execute(payments.store().pool()).await?;
+        let table = "CREATE TABLE noted (place INTEGER PRIMARY KEY, number INTEGER, trace TEXT)";
+        ledger
+            .transaction(async |tx| -> Result<_> {
+                Ok(sqlx::query(table).execute(&mut **tx).await?)
+            })
+            .await?;
+        let mut members = Vec::new();
+        for (number, service) in MEMBERS.into_iter().enumerate() {
+            let folder = site.folder.join(number.to_string());
+            members.push((
+                service,
+                Process::start(site.command::<B>(program, service), &folder)?,
+            ));
+        }
+        Ok(Self {
+            members,
+            broker,
+            site,
+            payments,
+            ledger,
+            published: 0,
+        })
+    }
+
+    async fn publish(&mut self, count: i64) -> Result {
+        let mut tx = self.payments.begin().await?;
+        for number in self.published..self.published + count {
+            let publish = self
+                .payments
+                .publish(tx.store_transaction(), request(number))
+                .id(number.to_string());
+            publish
+                .header(TRACEPARENT, traceparent(number, PUBLISH_SPAN))
+                .await?;
+        }
+        tx.commit().await?;
+        self.published += count;
+        Ok(())
+    }
+
+    async fn suffer(&mut self, harm: Harm, portion: i64) -> Result {
+        match harm {
+            Harm::AnswersLost => {
+                self.broker.proxy().stall_answers();
+                self.publish(portion).await?;
+                pause(OUTAGE / 10).await;
+                self.broker.proxy().cut();
+                self.broker.proxy().resume();
+            }
+            Harm::KilledBeforeItsAcknowledgement(service) => {
+                std::fs::write(self.site.trap(service), "")?;
+                self.publish(portion).await?;
+                self.replace_the_dead().await?;
+            }
+            Harm::Alarm => {
+                self.broker.raise_alarm()?;
+                self.publish(portion).await?;
+                pause(OUTAGE / 2).await;
+                self.broker.clear_alarm()?;
+            }
+            Harm::Deployed(service) => {
+                self.publish(portion).await?;
+                for (_, member) in self.members.iter_mut().filter(|(of, _)| *of == service) {
+                    member.stop()?;
+                    member.restart()?;
+                }
+            }
+            Harm::BrokerFrozen => {
+                self.broker.process().freeze()?;
+                self.publish(portion).await?;
+                pause(OUTAGE).await;
+                self.broker.process().thaw()?;
+            }
+            Harm::BrokerKilled => {
+                self.broker.process().kill();
+                self.publish(portion).await?;
+                self.broker.restart()?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn replace_the_dead(&mut self) -> Result {
+        let began = Instant::now();
+        while began.elapsed() < PATIENCE {
+            for (_, member) in &mut self.members {
+                if !member.is_running() {
+                    return Ok(member.restart()?);
+                }
+            }
+            pause(Duration::from_millis(20)).await;
+        }
+        Err(self.failure("no member has stored a message").await?.into())
+    }
+
+    /// Waits until the service has as many notes as the first `requests` give.
+    async fn until_noted(&self, service: &str, requests: i64) -> Result {
+        const COUNT: &str = "SELECT count(*) FROM noted";
+        let wanted = i64::try_from(
+            (0..requests)
+                .filter(|number| !is_too_large(*number))
+                .count(),
+        )?;
+        let (mut last, mut changed) = (0, Instant::now());
+        while changed.elapsed() < PATIENCE {
+            let noted: i64 = if service == PAYMENTS {
+                sqlx::query_scalar(COUNT)
+                    .fetch_one(self.payments.store().pool())
+                    .await?
+            } else {
+                sqlx::query_scalar(COUNT)
+                    .fetch_one(&mut *self.ledger.store().reader().await?)
+                    .await?
+            };
+            if noted >= wanted {
+                return Ok(());
+            } else if noted > last {
+                (last, changed) = (noted, Instant::now());
+            }
+            pause(Duration::from_millis(30)).await;
+        }
+        Err(self
+            .failure(&format!("{service} stays at {last} of {wanted}"))
+            .await?
+            .into())
+    }
+
+    async fn judge(&mut self) -> Result<String> {
+        // What is repeated stands before these in its queue or partition: it has arrived when they have.
+        self.publish(200).await?;
+        self.until_noted(PAYMENTS, self.published).await?;
+        let began = Instant::now();
+        while self.unfinished().await? > 0 {
+            if began.elapsed() > PATIENCE {
+                return Err(self.failure("deliveries stay unfinished").await?.into());
+            }
+            pause(Duration::from_millis(100)).await;
+        }
+        let outputs = self.members.iter().map(|(_, member)| member.output());
+        let repeated: usize = outputs.map(|output| output.matches(REPEATED).count()).sum();
+        let all_run = self
+            .members
+            .iter_mut()
+            .all(|(_, member)| member.is_running());
+        if repeated == 0 || !all_run || !self.faults().await?.is_empty() {
+            let what = format!("{repeated} messages were repeated; all members run: {all_run}");
+            return Err(self.failure(&what).await?.into());
+        }
+        let dead = i64::try_from(dead_letters(&self.payments.any()).await?.len())?;
+        Ok(format!(
+            "{}: {} events crossed, {repeated} repetitions were dropped, {dead} too large are dead letters; lost 0, handled twice 0, out of order 0",
+            B::NAME,
+            2 * (self.published - dead)
+        ))
+    }
+
+    async fn unfinished(&self) -> Result<u64> {
+        let both = [
+            self.payments.statistics().await?,
+            self.ledger.statistics().await?,
+        ];
+        Ok(both.iter().map(|one| one.pending + one.processing).sum())
+    }
+
+    async fn faults(&self) -> Result<Vec<String>> {
+        const NOTES: &str = "SELECT number, trace FROM noted ORDER BY place";
+        let answers: Vec<Note> = sqlx::query_as(NOTES)
+            .fetch_all(self.payments.store().pool())
+            .await?;
+        let requests = sqlx::query_as(NOTES)
+            .fetch_all(&mut *self.ledger.store().reader().await?)
+            .await?;
+        let too_large = (0..self.published).filter(|number| is_too_large(*number));
+        let too_large = too_large.map(|number| number.to_string()).collect();
+        let mut all = Vec::new();
+        for (service, bus, notes, planned) in [
+            (LEDGER, self.ledger.any(), requests, BTreeSet::new()),
+            (PAYMENTS, self.payments.any(), answers, too_large),
+        ] {
+            let mut found = faults(&notes, self.published);
+            found.truncate(10);
+            let (dead, at_broker) = (
+                dead_letters(&bus).await?,
+                self.broker.dead_letters(service).await?,
+            );
+            if dead != planned || at_broker > 0 {
+                found.push(format!(
+                    "dead letters differ from the plan in {:?}, and the broker has {at_broker}",
+                    &dead ^ &planned
+                ));
+            }
+            all.extend(found.iter().map(|fault| format!("{service}: {fault}")));
+        }
+        Ok(all)
+    }
+
+    async fn failure(&self, what: &str) -> Result<String> {
+        for (service, member) in &self.members {
+            let output = member.output();
+            let lines = Vec::from_iter(output.lines().filter(|line| *line != REPEATED));
+            println!(
+                "--- {service}\n{}",
+                lines[lines.len().saturating_sub(15)..].join("\n")
+            );
+        }
+        let waiting = DeliveryQuery::all()
+            .status(DeliveryStatus::Pending)
+            .limit(2);
+        for bus in [self.payments.any(), self.ledger.any()] {
+            println!(
+                "{:?} {:?}",
+                bus.statistics().await?,
+                bus.list_deliveries(&waiting).await?.deliveries
+            );
+        }
+        Ok(format!("{what}: {}", self.faults().await?.join("; ")))
+    }
+}
+
+/// The ids of their events.
+async fn dead_letters(bus: &RelayBus) -> Result<BTreeSet<String>> {
+    let (mut query, mut ids) = (
+        DeliveryQuery::all().status(DeliveryStatus::Dead),
+        BTreeSet::new(),
+    );
+    loop {
+        let page = bus.list_deliveries(&query).await?;
+        ids.extend(
+            page.deliveries
+                .iter()
+                .map(|dead| dead.id.event_id().to_string()),
+        );
+        match page.next {
+            Some(next) => query = query.after(next),
+            None => return Ok(ids),
+        }
+    }
+}
+
+async fn pause(duration: Duration) {
+    // sleep: other processes suffer and recover in real time.
+    tokio::time::sleep(duration).await;
+}

@@ -1,0 +1,16 @@
+//! Two services exchange events through each broker, while it and they are harmed.
+#![cfg(unix)]
+
+use relaybus_tests::exchange::{OnKafka, OnRabbitMq, run};
+
+const MEMBER: &str = env!("CARGO_BIN_EXE_exchange-member");
+
+#[tokio::test(flavor = "multi_thread")]
+async fn through_kafka_each_event_is_handled_once_and_in_order() {
+    println!("{}", run::<OnKafka>(MEMBER.as_ref()).await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn through_rabbitmq_each_event_is_handled_once_and_in_order() {
+    println!("{}", run::<OnRabbitMq>(MEMBER.as_ref()).await.unwrap());
+}
