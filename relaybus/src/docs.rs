@@ -10,6 +10,7 @@ macro_rules! page {
         #[doc = "[handlers]: crate::docs::handlers\n[testing]: crate::docs::testing"]
         #[doc = "[production]: crate::docs::production\n[options]: crate::docs::options"]
         #[doc = "[guarantees]: crate::docs::guarantees\n[catalogs]: crate::docs::catalogs"]
+        #[doc = "[rabbitmq]: crate::docs::rabbitmq"]
         #[doc = "[brokers]: crate::docs::brokers\n[inside]: crate::docs::inside"]
         #[doc = "[sqlite]: crate::docs::sqlite\n[postgres]: crate::docs::postgres\n"]
         #[doc = $text]
@@ -28,4 +29,5 @@ page!(postgres, include_str!("../docs/stores/postgres.md"));
 page!(guarantees, include_str!("../docs/guarantees.md"));
 page!(catalogs, include_str!("../docs/catalogs.md"));
 page!(brokers, include_str!("../docs/brokers.md"));
+page!(rabbitmq, include_str!("../docs/transports/rabbitmq.md"));
 page!(inside, include_str!("../docs/inside.md"));

@@ -18,6 +18,8 @@ page!(Options, include_str!("../../docs/options.md"));
 page!(Guarantees, include_str!("../../docs/guarantees.md"));
 page!(Catalogs, include_str!("../../docs/catalogs.md"));
 page!(Brokers, include_str!("../../docs/brokers.md"));
+#[cfg(feature = "brokers")]
+page!(RabbitMq, include_str!("../../docs/transports/rabbitmq.md"));
 page!(Inside, include_str!("../../docs/inside.md"));
 page!(Sqlite, include_str!("../../docs/stores/sqlite.md"));
 #[cfg(feature = "postgres")]

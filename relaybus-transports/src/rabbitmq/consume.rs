@@ -12,14 +12,14 @@ use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::StreamExt;
-use lapin::Channel;
 use lapin::message::Delivery;
 use lapin::options::{BasicConsumeOptions, BasicGetOptions, BasicQosOptions};
 use lapin::types::{FieldTable, ShortString};
+use lapin::{Channel, Consumer};
 use relaybus::{Error, Result};
 
 use super::connection::{Link, REPLY_SUCCESS};
-use super::error::unavailable;
+use super::error::{ACCESS_REFUSED, cannot, reply_code, unavailable};
 use super::message::{DELIVERY_COUNT, number};
 use super::reconnect::Duty;
 use super::settle::Settler;
@@ -35,23 +35,42 @@ pub(super) struct Consuming {
     is_up: AtomicBool,
 }
 
+/// How the work of a connection begins.
+pub(super) enum Opening {
+    /// With a message that was taken singly.
+    Single(Box<Delivery>),
+    Stream(Consumer),
+}
+
 impl Duty for Consuming {
     const ROLE: &'static str = "consumer";
-    type Session = (Link, Channel);
+    type Session = (Link, Channel, lapin::Result<Opening>);
 
     async fn prepare(&self, link: Link) -> Result<Self::Session> {
         let channel = self.settler.topology.declare(&link, &self.patterns).await?;
+        let opening = match self.settler.options.prefetch_count() {
+            1 => self.stream(&channel).await,
+            _ => self.single(&channel).await,
+        };
+        // Any other failure may be that of a message, which must not keep a service from starting.
+        if let Err(error) = &opening
+            && reply_code(error) == Some(ACCESS_REFUSED)
+        {
+            return Err(cannot(
+                &format!("consume `{}`", self.settler.topology.queue),
+                error,
+            ));
+        }
         self.is_up.store(true, Ordering::Release);
-        Ok((link, channel))
+        Ok((link, channel, opening))
     }
 
-    async fn serve(&self, (link, channel): Self::Session) -> Result<()> {
+    async fn serve(&self, (link, channel, opening): Self::Session) -> Result<()> {
         let ended = tokio::select! {
-            ended = self.consume(&channel) => ended,
+            ended = async { self.consume(&link, &channel, opening?).await } => ended,
             never = self.redeclare(&link) => match never {},
         };
         if self.settler.stopping.is_cancelled() {
-            link.close().await;
             return Ok(());
         }
         let why = ended.map_or_else(
@@ -82,32 +101,17 @@ impl Consuming {
         self.is_up.load(Ordering::Acquire)
     }
 
-    async fn consume(&self, channel: &Channel) -> lapin::Result<()> {
+    async fn consume(&self, link: &Link, channel: &Channel, opening: Opening) -> lapin::Result<()> {
         let Settler {
-            options,
-            stopping,
-            topology,
-            ..
+            options, stopping, ..
         } = &self.settler;
-        if options.prefetch_count() > 1 {
-            self.take_suspects(channel).await?;
-        }
-        channel
-            .basic_qos(options.prefetch_count(), BasicQosOptions::default())
-            .await?;
-        let (queue, tag) = (topology.queue.clone(), ShortString::default());
-        let consumer = channel.basic_consume(
-            queue,
-            tag,
-            BasicConsumeOptions::default(),
-            FieldTable::default(),
-        );
-        let mut deliveries = consumer.await?.fuse();
+        let mut deliveries = self.past_suspects(channel, opening).await?.fuse();
+        // The client cancels a consumer that is dropped. This is dropped before it.
+        let _cut = CutOnDrop(link);
         loop {
             let batch = tokio::select! {
                 biased;
-                // The broker answers when it has dealt with the acknowledgements before.
-                () = stopping.cancelled() => return channel.close(REPLY_SUCCESS, "OK".into()).await,
+                () = stopping.cancelled() => break,
                 batch = gather(&mut deliveries, options.batch_size, body_size) => batch,
             };
             let batch = batch.into_iter().collect::<lapin::Result<Vec<_>>>()?;
@@ -122,22 +126,46 @@ impl Consuming {
                 return Err(error);
             }
         }
+        // The broker answers when it has dealt with the acknowledgements before.
+        channel.close(REPLY_SUCCESS, "OK".into()).await?;
+        link.close().await;
+        Ok(())
     }
 
-    async fn take_suspects(&self, channel: &Channel) -> lapin::Result<()> {
-        let queue = &self.settler.topology.queue;
-        while !self.settler.stopping.is_cancelled()
-            && let Some(got) = channel
-                .basic_get(queue.clone(), BasicGetOptions::default())
-                .await?
-        {
-            let returns: u64 = number(&got.delivery, DELIVERY_COUNT).unwrap_or(0);
-            self.settler.settle(channel, vec![got.delivery]).await?;
-            if returns < SUSPECT_RETURNS {
-                break;
-            }
+    async fn past_suspects(&self, channel: &Channel, mut next: Opening) -> lapin::Result<Consumer> {
+        loop {
+            let delivery = match next {
+                Opening::Single(delivery) => *delivery,
+                Opening::Stream(consumer) => return Ok(consumer),
+            };
+            let returns: u64 = number(&delivery, DELIVERY_COUNT).unwrap_or(0);
+            self.settler.settle(channel, vec![delivery]).await?;
+            next = if returns >= SUSPECT_RETURNS && !self.settler.stopping.is_cancelled() {
+                self.single(channel).await?
+            } else {
+                self.stream(channel).await?
+            };
         }
-        Ok(())
+    }
+
+    /// The next message, or the stream when none waits.
+    async fn single(&self, channel: &Channel) -> lapin::Result<Opening> {
+        let queue = self.settler.topology.queue.clone();
+        match channel.basic_get(queue, BasicGetOptions::default()).await? {
+            Some(got) => Ok(Opening::Single(Box::new(got.delivery))),
+            None => self.stream(channel).await,
+        }
+    }
+
+    async fn stream(&self, channel: &Channel) -> lapin::Result<Opening> {
+        let prefetch = self.settler.options.prefetch_count();
+        channel
+            .basic_qos(prefetch, BasicQosOptions::default())
+            .await?;
+        let (queue, tag) = (self.settler.topology.queue.clone(), ShortString::default());
+        let (options, arguments) = (BasicConsumeOptions::default(), FieldTable::default());
+        let consumer = channel.basic_consume(queue, tag, options, arguments);
+        consumer.await.map(Opening::Stream)
     }
 
     /// A consumer hears when its queue is deleted, and not when anything else is.
@@ -149,6 +177,14 @@ impl Consuming {
                 tracing::warn!(transport = options.name, %error, "queues or bindings may be missing");
             }
         }
+    }
+}
+
+struct CutOnDrop<'l>(&'l Link);
+
+impl Drop for CutOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.cut();
     }
 }
 

@@ -195,7 +195,8 @@ impl RabbitMqOptions {
         self
     }
 
-    /// How long a send waits for its confirms. Defaults to 30 s.
+    /// How long a send waits for its confirms. Defaults to 25 s: less than a route's timeout, whose error
+    /// cannot name the cause.
     pub fn publish_timeout(mut self, timeout: Duration) -> Self {
         self.publish_timeout = timeout;
         self
@@ -255,7 +256,7 @@ impl RabbitMqOptions {
             allow_unroutable: false,
             max_message_size: 16 << 20,
             startup_timeout: Duration::from_secs(30),
-            publish_timeout: Duration::from_secs(30),
+            publish_timeout: Duration::from_secs(25),
             close_timeout: Duration::from_secs(30),
         }
     }

@@ -130,6 +130,10 @@ impl Settler {
             now.since(copies::first_failure(delivery).unwrap_or(since)) >= self.options.max_age
         });
         for delivery in &old {
+            if self.stopping.is_cancelled() || !channel.status().connected() {
+                // No batch follows, and the end of the channel gives the rest back.
+                return Ok(Vec::new());
+            }
             self.last_attempt(channel, delivery).await?;
         }
         let copied = join_all(

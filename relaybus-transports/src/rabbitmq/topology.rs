@@ -6,7 +6,7 @@ use lapin::{Channel, ExchangeKind};
 use relaybus::{Error, Result};
 
 use super::connection::Link;
-use super::error::{ACCESS_REFUSED, cannot, reply_code};
+use super::error::{ACCESS_REFUSED, PRECONDITION_FAILED, cannot, reply_code};
 use super::message::{short, text};
 use super::options::RabbitMqOptions;
 
@@ -73,10 +73,9 @@ impl Topology {
     /// Declares everything, on a new channel. Messages come last, when they have somewhere to go.
     pub(super) async fn declare(&self, link: &Link, patterns: &[ShortString]) -> Result<Channel> {
         let declaring = async {
-            let channel = channel_to(link, &self.dead_exchange, ExchangeKind::Direct).await?;
-            declare_queue(&channel, &self.dead_queue, FieldTable::default()).await?;
-            bind(&channel, &self.dead_queue, &self.dead_exchange, &self.queue).await?;
+            self.declare_dead_letters(link).await?;
             let channel = channel_to(link, &self.exchange, ExchangeKind::Topic).await?;
+            bind(&channel, &self.dead_queue, &self.dead_exchange, &self.queue).await?;
             declare_queue(&channel, &self.queue, self.arguments.clone()).await?;
             for (delay, queue) in &self.retry_queues {
                 let mut arguments = passing_on("", &self.queue);
@@ -93,6 +92,18 @@ impl Topology {
         };
         let declared = declaring.await;
         declared.map_err(|error| cannot(&format!("declare the queue `{}`", self.queue), &error))
+    }
+
+    async fn declare_dead_letters(&self, link: &Link) -> lapin::Result<()> {
+        let channel = channel_to(link, &self.dead_exchange, ExchangeKind::Direct).await?;
+        // Without a limit of its own, RabbitMQ 4 drops a dead letter that was looked at twenty times.
+        let mut arguments = FieldTable::default();
+        arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
+        match declare_queue(&channel, &self.dead_queue, arguments).await {
+            // It exists with arguments of its owner's choice.
+            Err(error) if reply_code(&error) == Some(PRECONDITION_FAILED) => Ok(()),
+            declared => declared,
+        }
     }
 }
 

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use lapin::BasicProperties;
+use lapin::options::QueueDeclareOptions;
 use lapin::types::AMQPValue;
 use relaybus::codec::{PlainJson, fixed};
 use relaybus::transport::{Receive, ReceiveOutcome, Received, Transport};
 use relaybus::{Error, Result};
+use relaybus_testing::transport_suite::TransportFactory;
 use relaybus_testing::transport_suite::kit::{Listener, send_all};
 use tokio::sync::Notify;
 
@@ -236,4 +238,34 @@ async fn a_queue_that_is_deleted_under_its_consumer_is_declared_again() {
     rig.delete_queue("").await;
     deliver(&transport, &events[5..]).await;
     heard.until(10).await;
+}
+
+#[tokio::test]
+async fn a_dead_letter_stays_however_often_it_is_looked_at() {
+    let rig = Rig::new();
+    let _listening = listening(rig.options()).await;
+    rig.put_plain(THERE, b"?", BasicProperties::default()).await;
+    for _ in 0..25 {
+        until("it is there", async || {
+            rig.dead_letters(THERE, "billing").await == [b"?"]
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_queue_for_dead_letters_that_exists_is_taken_as_it_is() {
+    let rig = Rig::new();
+    let options = QueueDeclareOptions {
+        durable: true,
+        ..Default::default()
+    };
+    rig.plain()
+        .await
+        .queue_declare(rig.queue(".dead").into(), options, table([]))
+        .await
+        .unwrap();
+    let _listening = listening(rig.options()).await;
+    rig.put_plain(THERE, b"?", BasicProperties::default()).await;
+    rig.take(&rig.queue(".dead"), 1).await;
 }

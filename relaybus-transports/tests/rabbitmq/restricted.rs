@@ -4,16 +4,28 @@ use futures_util::future::join_all;
 use relaybus::event::RawPayload;
 use relaybus::transport::Transport;
 use relaybus_servers::rabbitmq::RabbitMq;
+use relaybus_servers::{Certificates, free_port};
 use relaybus_testing::transport_suite::kit::{Listener, event, send, send_all};
 
 use crate::rig::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_broker_refuses_is_blamed_on_the_right_thing() {
-    let broker = RabbitMq::start("max_message_size = 50000").unwrap();
+    let (files, tls_port) = (Certificates::new().unwrap(), free_port().unwrap());
+    let settings = format!(
+        "max_message_size = 50000\nlisteners.ssl.1 = 127.0.0.1:{tls_port}\n\
+         ssl_options.cacertfile = {}\nssl_options.certfile = {}\nssl_options.keyfile = {}\n\
+         ssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = true",
+        files.certificate("ca").display(),
+        files.certificate("server").display(),
+        files.key("server").display(),
+    );
+    let broker = RabbitMq::start(&settings).unwrap();
     too_large_among_small(&broker).await;
     unknown_users_and_hosts(&broker).await;
     permissions(&broker).await;
+    tls(&broker, &files, tls_port).await;
+    consumer_timeout(&broker).await;
 }
 
 /// The transport does not know the broker's limit.
@@ -62,12 +74,17 @@ async fn permissions(broker: &RabbitMq) {
     let rig = Rig::at(&broker.url());
     let (_receiver, heard) = listening(rig.options()).await;
     broker.control(&["add_user", "clerk", "guest"]).unwrap();
-    let may_write = |names| {
-        broker
-            .control(&["set_permissions", "clerk", "^$", names, ".*"])
-            .unwrap()
-    };
-    may_write("^$");
+    // It may declare and bind, and neither write to the exchange nor read the queue.
+    let exchanges = format!("^{}(.dead)?$|retry", rig.exchange);
+    broker
+        .control(&[
+            "set_permissions",
+            "clerk",
+            ".*",
+            "billing|dead|default",
+            &exchanges,
+        ])
+        .unwrap();
     let clerk = connected(rig.options_at(&rig.url.replace("guest:", "clerk:"))).await;
     let error = subscribe(&clerk, Listener::new(PATIENCE))
         .await
@@ -75,7 +92,63 @@ async fn permissions(broker: &RabbitMq) {
     assert!(error.to_string().contains("permissions"), "{error}");
     let error = fails_with(&clerk, UNAVAILABLE).await;
     assert!(error.to_string().contains("ACCESS_REFUSED"), "{error}");
-    may_write(".*");
+    // The least that the page asks for a sender.
+    broker
+        .control(&["set_permissions", "clerk", "^$", &rig.exchange, "^$"])
+        .unwrap();
     send_all(&clerk, THERE, &events(3)).await;
     heard.until(3).await;
+}
+
+async fn tls(broker: &RabbitMq, files: &Certificates, port: u16) {
+    let rig = Rig::at(&broker.url());
+    let bare = rig.options_at(&format!("amqps://localhost:{port}"));
+    if !cfg!(feature = "rabbitmq-tls") {
+        return assert!(
+            bare.build()
+                .unwrap_err()
+                .to_string()
+                .contains("`rabbitmq-tls`")
+        );
+    }
+    let [authority, chain, key] = [
+        files.certificate("ca"),
+        files.certificate("client"),
+        files.key("client"),
+    ]
+    .map(|file| std::fs::read_to_string(file).unwrap());
+    let known = bare.clone().client_certificate(chain, key);
+    let (transport, heard) = listening(known.clone().ca_certificates(&authority)).await;
+    send_all(&transport, THERE, &events(100)).await;
+    heard.until(100).await;
+    transport.close().await.unwrap();
+
+    let distrusted = known.build().unwrap().connect().await.unwrap_err();
+    assert!(
+        distrusted.to_string().contains("UnknownIssuer"),
+        "{distrusted}"
+    );
+    let nameless = bare.ca_certificates(authority);
+    for options in [nameless.clone(), nameless.client_certificate("no", "pem")] {
+        options.build().unwrap().connect().await.unwrap_err();
+    }
+}
+
+/// The broker takes a waiting message away again and again. Its age counts on all the same.
+async fn consumer_timeout(broker: &RabbitMq) {
+    let impatient =
+        "application:set_env([{rabbit, [{consumer_timeout, 200}, {channel_tick_interval, 50}]}]).";
+    broker.control(&["eval", impatient]).unwrap();
+    let rig = Rig::at(&broker.url()).ordered();
+    let options = rig
+        .options()
+        .delivery_limit(10_000)
+        .redelivery_backoff(NEVER, NEVER);
+    let (transport, heard) =
+        listening(options.store_attempts(1).redelivery_max_age(SOON * 20)).await;
+    heard.fail_always(true);
+    send_all(&transport, THERE, &events(1)).await;
+    let dead = rig.take(&rig.queue(".dead"), 1).await;
+    assert!(header(&dead[0], "x-relaybus-dead-letter-reason").is_some());
+    assert!(rig.proxy.accepted() > 2);
 }

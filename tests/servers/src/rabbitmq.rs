@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::machine::{Folder, free_port, listens, run, variable};
-use crate::process::Process;
+use crate::process::{Process, eventually};
 use crate::service::{Service, Started};
 use crate::{programs, tools};
 
@@ -87,9 +87,10 @@ impl RabbitMq {
     /// # Errors
     /// When it does not start.
     pub fn restart(&mut self) -> Result<()> {
+        self.process.kill();
+        // Its port may be open for another moment.
+        eventually(|| !listens(self.port));
         self.process.restart()?;
-        // The port of the killed one may be open for another moment.
-        self.process.wait_until(|| !listens(self.port))?;
         self.process.wait_until(|| listens(self.port))
     }
 
