@@ -11,6 +11,7 @@ macro_rules! page {
         #[doc = "[production]: crate::docs::production\n[options]: crate::docs::options"]
         #[doc = "[guarantees]: crate::docs::guarantees\n[catalogs]: crate::docs::catalogs"]
         #[doc = "[rabbitmq]: crate::docs::rabbitmq"]
+        #[doc = "[kafka]: crate::docs::kafka"]
         #[doc = "[brokers]: crate::docs::brokers\n[inside]: crate::docs::inside"]
         #[doc = "[sqlite]: crate::docs::sqlite\n[postgres]: crate::docs::postgres\n"]
         #[doc = $text]
@@ -30,4 +31,5 @@ page!(guarantees, include_str!("../docs/guarantees.md"));
 page!(catalogs, include_str!("../docs/catalogs.md"));
 page!(brokers, include_str!("../docs/brokers.md"));
 page!(rabbitmq, include_str!("../docs/transports/rabbitmq.md"));
+page!(kafka, include_str!("../docs/transports/kafka.md"));
 page!(inside, include_str!("../docs/inside.md"));

@@ -20,6 +20,8 @@ page!(Catalogs, include_str!("../../docs/catalogs.md"));
 page!(Brokers, include_str!("../../docs/brokers.md"));
 #[cfg(feature = "brokers")]
 page!(RabbitMq, include_str!("../../docs/transports/rabbitmq.md"));
+#[cfg(feature = "brokers")]
+page!(Kafka, include_str!("../../docs/transports/kafka.md"));
 page!(Inside, include_str!("../../docs/inside.md"));
 page!(Sqlite, include_str!("../../docs/stores/sqlite.md"));
 #[cfg(feature = "postgres")]

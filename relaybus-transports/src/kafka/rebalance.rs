@@ -158,3 +158,43 @@ impl ClientContext for Member {
         self.health.error(error, reason);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rdkafka::mocking::MockCluster;
+
+    use super::*;
+    use crate::kafka::settings::Settings;
+    use crate::shared::background::within;
+
+    async fn poll_until(consumer: &StreamConsumer<Member>, is_so: impl Fn() -> bool) {
+        for _ in (0..6000).take_while(|_| !is_so()) {
+            within(Duration::from_millis(10), consumer.recv()).await;
+        }
+        assert!(is_so());
+    }
+
+    /// Gathering takes microseconds, which no test can hit from outside.
+    #[tokio::test]
+    async fn a_revocation_waits_for_the_batch_in_hand() {
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic("orders", 2, 1).unwrap();
+        let mut config = Settings::default().for_consumer("g", "earliest").unwrap();
+        config.set("bootstrap.servers", cluster.bootstrap_servers());
+        let member = Member::new(Health::new("kafka"), watch::Sender::default());
+        let consumer: StreamConsumer<Member> = config.create_with_context(member).unwrap();
+        let partitions = || consumer.assignment().unwrap().count();
+        consumer.subscribe(&["orders"]).unwrap();
+        poll_until(&consumer, || partitions() == 2).await;
+
+        let in_hand = InHand::new(&consumer);
+        consumer.unsubscribe();
+        let put_off = || lock(&consumer.context().put_off).as_ref().map(Vec::len);
+        poll_until(&consumer, || put_off() == Some(1)).await;
+        assert_eq!(partitions(), 2);
+        drop(in_hand);
+        assert_eq!(partitions(), 0);
+    }
+}
