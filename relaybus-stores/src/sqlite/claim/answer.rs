@@ -115,11 +115,12 @@ impl<'r> Unpacker<'r> {
             .position(|&byte| byte == b':')
             .ok_or(Malformed)?;
         let mut numbers = [None; NUMBERS];
-        let mut fields = self.rest[..end].split(|&byte| byte == b',');
+        let text = std::str::from_utf8(&self.rest[..end]).map_err(|_| Malformed)?;
+        let mut fields = text.split([',']);
         for number in &mut numbers {
             let field = fields.next().ok_or(Malformed)?;
             if !field.is_empty() {
-                *number = Some(integer(field)?);
+                *number = Some(field.parse().map_err(|_| Malformed)?);
             }
         }
         self.rest = &self.rest[end + 1..];
@@ -232,13 +233,6 @@ fn shared<T: Clone>(
 
 fn utf8(bytes: &[u8]) -> Result<&str, String> {
     std::str::from_utf8(bytes).map_err(|error| format!("a text of it is not UTF-8 ({error})"))
-}
-
-fn integer(field: &[u8]) -> Result<i64, Malformed> {
-    std::str::from_utf8(field)
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .ok_or(Malformed)
 }
 
 fn length(number: Option<i64>) -> Result<Option<usize>, Malformed> {

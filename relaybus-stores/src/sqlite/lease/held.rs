@@ -14,8 +14,8 @@ pub(crate) struct Held {
     pub(crate) next: Option<i64>,
 }
 
-/// A lease by session, position and handler.
-pub(crate) type HeldLeases = HashMap<(i64, i64, HandlerId), Held>;
+/// A lease by session, position and handler. Nobody outside chooses these, so a fast hash will do.
+pub(crate) type HeldLeases = HashMap<(i64, i64, HandlerId), Held, foldhash::fast::RandomState>;
 
 pub(crate) fn held_key(lease: &Lease) -> (i64, i64, HandlerId) {
     (lease.token.epoch, lease.position, lease.handler.clone())
