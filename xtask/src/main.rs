@@ -38,7 +38,7 @@ usage: cargo xtask <command>
   tidy                        house style: fails on what is never right, reports the rest
   fuzz <seconds>              the decoders under libFuzzer
   licences                    licence and origin of every dependency
-  packages                    what a registry would get: the archives of all published packages
+  packages [--build]          what a registry would get: the archives of all published packages
   services up|down|status     the servers that tests talk to: all, or those whose names follow
   bench [arguments]           the benchmarks, in the release profile";
 
@@ -52,6 +52,7 @@ fn main() -> ExitCode {
         ["tidy"] => tidy::run(),
         ["fuzz", seconds] => fuzz::run(seconds),
         ["licences"] => licences::run(),
+        ["packages", "--build"] => packages::build(),
         ["packages"] => packages::run(),
         ["services", action, names @ ..] => services::run(action, names),
         ["bench", rest @ ..] => bench::run(rest),

@@ -1,7 +1,7 @@
 //! The packages as a registry gets them: each tells what it is, and has the files it needs.
 //!
-//! The archives are made and not built, which would compile every dependency anew. That nothing is
-//! missing is seen from the files that the sources include.
+//! The test command makes the archives and does not build them, which would compile every dependency
+//! anew. That nothing is missing is seen from the files that the sources include.
 
 use std::error::Error;
 use std::fs;
@@ -31,13 +31,22 @@ const TEXTS: [&str; 3] = ["README.md", "LICENSE-MIT", "LICENSE-APACHE"];
 ///
 /// When Cargo refuses one, or one lacks something or has too much.
 pub(crate) fn run() -> Outcome {
+    package(&["--no-verify", "--quiet"])
+}
+
+/// The same, and builds each from its archive: what a release must pass.
+pub(crate) fn build() -> Outcome {
+    package(&["--all-features"])
+}
+
+fn package(options: &[&str]) -> Outcome {
     let metadata = workspace::metadata(&["--no-deps"])?;
     let packages = workspace::packages(&metadata).iter();
     let published: Vec<&Value> = packages
         .filter(|package| package["publish"].is_null())
         .collect();
     let mut command = workspace::cargo();
-    command.args(["package", "--no-verify", "--allow-dirty", "--quiet"]);
+    command.args(["package", "--allow-dirty"]).args(options);
     let mut faults = Vec::new();
     for package in &published {
         let name = package["name"].as_str().unwrap_or_default();
