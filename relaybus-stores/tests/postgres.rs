@@ -63,6 +63,8 @@ mod scale;
 mod schema;
 #[path = "postgres/shares.rs"]
 mod shares;
+#[path = "postgres/siblings.rs"]
+mod siblings;
 #[path = "postgres/signs.rs"]
 mod signs;
 #[path = "postgres/transactions.rs"]

@@ -56,36 +56,48 @@ fn pairs(events: usize) -> [Pair; 3] {
 /// Slots with which no-op deliveries without keys drain fastest, of those that [`tune`] tries.
 pub(crate) const BEST: usize = 400;
 
-/// How fast the bus drains by the number of its slots, which is all that there is to tune for
-/// handlers that do nothing.
+/// How fast the bus drains by the number of its slots and sessions, which is all that there is to
+/// tune for handlers that do nothing.
 pub(crate) async fn tune(
     server: &mut Server,
     rounds: usize,
     percent: usize,
 ) -> Result<Report, BoxError> {
     let mut report = Report::new("slots");
-    let counts = [10, 50, 100, 200, 400, 800];
+    let counts = [
+        (10, 1),
+        (50, 1),
+        (200, 1),
+        (800, 1),
+        (800, 2),
+        (1_600, 2),
+        (2_400, 3),
+    ];
     let mut costs: Vec<Vec<Cost>> = vec![Vec::new(); counts.len()];
     for _ in 0..rounds {
-        for (count, costs) in counts.iter().zip(&mut costs) {
-            let drain = Drain::new((20_000 * percent / 100).max(200), slots(*count));
+        for (&(count, sessions), costs) in counts.iter().zip(&mut costs) {
+            let events = (count * 75).clamp(20_000, 60_000) * percent / 100;
+            let drain = Drain::new(events, slots(count).sessions(sessions));
             costs.push(drain.measure(server, DATABASE).await?);
         }
     }
     let mut bars = Vec::new();
-    for (count, costs) in counts.iter().zip(&costs) {
+    for (&(count, sessions), costs) in counts.iter().zip(&costs) {
         let cost = median(costs);
         report.figure(
-            &format!("the whole bus with {count} slots"),
+            &format!("the whole bus with {count} slots, sessions({sessions})"),
             rate(cost),
             "per second",
             Goal::None,
         );
         report.cost(
-            &format!("the whole bus with {count} slots: a delivery"),
+            &format!("the whole bus with {count} slots, sessions({sessions}): a delivery"),
             cost,
         );
-        bars.push((format!("relaybus, {count} slots"), rate(cost)));
+        bars.push((
+            format!("relaybus, {count} slots, sessions({sessions})"),
+            rate(cost),
+        ));
     }
     server.drop(DATABASE).await?;
     report.plots.push(Plot::new(

@@ -21,10 +21,9 @@ use crate::processes::Started;
 /// The variable with the folder of the built peers.
 const VARIABLE: &str = "RELAYBUS_BENCH_PEERS";
 const DATABASE: &str = "bench_peers";
-/// Slots and claims of relaybus, tuned: while a third of the slots is at work, a claim is on its
-/// way for another.
-const SLOTS: usize = 600;
-const BATCH: usize = 200;
+/// Sessions and slots of relaybus, tuned: a session for each core, with nearly all that one can hold.
+const SESSIONS: usize = 2;
+const SLOTS: usize = 1_600;
 /// What takes some three jobs a second by default, for 20 seconds.
 const SLOW: usize = 60;
 
@@ -263,7 +262,7 @@ fn told(report: &mut Report, game: &Match, name: &str, cost: Cost) {
 /// How relaybus plays: with the settings that a user would find best, or without any.
 fn relaybus(game: &Match) -> Drain {
     let options = if game.tuned {
-        slots(SLOTS).batch_size(BATCH)
+        slots(SLOTS).sessions(SESSIONS)
     } else {
         DispatcherOptions::default()
     };
