@@ -22,9 +22,12 @@ pub fn driver_error(error: Error) -> mongodb::error::Error {
         .unwrap_or_else(|| DriverError::custom(error))
 }
 
-fn cause(error: &Error) -> Option<&DriverError> {
+pub(super) fn cause(error: &Error) -> Option<&DriverError> {
     std::error::Error::source(error)?.downcast_ref()
 }
+
+/// What an append does, for messages.
+pub(super) const STORING: &str = "store events";
 
 pub(super) const NO_COLLECTION: i32 = 26;
 pub(super) const TOOK_TOO_LONG: i32 = 50;

@@ -1,5 +1,6 @@
 //! What the clones of a store share.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use mongodb::options::{ReadConcern, WriteConcern};
 use relaybus::store::{IsolationLevel, Share, TransactionOptions};
 use relaybus::{Error, Result};
 
+use super::append::together::Together;
 use super::connection::key_lines::KeyLines;
 use super::connection::server::Server;
 use super::connection::transaction::{MongoTransaction, Transactions};
@@ -30,6 +32,9 @@ pub(super) struct Inner {
     /// Time and position of the last event that an unfinished purge has looked at.
     pub(super) purged_to: Mutex<Option<(i64, i64)>>,
     pub(super) sightings: Mutex<Sightings>,
+    /// The server has answered a walk over keys out of their order.
+    pub(super) sorts_pages: AtomicBool,
+    pub(super) together: Arc<Together>,
     pub(super) share: Share,
 }
 
@@ -50,6 +55,8 @@ impl Inner {
             next_position: Mutex::default(),
             purged_to: Mutex::default(),
             sightings: Mutex::default(),
+            sorts_pages: AtomicBool::new(false),
+            together: Arc::default(),
             share: Share::default(),
         })
     }

@@ -7,7 +7,7 @@ use mongodb::bson::{Document, doc};
 use mongodb::options::{ClientOptions, ServerAddress};
 use mongodb::{Client, Collection};
 use relaybus::store::{Completed, EventStore, RunPart, Turn};
-use relaybus_servers::Started;
+use relaybus_servers::{mongodb::SERVICE, variable};
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 pub use relaybus_testing::store_suite::kit::*;
 
@@ -17,12 +17,14 @@ use crate::proxy::Proxy;
 pub const PATIENCE: Duration = Duration::from_secs(50);
 
 pub fn url() -> &'static str {
-    static SERVER: LazyLock<Started> = LazyLock::new(|| {
-        relaybus_servers::mongodb::SERVICE
-            .given_or_started()
-            .unwrap()
+    static URL: LazyLock<&str> = LazyLock::new(|| {
+        if let (None, Ok(Some(running))) = (variable(SERVICE.variable), SERVICE.status()) {
+            return running.leak();
+        }
+        // A server that is started here ends with this process.
+        Box::leak(Box::new(SERVICE.given_or_started().unwrap())).address()
     });
-    SERVER.address()
+    &URL
 }
 
 /// A database, which is dropped with this.

@@ -10,6 +10,7 @@
 
 mod plan;
 mod positions;
+pub(super) mod together;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -25,7 +26,7 @@ use super::connection::lock;
 use super::connection::server::PATIENCE;
 use super::connection::transaction::{Own, Tries, abort, is_open};
 use super::documents::{LARGE, event_id};
-use super::error::{DUPLICATE, code_in, may_run_again};
+use super::error::{DUPLICATE, STORING, code_in, may_run_again};
 use super::inner::Inner;
 use crate::background::within;
 use plan::Plan;
@@ -33,8 +34,6 @@ use plan::Plan;
 /// Largest event, in bytes of its payload and its headers: a document's 16 MiB, less 256 KiB for
 /// its key, its handlers and the rest.
 pub const MAX_EVENT_BYTES: usize = (16 << 20) - (256 << 10);
-
-const STORING: &str = "store events";
 
 /// Which ids are read first.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -90,16 +89,19 @@ impl Inner {
     pub(super) async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
         if matches!(&batch.events[..], [event] if is_one_document(event)) {
             let now = self.admit(batch).await?;
-            match self
-                .write(self.server.to(STORING), batch, now, Doubt::GivenIds)
-                .await
+            let mut plan = Plan::new(batch, Vec::new(), now)?;
+            self.draw_positions(&mut self.server.to(STORING), &mut plan, now)
+                .await?;
+            if let Some(document) = plan.documents().pop()
+                && self.together.insert(&self.server, document).await?
             {
-                Err(error) if code_in(&error) == Some(DUPLICATE) => {}
-                Ok(appended) if has_due(batch, &appended) => {
+                let appended = Appended {
+                    outcomes: plan.outcomes,
+                };
+                if has_due(batch, &appended) {
                     self.wakeups.committed();
-                    return Ok(appended);
                 }
-                answer => return answer,
+                return Ok(appended);
             }
         }
         batch.refuse_larger(MAX_EVENT_BYTES)?;

@@ -38,7 +38,12 @@ impl Inner {
         session: &mut MongoSession,
         request: &TurnRequest<'_>,
     ) -> Result<Turn> {
+        let renews_first = session.was_cut_off && request.renew.is_some();
         let sweeps = prepare(session, request);
+        if renews_first {
+            // A read that fails every time must not cost the lease.
+            self.record(session, &[], Vec::new(), request.renew).await?;
+        }
         let mut turn = Turn::default();
         turn.completed = self
             .complete(session, request.completed, request.now)

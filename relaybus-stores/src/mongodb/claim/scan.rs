@@ -2,6 +2,7 @@
 //! sweep the other sessions. It is one command, so an idle worker sends no other.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use mongodb::bson::{Bson, Document, RawDocument, RawDocumentBuf, doc};
 use relaybus::event::OrderingKey;
@@ -82,7 +83,18 @@ impl Inner {
         for ids in keyed.chunks(MERGED) {
             take_in_window(session, ids, &keys, wanted);
         }
-        // A walk goes on only where the window has not brought enough.
+        self.walk(session, wanted, keyed).await?;
+        Ok(scanned)
+    }
+
+    /// The next page of each walk whose window has not brought enough.
+    async fn walk(
+        &self,
+        session: &mut MongoSession,
+        wanted: &Wanted<'_>,
+        keyed: Vec<&HandlerId>,
+    ) -> Result<()> {
+        let mut commands = self.server.to("claim deliveries").within(session.limit());
         let mut walks = Vec::new();
         for id in keyed {
             if let Some(Handler { search, .. }) = session.handlers.get_mut(id)
@@ -99,13 +111,16 @@ impl Inner {
             .filter(|(id, _)| walking.contains(id))
         {
             let heads = of_handler(&heads, id);
+            if heads.len() == PAGE && !heads.is_sorted_by_key(|head| head.key.as_str()) {
+                // It did not jump, so these may be any of the keys: the page is read again.
+                self.sorts_pages.store(true, Ordering::Relaxed);
+                continue;
+            }
             let last = heads.iter().map(|head| head.key.as_str()).max();
             handler.search.walk = last.filter(|_| heads.len() == PAGE).map(str::to_owned);
-            heads
-                .into_iter()
-                .for_each(|head| head.offer_to(handler, wanted));
+            offer(heads, handler, wanted);
         }
-        Ok(scanned)
+        Ok(())
     }
 
     fn unkeyed(&self, session: &MongoSession, (ids, limit): &Group<'_>, now: i64) -> Query<'_> {
@@ -146,11 +161,16 @@ impl Inner {
     /// for `$exists`, and the group has nothing but `$first`.
     fn page(&self, id: &HandlerId, after: &str) -> Query<'_> {
         let first = doc! { "_id": "$k", "h": { "$first": "$h" }, "l": { "$first": "$l" }, "d": { "$first": "$d" } };
-        self.server
+        let heads = self
+            .server
             .query(doc! { "h": id.as_str(), "k": { "$gt": after }, "l": { "$gte": 0 } })
             .then(doc! { "$sort": { "h": 1, "k": 1, "n": 1 } })
-            .then(doc! { "$group": first })
-            .then(doc! { "$limit": long(PAGE) })
+            .then(doc! { "$group": first });
+        if self.sorts_pages.load(Ordering::Relaxed) {
+            heads.first(PAGE, doc! { "_id": 1 })
+        } else {
+            heads.then(doc! { "$limit": long(PAGE) })
+        }
     }
 }
 
@@ -226,8 +246,7 @@ fn take_in_window(
         if is_full {
             handler.search.walk.get_or_insert_default();
         }
-        keys.into_iter()
-            .for_each(|key| key.offer_to(handler, wanted));
+        offer(keys, handler, wanted);
     }
 }
 
@@ -241,14 +260,19 @@ struct Key {
     rows: usize,
 }
 
-/// Those that are due longest come first.
 fn of_handler(keys: &[RawDocumentBuf], id: &HandlerId) -> Vec<Key> {
     let keys = keys
         .iter()
         .filter(|key| key.get_str("h").ok() == Some(id.as_str()));
-    let mut keys: Vec<Key> = keys.filter_map(|key| Key::read(key)).collect();
+    keys.filter_map(|key| Key::read(key)).collect()
+}
+
+/// Those that are due longest come first.
+fn offer(mut keys: Vec<Key>, handler: &mut Handler, wanted: &Wanted<'_>) {
     keys.sort_by_key(|key| (key.due, key.last));
-    keys
+    for key in keys {
+        key.offer_to(handler, wanted);
+    }
 }
 
 impl Key {

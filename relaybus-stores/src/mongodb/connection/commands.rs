@@ -118,7 +118,7 @@ impl<'a> Commands<'a> {
     }
 
     /// Inserts into the outbox. The driver makes the parts, and may repeat one, which the server
-    /// recognizes.
+    /// recognizes. Outside of a transaction each document stands for itself.
     pub(crate) async fn insert(&mut self, documents: &[RawDocumentBuf]) -> Result<()> {
         if documents.is_empty() {
             return Ok(());
@@ -126,7 +126,9 @@ impl<'a> Commands<'a> {
         let (insert, patience) = (self.server.outbox.insert_many(documents), self.patience());
         let insert = match self.transaction.as_deref_mut() {
             Some(session) => insert.session(session),
-            None => insert.write_concern(WriteConcern::majority()),
+            None => insert
+                .ordered(false)
+                .write_concern(WriteConcern::majority()),
         };
         self.server
             .call(self.what, patience, insert.into_future())

@@ -1,0 +1,86 @@
+//! Publishes of one document that wait for their way to the server share an insert.
+//!
+//! Each is whole by itself and gets its own answer. The insert runs in a task, so a publisher that
+//! goes away takes nobody along.
+
+use std::sync::{Arc, Mutex};
+
+use mongodb::bson::RawDocumentBuf;
+use mongodb::error::{ErrorKind, InsertManyError};
+use relaybus::{Error, Result};
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::background::detach;
+use crate::mongodb::connection::lock;
+use crate::mongodb::connection::server::Server;
+use crate::mongodb::error::{DUPLICATE, STORING, cause, store_error};
+
+/// Inserts at once. Each waits for a majority, so with one alone a publish would wait for two.
+const WAYS: usize = 4;
+
+#[derive(Debug)]
+pub(crate) struct Together {
+    waiting: Mutex<Vec<(RawDocumentBuf, oneshot::Sender<Result<bool>>)>>,
+    ways: Semaphore,
+}
+
+impl Default for Together {
+    fn default() -> Self {
+        Self {
+            waiting: Mutex::default(),
+            ways: Semaphore::new(WAYS),
+        }
+    }
+}
+
+impl Together {
+    /// Whether it was stored; it is not if its id is known.
+    pub(super) async fn insert(
+        self: &Arc<Self>,
+        server: &Arc<Server>,
+        document: RawDocumentBuf,
+    ) -> Result<bool> {
+        let (tell, answer) = oneshot::channel();
+        lock(&self.waiting).push((document, tell));
+        detach(Arc::clone(self).send(Arc::clone(server)));
+        answer.await.unwrap_or_else(|_| {
+            Err(Error::store(
+                "the runtime ended while an event was stored",
+                None,
+            ))
+        })
+    }
+
+    async fn send(self: Arc<Self>, server: Arc<Server>) {
+        let _way = self.ways.acquire().await;
+        let (documents, callers): (Vec<_>, Vec<_>) = std::mem::take(&mut *lock(&self.waiting))
+            .into_iter()
+            .unzip();
+        let failure = server.to(STORING).insert(&documents).await.err();
+        for (place, caller) in callers.into_iter().enumerate() {
+            drop(
+                caller.send(
+                    failure
+                        .as_ref()
+                        .map_or(Ok(true), |error| answer(error, place)),
+                ),
+            );
+        }
+    }
+}
+
+fn answer(error: &Error, place: usize) -> Result<bool> {
+    let Some(cause) = cause(error) else {
+        return Err(Error::store(error.to_string(), None));
+    };
+    match &*cause.kind {
+        ErrorKind::InsertMany(InsertManyError {
+            write_errors: Some(refused),
+            write_concern_error: None,
+            ..
+        }) if refused.iter().all(|one| one.code == DUPLICATE) => {
+            Ok(refused.iter().all(|one| one.index != place))
+        }
+        _ => Err(store_error(STORING, cause.clone())),
+    }
+}
