@@ -13,6 +13,17 @@
     reason = "tests of real servers, connections and tasks; their names say what they check"
 )]
 
+#[path = "../shared/clones.rs"]
+mod clones;
+#[path = "../shared/crashes.rs"]
+mod crashes;
 mod contract;
+mod counters;
+mod data;
+mod fail_points;
+mod setup;
+mod takeover;
+mod transactions;
+mod wakeups;
 mod kit;
 mod proxy;

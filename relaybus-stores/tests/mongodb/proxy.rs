@@ -141,9 +141,7 @@ impl Proxy {
                 name: name.clone(),
                 written: 0,
             });
-            if let Some(Fault::Point(data)) = &fault {
-                self.arm(&name, data.clone()).await;
-            }
+            let armed = match &fault { Some(Fault::Point(data)) => Some(self.arm(&name, data.clone()).await), _ => None };
             if let Some(Fault::Held(code)) = fault {
                 let answer = reply(&question, &doc! { "ok": 0, "code": code, "errmsg": "held" });
                 let later = TcpStream::connect(&self.shared.server).await?;
@@ -152,7 +150,8 @@ impl Proxy {
                 continue;
             }
             let mut answer = exchange(&mut server, &question).await?;
-            self.note_written(body(&answer));
+            drop(armed);
+self.note_written(body(&answer));
             if let Some(earlier) = again.take().filter(|_| !is_in_transaction(body(&question))) {
                 exchange(&mut server, &earlier).await?;
             }
@@ -177,11 +176,14 @@ impl Proxy {
         }
     }
 
-    async fn arm(&self, command: &str, mut data: Document) {
+    /// The fail point is this command's until the guard is dropped.
+async fn arm(&self, command: &str, mut data: Document) -> tokio::sync::MutexGuard<'static, ()> {
+static POINT: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+let guard = POINT.lock().await;
         data.extend(doc! { "failCommands": [command], "appName": &self.address });
         let point =
             doc! { "configureFailPoint": "failCommand", "mode": { "times": 1 }, "data": data };
-        self.shared.admin.run_command(point).await.unwrap();
+        self.shared.admin.run_command(point).await.unwrap(); guard
     }
 }
 

@@ -1,0 +1,284 @@
+//! Each fault at each command of each operation. The commands are not listed anywhere: the first is
+//! harmed, then the second, until a run ends without having been harmed.
+//!
+//! A call that fails is repeated, as the bus does. What is left must then be as without the fault.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures_util::future::join_all;
+use mongodb::bson::doc;
+use relaybus::store::{
+    CommitError, Completed, DeliveryQuery, EventQuery, EventStore, LeaseState, PurgeRequest, SessionRequest, Settled, Settlement,
+    StoreTransaction, Turn, TurnRequest,
+};
+use relaybus::{Error, Result};
+use relaybus_servers::mongodb::Mongodb;
+use relaybus_stores::MongoStore;
+
+use crate::kit::*;
+use crate::proxy::{Fault, Proxy, unconfirmed};
+
+const NOT_PRIMARY: i32 = 10_107;
+const BOTH: &[&str] = &["h", "i"];
+/// Event, handler and attempts of what each scene begins with.
+const ALL: &str = "k1 h 0, k2 h 0, u h 0, u i 0";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_fault_at_any_command_changes_the_result() {
+    let server = Mongodb::replica_set(1).unwrap();
+    let faults = [
+        Fault::Point(doc! { "closeConnection": true }),
+        Fault::Point(doc! { "errorCode": NOT_PRIMARY }),
+        Fault::Point(unconfirmed()),
+        Fault::LostAnswer,
+        Fault::Held(NOT_PRIMARY),
+    ];
+    let scenes = ["publish", "publish one", "open", "claim", "complete", "settle", "handler", "hand back", "take over", "close", "operate", "purge"];
+    let mut harmed = 0;
+    for fault in faults {
+        let places = scenes.map(|_| Place::at(&server.url()));
+        let all = scenes.iter().zip(&places).map(|(scene, place)| Box::pin(at_each_command(place, scene, &fault)));
+        harmed += join_all(all).await.iter().sum::<usize>();
+    }
+    println!("{harmed} commands were harmed");
+}
+
+async fn at_each_command(place: &Place, name: &str, fault: &Fault) -> usize {
+    let (store, proxy) = place.proxied().await;
+    let mut scene = Scene { store, proxy, fault: fault.clone(), nth: 0, seen: Arc::default() };
+    loop {
+        for name in ["relaybus_outbox", "relaybus_sessions"] {
+            collection(&scene.store, name).delete_many(doc! {}).await.unwrap();
+        }
+        append(&*scene.store, [event("k1").key("k"), event("k2").key("k"), event("u").to(BOTH)], at(0)).await;
+        let (worker, expected) = scene.play(name).await;
+        scene.proxy.heal();
+        scene.proxy.deliver().await;
+        assert_eq!(left(worker).await, expected, "{name}: {fault:?} at command {}", scene.nth);
+        if scene.seen.swap(0, Ordering::SeqCst) <= scene.nth {
+            assert!(scene.nth > 0, "{name} sends nothing");
+            return scene.nth;
+        }
+        scene.nth += 1;
+    }
+}
+
+/// Handles all that is left.
+async fn left(mut worker: Worker<MongoStore>) -> String {
+    let (mut seen, mut done) = (Vec::new(), Vec::new());
+    until("all is handled", async || {
+        let turn = repeated(async || worker.turn(&done, 10, 1, after_the_lease()).await).await;
+        done = completions(&turn);
+        seen.extend(turn.runs.into_iter().flat_map(|run| run.deliveries));
+        done.is_empty() && repeated(async || worker.store().backlog().await).await.is_empty()
+    })
+    .await;
+    assert!(ids(&seen).iter().filter(|id| id.starts_with('k')).is_sorted());
+    let mut seen: Vec<_> = seen.iter().map(|one| format!("{} {} {}", one.event.id, one.lease.handler, one.attempts)).collect();
+    seen.sort();
+    seen.join(", ")
+}
+
+async fn repeated<T>(mut call: impl AsyncFnMut() -> Result<T>) -> T {
+    let mut value = None;
+    until("the call succeeds", async || {
+        value = call().await.inspect_err(expect_passing).ok();
+        value.is_some()
+    })
+    .await;
+    value.unwrap()
+}
+
+fn expect_passing(error: &Error) {
+    assert!(matches!(error, Error::Store { retryable: true, .. } | Error::SerializationFailure { .. }), "{error:?}");
+}
+
+struct Scene {
+    store: Arc<MongoStore>,
+    proxy: Proxy,
+    fault: Fault,
+    nth: usize,
+    seen: Arc<AtomicUsize>,
+}
+
+/// Who goes on, and what it must find.
+type Played = (Worker<MongoStore>, &'static str);
+
+impl Scene {
+    fn arm(&self) {
+        let (fault, nth, seen) = (self.fault.clone(), self.nth, Arc::clone(&self.seen));
+        self.proxy.harm(move |_, _| (seen.fetch_add(1, Ordering::SeqCst) == nth).then(|| fault.clone()));
+    }
+
+    async fn worker(&self) -> Worker<MongoStore> {
+        self.proxy.heal();
+        Worker::open(&self.store, BOTH, at(1)).await
+    }
+
+    async fn holding(&self) -> (Worker<MongoStore>, Turn) {
+        let mut worker = self.worker().await;
+        let turn = worker.turn(&[], 10, 10, at(1)).await.unwrap();
+        (worker, turn)
+    }
+
+    async fn play(&self, name: &str) -> Played {
+        match name {
+            "publish" => {
+                let events = vec![event("k3").key("k"), event("l1").key("l"), event("k1").to(BOTH)];
+                let worker = self.publish(events).await;
+                (worker, "k1 h 0, k1 i 0, k2 h 0, k3 h 0, l1 h 0, u h 0, u i 0")
+            }
+            "publish one" => (self.publish(vec![event("v").fresh()]).await, "k1 h 0, k2 h 0, u h 0, u i 0, v h 0"),
+            "open" => self.open().await,
+            "claim" => self.claim().await,
+            "complete" => self.complete().await,
+            "settle" => self.settle().await,
+            "handler" => self.handler().await,
+            "hand back" => self.hand_back().await,
+            "take over" => self.take_over().await,
+            "close" => self.close().await,
+            "operate" => self.operate().await,
+            _ => self.purge().await,
+        }
+    }
+
+    async fn publish(&self, events: Vec<Draft>) -> Worker<MongoStore> {
+        let (worker, batch) = (self.worker().await, batch(events, at(0)));
+        self.arm();
+        repeated(async || self.store.append_alone(&batch).await).await;
+        worker
+    }
+
+    async fn open(&self) -> Played {
+        self.arm();
+        repeated(async || self.store.setup().await).await;
+        let request = || SessionRequest::new(fastrand::u64(..).to_string(), vec![handler("h")], LEASE, at(0));
+        let mut session = repeated(async || self.store.open_session(&request()).await).await;
+        repeated(async || self.store.turn(&mut session, &TurnRequest::new(at(0))).await).await;
+        (self.worker().await, ALL)
+    }
+
+    /// It dies with what it was told, so its document must list exactly that.
+    async fn claim(&self) -> Played {
+        let mut worker = self.worker().await;
+        self.arm();
+        let turn = repeated(async || worker.turn(&[], 10, 10, at(1)).await).await;
+        assert_eq!(completions(&turn).len(), 4);
+        (self.worker().await, "k1 h 1, k2 h 0, u h 1, u i 1")
+    }
+
+    async fn complete(&self) -> Played {
+        let (mut worker, turn) = self.holding().await;
+        self.arm();
+        // The run of the key, then those without one.
+        for done in completions(&turn).chunks(2) {
+            let request = TurnRequest::new(at(2)).completing(done);
+            let answers = repeated(async || worker.send(&request).await).await.completed;
+            assert!(!answers.contains(&Settled::Lost), "{answers:?}");
+        }
+        (worker, "")
+    }
+
+    async fn settle(&self) -> Played {
+        let (mut worker, turn) = self.holding().await;
+        let [k1, k2, h, i] = [0, 1, 2, 3].map(|place| completions(&turn).remove(place).lease);
+        let mut settlements = [k1, h, i].map(|lease| Settlement::new(lease, again(at(5))));
+        settlements[0].rest.push(k2);
+        self.arm();
+        repeated(async || self.store.settle(worker.session(), &settlements, at(2)).await).await;
+        (worker, "k1 h 1, k2 h 0, u h 1, u i 1")
+    }
+
+    async fn handler(&self) -> Played {
+        let (worker, turn) = self.holding().await;
+        let done = &completions(&turn)[0];
+        self.arm();
+        repeated(async || self.attempt(done).await).await;
+        let effects = repeated(async || self.store.inspect(&done.lease).await).await;
+        assert_eq!(effects, LeaseState::Gone);
+        self.proxy.heal();
+        worker.close(at(2)).await;
+        (self.worker().await, "effect h 0, k2 h 0, u h 0, u i 0")
+    }
+
+    async fn attempt(&self, done: &Completed) -> Result<()> {
+        let mut tx = begin(&*self.store).await;
+        let appended = self.store.append(&mut tx, &batch([event("effect").key("e")], at(1))).await?;
+        assert_eq!(appended.outcomes[0].deliveries(), 1, "it runs again after its commit");
+        assert_eq!(self.store.complete_in(&mut tx, done, at(1)).await?, Settled::Applied);
+        match tx.commit().await {
+            Err(CommitError::InDoubt(_)) if repeated(async || self.store.inspect(&done.lease).await).await == LeaseState::Gone => Ok(()),
+            ended => Ok(ended?),
+        }
+    }
+
+    async fn hand_back(&self) -> Played {
+        let mut workers = [self.worker().await, self.worker().await];
+        workers[1].turn(&[], 0, 1, at(1)).await.unwrap();
+        self.arm();
+        for worker in &mut workers {
+            repeated(async || worker.turn(&[], 0, 1, at(1)).await).await;
+        }
+        self.proxy.heal();
+        self.proxy.deliver().await;
+        let halves = doc! { "own": { "$size": 1 + 2 * 16 } };
+        assert_eq!(collection(&self.store, "relaybus_sessions").count_documents(halves).await.unwrap(), 2);
+        let [first, second] = workers;
+        first.close(at(1)).await;
+        (second, ALL)
+    }
+
+    async fn take_over(&self) -> Played {
+        self.holding().await;
+        let mut heir = Worker::open(&self.store, BOTH, after_the_lease()).await;
+        self.arm();
+        repeated(async || heir.turn(&[], 0, 1, after_the_lease()).await).await;
+        (heir, "k1 h 1, k2 h 0, u h 1, u i 1")
+    }
+
+    /// It is not repeated: what it leaves is taken over.
+    async fn close(&self) -> Played {
+        let request = SessionRequest::new(fastrand::u64(..).to_string(), vec![handler("h")], LEASE, at(0));
+        let session = self.store.open_session(&request).await.unwrap();
+        self.arm();
+        drop(self.store.close_session(session, at(1)).await.inspect_err(expect_passing));
+        (self.worker().await, ALL)
+    }
+
+    /// Completes the key, and buries the others.
+    async fn with_dead_letters(&self) -> (Worker<MongoStore>, Vec<Completed>) {
+        let (mut worker, turn) = self.holding().await;
+        let mut done = completions(&turn);
+        let dead = done.split_off(2);
+        worker.complete_many(&done, at(1)).await;
+        for one in &dead {
+            worker.settle(&one.lease, buried(), at(1)).await;
+        }
+        (worker, dead)
+    }
+
+    async fn operate(&self) -> Played {
+        let (worker, dead) = self.with_dead_letters().await;
+        let dead: Vec<_> = dead.iter().map(|one| one.lease.delivery_id()).collect();
+        let store = &self.store;
+        self.arm();
+        repeated(async || store.requeue(&dead, at(2)).await).await;
+        assert_eq!(repeated(async || store.statistics(at(2)).await).await.pending, 2);
+        assert_eq!(repeated(async || store.list_deliveries(&DeliveryQuery::all(), at(2)).await).await.deliveries.len(), 2);
+        assert_eq!(repeated(async || store.list_events(&EventQuery::all()).await).await.events.len(), 3);
+        (worker, "u h 0, u i 0")
+    }
+
+    async fn purge(&self) -> Played {
+        let (worker, _) = self.with_dead_letters().await;
+        append(&*self.store, [event("k2").to(BOTH)], at(1)).await;
+        let mut request = PurgeRequest::new(100);
+        (request.completed_before, request.dead_before) = (Some(at(86_400)), Some(at(86_400)));
+        self.arm();
+        repeated(async || self.store.purge(&request).await).await;
+        self.proxy.heal();
+        assert_eq!(count(&self.store, "relaybus_outbox").await, 2);
+        (worker, "k2 i 0")
+    }
+}

@@ -1,0 +1,80 @@
+//! The change stream: what it tells a claim, and what happens without it.
+
+use std::sync::Arc;
+
+use relaybus::store::{ClaimRequest, EventStore, HandlerSlots, TurnRequest, WatchGuard};
+use relaybus_stores::MongoStore;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+use crate::kit::*;
+use crate::proxy::Fault;
+
+const HISTORY_LOST: i32 = 286;
+
+async fn watch(store: &MongoStore) -> (Option<WatchGuard>, UnboundedReceiver<()>) {
+    let (wake, woken) = unbounded_channel();
+    (store.watch(Arc::new(move || _ = wake.send(()))).await.unwrap(), woken)
+}
+
+async fn next(woken: &mut UnboundedReceiver<()>) {
+    tokio::time::timeout(PATIENCE, woken.recv()).await.expect("a wake-up");
+}
+
+#[tokio::test]
+async fn a_late_commit_is_claimed_without_a_sweep() {
+    let place = Place::new();
+    let store = place.store().await;
+    let (_guard, mut woken) = watch(&store).await;
+    let mut worker = Worker::open(&store, &["h"], at(50)).await;
+    worker.expect_nothing(at(50)).await;
+    append(&*place.store().await, [event("a"), event("b").key("k")], at(0)).await;
+    next(&mut woken).await;
+    let slots = [HandlerSlots::new(handler("h"), 10)];
+    let request = TurnRequest::new(at(50)).claiming(ClaimRequest::new(&slots, 10, 1));
+    assert_eq!(worker.send(&request).await.unwrap().runs.len(), 2);
+}
+
+#[tokio::test]
+async fn all_watches_share_one_stream_that_waits_ten_seconds() {
+    let place = Place::new();
+    let (store, proxy) = place.proxied().await;
+    let (tell, mut waits) = unbounded_channel();
+    proxy.harm(move |name, command| {
+        if name == "getMore" {
+            _ = tell.send(command.get_i32("maxTimeMS").ok());
+        }
+        None
+    });
+    let _watches = (watch(&store).await, watch(&store).await);
+    assert_eq!(waits.recv().await, Some(Some(10_000)));
+    assert_eq!(proxy.names(), ["aggregate", "getMore"]);
+}
+
+#[tokio::test]
+async fn without_a_stream_own_commits_wake_and_a_new_one_wakes_for_what_it_missed() {
+    let place = Place::new();
+    let ((store, proxy), other) = (place.proxied().await, place.store().await);
+    proxy.harm(|name, _| (name == "aggregate").then_some(Fault::Held(HISTORY_LOST)));
+    let (_guard, mut woken) = watch(&store).await;
+    for events in [1, 2] {
+        append(&*store, fresh(events), at(0)).await;
+        woken.try_recv().expect("its own commit");
+    }
+    // The next stream opens and breaks, and the one after it stays.
+    proxy.harm_next("getMore", Fault::Held(HISTORY_LOST));
+    next(&mut woken).await;
+    next(&mut woken).await;
+    append(&*other, fresh(1), at(0)).await;
+    next(&mut woken).await;
+}
+
+#[tokio::test]
+async fn a_store_that_only_polls_opens_no_stream() {
+    let place = Place::new();
+    let (client, proxy) = proxied_client(url()).await;
+    let store = place.options().change_streams(false).with_client(client).unwrap();
+    let (_guard, mut woken) = watch(&store).await;
+    append(&store, fresh(1), at(0)).await;
+    woken.try_recv().unwrap();
+    assert_eq!(proxy.names(), ["insert"]);
+}
