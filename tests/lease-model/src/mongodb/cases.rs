@@ -21,7 +21,7 @@ pub fn few() -> Vec<Config> {
         .into()
 }
 
-/// Searched in a minute.
+/// Searched in minutes.
 #[must_use]
 pub fn every() -> Vec<Config> {
     let mut all = few();
@@ -72,7 +72,7 @@ pub fn catches() -> Vec<Catch> {
         },
     };
     vec![
-        catch(&[Rule::AnswersTellPairs], "u", "l", STUCK),
+        catch(&[Rule::PairsAfterDoubt], "u", "l", STUCK),
         catch(&[Rule::ListHasClaims], "u", "fc", CHARGE),
         catch(&[Rule::WalkStopsAtSettled], "kk", "flc", CHARGE),
         catch(&STALE_LIST[..2], "u", "lhc", CLAIM),
@@ -85,7 +85,7 @@ pub fn catches() -> Vec<Catch> {
         catch(&[Rule::RecordBeforeHandOut], "u", "lc", CLAIM),
         catch(&[Rule::HandLeftOut], "u", "", CLAIM),
         catch(&[Rule::OrphansStayBusy], "kk", "p", ALONE),
-        catch(&[Rule::LeavingIsMasked], "u", "lh", ALONE),
+        catch(&[Rule::LeavingIsMasked], "u", "lhh", CLAIM),
         catch(&[Rule::HandBackWhenIdle], "u", "h", ALONE),
         catch(&[Rule::LocalDeadline], "u", "p", ALONE),
         catch(&[Rule::NextAfterCompletion], "kk", "", ORDER),

@@ -23,8 +23,8 @@ pub mod promise {
 /// A rule of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// Every answer about the session's document tells what it owns.
-    AnswersTellPairs,
+    /// After a command without an answer, the next one writes the session's pairs anew.
+    PairsAfterDoubt,
     /// The list has claims, and a takeover touches only what is still under them.
     ListHasClaims,
     /// Behind a delivery whose claim has ended, a takeover charges nobody.
@@ -51,7 +51,7 @@ pub enum Rule {
     HandLeftOut,
     /// Runs of a lost session keep their keys busy.
     OrphansStayBusy,
-    /// Nothing is claimed of a pair from the decision to hand it back.
+    /// Nothing is claimed of a pair from the decision to hand it back, answered or not.
     LeavingIsMasked,
     /// A pair is handed back when nothing of it is in hand.
     HandBackWhenIdle,

@@ -59,12 +59,12 @@ impl World<'_> {
         let Some(mut session) = self.state.sessions[change.session].take() else {
             return Some(false);
         };
+        session.pairs = change.pairs.unwrap_or(session.pairs);
         let mut others = self.state.sessions.iter().flatten();
         only_if(
-            others.all(|other| other.pairs & change.take == 0)
+            others.all(|other| other.pairs & session.pairs == 0)
                 || !self.config.has(Rule::UniqueOwner),
         )?;
-        session.pairs = (session.pairs | change.take) & !change.hand_back;
         session.list = change.list.unwrap_or(session.list);
         self.state.sessions[change.session] = Some(session);
         // Numbers would make the states endless. What they do is that an earlier command misses.

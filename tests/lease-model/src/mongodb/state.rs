@@ -74,6 +74,8 @@ pub(super) struct Worker {
     pub(super) past_deadline: bool,
     pub(super) pairs: u8,
     pub(super) leaving: u8,
+    /// Its document may say something else than it remembers.
+    pub(super) must_record: bool,
     /// What a claim has read, and not yet recorded.
     pub(super) read: List,
     pub(super) hand: [Option<(u8, Phase)>; DELIVERIES],
@@ -110,8 +112,7 @@ pub(super) enum Command {
 pub(super) struct Change {
     pub(super) session: usize,
     pub(super) list: Option<List>,
-    pub(super) take: u8,
-    pub(super) hand_back: u8,
+    pub(super) pairs: Option<u8>,
 }
 
 impl State {

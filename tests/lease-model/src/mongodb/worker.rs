@@ -74,8 +74,9 @@ impl Acting<'_, '_> {
                 .take_while(|&delivery| all[delivery].due || !config.has(Rule::CutAtNotDue))
         };
         only_if(run().next()? == head)?;
-        let alone = run().any(|delivery| all[delivery].claims > 0);
-        for delivery in run().filter(|&delivery| delivery == head || !alone) {
+        // What was claimed before runs alone.
+        let fresh = run().take_while(|&delivery| all[delivery].claims == 0);
+        for delivery in fresh.chain([head]) {
             self.me().read[delivery] = Some(all[delivery].claims);
         }
         Some(())
@@ -94,11 +95,11 @@ impl Acting<'_, '_> {
 
     pub(super) fn take(&mut self, delivery: usize) -> Option<()> {
         let (pair, me) = (self.world.config.pair(delivery), *self.me());
-        // What it has read of the others may be old; what its own document has is not free.
+        // No take is relied on to find a pair again: the worker may have its share without it.
         let own = self.world.state.sessions[me.session]
             .unwrap_or_default()
             .pairs;
-        only_if((me.pairs | own) & pair == 0)?;
+        only_if(me.pairs & pair == 0 && (own & pair == 0 || me.must_record))?;
         self.change(List::default(), pair, 0).map(drop)
     }
 
@@ -127,21 +128,23 @@ impl Acting<'_, '_> {
         let list =
             std::array::from_fn(|delivery| read[delivery].or(me.hand[delivery].map(|held| held.0)));
         let list = (is_record || self.has(Rule::EveryCommandLists)).then_some(list);
-        let answer = self.send(Command::Session(Change {
+        let pairs = (me.pairs | take) & !hand_back;
+        let written = (!is_record || me.must_record).then_some(pairs);
+        let change = Change {
             session: me.session,
             list,
-            take,
-            hand_back,
-        }))?;
-        if answer.is_none() {
+            pairs: written,
+        };
+        if self.send(Command::Session(change))?.is_none() {
+            self.me().must_record = self.has(Rule::PairsAfterDoubt);
+            if self.has(Rule::LeavingIsMasked) {
+                self.me().pairs &= !hand_back;
+                self.me().leaving &= !hand_back;
+            }
             return Some(false);
         }
-        let mut pairs = (me.pairs | take) & !hand_back;
         if let Some(session) = &mut self.world.state.sessions[me.session] {
             session.lease = Lease::Running;
-            if self.world.config.has(Rule::AnswersTellPairs) {
-                pairs = session.pairs;
-            }
         } else if self.has(Rule::RecordNeedsDocument) {
             self.lose_session();
             return Some(false);
@@ -150,6 +153,7 @@ impl Acting<'_, '_> {
             pairs,
             leaving: me.leaving & pairs,
             past_deadline: false,
+            must_record: false,
             ..me
         };
         Some(true)
