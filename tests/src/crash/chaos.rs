@@ -18,6 +18,9 @@ const LOOK: Duration = Duration::from_millis(20);
 /// Everything must be done this long after the last harm. Far more than it takes: it tells
 /// "stuck" from "slow".
 const DRAIN: Duration = Duration::from_secs(120);
+/// Bytes of the journal between two harms, some fifty runs of handlers. On a slow machine nothing
+/// would be done otherwise. Waiting for them makes a run at most twice as long.
+const WORK: u64 = 8_000;
 /// Faults that a story tells.
 const TOLD: usize = 8;
 
@@ -86,7 +89,7 @@ pub fn run<B: Base>(settings: &Settings) -> Result<Report, BoxError> {
 
 async fn run_in<B: Base>(settings: &Settings, folder: &Path) -> Result<Report, BoxError> {
     let mut hand = Hand::new(folder)?;
-    let mut server = B::create(folder).await?;
+    let mut server = B::create(folder, settings).await?;
     let mut fleet = Fleet::new(settings, folder, B::NAME)?;
     harm::<B>(&mut fleet, &mut server, &mut hand, settings)?;
     hand.rest()?;
@@ -123,10 +126,11 @@ fn harm<B: Base>(
     for slot in 0..PUBLISHERS {
         fleet.add(Role::Publisher, slot)?;
     }
-    let end = Instant::now() + settings.duration;
+    let mut end = Instant::now() + settings.duration;
     let mut next = Instant::now() + Duration::from_millis(700);
     // A few times in a run.
     let mut restart = Instant::now() + settings.duration / 4;
+    let (mut written, mut spare) = (0, settings.duration);
     while Instant::now() < end {
         std::thread::sleep(LOOK);
         fleet.look(Duration::from_millis(rng.u64(10..600)))?;
@@ -136,13 +140,21 @@ fn harm<B: Base>(
         if Instant::now() < next {
             continue;
         }
+        if fleet.written()? < written + WORK && spare >= LOOK {
+            (spare, end, restart) = (spare - LOOK, end + LOOK, restart + LOOK);
+            continue;
+        }
+        written = fleet.written()?;
         next = Instant::now() + Duration::from_millis(rng.u64(50..900));
         if rng.u32(..4) == 0 {
             hand.step(&mut rng)?;
         }
         if Instant::now() >= restart && fleet.nobody_was_asked_to_end() {
-            restart = Instant::now() + settings.duration / 3;
+            let began = Instant::now();
             fleet.restart::<B>(server, &mut rng)?;
+            // However long the server takes, the processes get their time.
+            end += began.elapsed();
+            restart = Instant::now() + settings.duration / 4;
         } else {
             act(fleet, &mut rng);
         }
@@ -195,7 +207,7 @@ async fn drain<B: Base>(fleet: &mut Fleet, folder: &Path, seed: u64) -> Result<(
         let workers = fleet.running(Role::Worker).len();
         if fleet.all_gone(Role::Publisher)
             && pending + processing == 0
-            && sessions <= workers as u64
+            && sessions <= fleet.sessions()
         {
             break;
         }

@@ -51,6 +51,8 @@ pub(super) struct Evidence {
     pub(super) integrity: String,
     /// How long a takeover may take in peace, where that is judged.
     pub(super) longest_takeover: Option<Duration>,
+    /// See [`Base::CONFLICTS`].
+    pub(super) conflicts: bool,
 }
 
 impl Evidence {
@@ -100,6 +102,7 @@ impl Evidence {
             left,
             integrity,
             longest_takeover: B::LONGEST_TAKEOVER,
+            conflicts: B::CONFLICTS,
             ..evidence
         };
         Ok(evidence)

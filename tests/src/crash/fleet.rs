@@ -150,6 +150,17 @@ impl Fleet {
             .collect()
     }
 
+    /// How many sessions the running workers have.
+    pub(super) fn sessions(&self) -> u64 {
+        let of = |index: usize| u64::from(super::sessions_of(self.places[index].process));
+        self.running(Role::Worker).into_iter().map(of).sum()
+    }
+
+    /// Bytes of the journal: a measure of the work that was done.
+    pub(super) fn written(&self) -> std::io::Result<u64> {
+        Ok(std::fs::metadata(self.folder.join("journal"))?.len())
+    }
+
     /// Whether each process of a role has ended.
     pub(super) fn all_gone(&self, role: Role) -> bool {
         self.places

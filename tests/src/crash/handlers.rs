@@ -115,6 +115,19 @@ pub(super) async fn postgres_ledger(
     ledger::<relaybus_stores::PostgresStore>(event, tx, &bus, &world, context).await
 }
 
+/// [`ledger`] in MongoDB's transactions.
+#[cfg(feature = "mongodb")]
+#[consumer(Moved, id = "ledger", transactional)]
+pub(super) async fn mongodb_ledger(
+    event: &Moved,
+    tx: &mut mongodb::ClientSession,
+    bus: State<RelayBus<relaybus_stores::MongoStore>>,
+    world: State<World>,
+    context: &HandlerContext,
+) -> std::result::Result<(), BoxError> {
+    ledger::<relaybus_stores::MongoStore>(event, tx, &bus, &world, context).await
+}
+
 /// Sees what the transactional handler published.
 #[consumer(Booked, id = "audit")]
 pub(super) async fn audit(event: &Booked, world: State<World>, context: &HandlerContext) -> Result {

@@ -60,6 +60,8 @@ pub struct Settings {
     pub duration: Duration,
     /// Processes that work.
     pub workers: u32,
+    /// Members of the replica set, for a database that has one.
+    pub servers: usize,
     /// Whether to keep the files of a run that went well.
     pub keep: bool,
 }
@@ -86,6 +88,7 @@ impl Settings {
             seed,
             duration,
             workers,
+            servers: 1,
             keep,
         })
     }
@@ -114,7 +117,14 @@ async fn bus<B: Base>(folder: &Path, seed: u64) -> Result<RelayBusBuilder<B>, Bo
             max_delay: Duration::from_millis(200),
         })
         .dispatcher(DispatcherOptions::default().enabled(false));
-    Ok(B::handlers(builder))
+    Ok(B::ledger(builder).handlers(relaybus::handlers![
+        handlers::audit,
+        handlers::note,
+        handlers::flaky,
+        handlers::refuse,
+        handlers::replay,
+        handlers::poison
+    ]))
 }
 
 /// The program of a process: `<store> worker|publisher <folder> <slot> <process> <seed>`. It ends
@@ -144,6 +154,8 @@ pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
         relaybus_stores::PostgresStore::NAME => {
             work_as::<relaybus_stores::PostgresStore>(role, &me)
         }
+        #[cfg(feature = "mongodb")]
+        relaybus_stores::MongoStore::NAME => work_as::<relaybus_stores::MongoStore>(role, &me),
         other => Err(format!("`{other}` is not a store of this program").into()),
     }
 }
@@ -176,6 +188,11 @@ async fn started<B: Base>(
             Err(_) => tokio::time::sleep(POLL).await,
         }
     }
+}
+
+/// How many sessions the worker of this number opens.
+fn sessions_of(process: u32) -> u8 {
+    1 + u8::from(process.is_multiple_of(2))
 }
 
 /// Who a process is.

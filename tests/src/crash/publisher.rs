@@ -9,7 +9,6 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use relaybus::{BoxError, Error, EventBatch, RelayBus, event::EventId};
-use sqlx::Connection as _;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::base::Connection;
@@ -121,6 +120,11 @@ impl<B: Base> Publisher<B> {
                 Ok(Answer::Committed) => self.answers.write(&format_args!("committed {number}")),
                 Ok(Answer::RolledBack) => self.answers.write(&format_args!("rolled-back {number}")),
                 Ok(Answer::Doubt) => {}
+                // That says that nothing was stored: if something was, it is there twice in the end.
+                Err(error) if B::CONFLICTS && is_conflict(&error) => {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                    continue;
+                }
                 Err(error) => {
                     self.answers.write(&format_args!(
                         "doubt {number} {}",
@@ -214,10 +218,11 @@ impl<B: Base> Publisher<B> {
             Kind::Savepoint(range) => {
                 self.write_all(tx, &plan.events[..range.start], false)
                     .await?;
-                let mut savepoint = tx.begin().await?;
-                self.write_all(&mut savepoint, &plan.events[range.clone()], false)
-                    .await?;
-                savepoint.rollback().await?;
+                if B::savepoint(tx, "SAVEPOINT part").await? {
+                    self.write_all(tx, &plan.events[range.clone()], false)
+                        .await?;
+                    B::savepoint(tx, "ROLLBACK TO SAVEPOINT part").await?;
+                }
                 self.write_all(tx, &plan.events[range.end..], false).await?;
             }
             Kind::Poison => {
@@ -262,17 +267,19 @@ impl<B: Base> Publisher<B> {
     }
 }
 
+fn is_conflict(error: &BoxError) -> bool {
+    matches!(
+        error.downcast_ref(),
+        Some(Error::SerializationFailure { .. })
+    )
+}
+
 /// A row of the application: its number is the place of the event in the order of
 /// its key's commits.
 async fn row<B: Base>(tx: &mut Connection<B>, event: &PlannedEvent) -> Result<(), Error> {
     B::business(tx, &event.name, event.key.as_deref())
         .await
-        .map_err(|error| {
-            Error::store(
-                "the row of the application was not written",
-                Some(error.into()),
-            )
-        })
+        .map_err(|error| Error::store("the row of the application was not written", Some(error)))
 }
 
 fn moved(event: &PlannedEvent) -> Moved {

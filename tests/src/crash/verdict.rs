@@ -492,6 +492,11 @@ impl<'a> Judge<'a> {
         let (last_number, last_line, last) = last;
         let (number, line, start) = now;
         let process = last_line.process;
+        // After a conflict a transaction is run again within its attempt, and then given back free.
+        let conflicts = self.evidence.conflicts && handler == "ledger";
+        if conflicts && (line.process, start.claims) == (process, last.claims) {
+            return;
+        }
         let failed = self
             .harm
             .failed(process, handler, &start.event, last_number, number);
@@ -534,7 +539,8 @@ impl<'a> Judge<'a> {
         let claims = start.claims - last.claims;
         // A stop hands back without a charge; a commit that the server did not answer, and a
         // cancellation for want of the store's answers, are no failures of the handler.
-        let free = self.harm.asked(process)
+        let free = (conflicts && failed)
+            || self.harm.asked(process)
             || self.harm.restarted(last_number, number)
             || self.harm.lost(process);
         if (charged == 0 && !free) || i64::from(charged) > claims {

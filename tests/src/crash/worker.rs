@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::handlers::World;
 use super::journal::{Journal, What};
-use super::{Base, LEASE, POLL, Process, bus, started};
+use super::{Base, LEASE, POLL, Process, bus, sessions_of, started};
 
 /// Writes what the handlers cannot see into the journal.
 struct Reporter {
@@ -72,7 +72,7 @@ pub(super) async fn work<B: Base>(me: &Process) -> Result<(), BoxError> {
     let options = DispatcherOptions::default()
         .concurrency(concurrency)
         .batch_size(chance.usize(1..=concurrency))
-        .sessions(chance.usize(1..3))
+        .sessions(sessions_of(me.number).into())
         .run_length(chance.usize(1..20))
         .completion_window(window)
         .completion_batch(chance.usize(1..200))

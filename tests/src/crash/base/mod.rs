@@ -7,12 +7,25 @@ use std::time::Duration;
 use relaybus::store::HandleOf;
 use relaybus::{BoxError, bus::RelayBusBuilder, store::EventStore};
 
+use super::Settings;
+
+#[cfg(feature = "mongodb")]
+mod mongodb;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod sqlite;
 
 /// A connection to the database.
-pub(super) type Connection<B> = <<B as Base>::Db as sqlx::Database>::Connection;
+pub(super) type Connection<B> = <B as Base>::Connection;
+
+/// The file with the address of the server.
+#[cfg(any(feature = "mongodb", feature = "postgres"))]
+const ADDRESS: &str = "address";
+
+#[cfg(any(feature = "mongodb", feature = "postgres"))]
+fn address(folder: &Path) -> Result<String, BoxError> {
+    Ok(std::fs::read_to_string(folder.join(ADDRESS))?)
+}
 
 /// What tables hold at the end of a run.
 #[derive(Debug, Default)]
@@ -34,17 +47,23 @@ pub struct Tables {
 pub trait Base: EventStore + Sized {
     /// What processes call the store.
     const NAME: &'static str;
-    /// The database's client.
-    type Db: sqlx::Database<Connection: HandleOf<Self::Family>>;
+    /// What the application writes through.
+    type Connection: HandleOf<Self::Family>;
     /// What tells one run's database from another's, given to each process in the
     /// folder of the run.
     type Server: Send;
     /// How long after the end of a process its deliveries are started elsewhere at the latest, if
     /// nobody else is harmed meanwhile; `None` where it is not judged.
     const LONGEST_TAKEOVER: Option<Duration>;
+    /// Whether a transaction that meets another fails and is run again, where it would wait in
+    /// other databases.
+    const CONFLICTS: bool = false;
 
     /// Makes the database of a run, with the tables of the application.
-    fn create(folder: &Path) -> impl Future<Output = Result<Self::Server, BoxError>>;
+    fn create(
+        folder: &Path,
+        settings: &Settings,
+    ) -> impl Future<Output = Result<Self::Server, BoxError>>;
 
     /// Restarts the server, in one of the ways that one has. `false` when there is none.
     ///
@@ -55,18 +74,24 @@ pub trait Base: EventStore + Sized {
     /// Opens the store of a run.
     fn open(folder: &Path, seed: u64) -> impl Future<Output = Result<Self, BoxError>> + Send;
 
-    /// Adds the handlers.
-    fn handlers(builder: RelayBusBuilder<Self>) -> RelayBusBuilder<Self>;
+    /// Adds the transactional handler.
+    fn ledger(builder: RelayBusBuilder<Self>) -> RelayBusBuilder<Self>;
 
     /// The connection of a transaction.
     fn connection(tx: &mut Self::Transaction) -> &mut Connection<Self>;
+
+    /// Runs a statement about a savepoint. `false` where there are none.
+    fn savepoint(
+        tx: &mut Connection<Self>,
+        statement: &'static str,
+    ) -> impl Future<Output = Result<bool, BoxError>> + Send;
 
     /// Adds a row to the application's `business`; one that is there stays.
     fn business<'a>(
         tx: &'a mut Connection<Self>,
         name: &'a str,
         key: Option<&'a str>,
-    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send + 'a;
+    ) -> impl Future<Output = Result<(), BoxError>> + Send + 'a;
 
     /// Adds a row to the application's `effects`.
     fn effect<'a>(
@@ -74,7 +99,7 @@ pub trait Base: EventStore + Sized {
         name: &'a str,
         key: Option<&'a str>,
         process: u32,
-    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send + 'a;
+    ) -> impl Future<Output = Result<(), BoxError>> + Send + 'a;
 
     /// Sessions that are open.
     fn sessions(&self, folder: &Path) -> impl Future<Output = Result<u64, BoxError>>;

@@ -10,8 +10,8 @@ use relaybus_stores::PostgresStore;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _};
 
-use super::super::{LEASE, POLL, handlers};
-use super::{Base, Tables};
+use super::super::{LEASE, POLL, Settings, handlers};
+use super::{ADDRESS, Base, Tables, address};
 
 const TABLES: &str = "CREATE TABLE business (number bigserial PRIMARY KEY, name text NOT NULL UNIQUE, key text);
     CREATE TABLE effects (number bigserial PRIMARY KEY, name text NOT NULL, key text, process bigint NOT NULL);
@@ -35,13 +35,6 @@ pub struct Server {
 /// What the store asks for the time.
 const CLOCKS: [&str; 2] = ["clock_timestamp", "statement_timestamp"];
 
-/// The file with the address of the server.
-const ADDRESS: &str = "address";
-
-fn address(folder: &Path) -> Result<String, BoxError> {
-    Ok(std::fs::read_to_string(folder.join(ADDRESS))?)
-}
-
 async fn connect(folder: &Path) -> Result<PgConnection, BoxError> {
     Ok(address(folder)?
         .parse::<PgConnectOptions>()?
@@ -51,13 +44,13 @@ async fn connect(folder: &Path) -> Result<PgConnection, BoxError> {
 
 impl Base for PostgresStore {
     const NAME: &'static str = "postgres";
-    type Db = sqlx::Postgres;
+    type Connection = PgConnection;
     type Server = Server;
     const LONGEST_TAKEOVER: Option<Duration> = Some(Duration::from_millis(
         (LEASE.as_millis() + POLL.as_millis() + MARGIN.as_millis() + SLOWNESS.as_millis()) as u64,
     ));
 
-    async fn create(folder: &Path) -> Result<Server, BoxError> {
+    async fn create(folder: &Path, _: &Settings) -> Result<Server, BoxError> {
         let programs = cluster::programs()
             .ok_or("no PostgreSQL is installed: run `cargo xtask services up` first")?;
         // The server's user looks into it.
@@ -105,16 +98,13 @@ impl Base for PostgresStore {
         Ok(builder.completion_history(seed.is_multiple_of(3)).build()?)
     }
 
-    fn handlers(builder: RelayBusBuilder<Self>) -> RelayBusBuilder<Self> {
-        builder.handlers(handlers![
-            handlers::postgres_ledger,
-            handlers::audit,
-            handlers::note,
-            handlers::flaky,
-            handlers::refuse,
-            handlers::replay,
-            handlers::poison
-        ])
+    fn ledger(builder: RelayBusBuilder<Self>) -> RelayBusBuilder<Self> {
+        builder.handlers(handlers![handlers::postgres_ledger])
+    }
+
+    async fn savepoint(tx: &mut PgConnection, statement: &'static str) -> Result<bool, BoxError> {
+        sqlx::query(statement).execute(tx).await?;
+        Ok(true)
     }
 
     fn connection(tx: &mut Self::Transaction) -> &mut PgConnection {
@@ -125,11 +115,12 @@ impl Base for PostgresStore {
         tx: &mut PgConnection,
         name: &str,
         key: Option<&str>,
-    ) -> Result<(), sqlx::Error> {
+    ) -> Result<(), BoxError> {
         let insert = sqlx::query(
             "INSERT INTO business (name, key) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
         );
-        insert.bind(name).bind(key).execute(tx).await.map(drop)
+        insert.bind(name).bind(key).execute(tx).await?;
+        Ok(())
     }
 
     async fn effect(
@@ -137,15 +128,15 @@ impl Base for PostgresStore {
         name: &str,
         key: Option<&str>,
         process: u32,
-    ) -> Result<(), sqlx::Error> {
+    ) -> Result<(), BoxError> {
         let insert = sqlx::query("INSERT INTO effects (name, key, process) VALUES ($1, $2, $3)");
         insert
             .bind(name)
             .bind(key)
             .bind(i64::from(process))
             .execute(tx)
-            .await
-            .map(drop)
+            .await?;
+        Ok(())
     }
 
     async fn sessions(&self, folder: &Path) -> Result<u64, BoxError> {

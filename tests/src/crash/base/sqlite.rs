@@ -8,7 +8,7 @@ use relaybus_stores::SqliteStore;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{ConnectOptions as _, Connection as _, Row as _};
 
-use super::super::handlers;
+use super::super::{Settings, handlers};
 use super::{Base, Tables};
 
 const TABLES: &str = "CREATE TABLE business (number INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, key TEXT);
@@ -29,11 +29,11 @@ async fn connect(folder: &Path) -> Result<SqliteConnection, sqlx::Error> {
 
 impl Base for SqliteStore {
     const NAME: &'static str = "sqlite";
-    type Db = sqlx::Sqlite;
+    type Connection = SqliteConnection;
     type Server = ();
     const LONGEST_TAKEOVER: Option<Duration> = None;
 
-    async fn create(folder: &Path) -> Result<(), BoxError> {
+    async fn create(folder: &Path, _: &Settings) -> Result<(), BoxError> {
         let mut connection = connect(folder).await?;
         sqlx::raw_sql(TABLES).execute(&mut connection).await?;
         connection.close().await?;
@@ -53,16 +53,16 @@ impl Base for SqliteStore {
             .await?)
     }
 
-    fn handlers(builder: RelayBusBuilder<Self>) -> RelayBusBuilder<Self> {
-        builder.handlers(handlers![
-            handlers::sqlite_ledger,
-            handlers::audit,
-            handlers::note,
-            handlers::flaky,
-            handlers::refuse,
-            handlers::replay,
-            handlers::poison
-        ])
+    fn ledger(builder: RelayBusBuilder<Self>) -> RelayBusBuilder<Self> {
+        builder.handlers(handlers![handlers::sqlite_ledger])
+    }
+
+    async fn savepoint(
+        tx: &mut SqliteConnection,
+        statement: &'static str,
+    ) -> Result<bool, BoxError> {
+        sqlx::query(statement).execute(tx).await?;
+        Ok(true)
     }
 
     fn connection(tx: &mut Self::Transaction) -> &mut SqliteConnection {
@@ -73,11 +73,12 @@ impl Base for SqliteStore {
         tx: &mut SqliteConnection,
         name: &str,
         key: Option<&str>,
-    ) -> Result<(), sqlx::Error> {
+    ) -> Result<(), BoxError> {
         let insert = sqlx::query(
             "INSERT INTO business (name, key) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
         );
-        insert.bind(name).bind(key).execute(tx).await.map(drop)
+        insert.bind(name).bind(key).execute(tx).await?;
+        Ok(())
     }
 
     async fn effect(
@@ -85,15 +86,15 @@ impl Base for SqliteStore {
         name: &str,
         key: Option<&str>,
         process: u32,
-    ) -> Result<(), sqlx::Error> {
+    ) -> Result<(), BoxError> {
         let insert = sqlx::query("INSERT INTO effects (name, key, process) VALUES ($1, $2, $3)");
         insert
             .bind(name)
             .bind(key)
             .bind(process)
             .execute(tx)
-            .await
-            .map(drop)
+            .await?;
+        Ok(())
     }
 
     async fn sessions(&self, _: &Path) -> Result<u64, BoxError> {

@@ -1,0 +1,225 @@
+//! The MongoDB store: a replica set of the run's own. A set of one is killed and frozen; of a
+//! larger one the primary is, so that another takes its place.
+
+use std::path::Path;
+use std::time::Duration;
+
+use mongodb::bson::{Document, Timestamp, doc};
+use mongodb::{Client, ClientSession, Collection, Database};
+use relaybus::{BoxError, bus::RelayBusBuilder, handlers};
+use relaybus_servers::mongodb::Mongodb;
+use relaybus_stores::mongodb::{MongoOptions, MongoStore};
+
+use super::super::{LEASE, Settings, handlers};
+use super::{ADDRESS, Base, Tables, address};
+
+const DATABASE: &str = "crash";
+/// The server does not end the transaction of a client that died, until it is this old. With the
+/// default of a minute, the first kills would block the hot keys for the rest of the run.
+const LIFETIME: &str = "--setParameter=transactionLifetimeLimitSeconds=2";
+/// The server puts its own time in the place of this one: a number that rises with each write.
+const NEXT_NUMBER: Timestamp = Timestamp {
+    time: 0,
+    increment: 0,
+};
+
+/// The replica set of a run.
+#[derive(Debug)]
+pub struct Server {
+    set: Mongodb,
+    members: usize,
+    /// The ways to harm it take turns, so that a short run has several.
+    turn: u64,
+}
+
+impl Server {
+    fn harm_the_only_one(&mut self, rng: &mut fastrand::Rng) -> std::io::Result<()> {
+        if self.turn.is_multiple_of(2) {
+            return self.set.restart(0);
+        }
+        self.set.process(0).freeze()?;
+        std::thread::sleep(LEASE + Duration::from_millis(rng.u64(..1000)));
+        self.set.process(0).thaw()
+    }
+
+    fn fail_over(&mut self) -> std::io::Result<()> {
+        let old = self.set.primary()?;
+        match self.turn % 3 {
+            0 => self.lose_writes_of(old),
+            1 => {
+                // It wakes up in the belief that it is still the primary.
+                self.set.process(old).freeze()?;
+                self.set.primary()?;
+                self.set.process(old).thaw()
+            }
+            _ => self.set.step_down(old),
+        }
+    }
+
+    /// The primary dies with writes that no other member has, and rolls them back on its return.
+    fn lose_writes_of(&mut self, old: usize) -> std::io::Result<()> {
+        let others = (0..self.members).filter(|member| *member != old);
+        // Frozen ones would find those writes in their sockets.
+        others
+            .clone()
+            .for_each(|member| self.set.process(member).kill());
+        std::thread::sleep(Duration::from_secs(1));
+        self.set.process(old).kill();
+        for member in others {
+            self.set.process(member).restart()?;
+        }
+        self.set.primary()?;
+        self.set.restart(old)
+    }
+}
+
+async fn connect(folder: &Path) -> Result<Database, BoxError> {
+    Ok(Client::with_uri_str(address(folder)?)
+        .await?
+        .database(DATABASE))
+}
+
+fn collection(session: &ClientSession, name: &str) -> Collection<Document> {
+    session.client().database(DATABASE).collection(name)
+}
+
+async fn all(database: &Database, name: &str) -> Result<Vec<Document>, BoxError> {
+    let (collection, mut all) = (database.collection(name), Vec::new());
+    let mut cursor = collection.find(doc! {}).sort(doc! { "number": 1 }).await?;
+    while cursor.advance().await? {
+        all.push(cursor.deserialize_current()?);
+    }
+    Ok(all)
+}
+
+impl Base for MongoStore {
+    const NAME: &'static str = "mongodb";
+    type Connection = ClientSession;
+    type Server = Server;
+    const LONGEST_TAKEOVER: Option<Duration> = None;
+    const CONFLICTS: bool = true;
+
+    async fn create(folder: &Path, settings: &Settings) -> Result<Server, BoxError> {
+        let set = Mongodb::replica_set_with(settings.servers, &[LIFETIME])?;
+        // Clients give up on a frozen member after seconds, not after twenty.
+        let url = format!(
+            "{}&heartbeatFrequencyMS=1000&connectTimeoutMS=4000",
+            set.url()
+        );
+        std::fs::write(folder.join(ADDRESS), url)?;
+        let database = connect(folder).await?;
+        database.create_collection("business").await?;
+        database.create_collection("effects").await?;
+        Ok(Server {
+            set,
+            members: settings.servers,
+            turn: settings.seed,
+        })
+    }
+
+    fn restart(server: &mut Server, rng: &mut fastrand::Rng) -> Result<bool, BoxError> {
+        server.turn = server.turn.wrapping_add(1);
+        match server.members {
+            1 => server.harm_the_only_one(rng)?,
+            _ => server.fail_over()?,
+        }
+        server.set.primary()?;
+        Ok(true)
+    }
+
+    async fn open(folder: &Path, seed: u64) -> Result<Self, BoxError> {
+        let options = MongoOptions::new()
+            .database(DATABASE)
+            .takeover_margin(Duration::from_millis(200))
+            .completion_history(seed.is_multiple_of(3));
+        Ok(options.connect(address(folder)?).await?)
+    }
+
+    fn ledger(builder: RelayBusBuilder<Self>) -> RelayBusBuilder<Self> {
+        builder.handlers(handlers![handlers::mongodb_ledger])
+    }
+
+    fn connection(tx: &mut Self::Transaction) -> &mut ClientSession {
+        tx
+    }
+
+    async fn savepoint(_: &mut ClientSession, _: &'static str) -> Result<bool, BoxError> {
+        Ok(false)
+    }
+
+    async fn business(
+        tx: &mut ClientSession,
+        name: &str,
+        key: Option<&str>,
+    ) -> Result<(), BoxError> {
+        let rows = collection(tx, "business");
+        if rows
+            .find_one(doc! { "_id": name })
+            .session(&mut *tx)
+            .await?
+            .is_none()
+        {
+            let row = doc! { "_id": name, "number": NEXT_NUMBER, "name": name, "key": key };
+            rows.insert_one(row).session(tx).await?;
+        }
+        Ok(())
+    }
+
+    async fn effect(
+        tx: &mut ClientSession,
+        name: &str,
+        key: Option<&str>,
+        process: u32,
+    ) -> Result<(), BoxError> {
+        let row = doc! { "number": NEXT_NUMBER, "name": name, "key": key, "process": process };
+        collection(tx, "effects")
+            .insert_one(row)
+            .session(tx)
+            .await?;
+        Ok(())
+    }
+
+    async fn sessions(&self, _: &Path) -> Result<u64, BoxError> {
+        Ok(all(self.db(), "relaybus_sessions")
+            .await?
+            .len()
+            .try_into()?)
+    }
+
+    async fn tables(folder: &Path) -> Result<Tables, BoxError> {
+        let database = connect(folder).await?;
+        let mut tables = Tables {
+            integrity: "ok".to_owned(),
+            ..Tables::default()
+        };
+        for (name, rows) in [
+            ("business", &mut tables.rows),
+            ("effects", &mut tables.effects),
+        ] {
+            for row in all(&database, name).await? {
+                let key = row.get_str("key").ok().map(str::to_owned);
+                rows.push((row.get_str("name")?.to_owned(), key));
+            }
+        }
+        let mut unfinished = 0;
+        for document in all(&database, "relaybus_outbox").await? {
+            unfinished += i64::from(document.contains_key("l"));
+            if let Ok(payload) = document.get_str("p") {
+                let payload: serde_json::Value = serde_json::from_str(payload)?;
+                let name = payload["name"].as_str().unwrap_or_default();
+                tables
+                    .stored
+                    .push((document.get_str("t")?.to_owned(), name.to_owned()));
+            }
+        }
+        let sessions = all(&database, "relaybus_sessions")
+            .await?
+            .len()
+            .try_into()?;
+        tables.left = vec![
+            ("deliveries".to_owned(), unfinished),
+            ("sessions".to_owned(), sessions),
+        ];
+        Ok(tables)
+    }
+}

@@ -1,0 +1,40 @@
+//! Workers and publishers on MongoDB are killed and stopped at random, and so are its servers;
+//! afterwards nothing is lost, doubled or out of order.
+//!
+//! `RELAYBUS_CRASH_SECONDS`, `RELAYBUS_CRASH_SEED` and `RELAYBUS_CRASH_KEEP` are as for the other stores.
+#![cfg(unix)]
+#![allow(
+    clippy::panic,
+    reason = "the story of a failed run is to be read as text"
+)]
+
+use relaybus_stores::mongodb::MongoStore;
+use relaybus_tests::crash::{Settings, run};
+
+fn crash(servers: usize) {
+    let program = env!("CARGO_BIN_EXE_crash-worker").into();
+    let run = Settings::from_environment(program, 12, 4).and_then(|settings| {
+        let seed = settings.seed;
+        Ok((
+            seed,
+            run::<MongoStore>(&Settings {
+                servers,
+                ..settings
+            })?,
+        ))
+    });
+    match run {
+        Ok((seed, report)) => println!("seed {seed}: {report}"),
+        Err(story) => panic!("{story}"),
+    }
+}
+
+#[test]
+fn killed_processes_lose_nothing_and_do_nothing_twice() {
+    crash(1);
+}
+
+#[test]
+fn neither_do_fail_overs_of_a_set_of_three() {
+    crash(3);
+}
