@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use relaybus::{BoxError, RelayBus};
+use relaybus::{AnyTransaction, BoxError, RelayBus};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -154,7 +154,7 @@ pub async fn import(
 
 /// The row and the event commit together: there is never one without the other.
 async fn import_line(id: String, line: &Line, bus: &RelayBus, tables: &Tables) -> Result {
-    bus.transaction(async |tx| {
+    let write = async |tx: &mut AnyTransaction| -> Result {
         let row = WebhookRow {
             event_id: id.clone(),
             line: i64::try_from(line.number)?,
@@ -162,8 +162,15 @@ async fn import_line(id: String, line: &Line, bus: &RelayBus, tables: &Tables) -
             kind: line.kind.clone(),
         };
         tables.add_webhook(tx, row).await?;
-        line.webhook.clone().publish(bus, tx).id(id).await?;
+        line.webhook.clone().publish(bus, tx).id(id.clone()).await?;
         Ok(())
-    })
-    .await
+    };
+    // MongoDB does not wait for another transaction, such as the one that a killed import left
+    // open for a minute: it refuses, and this one is run again.
+    #[cfg(feature = "mongodb")]
+    if matches!(tables, Tables::Mongodb(_)) {
+        let level = relaybus::store::IsolationLevel::RepeatableRead;
+        return bus.transaction_at(level, 2_000, write).await;
+    }
+    bus.transaction(write).await
 }

@@ -3,7 +3,7 @@
 //!
 //! Read it in this order: `events` (what happens), `handlers` (what is done about it), `main` (the
 //! bus), `import` (publishing), `check` (what is guaranteed). `tables` has the SQL; `options`,
-//! `report` and `workers` are around it, and `postgres` is the same for PostgreSQL.
+//! `report` and `workers` are around it; `postgres` and `mongodb` are `tables` for those databases.
 #![allow(
     unreachable_pub,
     reason = "a program has no callers: `pub` is short for its own modules"
@@ -17,6 +17,8 @@ mod check;
 mod events;
 mod handlers;
 mod import;
+#[cfg(feature = "mongodb")]
+mod mongodb;
 mod options;
 #[cfg(feature = "postgres")]
 mod postgres;
@@ -125,8 +127,15 @@ async fn open(url: &str, is_handling: bool) -> Result<(RelayBus, Tables)> {
             Tables::Postgres,
         ));
     }
+    #[cfg(feature = "mongodb")]
+    if mongodb::is_named_by(url) {
+        let (store, collections) = mongodb::open(url).await?;
+        let tables = Tables::Mongodb(collections);
+        return Ok((build(store, &tables, is_handling)?, tables));
+    }
     if !url.starts_with("sqlite:") {
-        let known = "use `sqlite://path`, `memory:`, or `postgres://..` in a build with `--features postgres`";
+        let known = "use `sqlite://path`, `memory:`, or `postgres://..` and `mongodb://..` in a build with \
+            `--features postgres` or `--features mongodb`";
         return Err(format!(
             "`{}` names no store that this program knows: {known}",
             without_password(url)

@@ -10,6 +10,7 @@ Usage: cargo run -p quickstart [-- OPTIONS]
   --file PATH    webhooks to import, one JSON object a line: {\"type\": .., \"payload\": ..}
                  [default: 91 webhooks that come with the program]
   --store URL    sqlite://path, memory: or, in a build with `--features postgres`, postgres://user:password@host/database
+                 or, with `--features mongodb`, mongodb://host/database?replicaSet=name
                  [default: sqlite://quickstart.db]
   --times N      import the file N times [default: 1]
   --workers N    run the handlers in N processes of their own [default: 0, in this process]

@@ -1,5 +1,5 @@
 //! The example's own tables, in the database beside those of the store (here in SQLite; `postgres`
-//! is much the same), or in memory.
+//! and `mongodb` are much the same), or in memory.
 //!
 //! Everything is written through the transaction of the caller, so that it commits with the event
 //! that is published, or with the delivery that is completed, or not at all.
@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 use relaybus::memory::MemoryTransaction;
-#[cfg(feature = "postgres")]
+#[cfg(any(feature = "mongodb", feature = "postgres"))]
 use relaybus::store::IsolationLevel;
 use relaybus::store::TypeRef;
 use relaybus::{
@@ -31,6 +31,8 @@ pub enum Tables {
     Sqlite,
     #[cfg(feature = "postgres")]
     Postgres,
+    #[cfg(feature = "mongodb")]
+    Mongodb(crate::mongodb::Collections),
     Memory(Arc<Mutex<Rows>>),
 }
 
@@ -94,6 +96,8 @@ impl Tables {
                 }
                 #[cfg(feature = "postgres")]
                 Self::Postgres => postgres::create(tx).await?,
+                #[cfg(feature = "mongodb")]
+                Self::Mongodb(collections) => collections.create().await?,
                 Self::Memory(_) => {}
             }
             Ok(())
@@ -114,6 +118,8 @@ impl Tables {
             }
             #[cfg(feature = "postgres")]
             Self::Postgres => postgres::add_webhook(tx, row).await?,
+            #[cfg(feature = "mongodb")]
+            Self::Mongodb(collections) => collections.add_webhook(tx, row).await?,
             Self::Memory(rows) => on_commit(tx, rows, |rows| rows.webhooks.push(row))?,
         }
         Ok(())
@@ -130,6 +136,8 @@ impl Tables {
             }
             #[cfg(feature = "postgres")]
             Self::Postgres => postgres::count(tx, repository, kind).await?,
+            #[cfg(feature = "mongodb")]
+            Self::Mongodb(collections) => collections.count(tx, repository, kind).await?,
             Self::Memory(rows) => {
                 let counted = (repository.to_owned(), kind.to_owned());
                 on_commit(tx, rows, |rows| {
@@ -154,6 +162,8 @@ impl Tables {
             }
             #[cfg(feature = "postgres")]
             Self::Postgres => postgres::log(tx, row).await?,
+            #[cfg(feature = "mongodb")]
+            Self::Mongodb(collections) => collections.log(tx, row).await?,
             Self::Memory(rows) => on_commit(tx, rows, |rows| rows.log.push(row))?,
         }
         Ok(())
@@ -167,6 +177,13 @@ impl Tables {
             Self::Postgres => {
                 bus.transaction_at(IsolationLevel::RepeatableRead, 1, async |tx| {
                     postgres::read(tx).await
+                })
+                .await
+            }
+            #[cfg(feature = "mongodb")]
+            Self::Mongodb(collections) => {
+                bus.transaction_at(IsolationLevel::RepeatableRead, 3, async |tx| {
+                    collections.read(tx).await
                 })
                 .await
             }

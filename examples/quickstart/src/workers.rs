@@ -100,10 +100,7 @@ pub async fn be_the_only_one(store: &str) -> Result<Option<Lock>> {
             .ok_or_else(|| another(store))?;
         return Ok(Some(Box::new(connection)));
     }
-    let Some(path) = store
-        .strip_prefix("sqlite://")
-        .or(store.strip_prefix("sqlite:"))
-    else {
+    let Some(path) = place_of_lock(store) else {
         return Ok(None);
     };
     let path = format!("{path}.quickstart-lock");
@@ -122,6 +119,17 @@ pub async fn be_the_only_one(store: &str) -> Result<Option<Lock>> {
             Err(format!("`{path}` cannot be locked: {error}").into())
         }
     }
+}
+
+fn place_of_lock(store: &str) -> Option<String> {
+    // MongoDB has no lock that ends with a process: this one holds for the current folder.
+    if store.starts_with("mongodb:") {
+        return Some("mongodb".to_owned());
+    }
+    let path = store
+        .strip_prefix("sqlite://")
+        .or(store.strip_prefix("sqlite:"));
+    path.map(str::to_owned)
 }
 
 fn another(store: &str) -> BoxError {
