@@ -6,11 +6,15 @@
     reason = "a benchmark measures with real clocks, prints its figures, and divides counts"
 )]
 
+#[cfg(any(feature = "mongodb", feature = "postgres"))]
+mod backlog;
 mod compile;
 mod effort;
 mod events;
 mod figures;
 mod memory;
+#[cfg(feature = "mongodb")]
+mod mongodb;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod processes;
@@ -71,15 +75,24 @@ fn main() -> Result<(), relaybus::BoxError> {
                 .any(|wanted| group.starts_with(wanted.as_str()))
     };
     for (group, run) in groups.into_iter().filter(|(group, _)| is_wanted(group)) {
-        for figure in run().map_err(|error| format!("{group}: {error}"))? {
-            println!("{:<60} {:>14.2} {}", figure.name, figure.value, figure.unit);
-        }
+        print(group, run())?;
+    }
+    #[cfg(feature = "mongodb")]
+    for (group, sides) in mongodb::GROUPS.iter().filter(|(name, _)| is_wanted(name)) {
+        print(group, mongodb::compare(sides, smoke))?;
     }
     #[cfg(feature = "postgres")]
     for group in postgres::GROUPS.iter().filter(|group| is_wanted(group)) {
         if !(smoke && wanted.is_empty() && postgres::is_slow(group)) {
             postgres::run(group, smoke)?;
         }
+    }
+    Ok(())
+}
+
+fn print(group: &str, outcome: Outcome) -> Result<(), relaybus::BoxError> {
+    for figure in outcome.map_err(|error| format!("{group}: {error}"))? {
+        println!("{:<60} {:>14.2} {}", figure.name, figure.value, figure.unit);
     }
     Ok(())
 }

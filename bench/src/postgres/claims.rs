@@ -15,9 +15,10 @@ use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, Row};
 
 use super::cost::{Cost, median};
-use super::dispatch::{Worker, drain, fill};
+use super::dispatch::drain;
 use super::report::{Goal, Report};
 use super::server::Server;
+use crate::backlog::{Worker, fill};
 use crate::events::{HANDLER, event};
 
 const DATABASE: &str = "bench_claims";

@@ -1,15 +1,9 @@
 //! Settling and claiming no-op deliveries from a backlog by the store, beside deleting as many
 //! rows by their ids.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use relaybus::store::{
-    AppendBatch, ClaimRequest, Completed, HandlerSlots, RunPart, SessionRequest, TurnRequest,
-};
-use relaybus::{BoxError, clock::Timestamp, registry::HandlerId, store::EventStore};
+use relaybus::store::{EventStore, HandlerSlots};
+use relaybus::{BoxError, registry::HandlerId};
 use relaybus_stores::PostgresStore;
-use relaybus_stores::postgres::PostgresSession;
 use sqlx::postgres::PgConnection;
 use sqlx::{ConnectOptions, Connection, Executor};
 
@@ -17,7 +11,8 @@ use super::cost::median;
 use super::publish::rate;
 use super::report::{Goal, Plot, Report};
 use super::server::Server;
-use crate::events::{HANDLER, event};
+use crate::backlog::{Worker, fill};
+use crate::events::HANDLER;
 
 const OURS: &str = "bench_dispatch";
 const LIMIT: &str = "bench_dispatch_limit";
@@ -164,26 +159,6 @@ async fn through_store(
     Ok(cost.each(count))
 }
 
-/// Stores `count` events, each for the next of the handlers.
-pub(crate) async fn fill(
-    store: &PostgresStore,
-    handlers: &[HandlerId],
-    count: usize,
-) -> Result<(), BoxError> {
-    let handlers: Vec<Arc<[HandlerId]>> = handlers
-        .iter()
-        .map(|handler| Arc::from([handler.clone()]))
-        .collect();
-    let now = Timestamp::from_micros(1_700_000_000_000_000);
-    for first in (0..count).step_by(1_000) {
-        let events = (first..count.min(first + 1_000))
-            .map(|n| event(n, &handlers[n % handlers.len()], now))
-            .collect();
-        store.append_alone(&AppendBatch::new(events, now)).await?;
-    }
-    Ok(())
-}
-
 /// Settles `count` deliveries by a session of its own.
 pub(crate) async fn drain(
     store: &PostgresStore,
@@ -198,67 +173,4 @@ pub(crate) async fn drain(
     let mut worker = Worker::open(store, slots).await?;
     worker.drain(batch, count).await?;
     worker.close().await
-}
-
-/// A session that takes turns.
-pub(crate) struct Worker<'a> {
-    store: &'a PostgresStore,
-    session: PostgresSession,
-    slots: Vec<HandlerSlots>,
-    now: Timestamp,
-}
-
-impl<'a> Worker<'a> {
-    pub(crate) async fn open(
-        store: &'a PostgresStore,
-        slots: Vec<HandlerSlots>,
-    ) -> Result<Self, BoxError> {
-        let now = Timestamp::from_micros(1_700_000_100_000_000);
-        let handlers = slots.iter().map(|slots| slots.handler.clone()).collect();
-        let request = SessionRequest::new("bench", handlers, Duration::from_secs(30), now);
-        Ok(Self {
-            store,
-            session: store.open_session(&request).await?,
-            slots,
-            now,
-        })
-    }
-
-    /// Takes turns, each settling what the one before claimed, until `count`
-    /// deliveries are settled.
-    pub(crate) async fn drain(&mut self, batch: usize, count: usize) -> Result<(), BoxError> {
-        let mut completed: Vec<Completed> = Vec::new();
-        let (mut done, mut idle) = (0, 0);
-        while done < count {
-            let mut request = TurnRequest::new(self.now).completing(&completed);
-            // The last turn claims nothing, as that of a dispatcher that stops.
-            if done + completed.len() < count {
-                request = request.claiming(ClaimRequest::new(&self.slots, batch, 20));
-            }
-            let turn = self.store.turn(&mut self.session, &request).await?;
-            done += completed.len();
-            idle = if turn.runs.is_empty() && completed.is_empty() {
-                idle + 1
-            } else {
-                0
-            };
-            if idle > 1_000 {
-                return Err(format!("the store handed out {done} of {count} deliveries").into());
-            }
-            completed.clear();
-            for run in turn.runs {
-                completed.extend(
-                    run.deliveries
-                        .into_iter()
-                        .map(|claimed| Completed::new(claimed.lease, RunPart::Last)),
-                );
-            }
-        }
-        Ok(())
-    }
-
-    pub(crate) async fn close(self) -> Result<(), BoxError> {
-        self.store.close_session(self.session, self.now).await?;
-        Ok(())
-    }
 }
