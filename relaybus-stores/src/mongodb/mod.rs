@@ -24,7 +24,7 @@
 //! - `claim`: the turn, and where it looks;
 //! - `lease`: late commands, lost answers, who owns a bucket, takeover;
 //! - `connection`: fail-over, commits in doubt, transactions that nobody ends;
-//! - `settle`, `purge`, `wakeups`: each its own.
+//! - `settle`, `purge`, `upgrade`, `wakeups`: each its own.
 //!
 //! `documents` has the layout.
 
@@ -40,6 +40,7 @@ mod options;
 mod purge;
 mod settle;
 mod setup;
+mod upgrade;
 mod wakeups;
 
 use std::fmt;
@@ -206,11 +207,13 @@ impl EventStore for MongoStore {
     }
 
     async fn setup(&self) -> Result<()> {
-        self.inner.setup().await
+        self.inner.setup().await?;
+        self.inner.upgrade().boxed().await
     }
 
     async fn verify(&self) -> Result<()> {
-        self.inner.verify().await
+        self.inner.verify().await?;
+        self.inner.require_upgraded().await
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<MongoTransaction> {

@@ -56,7 +56,7 @@ impl Inner {
         Ok(())
     }
 
-    async fn indexes(&self, collection: &str) -> Result<Vec<Bson>> {
+    pub(super) async fn indexes(&self, collection: &str) -> Result<Vec<Bson>> {
         let list = self
             .server
             .db

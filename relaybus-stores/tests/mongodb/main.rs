@@ -26,4 +26,6 @@ mod takeover;
 mod transactions;
 mod wakeups;
 mod kit;
+mod many_keys;
 mod proxy;
+mod upgrade;

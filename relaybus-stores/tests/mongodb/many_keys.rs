@@ -1,0 +1,102 @@
+//! Keys under load: none is hidden by others, and none is read out of its order.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::join_all;
+use relaybus::{DispatcherOptions, Envelope, Event, EventBatch, Handler, RelayBus};
+use relaybus_servers::mongodb::Mongodb;
+use relaybus_stores::MongoStore;
+use serde::{Deserialize, Serialize};
+
+use crate::kit::{Place, until};
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("counted.v1", key = key)]
+struct Counted {
+    key: String,
+    number: usize,
+}
+
+type Seen = Arc<Mutex<HashMap<String, Vec<usize>>>>;
+
+fn counted(key: usize, number: usize) -> Counted {
+    let key = format!("$k.{key}");
+    Counted { key, number }
+}
+
+async fn bus(place: &Place, seen: &Seen) -> RelayBus<MongoStore> {
+    let seen = Arc::clone(seen);
+    let handler = Handler::new("count", move |event: Envelope<Counted>, _| {
+        let Counted { key, number } = event.payload;
+        seen.lock().unwrap().entry(key).or_default().push(number);
+        std::future::ready(())
+    });
+    let options = DispatcherOptions::default()
+        .concurrency(50)
+        .poll_interval("50ms");
+    RelayBus::builder(MongoStore::clone(&*place.store().await))
+        .handler(handler)
+        .dispatcher(options)
+        .build()
+        .unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn free_keys_are_found_among_thousands_that_are_blocked() {
+    let (place, seen) = (Place::new(), Seen::default());
+    let bus = bus(&place, &seen).await;
+    let (free, blocked): (Vec<_>, Vec<_>) = (0..2_500).partition(|key| key % 50 == 0);
+    let publish = |keys: &[usize]| {
+        bus.publish_all_detached(
+            keys.iter()
+                .map(|&key| counted(key, 0))
+                .collect::<EventBatch>(),
+        )
+    };
+    publish(&blocked).delay("1h").in_order().await.unwrap();
+    // Followers on both sides: no window of due deliveries has a free key.
+    for keys in [&blocked, &free, &blocked] {
+        publish(keys).await.unwrap();
+    }
+    bus.start().await.unwrap();
+    until("every free key has run", async || {
+        seen.lock().unwrap().len() >= free.len()
+    })
+    .await;
+    bus.stop().await.unwrap();
+    let expected = free.iter().map(|&key| (counted(key, 0).key, vec![0]));
+    assert_eq!(*seen.lock().unwrap(), expected.collect());
+}
+
+/// A read outside of a transaction goes on in a newer snapshot whenever it yields.
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_that_yield_at_every_document_keep_the_order_of_keys() {
+    const KEYS: usize = 24;
+    const EACH: usize = 40;
+    let server =
+        Mongodb::replica_set_with(1, &["--setParameter=internalQueryExecYieldIterations=1"])
+            .unwrap();
+    let (place, seen) = (Place::at(&server.url()), Seen::default());
+    let buses = [bus(&place, &seen).await, bus(&place, &seen).await];
+    for bus in &buses {
+        bus.start().await.unwrap();
+    }
+    join_all((0..KEYS).map(async |key| {
+        for pair in 0..EACH / 2 {
+            let events: EventBatch = (0..2).map(|place| counted(key, pair * 2 + place)).collect();
+            buses[pair % 2].publish_all_detached(events).await.unwrap();
+        }
+    }))
+    .await;
+    until("all have run", async || {
+        seen.lock().unwrap().values().flatten().count() >= KEYS * EACH
+    })
+    .await;
+    for bus in &buses {
+        bus.stop().await.unwrap();
+    }
+    for (key, numbers) in &*seen.lock().unwrap() {
+        assert_eq!(*numbers, (0..EACH).collect::<Vec<_>>(), "{key}");
+    }
+}
