@@ -3,7 +3,10 @@
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use mongodb::bson::{Document, doc};
-use relaybus::store::{AppendOutcome, ClaimRequest, Completed, EventStore, HandlerSlots, PurgeRequest, StoreTransaction, Turn, TurnRequest};
+use relaybus::store::{
+    AppendOutcome, ClaimRequest, Completed, EventStore, HandlerSlots, PurgeRequest,
+    StoreTransaction, Turn, TurnRequest,
+};
 use relaybus_stores::MongoStore;
 
 use crate::kit::*;
@@ -16,13 +19,17 @@ fn cost(proxy: &Proxy) -> (usize, i32) {
 }
 
 fn with_own_keys(count: usize) -> impl Iterator<Item = Draft> {
-    fresh(count).enumerate().map(|(n, event)| event.key(&format!("k{n}")))
+    fresh(count)
+        .enumerate()
+        .map(|(n, event)| event.key(&format!("k{n}")))
 }
 
 /// A turn of 200 that does not renew.
 async fn turn(worker: &mut Worker<MongoStore>, done: &[Completed], sweep: bool) -> Turn {
     let slots = ["h", "i"].map(|name| HandlerSlots::new(handler(name), 200));
-    let mut request = TurnRequest::new(at(10)).completing(done).claiming(ClaimRequest::new(&slots, 200, 20));
+    let mut request = TurnRequest::new(at(10))
+        .completing(done)
+        .claiming(ClaimRequest::new(&slots, 200, 20));
     request.sweep = sweep;
     worker.send(&request).await.unwrap()
 }
@@ -35,7 +42,12 @@ async fn a_publish_costs_one_insert_and_a_document_a_handler() {
     assert_eq!(cost(&proxy), (1, 1), "alone");
     let batches: [(Vec<Draft>, _); 7] = [
         (fresh(1).collect(), (2, 1)),
-        (fresh(1).map(|one| one.to(&["a", "b", "c", "d", "e"])).collect(), (2, 5)),
+        (
+            fresh(1)
+                .map(|one| one.to(&["a", "b", "c", "d", "e"]))
+                .collect(),
+            (2, 5),
+        ),
         (with_own_keys(1).collect(), (3, 2)),
         (fresh(100).collect(), (2, 100)),
         (fresh(100).map(|one| one.key("k")).collect(), (3, 101)),
@@ -56,7 +68,9 @@ async fn publishes_at_one_time_share_an_insert_and_get_their_own_answers() {
     let (store, proxy) = place.proxied().await;
     append(&*store, [event("known")], at(0)).await;
     let events = fresh(50).chain([event("known").fresh()]).chain(fresh(50));
-    let mut outcomes = join_all(events.map(|one| append(&*store, [one], at(0)))).await.concat();
+    let mut outcomes = join_all(events.map(|one| append(&*store, [one], at(0))))
+        .await
+        .concat();
     assert_eq!(outcomes.remove(50), AppendOutcome::Known { added: 0 });
     assert_eq!(outcomes, [AppendOutcome::Stored { deliveries: 1 }; 100]);
     assert!(cost(&proxy).0 < 20);
@@ -68,7 +82,10 @@ async fn a_turn_of_200_costs_three_commands_and_six_at_most() {
     let backlogs: [(Vec<Draft>, _); 3] = [
         (fresh(400).collect(), 3),
         (fresh(200).map(|one| one.to(&["h", "i"])).collect(), 5),
-        (with_own_keys(600).map(|one| one.to(&["h", "i"])).collect(), 6),
+        (
+            with_own_keys(600).map(|one| one.to(&["h", "i"])).collect(),
+            6,
+        ),
     ];
     for (events, most) in backlogs {
         let place = Place::new();
@@ -79,7 +96,10 @@ async fn a_turn_of_200_costs_three_commands_and_six_at_most() {
         proxy.take();
         assert_eq!(turn(&mut worker, &done, false).await.runs.len(), 200);
         let (commands, documents) = cost(&proxy);
-        assert!(commands <= most && documents == 201, "{commands} of {most}, {documents} documents");
+        assert!(
+            commands <= most && documents == 201,
+            "{commands} of {most}, {documents} documents"
+        );
     }
 }
 
@@ -101,7 +121,10 @@ async fn an_idle_poll_is_one_command_a_takeover_four_and_a_purge_three() {
     assert_eq!(stranger.send(&sweep).await.unwrap().taken_over, 1);
     assert_eq!(cost(&proxy), (1 + 4, 101));
 
-    Worker::open(&store, &["h", "i"], sweep.now).await.drain(sweep.now).await;
+    Worker::open(&store, &["h", "i"], sweep.now)
+        .await
+        .drain(sweep.now)
+        .await;
     let mut purge = PurgeRequest::new(500);
     purge.completed_before = Some(at(86_400));
     proxy.take();
@@ -118,14 +141,26 @@ async fn examined(worker: &mut Worker<MongoStore>) -> (Turn, i32) {
     db.run_command(doc! { "profile": 2 }).await.unwrap();
     let turn = turn(worker, &[], true).await;
     db.run_command(doc! { "profile": 0 }).await.unwrap();
-    let queries: Vec<Document> = profile.find(doc! { "op": "command" }).await.unwrap().try_collect().await.unwrap();
-    let sum = |name| queries.iter().map(|query| query.get_i32(name).unwrap_or(0)).sum::<i32>();
+    let queries: Vec<Document> = profile
+        .find(doc! { "op": "command" })
+        .await
+        .unwrap()
+        .try_collect()
+        .await
+        .unwrap();
+    let sum = |name| {
+        queries
+            .iter()
+            .map(|query| query.get_i32(name).unwrap_or(0))
+            .sum::<i32>()
+    };
     (turn, sum("keysExamined").max(sum("docsExamined")))
 }
 
 /// `RELAYBUS_MONGODB_CROWD` makes it larger.
 async fn crowd(store: &MongoStore, change: impl Fn(Draft) -> Draft) {
-    let count = std::env::var("RELAYBUS_MONGODB_CROWD").map_or(3_000, |count| count.parse().unwrap());
+    let count =
+        std::env::var("RELAYBUS_MONGODB_CROWD").map_or(3_000, |count| count.parse().unwrap());
     for _ in 0..count / 1_000 {
         append(store, fresh(1_000).map(&change), at(0)).await;
     }
@@ -142,7 +177,10 @@ async fn a_claim_reads_what_it_takes_whatever_else_waits() {
     for held in [0, 200] {
         let (turn, examined) = examined(&mut worker).await;
         assert_eq!(turn.runs.len(), 200);
-        assert!((200..=held + 200 + 2).contains(&examined), "{examined} beside {held}");
+        assert!(
+            (200..=held + 200 + 2).contains(&examined),
+            "{examined} beside {held}"
+        );
     }
 }
 
@@ -153,7 +191,10 @@ async fn followers_of_a_blocked_key_or_of_another_workers_cost_one_window() {
     append(&*store, [event("head").key("blocked").due(at(900))], at(0)).await;
     crowd(&store, |one| one.key("blocked")).await;
     append(&*store, with_own_keys(10), at(1)).await;
-    let mut workers = [Worker::open(&store, &["h"], at(1)).await, Worker::open(&store, &["h"], at(1)).await];
+    let mut workers = [
+        Worker::open(&store, &["h"], at(1)).await,
+        Worker::open(&store, &["h"], at(1)).await,
+    ];
     for place in [1, 0, 1] {
         workers[place].turn(&[], 0, 1, at(1)).await.unwrap();
     }
@@ -170,8 +211,20 @@ async fn followers_of_a_blocked_key_or_of_another_workers_cost_one_window() {
 async fn thousands_of_blocked_keys_hide_nothing_and_the_search_ends() {
     let place = Place::new();
     let store = place.store().await;
-    append(&*store, with_own_keys(2_100).map(|one| one.due(at(900))).chain(with_own_keys(2_100)), at(0)).await;
-    append(&*store, ["a", "k1500x", "k5x", "z"].map(|key| event(key).key(key)), at(1)).await;
+    append(
+        &*store,
+        with_own_keys(2_100)
+            .map(|one| one.due(at(900)))
+            .chain(with_own_keys(2_100)),
+        at(0),
+    )
+    .await;
+    append(
+        &*store,
+        ["a", "k1500x", "k5x", "z"].map(|key| event(key).key(key)),
+        at(1),
+    )
+    .await;
     let mut worker = Worker::open(&store, &["h"], at(1)).await;
     let mut turns = vec![turn(&mut worker, &[], true).await];
     while turns.last().unwrap().more {

@@ -3,7 +3,9 @@
 
 use mongodb::bson::doc;
 use relaybus::event::{EventId, OrderingKey};
-use relaybus::store::{DeliveryQuery, DeliveryStatus, EventQuery, EventStore, PurgeRequest, Requeued, StoreTransaction};
+use relaybus::store::{
+    DeliveryQuery, DeliveryStatus, EventQuery, EventStore, PurgeRequest, Requeued, StoreTransaction,
+};
 use relaybus_stores::mongodb::MAX_EVENT_BYTES;
 
 use crate::kit::*;
@@ -13,21 +15,41 @@ async fn no_text_becomes_an_operator_or_a_field() {
     let place = Place::new();
     let store = place.store().await;
     let texts = ["$$NOW", "$k", "$ne", ".*", "a.b", r#"{"$gt":""}"#];
-    let draft = |text: &str| event(text).key(text).to(&["$h", "$$ROOT"]).payload(r#"{"$set":1.0,"a.b":{"$oid":2}}"#);
+    let draft = |text: &str| {
+        event(text)
+            .key(text)
+            .to(&["$h", "$$ROOT"])
+            .payload(r#"{"$set":1.0,"a.b":{"$oid":2}}"#)
+    };
     append(&*store, [draft(texts[0])], at(0)).await;
     append(&*store, texts.map(draft), at(0)).await;
     let mut worker = Worker::open(&store, &["$h", "$$ROOT"], at(1)).await;
     for claimed in worker.claim_all(12, at(1)).await {
-        assert_eq!(*claimed.event, draft(&claimed.event.id.to_string()).envelope);
+        assert_eq!(
+            *claimed.event,
+            draft(&claimed.event.id.to_string()).envelope
+        );
         worker.settle(&claimed.lease, buried(), at(1)).await;
     }
     for (place, text) in texts.into_iter().enumerate() {
-        let query = DeliveryQuery::all().key(OrderingKey::new(text).unwrap()).handler(handler("$$ROOT"));
-        let listed = store.list_deliveries(&query, at(2)).await.unwrap().deliveries;
+        let query = DeliveryQuery::all()
+            .key(OrderingKey::new(text).unwrap())
+            .handler(handler("$$ROOT"));
+        let listed = store
+            .list_deliveries(&query, at(2))
+            .await
+            .unwrap()
+            .deliveries;
         let ids: Vec<_> = listed.into_iter().map(|one| one.id).collect();
-        assert_eq!(store.requeue(&ids, at(2)).await.unwrap(), [Requeued::Requeued]);
+        assert_eq!(
+            store.requeue(&ids, at(2)).await.unwrap(),
+            [Requeued::Requeued]
+        );
         let behind = EventQuery::all().after(EventId::new(text).unwrap());
-        assert_eq!(store.list_events(&behind).await.unwrap().events.len(), 5 - place);
+        assert_eq!(
+            store.list_events(&behind).await.unwrap().events.len(),
+            5 - place
+        );
     }
     assert_eq!(sorted_ids(&worker.drain(at(2)).await), texts);
 }
@@ -39,35 +61,64 @@ async fn the_largest_event_runs_and_a_larger_one_is_refused_before_any_command()
     let sized = |id: &str, bytes: usize| {
         let mut draft = event(&id.repeat(1_024)).key(&id.repeat(65_536));
         // Two quotes, and `{}` for the headers.
-        draft.envelope.payload = relaybus::event::RawPayload::stored(format!("\"{}\"", "x".repeat(bytes - 4)));
+        draft.envelope.payload =
+            relaybus::event::RawPayload::stored(format!("\"{}\"", "x".repeat(bytes - 4)));
         draft
     };
     let mut tx = begin(&*store).await;
-    let refused = store.append(&mut tx, &batch([sized("a", MAX_EVENT_BYTES + 1)], at(0))).await.unwrap_err();
-    assert_eq!((refused.code(), proxy.take().len()), ("RELAYBUS_EVENT_VALIDATION", 0));
+    let refused = store
+        .append(&mut tx, &batch([sized("a", MAX_EVENT_BYTES + 1)], at(0)))
+        .await
+        .unwrap_err();
+    assert_eq!(
+        (refused.code(), proxy.take().len()),
+        ("RELAYBUS_EVENT_VALIDATION", 0)
+    );
     // Together they are more than one answer of the server.
-    append_in(&*store, &mut tx, [sized("a", MAX_EVENT_BYTES), sized("b", 1 << 20)], at(0)).await;
+    append_in(
+        &*store,
+        &mut tx,
+        [sized("a", MAX_EVENT_BYTES), sized("b", 1 << 20)],
+        at(0),
+    )
+    .await;
     tx.commit().await.unwrap();
     let done = Worker::open(&store, &["h"], at(1)).await.drain(at(1)).await;
-    assert_eq!(done.iter().map(|one| one.bytes()).collect::<Vec<_>>(), [MAX_EVENT_BYTES, 1 << 20]);
+    assert_eq!(
+        done.iter().map(|one| one.bytes()).collect::<Vec<_>>(),
+        [MAX_EVENT_BYTES, 1 << 20]
+    );
 }
 
 #[tokio::test]
 async fn ids_of_more_bytes_than_a_command_has_are_sent_in_parts() {
     let place = Place::new();
     let store = place.store().await;
-    let ids: Vec<_> = (0..9_000).map(|n| format!("h#{n:01000}").parse().unwrap()).collect();
+    let ids: Vec<_> = (0..9_000)
+        .map(|n| format!("h#{n:01000}").parse().unwrap())
+        .collect();
     append(&*store, [event(&format!("{:01000}", 8_999))], at(0)).await;
-    assert_eq!(store.requeue(&ids, at(0)).await.unwrap()[8_998..], [Requeued::Unknown, Requeued::NotDead]);
+    assert_eq!(
+        store.requeue(&ids, at(0)).await.unwrap()[8_998..],
+        [Requeued::Unknown, Requeued::NotDead]
+    );
 }
 
 /// `RELAYBUS_MONGODB_CROWD` makes them more.
 #[tokio::test]
 async fn one_transaction_has_more_keys_than_a_session_holds() {
-    let keys = std::env::var("RELAYBUS_MONGODB_CROWD").map_or(4_100, |count| count.parse().unwrap());
+    let keys =
+        std::env::var("RELAYBUS_MONGODB_CROWD").map_or(4_100, |count| count.parse().unwrap());
     let place = Place::new();
     let store = place.store().await;
-    append(&*store, fresh(keys).enumerate().map(|(n, one)| one.key(&n.to_string())), at(0)).await;
+    append(
+        &*store,
+        fresh(keys)
+            .enumerate()
+            .map(|(n, one)| one.key(&n.to_string())),
+        at(0),
+    )
+    .await;
     let mut worker = Worker::open(&store, &["h"], at(1)).await;
     worker.claim_all(4_000, at(1)).await;
     let turn = worker.turn(&[], 10, 1, at(1)).await.unwrap();
@@ -78,22 +129,52 @@ async fn one_transaction_has_more_keys_than_a_session_holds() {
 async fn an_event_that_cannot_be_read_keeps_nobody_waiting() {
     let place = Place::new();
     let store = place.store().await;
-    let events = [event("before"), event("changed"), event("deleted").to(&["i", "h"]), event("next")];
+    let events = [
+        event("before"),
+        event("changed"),
+        event("deleted").to(&["i", "h"]),
+        event("next"),
+    ];
     append(&*store, events.map(|one| one.key("k")), at(0)).await;
     let outbox = collection(&store, "relaybus_outbox");
-    outbox.update_one(doc! { "_id": "changed" }, doc! { "$set": { "p": 1 } }).await.unwrap();
+    outbox
+        .update_one(doc! { "_id": "changed" }, doc! { "$set": { "p": 1 } })
+        .await
+        .unwrap();
     outbox.delete_one(doc! { "_id": "deleted" }).await.unwrap();
-    assert_eq!(ids(&Worker::open(&store, &["h"], at(1)).await.drain(at(1)).await), ["before", "next"]);
-    let dead = store.list_deliveries(&DeliveryQuery::all().status(DeliveryStatus::Dead), at(2)).await.unwrap().deliveries;
-    assert_eq!(dead.iter().filter(|one| one.last_error.as_ref().unwrap().contains("cannot be read")).count(), 2);
+    assert_eq!(
+        ids(&Worker::open(&store, &["h"], at(1)).await.drain(at(1)).await),
+        ["before", "next"]
+    );
+    let dead = store
+        .list_deliveries(&DeliveryQuery::all().status(DeliveryStatus::Dead), at(2))
+        .await
+        .unwrap()
+        .deliveries;
+    assert_eq!(
+        dead.iter()
+            .filter(|one| one.last_error.as_ref().unwrap().contains("cannot be read"))
+            .count(),
+        2
+    );
 }
 
 #[tokio::test]
 async fn a_purge_goes_past_what_stays_in_steps_of_its_batch() {
     let place = Place::new();
-    let store = place.options().purge_batch_size(10).connect(url()).await.unwrap();
+    let store = place
+        .options()
+        .purge_batch_size(10)
+        .connect(url())
+        .await
+        .unwrap();
     store.setup().await.unwrap();
-    append(&store, fresh(25).chain(fresh(10).map(|one| one.to(&[]))), at(0)).await;
+    append(
+        &store,
+        fresh(25).chain(fresh(10).map(|one| one.to(&[]))),
+        at(0),
+    )
+    .await;
     let mut request = PurgeRequest::new(1_000);
     request.completed_before = Some(at(86_400));
     for step in [(0, true), (0, true), (5, true), (5, false)] {
@@ -106,11 +187,18 @@ async fn a_purge_goes_past_what_stays_in_steps_of_its_batch() {
 async fn events_are_stored_by_the_servers_clock_whatever_the_publishers_says() {
     let place = Place::new();
     let store = place.store().await;
-    let mut batch = batch([event("now"), event("later").due(at(-99_996_400))], at(-100_000_000));
+    let mut batch = batch(
+        [event("now"), event("later").due(at(-99_996_400))],
+        at(-100_000_000),
+    );
     batch.by_store_clock = true;
     store.append_alone(&batch).await.unwrap();
     let now = store.server_time().await.unwrap().unwrap();
-    let listed = store.list_deliveries(&DeliveryQuery::all(), now).await.unwrap().deliveries;
+    let listed = store
+        .list_deliveries(&DeliveryQuery::all(), now)
+        .await
+        .unwrap()
+        .deliveries;
     assert!(listed[0].due_at <= now && now.since(listed[0].due_at) < PATIENCE);
     assert_eq!(listed[1].due_at.since(listed[0].due_at).as_secs(), 3_600);
 }

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures_util::future::join_all;
 use mongodb::bson::doc;
 use relaybus::store::{
-    CommitError, Completed, DeliveryQuery, EventQuery, EventStore, LeaseState, PurgeRequest, SessionRequest, Settled, Settlement,
-    StoreTransaction, Turn, TurnRequest,
+    CommitError, Completed, DeliveryQuery, EventQuery, EventStore, LeaseState, PurgeRequest,
+    SessionRequest, Settled, Settlement, StoreTransaction, Turn, TurnRequest,
 };
 use relaybus::{Error, Result};
 use relaybus_servers::mongodb::Mongodb;
@@ -34,11 +34,27 @@ async fn no_fault_at_any_command_changes_the_result() {
         Fault::LostAnswer,
         Fault::Held(NOT_PRIMARY),
     ];
-    let scenes = ["publish", "publish one", "open", "claim", "complete", "settle", "handler", "hand back", "take over", "close", "operate", "purge"];
+    let scenes = [
+        "publish",
+        "publish one",
+        "open",
+        "claim",
+        "complete",
+        "settle",
+        "handler",
+        "hand back",
+        "take over",
+        "close",
+        "operate",
+        "purge",
+    ];
     let mut harmed = 0;
     for fault in faults {
         let places = scenes.map(|_| Place::at(&server.url()));
-        let all = scenes.iter().zip(&places).map(|(scene, place)| Box::pin(at_each_command(place, scene, &fault)));
+        let all = scenes
+            .iter()
+            .zip(&places)
+            .map(|(scene, place)| Box::pin(at_each_command(place, scene, &fault)));
         harmed += join_all(all).await.iter().sum::<usize>();
     }
     println!("{harmed} commands were harmed");
@@ -46,16 +62,39 @@ async fn no_fault_at_any_command_changes_the_result() {
 
 async fn at_each_command(place: &Place, name: &str, fault: &Fault) -> usize {
     let (store, proxy) = place.proxied().await;
-    let mut scene = Scene { store, proxy, fault: fault.clone(), nth: 0, seen: Arc::default() };
+    let mut scene = Scene {
+        store,
+        proxy,
+        fault: fault.clone(),
+        nth: 0,
+        seen: Arc::default(),
+    };
     loop {
         for name in ["relaybus_outbox", "relaybus_sessions"] {
-            collection(&scene.store, name).delete_many(doc! {}).await.unwrap();
+            collection(&scene.store, name)
+                .delete_many(doc! {})
+                .await
+                .unwrap();
         }
-        append(&*scene.store, [event("k1").key("k"), event("k2").key("k"), event("u").to(BOTH)], at(0)).await;
+        append(
+            &*scene.store,
+            [
+                event("k1").key("k"),
+                event("k2").key("k"),
+                event("u").to(BOTH),
+            ],
+            at(0),
+        )
+        .await;
         let (worker, expected) = scene.play(name).await;
         scene.proxy.heal();
         scene.proxy.deliver().await;
-        assert_eq!(left(worker).await, expected, "{name}: {fault:?} at command {}", scene.nth);
+        assert_eq!(
+            left(worker).await,
+            expected,
+            "{name}: {fault:?} at command {}",
+            scene.nth
+        );
         if scene.seen.swap(0, Ordering::SeqCst) <= scene.nth {
             assert!(scene.nth > 0, "{name} sends nothing");
             return scene.nth;
@@ -71,11 +110,22 @@ async fn left(mut worker: Worker<MongoStore>) -> String {
         let turn = repeated(async || worker.turn(&done, 10, 1, after_the_lease()).await).await;
         done = completions(&turn);
         seen.extend(turn.runs.into_iter().flat_map(|run| run.deliveries));
-        done.is_empty() && repeated(async || worker.store().backlog().await).await.is_empty()
+        done.is_empty()
+            && repeated(async || worker.store().backlog().await)
+                .await
+                .is_empty()
     })
     .await;
-    assert!(ids(&seen).iter().filter(|id| id.starts_with('k')).is_sorted());
-    let mut seen: Vec<_> = seen.iter().map(|one| format!("{} {} {}", one.event.id, one.lease.handler, one.attempts)).collect();
+    assert!(
+        ids(&seen)
+            .iter()
+            .filter(|id| id.starts_with('k'))
+            .is_sorted()
+    );
+    let mut seen: Vec<_> = seen
+        .iter()
+        .map(|one| format!("{} {} {}", one.event.id, one.lease.handler, one.attempts))
+        .collect();
     seen.sort();
     seen.join(", ")
 }
@@ -91,7 +141,16 @@ async fn repeated<T>(mut call: impl AsyncFnMut() -> Result<T>) -> T {
 }
 
 fn expect_passing(error: &Error) {
-    assert!(matches!(error, Error::Store { retryable: true, .. } | Error::SerializationFailure { .. }), "{error:?}");
+    assert!(
+        matches!(
+            error,
+            Error::Store {
+                retryable: true,
+                ..
+            } | Error::SerializationFailure { .. }
+        ),
+        "{error:?}"
+    );
 }
 
 struct Scene {
@@ -108,7 +167,8 @@ type Played = (Worker<MongoStore>, &'static str);
 impl Scene {
     fn arm(&self) {
         let (fault, nth, seen) = (self.fault.clone(), self.nth, Arc::clone(&self.seen));
-        self.proxy.harm(move |_, _| (seen.fetch_add(1, Ordering::SeqCst) == nth).then(|| fault.clone()));
+        self.proxy
+            .harm(move |_, _| (seen.fetch_add(1, Ordering::SeqCst) == nth).then(|| fault.clone()));
     }
 
     async fn worker(&self) -> Worker<MongoStore> {
@@ -125,11 +185,21 @@ impl Scene {
     async fn play(&self, name: &str) -> Played {
         match name {
             "publish" => {
-                let events = vec![event("k3").key("k"), event("l1").key("l"), event("k1").to(BOTH)];
+                let events = vec![
+                    event("k3").key("k"),
+                    event("l1").key("l"),
+                    event("k1").to(BOTH),
+                ];
                 let worker = self.publish(events).await;
-                (worker, "k1 h 0, k1 i 0, k2 h 0, k3 h 0, l1 h 0, u h 0, u i 0")
+                (
+                    worker,
+                    "k1 h 0, k1 i 0, k2 h 0, k3 h 0, l1 h 0, u h 0, u i 0",
+                )
             }
-            "publish one" => (self.publish(vec![event("v").fresh()]).await, "k1 h 0, k2 h 0, u h 0, u i 0, v h 0"),
+            "publish one" => (
+                self.publish(vec![event("v").fresh()]).await,
+                "k1 h 0, k2 h 0, u h 0, u i 0, v h 0",
+            ),
             "open" => self.open().await,
             "claim" => self.claim().await,
             "complete" => self.complete().await,
@@ -153,9 +223,21 @@ impl Scene {
     async fn open(&self) -> Played {
         self.arm();
         repeated(async || self.store.setup().await).await;
-        let request = || SessionRequest::new(fastrand::u64(..).to_string(), vec![handler("h")], LEASE, at(0));
+        let request = || {
+            SessionRequest::new(
+                fastrand::u64(..).to_string(),
+                vec![handler("h")],
+                LEASE,
+                at(0),
+            )
+        };
         let mut session = repeated(async || self.store.open_session(&request()).await).await;
-        repeated(async || self.store.turn(&mut session, &TurnRequest::new(at(0))).await).await;
+        repeated(async || {
+            self.store
+                .turn(&mut session, &TurnRequest::new(at(0)))
+                .await
+        })
+        .await;
         (self.worker().await, ALL)
     }
 
@@ -174,7 +256,9 @@ impl Scene {
         // The run of the key, then those without one.
         for done in completions(&turn).chunks(2) {
             let request = TurnRequest::new(at(2)).completing(done);
-            let answers = repeated(async || worker.send(&request).await).await.completed;
+            let answers = repeated(async || worker.send(&request).await)
+                .await
+                .completed;
             assert!(!answers.contains(&Settled::Lost), "{answers:?}");
         }
         (worker, "")
@@ -186,7 +270,12 @@ impl Scene {
         let mut settlements = [k1, h, i].map(|lease| Settlement::new(lease, again(at(5))));
         settlements[0].rest.push(k2);
         self.arm();
-        repeated(async || self.store.settle(worker.session(), &settlements, at(2)).await).await;
+        repeated(async || {
+            self.store
+                .settle(worker.session(), &settlements, at(2))
+                .await
+        })
+        .await;
         (worker, "k1 h 1, k2 h 0, u h 1, u i 1")
     }
 
@@ -204,11 +293,26 @@ impl Scene {
 
     async fn attempt(&self, done: &Completed) -> Result<()> {
         let mut tx = begin(&*self.store).await;
-        let appended = self.store.append(&mut tx, &batch([event("effect").key("e")], at(1))).await?;
-        assert_eq!(appended.outcomes[0].deliveries(), 1, "it runs again after its commit");
-        assert_eq!(self.store.complete_in(&mut tx, done, at(1)).await?, Settled::Applied);
+        let appended = self
+            .store
+            .append(&mut tx, &batch([event("effect").key("e")], at(1)))
+            .await?;
+        assert_eq!(
+            appended.outcomes[0].deliveries(),
+            1,
+            "it runs again after its commit"
+        );
+        assert_eq!(
+            self.store.complete_in(&mut tx, done, at(1)).await?,
+            Settled::Applied
+        );
         match tx.commit().await {
-            Err(CommitError::InDoubt(_)) if repeated(async || self.store.inspect(&done.lease).await).await == LeaseState::Gone => Ok(()),
+            Err(CommitError::InDoubt(_))
+                if repeated(async || self.store.inspect(&done.lease).await).await
+                    == LeaseState::Gone =>
+            {
+                Ok(())
+            }
             ended => Ok(ended?),
         }
     }
@@ -223,7 +327,13 @@ impl Scene {
         self.proxy.heal();
         self.proxy.deliver().await;
         let halves = doc! { "own": { "$size": 1 + 2 * 16 } };
-        assert_eq!(collection(&self.store, "relaybus_sessions").count_documents(halves).await.unwrap(), 2);
+        assert_eq!(
+            collection(&self.store, "relaybus_sessions")
+                .count_documents(halves)
+                .await
+                .unwrap(),
+            2
+        );
         let [first, second] = workers;
         first.close(at(1)).await;
         (second, ALL)
@@ -239,10 +349,20 @@ impl Scene {
 
     /// It is not repeated: what it leaves is taken over.
     async fn close(&self) -> Played {
-        let request = SessionRequest::new(fastrand::u64(..).to_string(), vec![handler("h")], LEASE, at(0));
+        let request = SessionRequest::new(
+            fastrand::u64(..).to_string(),
+            vec![handler("h")],
+            LEASE,
+            at(0),
+        );
         let session = self.store.open_session(&request).await.unwrap();
         self.arm();
-        drop(self.store.close_session(session, at(1)).await.inspect_err(expect_passing));
+        drop(
+            self.store
+                .close_session(session, at(1))
+                .await
+                .inspect_err(expect_passing),
+        );
         (self.worker().await, ALL)
     }
 
@@ -264,9 +384,26 @@ impl Scene {
         let store = &self.store;
         self.arm();
         repeated(async || store.requeue(&dead, at(2)).await).await;
-        assert_eq!(repeated(async || store.statistics(at(2)).await).await.pending, 2);
-        assert_eq!(repeated(async || store.list_deliveries(&DeliveryQuery::all(), at(2)).await).await.deliveries.len(), 2);
-        assert_eq!(repeated(async || store.list_events(&EventQuery::all()).await).await.events.len(), 3);
+        assert_eq!(
+            repeated(async || store.statistics(at(2)).await)
+                .await
+                .pending,
+            2
+        );
+        assert_eq!(
+            repeated(async || store.list_deliveries(&DeliveryQuery::all(), at(2)).await)
+                .await
+                .deliveries
+                .len(),
+            2
+        );
+        assert_eq!(
+            repeated(async || store.list_events(&EventQuery::all()).await)
+                .await
+                .events
+                .len(),
+            3
+        );
         (worker, "u h 0, u i 0")
     }
 

@@ -15,17 +15,17 @@
 
 #[path = "../shared/clones.rs"]
 mod clones;
-#[path = "../shared/crashes.rs"]
-mod crashes;
 mod contract;
 mod counters;
+#[path = "../shared/crashes.rs"]
+mod crashes;
 mod data;
 mod fail_points;
-mod setup;
-mod takeover;
-mod transactions;
-mod wakeups;
 mod kit;
 mod many_keys;
 mod proxy;
+mod setup;
+mod takeover;
+mod transactions;
 mod upgrade;
+mod wakeups;

@@ -141,7 +141,10 @@ impl Proxy {
                 name: name.clone(),
                 written: 0,
             });
-            let armed = match &fault { Some(Fault::Point(data)) => Some(self.arm(&name, data.clone()).await), _ => None };
+            let armed = match &fault {
+                Some(Fault::Point(data)) => Some(self.arm(&name, data.clone()).await),
+                _ => None,
+            };
             if let Some(Fault::Held(code)) = fault {
                 let answer = reply(&question, &doc! { "ok": 0, "code": code, "errmsg": "held" });
                 let later = TcpStream::connect(&self.shared.server).await?;
@@ -151,7 +154,7 @@ impl Proxy {
             }
             let mut answer = exchange(&mut server, &question).await?;
             drop(armed);
-self.note_written(body(&answer));
+            self.note_written(body(&answer));
             if let Some(earlier) = again.take().filter(|_| !is_in_transaction(body(&question))) {
                 exchange(&mut server, &earlier).await?;
             }
@@ -177,13 +180,14 @@ self.note_written(body(&answer));
     }
 
     /// The fail point is this command's until the guard is dropped.
-async fn arm(&self, command: &str, mut data: Document) -> tokio::sync::MutexGuard<'static, ()> {
-static POINT: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-let guard = POINT.lock().await;
+    async fn arm(&self, command: &str, mut data: Document) -> tokio::sync::MutexGuard<'static, ()> {
+        static POINT: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let guard = POINT.lock().await;
         data.extend(doc! { "failCommands": [command], "appName": &self.address });
         let point =
             doc! { "configureFailPoint": "failCommand", "mode": { "times": 1 }, "data": data };
-        self.shared.admin.run_command(point).await.unwrap(); guard
+        self.shared.admin.run_command(point).await.unwrap();
+        guard
     }
 }
 

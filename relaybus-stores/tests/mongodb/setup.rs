@@ -25,42 +25,101 @@ async fn each_wrong_option_is_named() {
         (new().database("admin"), "the server's own"),
         (new().collection_prefix("$x"), "`collection_prefix` is `$x`"),
         (new().purge_batch_size(0), "`purge_batch_size` is `0`"),
-        (new().transaction_options(transactions().write_concern(WriteConcern::nodes(0)).build()), "`w: 0`"),
-        (new().transaction_options(transactions().read_concern(ReadConcern::linearizable()).build()), "read concern"),
-        (new().transaction_options(transactions().selection_criteria(Some(secondary.into())).build()), "primary"),
+        (
+            new().transaction_options(transactions().write_concern(WriteConcern::nodes(0)).build()),
+            "`w: 0`",
+        ),
+        (
+            new().transaction_options(
+                transactions()
+                    .read_concern(ReadConcern::linearizable())
+                    .build(),
+            ),
+            "read concern",
+        ),
+        (
+            new().transaction_options(
+                transactions()
+                    .selection_criteria(Some(secondary.into()))
+                    .build(),
+            ),
+            "primary",
+        ),
     ] {
-        says(&options.connect("mongodb://localhost:1/shop").await.unwrap_err(), words);
+        says(
+            &options
+                .connect("mongodb://localhost:1/shop")
+                .await
+                .unwrap_err(),
+            words,
+        );
     }
-    says(&MongoStore::connect("mongodb://localhost:1").await.unwrap_err(), "no database");
+    says(
+        &MongoStore::connect("mongodb://localhost:1")
+            .await
+            .unwrap_err(),
+        "no database",
+    );
 }
 
 #[tokio::test]
 async fn a_password_is_in_no_message() {
-    for url in ["mongodb://app:secret/x@localhost/shop", "mongodb://app:secret", "app:secret@localhost"] {
+    for url in [
+        "mongodb://app:secret/x@localhost/shop",
+        "mongodb://app:secret",
+        "app:secret@localhost",
+    ] {
         let error = MongoStore::connect(url).await.unwrap_err();
         assert!(!format!("{error:?}").contains("secret"), "{error:?}");
     }
-    let store = MongoStore::connect("mongodb://app:secret@localhost:1/shop?serverSelectionTimeoutMS=50").await.unwrap();
+    let store =
+        MongoStore::connect("mongodb://app:secret@localhost:1/shop?serverSelectionTimeoutMS=50")
+            .await
+            .unwrap();
     let told = format!("{store:?} {:?}", store.setup().await.unwrap_err());
-    assert!(told.contains("localhost:1") && !told.contains("secret"), "{told}");
+    assert!(
+        told.contains("localhost:1") && !told.contains("secret"),
+        "{told}"
+    );
 }
 
 #[tokio::test]
 async fn a_standalone_server_is_refused_with_the_cure() {
     let server = Mongodb::standalone().unwrap();
-    let store = MongoOptions::new().database("shop").connect(server.url()).await.unwrap();
+    let store = MongoOptions::new()
+        .database("shop")
+        .connect(server.url())
+        .await
+        .unwrap();
     says(&store.setup().await.unwrap_err(), "--replSet");
-    says(&store.begin(&Default::default()).await.unwrap_err(), "rs.initiate()");
-    says(&store.append_alone(&batch(fresh(1), at(0))).await.unwrap_err(), "standalone");
+    says(
+        &store.begin(&Default::default()).await.unwrap_err(),
+        "rs.initiate()",
+    );
+    says(
+        &store
+            .append_alone(&batch(fresh(1), at(0)))
+            .await
+            .unwrap_err(),
+        "standalone",
+    );
 }
 
 #[tokio::test]
 async fn nobody_claims_without_the_index_that_keeps_sessions_apart() {
     let place = Place::new();
-    let store = place.options().collection_prefix("app_").connect(url()).await.unwrap();
+    let store = place
+        .options()
+        .collection_prefix("app_")
+        .connect(url())
+        .await
+        .unwrap();
     says(&store.verify().await.unwrap_err(), "`app_outbox`");
     store.setup().await.unwrap();
-    collection(&store, "app_sessions").drop_index("own").await.unwrap();
+    collection(&store, "app_sessions")
+        .drop_index("own")
+        .await
+        .unwrap();
     let request = SessionRequest::new("one", vec![], LEASE, at(0));
     says(&store.open_session(&request).await.unwrap_err(), "`own`");
     store.setup().await.unwrap();
@@ -76,5 +135,9 @@ async fn the_defaults_of_the_applications_client_do_not_count_and_it_stays_open(
     options.default_database = Some(place.name.clone());
     let store = MongoStore::new(mongodb::Client::with_options(options).unwrap()).unwrap();
     crate::clones::a_bus_that_stops_leaves_the_others(store.clone()).await;
-    store.db().run_command(mongodb::bson::doc! { "ping": 1 }).await.unwrap();
+    store
+        .db()
+        .run_command(mongodb::bson::doc! { "ping": 1 })
+        .await
+        .unwrap();
 }

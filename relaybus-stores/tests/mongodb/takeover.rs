@@ -17,7 +17,10 @@ async fn who_is_back_first_after_an_outage_waits_for_the_others() {
     proxy.harm_next("aggregate", Fault::Held(50));
     first.turn(&[], 1, 1, at(5)).await.unwrap_err();
     for (second, taken_over) in [(100, 0), (110, 0), (120, 1)] {
-        assert_eq!(first.turn(&[], 1, 1, at(second)).await.unwrap().taken_over, taken_over);
+        assert_eq!(
+            first.turn(&[], 1, 1, at(second)).await.unwrap().taken_over,
+            taken_over
+        );
     }
 }
 
@@ -36,7 +39,12 @@ async fn a_worker_whose_reads_fail_keeps_its_lease() {
 
 async fn open(place: &str) -> MongoStore {
     let (database, url) = place.split_once(' ').unwrap();
-    MongoOptions::new().database(database).takeover_margin(Duration::from_millis(200)).connect(url).await.unwrap()
+    MongoOptions::new()
+        .database(database)
+        .takeover_margin(Duration::from_millis(200))
+        .connect(url)
+        .await
+        .unwrap()
 }
 
 /// Not a test by itself: what a started process does.

@@ -8,8 +8,13 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use mongodb::ClientSession;
 use mongodb::bson::doc;
-use relaybus::store::{CommitError, Completed, EventStore, IsolationLevel, LeaseState, RunPart, StoreTransaction, TransactionOptions};
-use relaybus::{BoxError, Error, Event, HandlerContext, RelayBus, Result, State, consumer, handlers};
+use relaybus::store::{
+    CommitError, Completed, EventStore, IsolationLevel, LeaseState, RunPart, StoreTransaction,
+    TransactionOptions,
+};
+use relaybus::{
+    BoxError, Error, Event, HandlerContext, RelayBus, Result, State, consumer, handlers,
+};
 use relaybus_stores::mongodb::{MongoStore, MongoTransaction, driver_error};
 
 use crate::kit::*;
@@ -21,14 +26,28 @@ struct Paid {}
 
 /// All of them write one document.
 #[consumer(Paid, id = "books", transactional)]
-async fn books(_: &Paid, session: &mut ClientSession, store: State<MongoStore>, context: &HandlerContext) -> mongodb::error::Result<()> {
+async fn books(
+    _: &Paid,
+    session: &mut ClientSession,
+    store: State<MongoStore>,
+    context: &HandlerContext,
+) -> mongodb::error::Result<()> {
     let change = doc! { "$inc": { "n": 1 }, "$max": { "attempt": i64::from(context.attempt()) } };
-    collection(&store, "books").update_one(doc! {}, change).session(session).await.map(drop)
+    collection(&store, "books")
+        .update_one(doc! {}, change)
+        .session(session)
+        .await
+        .map(drop)
 }
 
 async fn bus(store: &MongoStore, budget: Duration) -> RelayBus<MongoStore> {
     store.db().create_collection("orders").await.unwrap();
-    RelayBus::builder(store.clone()).transaction_timeout(budget).provide(store.clone()).handlers(handlers![books]).build().unwrap()
+    RelayBus::builder(store.clone())
+        .transaction_timeout(budget)
+        .provide(store.clone())
+        .handlers(handlers![books])
+        .build()
+        .unwrap()
 }
 
 #[tokio::test]
@@ -43,13 +62,20 @@ async fn the_callers_session_publishes_in_a_started_transaction_only() {
         assert!(driver_error(refused).get_custom::<Error>().is_some());
         session.start_transaction().await.unwrap();
         bus.publish(&mut session, Paid {}).await.unwrap();
-        if commits { session.commit_transaction().await.unwrap() } else { session.abort_transaction().await.unwrap() }
+        if commits {
+            session.commit_transaction().await.unwrap()
+        } else {
+            session.abort_transaction().await.unwrap()
+        }
         assert_eq!(count(&store, "relaybus_outbox").await, stored);
     }
     let mut foreign = place.store().await.client().start_session().await.unwrap();
     foreign.start_transaction().await.unwrap();
     let refused = bus.publish(&mut foreign, Paid {}).await.unwrap_err();
-    assert!(refused.to_string().contains("store's own client"), "{refused}");
+    assert!(
+        refused.to_string().contains("store's own client"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]
@@ -57,28 +83,52 @@ async fn the_driver_reruns_what_gives_it_its_own_error_back() {
     let place = Place::new();
     let store = place.store().await;
     let mut rival = Some(begin(&*store).await);
-    append_in(&*store, rival.as_mut().unwrap(), [event("first").key("k")], at(0)).await;
+    append_in(
+        &*store,
+        rival.as_mut().unwrap(),
+        [event("first").key("k")],
+        at(0),
+    )
+    .await;
     let mut session = store.client().start_session().await.unwrap();
     let work = async |session: &mut ClientSession| {
-        let answer = store.append(session, &batch([event("second").key("k")], at(0))).await;
+        let answer = store
+            .append(session, &batch([event("second").key("k")], at(0)))
+            .await;
         if let Some(rival) = rival.take() {
-            assert!(matches!(answer, Err(Error::SerializationFailure { .. })), "{answer:?}");
+            assert!(
+                matches!(answer, Err(Error::SerializationFailure { .. })),
+                "{answer:?}"
+            );
             rival.commit().await.unwrap();
         }
         answer.map_err(driver_error)
     };
     session.start_transaction().and_run2(work).await.unwrap();
-    assert_eq!(ids(&Worker::open(&store, &["h"], at(1)).await.drain(at(1)).await), ["first", "second"]);
+    assert_eq!(
+        ids(&Worker::open(&store, &["h"], at(1)).await.drain(at(1)).await),
+        ["first", "second"]
+    );
 }
 
 #[tokio::test]
 async fn publishers_of_a_hot_key_wait_and_waste_no_command() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
-    let (here, there) = (bus(&store, PATIENCE).await, RelayBus::builder((*place.store().await).clone()).transaction_timeout(PATIENCE).build().unwrap());
+    let (here, there) = (
+        bus(&store, PATIENCE).await,
+        RelayBus::builder((*place.store().await).clone())
+            .transaction_timeout(PATIENCE)
+            .build()
+            .unwrap(),
+    );
     let publish = async |bus: &RelayBus<MongoStore>| {
         // Through the bare session, as handlers do.
-        bus.transaction(async |tx| -> Result<()> { bus.publish(&mut **tx, Paid {}).key("hot").await.map(drop) }).await.unwrap();
+        bus.transaction(async |tx| -> Result<()> {
+            bus.publish(&mut **tx, Paid {}).key("hot").await.map(drop)
+        })
+        .await
+        .unwrap();
     };
     proxy.take();
     join_all((0..40).map(|_| publish(&here))).await;
@@ -104,12 +154,28 @@ async fn a_conflict_behind_own_writes_runs_all_of_it_again() {
     let once = bus.transaction(work.clone()).await.unwrap_err();
     assert!(once.to_string().contains("`transaction_at`"), "{once}");
     rival.rollback().await.unwrap();
-    for ended in join_all((0..8).map(|_| bus.transaction_at(IsolationLevel::RepeatableRead, 100, work.clone()))).await {
+    for ended in join_all(
+        (0..8).map(|_| bus.transaction_at(IsolationLevel::RepeatableRead, 100, work.clone())),
+    )
+    .await
+    {
         ended.unwrap();
     }
-    assert_eq!((count(&store, "orders").await, count(&store, "relaybus_outbox").await), (8, 8));
-    let refused = bus.transaction_at(IsolationLevel::Serializable, 1, work).await.unwrap_err();
-    assert!(refused.to_string().contains("above `repeatable read`"), "{refused}");
+    assert_eq!(
+        (
+            count(&store, "orders").await,
+            count(&store, "relaybus_outbox").await
+        ),
+        (8, 8)
+    );
+    let refused = bus
+        .transaction_at(IsolationLevel::Serializable, 1, work)
+        .await
+        .unwrap_err();
+    assert!(
+        refused.to_string().contains("above `repeatable read`"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]
@@ -124,9 +190,18 @@ async fn the_body_never_runs_again_for_a_commit_in_doubt() {
         publisher.publish(tx, Paid {}).await.map(drop)
     };
     proxy.harm(|name, _| (name == "commitTransaction").then_some(Fault::Unconfirmed));
-    let error = bus.transaction_at(IsolationLevel::RepeatableRead, 5, work).await.unwrap_err();
+    let error = bus
+        .transaction_at(IsolationLevel::RepeatableRead, 5, work)
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("not known whether"), "{error}");
-    assert_eq!((runs.load(Ordering::SeqCst), count(&store, "relaybus_outbox").await), (1, 1));
+    assert_eq!(
+        (
+            runs.load(Ordering::SeqCst),
+            count(&store, "relaybus_outbox").await
+        ),
+        (1, 1)
+    );
 }
 
 #[tokio::test]
@@ -139,7 +214,12 @@ async fn a_commit_past_its_budget_is_asked_how_it_ended() {
         let mut tx = store.begin(&options).await.unwrap();
         append_in(&*store, &mut tx, fresh(1), at(0)).await;
         if is_aborted {
-            store.client().database("admin").run_command(doc! { "killSessions": [tx.id()] }).await.unwrap();
+            store
+                .client()
+                .database("admin")
+                .run_command(doc! { "killSessions": [tx.id()] })
+                .await
+                .unwrap();
         }
         proxy.harm_next("commitTransaction", Fault::Held(50));
         match tx.commit().await {
@@ -156,13 +236,21 @@ async fn handlers_that_conflict_have_their_effect_once_and_are_not_charged() {
     let store = place.store().await;
     let bus = bus(&store, PATIENCE).await;
     let sums = collection(&store, "books");
-    sums.insert_one(doc! { "_id": 0, "attempt": 0, "n": 0 }).await.unwrap();
+    sums.insert_one(doc! { "_id": 0, "attempt": 0, "n": 0 })
+        .await
+        .unwrap();
     for _ in 0..50 {
         bus.publish_detached(Paid {}).await.unwrap();
     }
     bus.start().await.unwrap();
-    until("all are handled", async || store.backlog().await.unwrap().is_empty()).await;
-    assert_eq!(sums.find_one(doc! {}).await.unwrap().unwrap(), doc! { "_id": 0, "attempt": 1_i64, "n": 50 });
+    until("all are handled", async || {
+        store.backlog().await.unwrap().is_empty()
+    })
+    .await;
+    assert_eq!(
+        sums.find_one(doc! {}).await.unwrap().unwrap(),
+        doc! { "_id": 0, "attempt": 1_i64, "n": 50 }
+    );
     bus.stop().await.unwrap();
 }
 
@@ -185,16 +273,34 @@ async fn a_transaction_that_is_not_whole_completes_and_commits_nothing() {
     let place = Place::new();
     let store = place.store().await;
     append(&*store, [event("e")], at(0)).await;
-    let lease = Worker::open(&store, &["h"], at(1)).await.claim_event("e", at(1)).await.lease;
+    let lease = Worker::open(&store, &["h"], at(1))
+        .await
+        .claim_event("e", at(1))
+        .await
+        .lease;
     let mut ended = begin(&*store).await;
     ended.abort_transaction().await.unwrap();
-    store.complete_in(&mut ended, &Completed::new(lease.clone(), RunPart::Last), at(1)).await.unwrap_err();
+    store
+        .complete_in(
+            &mut ended,
+            &Completed::new(lease.clone(), RunPart::Last),
+            at(1),
+        )
+        .await
+        .unwrap_err();
     ended.commit().await.unwrap_err();
     assert_eq!(store.inspect(&lease).await.unwrap(), LeaseState::Held);
 
     let mut torn = begin(&*store).await;
-    assert!(append_in(&*store, &mut torn, fresh(1), at(0)).now_or_never().is_none());
-    assert!(matches!(torn.commit().await, Err(CommitError::RolledBack(_))));
+    assert!(
+        append_in(&*store, &mut torn, fresh(1), at(0))
+            .now_or_never()
+            .is_none()
+    );
+    assert!(matches!(
+        torn.commit().await,
+        Err(CommitError::RolledBack(_))
+    ));
 }
 
 #[tokio::test]
@@ -203,7 +309,10 @@ async fn a_first_command_that_comes_behind_the_abort_opens_nothing() {
     let (store, proxy) = place.proxied().await;
     let mut tx = begin(&*store).await;
     proxy.harm_next("findAndModify", Fault::Held(50));
-    store.append(&mut tx, &batch(fresh(1).map(|one| one.key("k")), at(0))).await.unwrap_err();
+    store
+        .append(&mut tx, &batch(fresh(1).map(|one| one.key("k")), at(0)))
+        .await
+        .unwrap_err();
     tx.rollback().await.unwrap();
     proxy.deliver().await;
     append(&*place.store().await, [event("next").key("k")], at(0)).await;

@@ -13,11 +13,19 @@ const HISTORY_LOST: i32 = 286;
 
 async fn watch(store: &MongoStore) -> (Option<WatchGuard>, UnboundedReceiver<()>) {
     let (wake, woken) = unbounded_channel();
-    (store.watch(Arc::new(move || _ = wake.send(()))).await.unwrap(), woken)
+    (
+        store
+            .watch(Arc::new(move || _ = wake.send(())))
+            .await
+            .unwrap(),
+        woken,
+    )
 }
 
 async fn next(woken: &mut UnboundedReceiver<()>) {
-    tokio::time::timeout(PATIENCE, woken.recv()).await.expect("a wake-up");
+    tokio::time::timeout(PATIENCE, woken.recv())
+        .await
+        .expect("a wake-up");
 }
 
 #[tokio::test]
@@ -27,7 +35,12 @@ async fn a_late_commit_is_claimed_without_a_sweep() {
     let (_guard, mut woken) = watch(&store).await;
     let mut worker = Worker::open(&store, &["h"], at(50)).await;
     worker.expect_nothing(at(50)).await;
-    append(&*place.store().await, [event("a"), event("b").key("k")], at(0)).await;
+    append(
+        &*place.store().await,
+        [event("a"), event("b").key("k")],
+        at(0),
+    )
+    .await;
     next(&mut woken).await;
     let slots = [HandlerSlots::new(handler("h"), 10)];
     let request = TurnRequest::new(at(50)).claiming(ClaimRequest::new(&slots, 10, 1));
@@ -72,7 +85,11 @@ async fn without_a_stream_own_commits_wake_and_a_new_one_wakes_for_what_it_misse
 async fn a_store_that_only_polls_opens_no_stream() {
     let place = Place::new();
     let (client, proxy) = proxied_client(url()).await;
-    let store = place.options().change_streams(false).with_client(client).unwrap();
+    let store = place
+        .options()
+        .change_streams(false)
+        .with_client(client)
+        .unwrap();
     let (_guard, mut woken) = watch(&store).await;
     append(&store, fresh(1), at(0)).await;
     woken.try_recv().unwrap();

@@ -10,12 +10,12 @@ use super::clock::Hand;
 use super::evidence::Evidence;
 use super::fleet::{Counts, Fleet, Role};
 use super::verdict::{self, Figures};
-use super::{Base, LEASE, Settings, bus};
+use super::{Base, Settings, bus};
 
 const PUBLISHERS: u32 = 2;
 /// How often the parent looks at its processes.
 const LOOK: Duration = Duration::from_millis(20);
-/// Everything must be done this long after the last harm. Far more than it takes: it tells
+/// After the last harm, the backlog must shrink this often. Far more than it takes: it tells
 /// "stuck" from "slow".
 const DRAIN: Duration = Duration::from_secs(120);
 /// Bytes of the journal between two harms, some fifty runs of handlers. On a slow machine nothing
@@ -156,7 +156,7 @@ fn harm<B: Base>(
             end += began.elapsed();
             restart = Instant::now() + settings.duration / 4;
         } else {
-            act(fleet, &mut rng);
+            act::<B>(fleet, &mut rng);
         }
         if !fleet.faults.is_empty() {
             break;
@@ -165,7 +165,7 @@ fn harm<B: Base>(
     Ok(())
 }
 
-fn act(fleet: &mut Fleet, rng: &mut fastrand::Rng) {
+fn act<B: Base>(fleet: &mut Fleet, rng: &mut fastrand::Rng) {
     let (role, deed) = match rng.u32(0..100) {
         0..45 => (Role::Worker, 0),
         45..60 => (Role::Publisher, 0),
@@ -186,21 +186,21 @@ fn act(fleet: &mut Fleet, rng: &mut fastrand::Rng) {
     match deed {
         0 => fleet.kill(victim),
         // Below SQLite's own patience with a stopped process that has the write lock.
-        1 => fleet.stop(victim, LEASE + Duration::from_millis(rng.u64(200..1800))),
+        1 => fleet.stop(victim, B::LEASE + Duration::from_millis(rng.u64(200..1800))),
         _ => fleet.terminate(victim),
     }
 }
 
 /// Ends the publishers, waits until nothing is left to do, ends the workers.
 async fn drain<B: Base>(fleet: &mut Fleet, folder: &Path, seed: u64) -> Result<(), BoxError> {
-    let deadline = Instant::now() + DRAIN;
+    let (mut deadline, mut least) = (Instant::now() + DRAIN, u64::MAX);
     fleet.let_go_on(true);
     for index in fleet.running(Role::Publisher) {
         fleet.terminate(index);
     }
     let bus = observer::<B>(folder, seed).await?;
     loop {
-        tokio::time::sleep(LOOK * 5).await;
+        tokio::time::sleep(B::POLL / 2).await;
         fleet.look(Duration::ZERO)?;
         fleet.replace(Role::Worker)?;
         let (pending, processing, sessions) = unfinished(&bus, folder).await?;
@@ -211,10 +211,13 @@ async fn drain<B: Base>(fleet: &mut Fleet, folder: &Path, seed: u64) -> Result<(
         {
             break;
         }
+        if pending + processing < least {
+            (deadline, least) = (Instant::now() + DRAIN, pending + processing);
+        }
         if Instant::now() > deadline {
             let left = listed(&bus).await?;
             fleet.faults.push(format!(
-                "stuck: {pending} pending and {processing} processing deliveries, {sessions} sessions of {workers} workers after {DRAIN:?} without harm\n{left}"
+                "stuck: {pending} pending and {processing} processing deliveries, {sessions} sessions of {workers} workers after {DRAIN:?} without progress\n{left}"
             ));
             break;
         }
@@ -260,7 +263,8 @@ async fn unfinished<B: Base>(
 }
 
 async fn listed<B: Base>(bus: &RelayBus<B>) -> Result<String, BoxError> {
-    let mut query = relaybus::store::DeliveryQuery::all();
+    let mut query =
+        relaybus::store::DeliveryQuery::all().status(relaybus::store::DeliveryStatus::Pending);
     query.limit = TOLD;
     let page = bus.list_deliveries(&query).await?;
     let lines = page

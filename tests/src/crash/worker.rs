@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::handlers::World;
 use super::journal::{Journal, What};
-use super::{Base, LEASE, POLL, Process, bus, sessions_of, started};
+use super::{Base, Process, bus, sessions_of, started};
 
 /// Writes what the handlers cannot see into the journal.
 struct Reporter {
@@ -77,8 +77,8 @@ pub(super) async fn work<B: Base>(me: &Process) -> Result<(), BoxError> {
         .completion_window(window)
         .completion_batch(chance.usize(1..200))
         .shutdown_timeout("8s")
-        .lease(LEASE)
-        .poll_interval(POLL);
+        .lease(B::LEASE)
+        .poll_interval(B::POLL);
     let bus = started(async || {
         let bus = bus::<B>(&me.folder, me.seed)
             .await?

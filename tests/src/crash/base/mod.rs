@@ -55,6 +55,10 @@ pub trait Base: EventStore + Sized {
     /// How long after the end of a process its deliveries are started elsewhere at the latest, if
     /// nobody else is harmed meanwhile; `None` where it is not judged.
     const LONGEST_TAKEOVER: Option<Duration>;
+    /// Length of a worker's lease.
+    const LEASE: Duration = super::LEASE;
+    /// Poll interval of a worker.
+    const POLL: Duration = super::POLL;
     /// Whether a transaction that meets another fails and is run again, where it would wait in
     /// other databases.
     const CONFLICTS: bool = false;

@@ -10,13 +10,13 @@ use relaybus::{BoxError, bus::RelayBusBuilder, handlers};
 use relaybus_servers::mongodb::Mongodb;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 
-use super::super::{LEASE, Settings, handlers};
+use super::super::{Settings, handlers};
 use super::{ADDRESS, Base, Tables, address};
 
 const DATABASE: &str = "crash";
 /// The server does not end the transaction of a client that died, until it is this old. With the
 /// default of a minute, the first kills would block the hot keys for the rest of the run.
-const LIFETIME: &str = "--setParameter=transactionLifetimeLimitSeconds=2";
+const LIFETIME: &str = "--setParameter=transactionLifetimeLimitSeconds=3";
 /// The server puts its own time in the place of this one: a number that rises with each write.
 const NEXT_NUMBER: Timestamp = Timestamp {
     time: 0,
@@ -38,7 +38,7 @@ impl Server {
             return self.set.restart(0);
         }
         self.set.process(0).freeze()?;
-        std::thread::sleep(LEASE + Duration::from_millis(rng.u64(..1000)));
+        std::thread::sleep(MongoStore::LEASE + Duration::from_millis(rng.u64(..1000)));
         self.set.process(0).thaw()
     }
 
@@ -97,6 +97,9 @@ impl Base for MongoStore {
     type Connection = ClientSession;
     type Server = Server;
     const LONGEST_TAKEOVER: Option<Duration> = None;
+    // A command has a third of the lease, and up to three servers share the machine.
+    const LEASE: Duration = Duration::from_secs(4);
+    const POLL: Duration = Duration::from_secs(1);
     const CONFLICTS: bool = true;
 
     async fn create(folder: &Path, settings: &Settings) -> Result<Server, BoxError> {
