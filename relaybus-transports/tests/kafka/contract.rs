@@ -19,7 +19,8 @@ relaybus_testing::transport_contract! {
 
 struct Factory {
     groups: String,
-    /// The broker of the case that stops it.
+    /// The broker of the case that takes it away. It is only cut off: on a busy machine a restart would
+    /// use up the time of a case. `outages.rs` kills one.
     own: Mutex<Option<Kafka>>,
 }
 
@@ -27,7 +28,7 @@ impl Factory {
     fn cluster(&self) -> Cluster {
         let own = self.own.lock().unwrap();
         own.as_ref()
-            .map_or_else(Cluster::shared, |kafka| Cluster(kafka.brokers()))
+            .map_or_else(Cluster::shared, |kafka| Cluster(kafka.proxied_brokers()))
     }
 }
 
@@ -63,17 +64,11 @@ impl TransportFactory for Factory {
     }
 
     async fn stop_broker(&self) {
-        self.own.lock().unwrap().as_mut().unwrap().process().kill();
+        self.own.lock().unwrap().as_ref().unwrap().proxy().refuse();
     }
 
     async fn start_broker(&self) {
-        self.own
-            .lock()
-            .unwrap()
-            .as_mut()
-            .unwrap()
-            .restart()
-            .unwrap();
+        self.own.lock().unwrap().as_ref().unwrap().proxy().resume();
     }
 
     fn patience(&self) -> Duration {
