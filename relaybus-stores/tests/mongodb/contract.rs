@@ -58,22 +58,17 @@ impl StoreFactory for Factory {
     }
 }
 
-store_contract! {
-    mod plain;
-    factory = Factory::default();
+/// Each pass takes a minute, so a run has two of the four. `RELAYBUS_MONGODB_SWAP=1` gives the others.
+fn is_swapped() -> bool {
+    relaybus_servers::variable("RELAYBUS_MONGODB_SWAP").is_some()
 }
 
 store_contract! {
-    mod with_history;
-    factory = Factory { history: true, ..Factory::default() };
+    mod direct;
+    factory = Factory { history: is_swapped(), ..Factory::default() };
 }
 
 store_contract! {
     mod with_faults;
-    factory = Factory { faults: true, ..Factory::default() };
-}
-
-store_contract! {
-    mod with_history_and_faults;
-    factory = Factory { history: true, faults: true, ..Factory::default() };
+    factory = Factory { history: !is_swapped(), faults: true, ..Factory::default() };
 }

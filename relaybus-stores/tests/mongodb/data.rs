@@ -25,10 +25,7 @@ async fn no_text_becomes_an_operator_or_a_field() {
     append(&*store, texts.map(draft), at(0)).await;
     let mut worker = Worker::open(&store, &["$h", "$$ROOT"], at(1)).await;
     for claimed in worker.claim_all(12, at(1)).await {
-        assert_eq!(
-            *claimed.event,
-            draft(&claimed.event.id.to_string()).envelope
-        );
+        assert_eq!(*claimed.event, draft(claimed.event.id.as_str()).envelope);
         worker.settle(&claimed.lease, buried(), at(1)).await;
     }
     for (place, text) in texts.into_iter().enumerate() {

@@ -231,9 +231,17 @@ async fn a_commit_past_its_budget_is_asked_how_it_ended() {
 }
 
 #[tokio::test]
-async fn handlers_that_conflict_have_their_effect_once_and_are_not_charged() {
+async fn handlers_that_conflict_or_lose_their_connection_count_once_and_are_not_charged() {
     let place = Place::new();
-    let store = place.store().await;
+    let (store, proxy) = place.proxied().await;
+    let mut faults = vec![Fault::LostAnswer; 3];
+    proxy.harm(move |_, command| {
+        command
+            .get_str("update")
+            .ok()
+            .filter(|name| *name == "books")
+            .and_then(|_| faults.pop())
+    });
     let bus = bus(&store, PATIENCE).await;
     let sums = collection(&store, "books");
     sums.insert_one(doc! { "_id": 0, "attempt": 0, "n": 0 })
@@ -259,7 +267,11 @@ async fn a_detached_publish_does_not_wait_for_the_transaction_around_it() {
     let place = Place::new();
     let bus = bus(&*place.store().await, PATIENCE).await;
     bus.transaction(async |tx| -> Result<()> {
-        bus.publish(tx, Paid {}).key("k").await?;
+        bus.publish(tx, Paid {}).key("k").id("another").await?;
+        bus.publish_detached(Paid {})
+            .id("another")
+            .await
+            .unwrap_err();
         let refused = bus.publish_detached(Paid {}).key("k").await.unwrap_err();
         assert_eq!(refused.code(), "RELAYBUS_TRANSACTION_REQUIRED");
         bus.publish_detached(Paid {}).key("another").await.map(drop)

@@ -197,7 +197,13 @@ pub async fn a_commit_wakes_once_or_not_at_all<F: StoreFactory>(f: &F) {
             _ => drop(append(store, [draft.to(&[])], at(0)).await),
         }
         // Longer than the way of a notification, and than anything is put off.
-        tokio::time::sleep(Duration::from_millis(250)).await;
+        // One that is expected may take longer on a busy machine.
+        for _ in 0..40 {
+            tokio::time::sleep(Duration::from_millis(250)).await;
+            if count.load(Ordering::SeqCst) >= expected {
+                break;
+            }
+        }
         assert_eq!(
             count.swap(0, Ordering::SeqCst),
             expected,

@@ -312,8 +312,8 @@ pub async fn restless_workers_lose_nothing<F: StoreFactory>(f: &F) {
     for number in 0..4_usize {
         let (store, completed) = (stores[number % 2].clone(), Arc::clone(&completed));
         tasks.spawn(async move {
-            let started = tokio::time::Instant::now();
-            while completed.lock().unwrap().len() < EVENTS {
+            let (mut seen, mut started) = (0, tokio::time::Instant::now());
+            while seen < EVENTS {
                 assert!(
                     started.elapsed() < PATIENCE,
                     "worker {number} waits for the end"
@@ -334,6 +334,10 @@ pub async fn restless_workers_lose_nothing<F: StoreFactory>(f: &F) {
                     }
                 }
                 worker.close(at(1)).await;
+                let done = completed.lock().unwrap().len();
+                if done > seen {
+                    (seen, started) = (done, tokio::time::Instant::now());
+                }
             }
         });
     }

@@ -196,6 +196,7 @@ async fn a_serialization_failure_reruns_all_of_it() {
             Ok(run)
         }
     };
+    let began = tokio::time::Instant::now();
     assert_eq!(
         bus.transaction_at(IsolationLevel::Serializable, 3, work.clone())
             .await
@@ -203,6 +204,7 @@ async fn a_serialization_failure_reruns_all_of_it() {
         3
     );
     assert_eq!(stored(&bus).await, 1, "the runs that failed left nothing");
+    assert!((2..=17).contains(&began.elapsed().as_millis()), "pauses");
     assert!(
         store
             .begun()

@@ -136,14 +136,17 @@ impl Inner {
         batch: &AppendBatch,
     ) -> Result<()> {
         let keys = batch.events.iter().filter_map(NewEvent::order_key);
-        let keys: BTreeSet<u64> = keys.map(|key| stable_hash(key.as_str())).collect();
+        let mut keys: BTreeSet<u64> = keys.map(|key| stable_hash(key.as_str())).collect();
+        // Two that store one id conflict as well. Its line is not that of a key with the same text.
+        let given = batch.events.iter().filter(|event| !event.fresh_id);
+        keys.extend(given.map(|event| !stable_hash(event.envelope.id.as_str())));
         let mut may_wait = session.operation_time().is_none();
         for key in keys {
             let place = match self.key_lines.holder(key) {
                 Some(holder) if holder == own.name => continue,
                 Some(holder) if holder.is_around() => {
                     return Err(Error::TransactionRequired {
-                        message: "this call is made inside a transaction that has published to the same key, and would wait for it: publish through that transaction".to_owned(),
+                        message: "this call is made inside a transaction that has published the same key or id, and would wait for it: publish through that transaction".to_owned(),
                     });
                 }
                 _ if may_wait => within(
