@@ -23,6 +23,8 @@ page!(RabbitMq, include_str!("../../docs/transports/rabbitmq.md"));
 #[cfg(feature = "brokers")]
 page!(Kafka, include_str!("../../docs/transports/kafka.md"));
 page!(Inside, include_str!("../../docs/inside.md"));
+#[cfg(feature = "mongodb")]
+page!(Mongodb, include_str!("../../docs/stores/mongodb.md"));
 page!(Sqlite, include_str!("../../docs/stores/sqlite.md"));
 #[cfg(feature = "postgres")]
 page!(Postgres, include_str!("../../docs/stores/postgres.md"));

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::join_all;
 use mongodb::bson::doc;
+use relaybus::Result;
 use relaybus::store::{
     CommitError, Completed, DeliveryQuery, EventQuery, EventStore, LeaseState, PurgeRequest,
     SessionRequest, Settled, Settlement, StoreTransaction, Turn, TurnRequest,
 };
-use relaybus::{Error, Result};
 use relaybus_servers::mongodb::Mongodb;
 use relaybus_stores::MongoStore;
 
@@ -128,29 +128,6 @@ async fn left(mut worker: Worker<MongoStore>) -> String {
         .collect();
     seen.sort();
     seen.join(", ")
-}
-
-async fn repeated<T>(mut call: impl AsyncFnMut() -> Result<T>) -> T {
-    let mut value = None;
-    until("the call succeeds", async || {
-        value = call().await.inspect_err(expect_passing).ok();
-        value.is_some()
-    })
-    .await;
-    value.unwrap()
-}
-
-fn expect_passing(error: &Error) {
-    assert!(
-        matches!(
-            error,
-            Error::Store {
-                retryable: true,
-                ..
-            } | Error::SerializationFailure { .. }
-        ),
-        "{error:?}"
-    );
 }
 
 struct Scene {

@@ -7,9 +7,13 @@ use mongodb::bson::{Document, doc};
 use mongodb::options::{ClientOptions, ServerAddress};
 use mongodb::{Client, Collection};
 use relaybus::store::{Completed, EventStore, RunPart, Turn};
+use relaybus::{Error, Result};
 use relaybus_servers::{mongodb::SERVICE, variable};
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
-pub use relaybus_testing::store_suite::kit::*;
+pub use relaybus_testing::store_suite::kit::{
+    Draft, LEASE, Worker, after_the_lease, again, append, append_in, at, batch, begin, buried,
+    event, handler, ids, sorted_ids,
+};
 
 use crate::proxy::Proxy;
 
@@ -146,4 +150,28 @@ pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
         // sleep: a server gives no signal
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+}
+
+/// Repeats a call that fails for a reason that passes.
+pub async fn repeated<T>(mut call: impl AsyncFnMut() -> Result<T>) -> T {
+    let mut value = None;
+    until("the call succeeds", async || {
+        value = call().await.inspect_err(expect_passing).ok();
+        value.is_some()
+    })
+    .await;
+    value.unwrap()
+}
+
+pub fn expect_passing(error: &Error) {
+    assert!(
+        matches!(
+            error,
+            Error::Store {
+                retryable: true,
+                ..
+            } | Error::SerializationFailure { .. }
+        ),
+        "{error:?}"
+    );
 }
