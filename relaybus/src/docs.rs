@@ -12,7 +12,7 @@ macro_rules! page {
         #[doc = "[guarantees]: crate::docs::guarantees\n[catalogs]: crate::docs::catalogs"]
         #[doc = "[rabbitmq]: crate::docs::rabbitmq"]
         #[doc = "[kafka]: crate::docs::kafka"]
-        #[doc = "[mongodb]: crate::docs::mongodb"]
+        #[doc = "[mongodb]: crate::docs::mongodb\n[mongodb-upgrade]: crate::docs::mongodb_upgrade"]
         #[doc = "[brokers]: crate::docs::brokers\n[inside]: crate::docs::inside"]
         #[doc = "[sqlite]: crate::docs::sqlite\n[postgres]: crate::docs::postgres\n"]
         #[doc = $text]
@@ -29,6 +29,10 @@ page!(options, include_str!("../docs/options.md"));
 page!(sqlite, include_str!("../docs/stores/sqlite.md"));
 page!(postgres, include_str!("../docs/stores/postgres.md"));
 page!(mongodb, include_str!("../docs/stores/mongodb.md"));
+page!(
+    mongodb_upgrade,
+    include_str!("../docs/stores/mongodb-upgrade.md")
+);
 page!(guarantees, include_str!("../docs/guarantees.md"));
 page!(catalogs, include_str!("../docs/catalogs.md"));
 page!(brokers, include_str!("../docs/brokers.md"));

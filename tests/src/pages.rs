@@ -25,6 +25,10 @@ page!(Kafka, include_str!("../../docs/transports/kafka.md"));
 page!(Inside, include_str!("../../docs/inside.md"));
 #[cfg(feature = "mongodb")]
 page!(Mongodb, include_str!("../../docs/stores/mongodb.md"));
+page!(
+    MongodbUpgrade,
+    include_str!("../../docs/stores/mongodb-upgrade.md")
+);
 page!(Sqlite, include_str!("../../docs/stores/sqlite.md"));
 #[cfg(feature = "postgres")]
 page!(Postgres, include_str!("../../docs/stores/postgres.md"));

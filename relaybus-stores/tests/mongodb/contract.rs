@@ -58,7 +58,7 @@ impl StoreFactory for Factory {
     }
 }
 
-/// Each pass takes a minute, so a run has two of the four. `RELAYBUS_MONGODB_SWAP=1` gives the others.
+/// A pass is long, so a run has two of the four. `RELAYBUS_MONGODB_SWAP=1` gives the others.
 fn is_swapped() -> bool {
     relaybus_servers::variable("RELAYBUS_MONGODB_SWAP").is_some()
 }
