@@ -38,12 +38,12 @@ fn workers_on_one_database_three_of_them_killed() {
 #[tokio::test]
 async fn killed_three_times_in_its_work_it_goes_on_where_it_was() {
     let (folder, server) = (Folder::new("mongodb-killed"), server());
-    let arguments = ["--times", "4", "--store", &server.url()];
+    let arguments = ["--times", "2", "--store", &server.url()];
     let client = ::mongodb::Client::with_uri_str(server.url()).await.unwrap();
     let webhooks = client
         .database("quickstart")
         .collection::<Document>("webhooks");
-    for imported in [40, 80, 120] {
+    for imported in [30, 60, 90] {
         let mut run = folder
             .quickstart(&arguments)
             .stdout(Stdio::null())
@@ -57,5 +57,5 @@ async fn killed_three_times_in_its_work_it_goes_on_where_it_was() {
         run.kill().unwrap();
         run.wait().unwrap();
     }
-    assert_figures(&folder.good(&arguments), 4);
+    assert_figures(&folder.good(&arguments), 2);
 }

@@ -14,7 +14,8 @@ use crate::tools;
 
 /// The variable that asks for another version of conda-forge's.
 pub const VERSION_VARIABLE: &str = "RELAYBUS_TEST_MONGODB_VERSION";
-const VERSION: &str = "8.0.23";
+/// conda-forge's 8.0.23 is a debug build: too slow for every run, and useless for a benchmark.
+const VERSION: &str = "7.0.34";
 const SET: &str = "rs0";
 const WRITABLE: &str = "isWritablePrimary";
 
