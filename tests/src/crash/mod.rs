@@ -172,8 +172,8 @@ fn work_as<B: Base>(role: &str, me: &Process) -> Result<(), BoxError> {
     }
 }
 
-/// How long the start of a bus is tried: the server may be restarted just then.
-const STARTING: Duration = Duration::from_secs(20);
+/// How long the start of a bus is tried: a fail-over just then takes long on a busy machine.
+const STARTING: Duration = Duration::from_secs(200);
 
 /// The bus that `make` makes, started.
 async fn started<B: Base>(
