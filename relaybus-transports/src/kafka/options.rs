@@ -212,6 +212,9 @@ impl KafkaOptions {
     /// Sends events and dead letters through a producer of the application, which must have
     /// `enable.idempotence=true`. The transport never flushes, purges or replaces it, and so sends the
     /// events of a key one by one.
+    ///
+    /// It cannot send a record in a batch of its own either. So one that the broker finds invalid is
+    /// retried and holds up its key, unless the route has a limit of attempts.
     pub fn producer<C: ClientContext + 'static>(mut self, producer: FutureProducer<C>) -> Self {
         self.producer = Some(Arc::new(Producer::lent(producer)));
         self
