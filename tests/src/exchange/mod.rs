@@ -1,7 +1,7 @@
 //! Two services exchange events through a real broker, while it and they are harmed.
 //!
-//! `payments` (PostgreSQL) sends numbered requests. `ledger` (SQLite) notes each and answers it, and
-//! `payments` notes the answer. Each service is two processes. In the end both must have noted every number
+//! `payments` (PostgreSQL) and `ledger` (SQLite) send each other numbered events, and a transactional
+//! handler notes what comes. Each service is two processes. In the end both must have noted every number
 //! once, in the order of its key and with its trace, but for those that are too large for the broker: these
 //! are the only dead letters anywhere.
 //!

@@ -1,6 +1,9 @@
-//! What is sent. Everything about an event follows from its number.
+//! What is sent, the same in both directions. Everything about an event follows from its number.
 
-use relaybus::Event;
+use std::ops::Range;
+
+use relaybus::trace::TRACEPARENT;
+use relaybus::{Event, EventBatch, RelayBus, Result};
 use serde::{Deserialize, Serialize};
 
 /// The names of the services, which are also their groups and the destinations that they receive from.
@@ -9,35 +12,69 @@ pub(super) const LEDGER: &str = "ledger";
 /// The bytes that the broker takes. No transport is told.
 pub(super) const SIZE_LIMIT: usize = 100_000;
 /// The span that an event is published in, and the one that its route sends it in.
-pub(super) const PUBLISH_SPAN: &str = "00000000000000aa";
+const PUBLISH_SPAN: &str = "00000000000000aa";
 pub(super) const SEND_SPAN: &str = "00000000000000bb";
+const EVENTS_A_TRACE: i64 = 50;
 
+/// What `payments` sends.
 #[derive(Event, Serialize, Deserialize)]
-#[event("exchange.requested.v1", key = key)]
-pub(super) struct Requested {
-    pub(super) key: String,
+#[event("exchange.paid.v1", key = key)]
+pub(super) struct Paid {
+    key: String,
     pub(super) number: i64,
     padding: String,
 }
 
+/// What `ledger` sends.
 #[derive(Event, Serialize, Deserialize)]
 #[event("exchange.booked.v1", key = key)]
 pub(super) struct Booked {
-    pub(super) key: String,
+    key: String,
     pub(super) number: i64,
+    padding: String,
 }
 
-pub(super) fn request(number: i64) -> Requested {
-    let size = if is_too_large(number) {
-        SIZE_LIMIT * 3 / 2
-    } else {
-        100
-    };
-    Requested {
+pub(super) fn paid(number: i64) -> Paid {
+    Paid {
         key: key(number),
         number,
-        padding: "x".repeat(size),
+        padding: padding(number),
     }
+}
+
+pub(super) fn booked(number: i64) -> Booked {
+    Booked {
+        key: key(number),
+        number,
+        padding: padding(number),
+    }
+}
+
+/// An event that is too large has its number as its id, by which its dead letter is known.
+pub(super) async fn publish<E: Event>(
+    bus: &RelayBus,
+    numbers: Range<i64>,
+    event: fn(i64) -> E,
+) -> Result {
+    let sort = |number: &i64| (number / EVENTS_A_TRACE, is_too_large(*number));
+    for stretch in Vec::from_iter(numbers).chunk_by(|one, next| sort(one) == sort(next)) {
+        let first = stretch[0];
+        if is_too_large(first) {
+            bus.publish_detached(event(first))
+                .id(first.to_string())
+                .await?;
+        } else {
+            let batch = stretch
+                .iter()
+                .copied()
+                .map(event)
+                .fold(EventBatch::new(), EventBatch::with);
+            bus.publish_all_detached(batch)
+                .header(TRACEPARENT, traceparent(first, PUBLISH_SPAN))
+                .await?;
+        }
+    }
+    Ok(())
 }
 
 /// Half of the events have one of five keys.
@@ -52,6 +89,14 @@ pub(super) fn is_too_large(number: i64) -> bool {
     number % 331 == 100
 }
 
+fn padding(number: i64) -> String {
+    "x".repeat(if is_too_large(number) {
+        SIZE_LIMIT * 3 / 2
+    } else {
+        100
+    })
+}
+
 pub(super) fn traceparent(number: i64, span: &str) -> String {
-    format!("00-{:032x}-{span}-01", number + 1)
+    format!("00-{:032x}-{span}-01", number / EVENTS_A_TRACE + 1)
 }

@@ -6,16 +6,15 @@ use std::time::{Duration, Instant};
 
 use relaybus::RelayBus;
 use relaybus::store::{DeliveryQuery, DeliveryStatus, EventStore};
-use relaybus::trace::TRACEPARENT;
 use relaybus_servers::{Folder, Process, postgres, variable};
 use relaybus_stores::{PostgresStore, SqliteStore};
 
 use super::broker::{Broker, Result};
-use super::plan::{LEDGER, PAYMENTS, PUBLISH_SPAN, is_too_large, request, traceparent};
+use super::plan::{LEDGER, PAYMENTS, booked, is_too_large, paid, publish};
 use super::service::{REPEATED, Site};
 use super::verdict::{Note, faults};
 
-const DEFAULT_EVENTS: i64 = 2000;
+const DEFAULT_EVENTS: i64 = 1500;
 const EVENTS_A_ROUND: i64 = 25_000;
 /// How long nothing may be handled, on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(150);
@@ -65,7 +64,7 @@ pub async fn run<B: Broker>(program: &Path) -> Result<String> {
     };
     let mut run = Run::start(program, site, broker).await?;
     let harms = ROUND.repeat((events / EVENTS_A_ROUND).max(1).try_into()?);
-    // Two portions a harm, and each request has an answer.
+    // Two portions a harm, in both directions.
     let portion = events / (4 * i64::try_from(harms.len())?) + 10;
     let began = Instant::now();
     for harm in harms {
@@ -74,7 +73,7 @@ pub async fn run<B: Broker>(program: &Path) -> Result<String> {
         run.until_noted(LEDGER, before + 2).await?;
         println!("{} {:.0?}: {harm:?}", B::NAME, began.elapsed());
         run.suffer(harm, portion).await?;
-        run.until_noted(PAYMENTS, run.published).await?;
+        run.until_all_are_noted().await?;
     }
     run.judge().await
 }
@@ -121,17 +120,12 @@ impl<B: Broker> Run<B> {
     }
 
     async fn publish(&mut self, count: i64) -> Result {
-        let mut tx = self.payments.begin().await?;
-        for number in self.published..self.published + count {
-            let publish = self
-                .payments
-                .publish(tx.store_transaction(), request(number))
-                .id(number.to_string());
-            publish
-                .header(TRACEPARENT, traceparent(number, PUBLISH_SPAN))
-                .await?;
-        }
-        tx.commit().await?;
+        let numbers = self.published..self.published + count;
+        let (payments, ledger) = (self.payments.any(), self.ledger.any());
+        tokio::try_join!(
+            publish(&payments, numbers.clone(), paid),
+            publish(&ledger, numbers, booked)
+        )?;
         self.published += count;
         Ok(())
     }
@@ -191,14 +185,15 @@ impl<B: Broker> Run<B> {
         Err(self.failure("no member has stored a message").await?.into())
     }
 
-    /// Waits until the service has as many notes as the first `requests` give.
-    async fn until_noted(&self, service: &str, requests: i64) -> Result {
+    async fn until_all_are_noted(&self) -> Result {
+        self.until_noted(LEDGER, self.published).await?;
+        self.until_noted(PAYMENTS, self.published).await
+    }
+
+    /// Waits until the service has as many notes as the first `events` give.
+    async fn until_noted(&self, service: &str, events: i64) -> Result {
         const COUNT: &str = "SELECT count(*) FROM noted";
-        let wanted = i64::try_from(
-            (0..requests)
-                .filter(|number| !is_too_large(*number))
-                .count(),
-        )?;
+        let wanted = i64::try_from((0..events).filter(|number| !is_too_large(*number)).count())?;
         let (mut last, mut changed) = (0, Instant::now());
         while changed.elapsed() < PATIENCE {
             let noted: i64 = if service == PAYMENTS {
@@ -215,7 +210,10 @@ impl<B: Broker> Run<B> {
             } else if noted > last {
                 (last, changed) = (noted, Instant::now());
             }
-            pause(Duration::from_millis(30)).await;
+            pause(Duration::from_millis(
+                (wanted - noted).clamp(20, 500).unsigned_abs(),
+            ))
+            .await;
         }
         Err(self
             .failure(&format!("{service} stays at {last} of {wanted}"))
@@ -226,7 +224,7 @@ impl<B: Broker> Run<B> {
     async fn judge(&mut self) -> Result<String> {
         // What is repeated stands before these in its queue or partition: it has arrived when they have.
         self.publish(200).await?;
-        self.until_noted(PAYMENTS, self.published).await?;
+        self.until_all_are_noted().await?;
         let began = Instant::now();
         while self.unfinished().await? > 0 {
             if began.elapsed() > PATIENCE {
@@ -244,11 +242,11 @@ impl<B: Broker> Run<B> {
             let what = format!("{repeated} messages were repeated; all members run: {all_run}");
             return Err(self.failure(&what).await?.into());
         }
-        let dead = i64::try_from(dead_letters(&self.payments.any()).await?.len())?;
+        let dead = 2 * i64::try_from(dead_letters(&self.payments.any()).await?.len())?;
         Ok(format!(
             "{}: {} events crossed, {repeated} repetitions were dropped, {dead} too large are dead letters; lost 0, handled twice 0, out of order 0",
             B::NAME,
-            2 * (self.published - dead)
+            2 * self.published - dead
         ))
     }
 
@@ -262,18 +260,18 @@ impl<B: Broker> Run<B> {
 
     async fn faults(&self) -> Result<Vec<String>> {
         const NOTES: &str = "SELECT number, trace FROM noted ORDER BY place";
-        let answers: Vec<Note> = sqlx::query_as(NOTES)
+        let of_payments: Vec<Note> = sqlx::query_as(NOTES)
             .fetch_all(self.payments.store().pool())
             .await?;
-        let requests = sqlx::query_as(NOTES)
+        let of_ledger = sqlx::query_as(NOTES)
             .fetch_all(&mut *self.ledger.store().reader().await?)
             .await?;
         let too_large = (0..self.published).filter(|number| is_too_large(*number));
-        let too_large = too_large.map(|number| number.to_string()).collect();
+        let planned: BTreeSet<_> = too_large.map(|number| number.to_string()).collect();
         let mut all = Vec::new();
-        for (service, bus, notes, planned) in [
-            (LEDGER, self.ledger.any(), requests, BTreeSet::new()),
-            (PAYMENTS, self.payments.any(), answers, too_large),
+        for (service, bus, notes) in [
+            (LEDGER, self.ledger.any(), of_ledger),
+            (PAYMENTS, self.payments.any(), of_payments),
         ] {
             let mut found = faults(&notes, self.published);
             found.truncate(10);

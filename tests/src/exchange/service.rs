@@ -13,16 +13,14 @@ use relaybus::retry::RetryOverrides;
 use relaybus::store::EventStore;
 use relaybus::trace::{TRACEPARENT, TraceContext, TraceSpan, Tracer, trace_context_of};
 use relaybus::transport::ReceiveOutcome;
-use relaybus::{
-    DispatcherOptions, Envelope, Error, Event, RelayBus, Route, State, consumer, handlers,
-};
+use relaybus::{DispatcherOptions, Envelope, Error, Event, RelayBus, Route, consumer, handlers};
 use relaybus_stores::{PostgresStore, SqliteStore};
 use rustix::process::{Signal, getpid, kill_process};
 use sqlx::{PgConnection, SqliteConnection};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::broker::{Broker, Result};
-use super::plan::{Booked, LEDGER, PAYMENTS, PUBLISH_SPAN, Requested, SEND_SPAN, traceparent};
+use super::plan::{Booked, LEDGER, PAYMENTS, Paid, SEND_SPAN};
 
 /// What a process prints for each message that its inbox knew already.
 pub(super) const REPEATED: &str = "repeated";
@@ -86,14 +84,20 @@ impl Site {
 
     pub(super) fn payments<B: Broker>(&self) -> Result<RelayBus<PostgresStore>> {
         let store = PostgresStore::builder(&self.postgres).build()?;
-        let builder = self.builder::<B, Requested, _>(store, PAYMENTS, LEDGER)?;
-        Ok(builder.handlers(handlers![settle]).build()?)
+        let builder = self.builder::<B, Paid, _>(store, PAYMENTS, LEDGER)?;
+        Ok(builder
+            .handlers(handlers![settle])
+            .leave_out(["ledger.book"])
+            .build()?)
     }
 
     pub(super) async fn ledger<B: Broker>(&self) -> Result<RelayBus<SqliteStore>> {
         let store = SqliteStore::open(self.folder.join("ledger.db")).await?;
         let builder = self.builder::<B, Booked, _>(store, LEDGER, PAYMENTS)?;
-        Ok(builder.handlers(handlers![book]).build()?)
+        Ok(builder
+            .handlers(handlers![book])
+            .leave_out(["payments.settle"])
+            .build()?)
     }
 
     fn builder<B: Broker, Sent: Event, S: EventStore>(
@@ -123,21 +127,12 @@ impl Site {
     }
 }
 
-#[consumer(Requested, id = "ledger.book", transactional)]
-async fn book(
-    event: Envelope<Requested>,
-    tx: &mut SqliteConnection,
-    bus: State<RelayBus<SqliteStore>>,
-) -> Result {
-    let Requested { key, number, .. } = event.payload;
+#[consumer(Paid, id = "ledger.book", transactional)]
+async fn book(event: Envelope<Paid>, tx: &mut SqliteConnection) -> Result {
     sqlx::query(NOTE)
-        .bind(number)
+        .bind(event.payload.number)
         .bind(event.headers.get(TRACEPARENT))
-        .execute(&mut *tx)
-        .await?;
-    let answer = bus.publish(tx, Booked { key, number });
-    answer
-        .header(TRACEPARENT, traceparent(number, PUBLISH_SPAN))
+        .execute(tx)
         .await?;
     Ok(())
 }

@@ -7,8 +7,8 @@ use super::plan::{SEND_SPAN, is_too_large, key, traceparent};
 /// A number, and the trace context that came with it.
 pub(super) type Note = (i64, Option<String>);
 
-/// What is wrong with these notes, in the order of their making, after so many requests.
-pub(super) fn faults(notes: &[Note], requests: i64) -> Vec<String> {
+/// What is wrong with these notes, in the order of their making, after so many events were sent.
+pub(super) fn faults(notes: &[Note], sent: i64) -> Vec<String> {
     let (mut faults, mut seen, mut latest) = (Vec::new(), HashSet::new(), HashMap::new());
     for (number, trace) in notes {
         if !seen.insert(*number) {
@@ -23,7 +23,7 @@ pub(super) fn faults(notes: &[Note], requests: i64) -> Vec<String> {
             faults.push(format!("{number} came with the trace {trace:?}"));
         }
     }
-    let lost = (0..requests).filter(|number| !is_too_large(*number) && !seen.contains(number));
+    let lost = (0..sent).filter(|number| !is_too_large(*number) && !seen.contains(number));
     faults.extend(lost.map(|number| format!("{number} was lost")));
     faults
 }
