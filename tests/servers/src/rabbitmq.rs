@@ -136,8 +136,11 @@ impl Place {
             .cloned()
             .chain(std::env::split_paths(&inherited));
         let folder = self.folder.path();
-        let mut command = Command::new(program);
+        // Erlang hands each access to a file to another thread, so on a busy machine its start takes
+        // minutes. Without the right to a higher priority, `nice` says so and runs it all the same.
+        let mut command = Command::new("nice");
         command
+            .args(["-n", "-10", program])
             .env("PATH", std::env::join_paths(path).map_err(Error::other)?)
             .env("HOME", folder)
             .env("LC_ALL", "C.UTF-8")
