@@ -6,26 +6,29 @@
 
 use std::io;
 use std::net::{Shutdown, TcpStream};
+use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_compat::Compat;
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt};
 use lapin::tcp::OwnedTLSConfig;
 use lapin::uri::{AMQPScheme, AMQPUri};
 use lapin::{AsyncTcpStream, Channel, Connection, ConnectionProperties, Event};
 use relaybus::{BoxError, Error, Result};
 
 use super::error::{cannot, unavailable};
-use crate::shared::background::{lock, pause};
+use crate::shared::background::{lock, pause, within};
 
 /// Seconds between heartbeats unless the URL says otherwise. A silent broker is noticed after two.
 const HEARTBEAT: u16 = 30;
 /// The client does not tell of every end of a connection.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-pub(super) const REPLY_SUCCESS: u16 = 200;
+/// A broker that is frozen must not use up the time of a stop.
+const GOODBYE: Duration = Duration::from_secs(5);
+const REPLY_SUCCESS: u16 = 200;
 
 type FindUrl = dyn Fn() -> BoxFuture<'static, Result<String, BoxError>> + Send + Sync;
 
@@ -53,7 +56,7 @@ impl Endpoint {
     async fn uri(&self) -> Result<AMQPUri> {
         match &self.url {
             Url::Fixed(url) => self.parse(url),
-            Url::Asked(find) => match find().await {
+            Url::Asked(find) => match ask(find.as_ref()).await {
                 Ok(url) => self.parse(&url),
                 Err(error) => Err(unavailable(format!(
                     "cannot get the URL of RabbitMQ ({error})"
@@ -84,6 +87,14 @@ impl Endpoint {
         uri.query.heartbeat.get_or_insert(HEARTBEAT);
         Ok(uri)
     }
+}
+
+/// A panic of the user's function would end the task that reconnects.
+async fn ask(find: &FindUrl) -> Result<String, BoxError> {
+    let asked = AssertUnwindSafe(async { find().await }).catch_unwind();
+    asked
+        .await
+        .unwrap_or_else(|_| Err("its function panicked".into()))
 }
 
 /// A connection. Dropping it cuts it.
@@ -164,10 +175,24 @@ impl Link {
         unavailable("the connection was lost")
     }
 
-    /// Says goodbye, unless the broker is known not to listen. The caller sets the limit of time.
-    pub(super) async fn close(&self) {
-        if !self.is_blocked() {
+    /// Resolves when the broker does not block the connection, or that has ended.
+    pub(super) async fn unblocked(&self) {
+        while self.is_blocked() && self.is_up() {
+            pause(LOOK_EVERY).await;
+        }
+    }
+
+    /// Says goodbye, unless the broker is known not to listen. It answers the close of a consumer's
+    /// channel when it has dealt with the acknowledgements before.
+    pub(super) async fn close(&self, consumer: Option<&Channel>) {
+        let goodbye = async {
+            if let Some(channel) = consumer {
+                let _ = channel.close(REPLY_SUCCESS, "OK".into()).await;
+            }
             let _ = self.connection.close(REPLY_SUCCESS, "OK".into()).await;
+        };
+        if !self.is_blocked() {
+            within(GOODBYE, goodbye).await;
         }
     }
 

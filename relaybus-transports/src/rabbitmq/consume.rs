@@ -18,7 +18,7 @@ use lapin::types::{FieldTable, ShortString};
 use lapin::{Channel, Consumer};
 use relaybus::{Error, Result};
 
-use super::connection::{Link, REPLY_SUCCESS};
+use super::connection::Link;
 use super::error::{ACCESS_REFUSED, cannot, reply_code, unavailable};
 use super::message::{DELIVERY_COUNT, number};
 use super::reconnect::Duty;
@@ -126,9 +126,7 @@ impl Consuming {
                 return Err(error);
             }
         }
-        // The broker answers when it has dealt with the acknowledgements before.
-        channel.close(REPLY_SUCCESS, "OK".into()).await?;
-        link.close().await;
+        link.close(Some(channel)).await;
         Ok(())
     }
 

@@ -23,6 +23,8 @@ pub(super) struct Sending<'s> {
 
 impl Sending<'_> {
     pub(super) async fn send(&self, request: SendRequest<'_>) -> Result<()> {
+        // Else each attempt during an alarm would leave its bodies with the writer.
+        self.publisher.link.unblocked().await;
         let mut messages = Vec::with_capacity(request.events.len());
         // The run ends before an event that cannot be written.
         let encoded = request

@@ -8,6 +8,7 @@
 //! A message that can go nowhere stays in hand. Giving it back would count towards the delivery limit, and
 //! an outage would make dead letters.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -44,9 +45,9 @@ pub(super) struct Settler {
     pub(super) inbox: Inbox,
     pub(super) publishing: Arc<Publishing>,
     pub(super) stopping: CancellationToken,
-    /// The id of the message that waits in hand, and since when. It outlasts a connection, because the
+    /// A hash of the message that waits in hand, and since when. It outlasts a connection, because the
     /// broker's `consumer_timeout` ends that sooner than a message gets too old.
-    pub(super) waiting: Mutex<Option<(Option<ShortString>, Timestamp)>>,
+    pub(super) waiting: Mutex<Option<(u64, Timestamp)>>,
 }
 
 impl Settler {
@@ -154,10 +155,13 @@ impl Settler {
     }
 
     fn waits_since(&self, first: &Delivery, now: Timestamp) -> Timestamp {
-        let id = first.properties.message_id();
+        // Not every producer sets an id, and the next message must not inherit the age of this one.
+        let (message, mut hasher) = (incoming(first, now), DefaultHasher::new());
+        (message.properties.message_id, message.headers, message.body).hash(&mut hasher);
+        let hash = hasher.finish();
         let mut waiting = lock(&self.waiting);
-        waiting.take_if(|(other, _)| other != id);
-        waiting.get_or_insert_with(|| (id.clone(), now)).1
+        waiting.take_if(|(other, _)| *other != hash);
+        waiting.get_or_insert((hash, now)).1
     }
 
     /// Alone, so that a message which the store always fails on takes no neighbour along.

@@ -235,7 +235,7 @@ impl Inner {
         let closing = self.ended.run_until_cancelled(async {
             let _alone = self.work.write().await;
             if let Ok(publisher) = self.publishing.current() {
-                publisher.link.close().await;
+                publisher.link.close(None).await;
             }
         });
         if within(self.options.close_timeout, closing).await.is_none() {

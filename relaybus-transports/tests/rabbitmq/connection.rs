@@ -107,6 +107,7 @@ async fn the_url_is_asked_for_at_every_attempt() {
         std::future::ready(match calls.fetch_add(1, Ordering::SeqCst) {
             0 => Err("the vault is sealed".into()),
             1 => Ok("amqp://127.0.0.1:1".to_owned()),
+            2 => panic!("the vault is on fire"),
             _ => Ok(url.clone()),
         })
     });

@@ -44,10 +44,12 @@ async fn frozen(broker: &mut RabbitMq) {
     let watchful = rig.options_at(&format!("{}?heartbeat=2", rig.url));
     let (transport, heard) = listening(watchful.publish_timeout(NEVER)).await;
     let deaf = rig.options_at(&format!("{}?heartbeat=600", rig.url));
-    let (leaving, _) = listening(deaf.close_timeout(SOON)).await;
+    let (leaving, _) = listening(deaf.clone().close_timeout(SOON)).await;
+    let idle = connected(deaf.close_timeout(NEVER)).await;
     broker.process().freeze().unwrap();
     until("closed", async || leaving.close().await.is_ok()).await;
-    fails_with(&transport, UNAVAILABLE).await;
+    let closing = until("closed", async || idle.close().await.is_ok());
+    tokio::join!(closing, fails_with(&transport, UNAVAILABLE));
     until("down", async || {
         !transport.is_connected() && !transport.is_consuming()
     })

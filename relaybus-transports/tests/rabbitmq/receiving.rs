@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use lapin::BasicProperties;
 use lapin::options::QueueDeclareOptions;
 use lapin::types::AMQPValue;
-use relaybus::codec::{PlainJson, fixed};
+use relaybus::codec::{PlainJson, fixed, from_field};
 use relaybus::transport::{Receive, ReceiveOutcome, Received, Transport};
 use relaybus::{Error, Result};
 use relaybus_testing::transport_suite::TransportFactory;
@@ -268,4 +268,34 @@ async fn a_queue_for_dead_letters_that_exists_is_taken_as_it_is() {
     let _listening = listening(rig.options()).await;
     rig.put_plain(THERE, b"?", BasicProperties::default()).await;
     rig.take(&rig.queue(".dead"), 1).await;
+}
+
+#[tokio::test]
+async fn a_message_without_an_id_does_not_inherit_the_age_of_one_that_went_elsewhere() {
+    let rig = Rig::new().ordered();
+    let codec = || PlainJson::typed_by(fixed("order.placed.v1")).id(from_field("id"));
+    let elsewhere = rig.options_at(&rig.direct).codec(codec());
+    let options = rig
+        .options()
+        .codec(codec())
+        .store_attempts(1)
+        .redelivery_backoff(NEVER, NEVER);
+    let (transport, heard) = listening(options.redelivery_max_age(SOON / 50)).await;
+    heard.fail_always(true);
+    rig.put_plain(THERE, br#"{"id":"a"}"#, BasicProperties::default())
+        .await;
+    heard.until_failed().await;
+    rig.proxy.refuse();
+    until("down", async || !transport.is_consuming()).await;
+    let (other, elsewhere) = listening(elsewhere).await;
+    elsewhere.until(1).await;
+    other.close().await.unwrap();
+    heard.fail_always(false);
+    heard.fail_next(2);
+    rig.proxy.resume();
+    rig.put_plain(THERE, br#"{"id":"b"}"#, BasicProperties::default())
+        .await;
+    until("tried", async || heard.failures_left() < 2).await;
+    transport.close().await.unwrap();
+    assert_eq!(heard.failures_left(), 1, "it has had its last attempt");
 }

@@ -25,7 +25,7 @@ pub(crate) const UNAVAILABLE: &str = "RELAYBUS_RABBITMQ_UNAVAILABLE";
 pub(crate) const LIMIT_EXCEEDED: &str = "RELAYBUS_RABBITMQ_AMQP_LIMIT_EXCEEDED";
 
 pub(crate) struct Rig {
-    direct: String,
+    pub(crate) direct: String,
     /// Through the proxy.
     pub(crate) url: String,
     pub(crate) proxy: Proxy,
