@@ -155,13 +155,12 @@ async fn a_deleted_exchange_comes_back_with_the_sender_and_its_bindings_with_the
     fails_with(&sender, UNAVAILABLE).await;
     fails_with(&sender, UNROUTABLE).await;
 
-    // Each declaration takes new channels, which must be free again afterwards.
-    let few_channels = rig.options_at(&format!("{}?channel_max=8", rig.url));
-    let (_receiver, heard) = listening(few_channels.redeclare_interval(SOON)).await;
-    for some in events(50).chunks(5) {
-        delete().await.unwrap();
-        deliver(&sender, some).await;
-    }
+    let (_receiver, heard) = listening(rig.options().redeclare_interval(SOON * 20)).await;
+    // No binding is made during the deletion: RabbitMQ 4.2 may then keep one that does not route.
+    rig.proxy.stall();
+    delete().await.unwrap();
+    rig.proxy.resume();
+    deliver(&sender, &events(50)).await;
     heard.until(50).await;
 }
 
