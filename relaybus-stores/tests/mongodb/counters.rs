@@ -233,3 +233,19 @@ async fn thousands_of_blocked_keys_hide_nothing_and_the_search_ends() {
     }
     assert_eq!(turns.iter().map(|turn| turn.runs.len()).sum::<usize>(), 4);
 }
+
+#[tokio::test]
+async fn a_key_that_a_long_walk_has_passed_does_not_wait_for_its_end() {
+    let place = Place::new();
+    let store = place.store().await;
+    let blocked = with_own_keys(3_100).map(|one| one.due(at(900)));
+    append(&*store, blocked.chain(with_own_keys(300)), at(0)).await;
+    let mut worker = Worker::open(&store, &["h"], at(1)).await;
+    assert!(worker.turn(&[], 500, 1, at(1)).await.unwrap().more);
+    append(&*store, [event("passed").key("a")], at(2)).await;
+    let mut runs = 0;
+    for _ in 0..2 {
+        runs += worker.turn(&[], 500, 1, at(10)).await.unwrap().runs.len();
+    }
+    assert_eq!(runs, 1);
+}

@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, oneshot};
 use crate::background::detach;
 use crate::mongodb::connection::lock;
 use crate::mongodb::connection::server::Server;
-use crate::mongodb::error::{DUPLICATE, STORING, cause, store_error};
+use crate::mongodb::error::{DUPLICATE, STORING, cause, is_outage, store_error};
 
 /// Inserts at once. Each waits for a majority, so with one alone a publish would wait for two.
 const WAYS: usize = 4;
@@ -81,6 +81,10 @@ fn answer(error: &Error, place: usize) -> Result<bool> {
         }) if refused.iter().all(|one| one.code == DUPLICATE) => {
             Ok(refused.iter().all(|one| one.index != place))
         }
+        _ if is_outage(cause) => Err(Error::store_retryable(
+            "it is not known whether the event was stored, because no majority has confirmed it: to repeat a publish safely, give it an id of your own",
+            cause.clone(),
+        )),
         _ => Err(store_error(STORING, cause.clone())),
     }
 }

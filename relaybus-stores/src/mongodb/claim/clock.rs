@@ -51,10 +51,11 @@ impl Inner {
                 )
             }));
         }
-        if changes.len() < MOST {
+        let brought = commands.update(changes).await?;
+        if brought < MOST {
             session.last_now = now;
         }
-        Ok(commands.update(changes).await? > 0)
+        Ok(brought > 0)
     }
 
     fn waiting(

@@ -16,13 +16,14 @@ mod wanted;
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use relaybus::store::{Turn, TurnRequest};
 use relaybus::{Error, Result};
 
 use super::inner::Inner;
 use super::lease::session::{Along, HeldRun, MongoSession};
+use crate::background::{instant, passed_since};
 use clock::SMALL_STEP;
 use runs::Found;
 use scan::Scanned;
@@ -38,6 +39,7 @@ impl Inner {
         session: &mut MongoSession,
         request: &TurnRequest<'_>,
     ) -> Result<Turn> {
+        let began = instant();
         let renews_first = session.was_cut_off && request.renew.is_some();
         let sweeps = prepare(session, request);
         if renews_first {
@@ -50,7 +52,8 @@ impl Inner {
             .await?;
         let mut wanted = Wanted::new(request, session.held());
         let scanned = if sweeps {
-            self.sweep(session, request, &wanted, &mut turn).await?
+            self.sweep(session, request, began, &wanted, &mut turn)
+                .await?
         } else {
             self.scan(session, &wanted, Vec::new()).await?
         };
@@ -91,6 +94,7 @@ impl Inner {
         &self,
         session: &mut MongoSession,
         request: &TurnRequest<'_>,
+        began: Instant,
         wanted: &Wanted<'_>,
         turn: &mut Turn,
     ) -> Result<Scanned> {
@@ -107,9 +111,10 @@ impl Inner {
         if took && session.must_record {
             turn.look_again = Some(AFTER_A_RACE);
         }
-        let brought = self
-            .follow_the_clock(session, scanned.ahead, request.now)
-            .await?;
+        // What was stored while a slow turn was under way is no sign of a step.
+        let present = request.now.after(passed_since(began) + SMALL_STEP);
+        let ahead = scanned.ahead.filter(|&stored| stored > present);
+        let brought = self.follow_the_clock(session, ahead, request.now).await?;
         if brought {
             turn.look_again = Some(Duration::ZERO);
         } else if !took {

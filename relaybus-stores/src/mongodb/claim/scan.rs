@@ -149,6 +149,7 @@ impl Inner {
         let keys = doc! {
             "_id": { "h": "$h", "k": "$k" }, "l": { "$first": "$l" },
             "d": { "$min": "$d" }, "n": { "$max": "$n" }, "rows": { "$sum": 1 },
+            "end": { "$max": "$d" },
         };
         self.server
             .query(doc! { "h": any_of(ids), "d": { "$gte": from, "$lte": now } })
@@ -235,14 +236,16 @@ fn take_in_window(
 ) {
     let keys: Vec<Vec<Key>> = ids.iter().map(|id| of_handler(keys, id)).collect();
     let is_full = keys.iter().flatten().map(|key| key.rows).sum::<usize>() >= WINDOW;
+    let end = keys.iter().flatten().map(|key| key.last_due).max();
     for (id, keys) in ids.iter().zip(keys) {
         let Some(handler) = session.handlers.get_mut(*id) else {
             continue;
         };
-        // A walk that is under way may have passed keys that lie behind the window.
-        if !is_full || handler.search.walk.is_none() {
-            handler.search.keyed_from = wanted.now.saturating_sub(LOOK_BACK);
-        }
+        // A walk that is under way may have passed keys that lie behind the window, and may last
+        // as long as a backlog does. So the window moves on beside it, step by step.
+        let recent = wanted.now.saturating_sub(LOOK_BACK);
+        let end = end.filter(|_| is_full && handler.search.walk.is_some());
+        handler.search.keyed_from = end.map_or(recent, |end| end.saturating_add(1).min(recent));
         if is_full {
             handler.search.walk.get_or_insert_default();
         }
@@ -255,6 +258,7 @@ struct Key {
     key: OrderingKey,
     bucket: u8,
     due: i64,
+    last_due: i64,
     /// The last position that was seen; a walk does not tell.
     last: i64,
     rows: usize,
@@ -281,6 +285,7 @@ impl Key {
             key: OrderingKey::stored(document.get_str("_id").ok()?.to_owned()),
             bucket: number_at(document, "l")?,
             due: number_at(document, "d")?,
+            last_due: number_at(document, "end").unwrap_or(i64::MIN),
             last: number_at(document, "n").unwrap_or(i64::MAX),
             rows: number_at(document, "rows").unwrap_or(1),
         })
