@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use relaybus::store::{
     AfterCrash, ClaimRequest, Completed, DeliveryStatus, HandlerSlots, LeaseState, RunPart,
-    Settled, Settlement, TurnRequest, Verdict,
+    SessionRequest, Settled, Settlement, TurnRequest, Verdict,
 };
 use relaybus::{Error, registry::HandlerId, store::EventStore};
 
@@ -47,6 +47,25 @@ pub async fn a_dead_workers_delivery_is_redelivered<F: StoreFactory>(f: &F) {
             heir.complete(claimed, after_the_lease()).await,
             Settled::Applied
         );
+    }
+    rig.close().await;
+}
+
+/// After a pause beyond the lease, the sessions of one process do not take each other over.
+pub async fn a_session_that_is_known_to_live_is_not_taken_over<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    let living = [format!("worker-{:032x}", fastrand::u128(..))];
+    let request = SessionRequest::new(&living[0], vec![handler("h")], LEASE, at(1));
+    let _paused = rig.store().open_session(&request).await.expect("a session");
+    let mut first_back = rig.worker(&["other"], after_the_lease()).await;
+    for (living, expected) in [(&living[..], 0), (&[], 1)] {
+        let mut sweep = TurnRequest::new(after_the_lease());
+        (sweep.sweep, sweep.living) = (true, living);
+        let mut taken = 0;
+        for _ in 0..LOOKS {
+            taken += first_back.send(&sweep).await.expect("a sweep").taken_over;
+        }
+        assert_eq!(taken, expected, "sessions taken over while {living:?} live");
     }
     rig.close().await;
 }

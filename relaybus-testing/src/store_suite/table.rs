@@ -106,6 +106,7 @@ macro_rules! store_cases {
             }
             lease {
                 a_dead_workers_delivery_is_redelivered
+                a_session_that_is_known_to_live_is_not_taken_over
                 a_renewing_session_is_never_taken_over
                 a_worker_that_lost_its_session_changes_nothing
                 a_lost_session_is_replaced_by_a_new_one

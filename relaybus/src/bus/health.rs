@@ -193,6 +193,7 @@ impl<S: EventStore> RelayBus<S> {
     pub fn is_ready(&self) -> bool {
         let engine = &self.engine;
         self.lifecycle.is_working()
+            && !self.lifecycle.dispatchers.roster.lacks_a_session()
             && !engine.store_answers.is_silent()
             && engine
                 .transports

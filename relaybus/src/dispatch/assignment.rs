@@ -34,7 +34,7 @@ impl Assignment {
     pub(super) fn everything(engine: &Engine) -> Self {
         let specs = engine.handlers.by_id.values();
         Self {
-            number: 0,
+            number: usize::MAX,
             handlers: specs.map(|spec| (spec.clone(), limit_of(spec))).collect(),
             options: engine.options.dispatcher.clone(),
             siblings: 0,
@@ -53,13 +53,17 @@ impl Assignment {
     fn of_handlers(engine: &Engine, number: usize) -> Self {
         let mut options = engine.options.dispatcher.clone();
         let sessions = options.sessions;
-        let part = |whole: usize| whole / sessions + usize::from(number < whole % sessions);
-        options.concurrency = part(options.concurrency);
-        options.bytes_in_flight = part(options.bytes_in_flight).max(1);
+        // What does not divide evenly goes to other sessions from handler to handler.
+        let part = |whole: usize, shift: usize| {
+            whole / sessions + usize::from((number + shift) % sessions < whole % sessions)
+        };
+        options.concurrency = part(options.concurrency, 0);
+        options.bytes_in_flight = part(options.bytes_in_flight, 0).max(1);
         let specs = engine.handlers.by_id.values();
         let handlers = specs
             .filter(|spec| !spec.kind.is_route())
-            .map(|spec| (spec.clone(), part(limit_of(spec))))
+            .enumerate()
+            .map(|(index, spec)| (spec.clone(), part(limit_of(spec), index)))
             .filter(|(_, limit)| *limit > 0);
         Self {
             number,
@@ -79,9 +83,14 @@ impl Assignment {
         let routes = engine.handlers.by_id.values().filter(
             |spec| matches!(&spec.kind, Kind::Route(route) if route.transport.name() == name),
         );
+        // A destination that hangs leaves half of the slots to the others.
+        let limit = match routes.clone().count() {
+            1 => usize::MAX,
+            _ => options.concurrency.div_ceil(2),
+        };
         Self {
             number,
-            handlers: routes.map(|spec| (spec.clone(), limit_of(spec))).collect(),
+            handlers: routes.map(|spec| (spec.clone(), limit)).collect(),
             options,
             siblings: 0,
         }

@@ -16,6 +16,9 @@ impl Pump {
     /// Slots that are free once the completions that wait are written: the same statement may claim
     /// for them, because whatever it answers about a completion, the run ends.
     pub(super) fn free_with_turn(&self) -> usize {
+        if self.completions.fall_behind() {
+            return 0;
+        }
         self.free() + self.completions.ending_runs().count()
     }
 

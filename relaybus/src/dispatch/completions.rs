@@ -26,6 +26,10 @@ pub(super) struct PendingCompletion {
 }
 
 impl PendingCompletion {
+    pub(super) fn frees_its_key(&self) -> bool {
+        self.completed.lease.key.is_some() && self.completed.part == RunPart::Last
+    }
+
     pub(super) fn info(&self) -> AttemptInfo<'_> {
         AttemptInfo::new(&self.completed.lease.handler, &self.event, self.attempt)
     }
@@ -83,6 +87,13 @@ impl Completions {
             .iter()
             .filter(|pending| pending.completed.part == RunPart::Last)
             .filter_map(|pending| pending.waits)
+    }
+
+    /// Whether the next turn leaves some of chained runs behind. They occupy no slot, so nothing else
+    /// would keep claims from outrunning them.
+    pub(super) fn fall_behind(&self) -> bool {
+        let mut later = self.pending.iter().skip(self.batch);
+        later.any(|pending| pending.waits.is_none())
     }
 
     /// When the group has waited for long enough; never, when there is none.

@@ -98,7 +98,12 @@ impl Pump {
         request.steady = Timestamp::EPOCH.after(sent);
         request.siblings = self.assignment.siblings;
         request.alarm = self.trust.begin();
-        match self.engine.store.open_session(&request).await {
+        let opened = self.engine.store.open_session(&request).await;
+        if self.by_hand.is_none() {
+            let owner = opened.is_ok().then_some(request.owner);
+            self.shared.roster.enter(self.assignment.number, owner);
+        }
+        match opened {
             Ok(session) => {
                 self.session = Some(session);
                 self.renewed(sent, 0);

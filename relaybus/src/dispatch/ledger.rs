@@ -323,7 +323,7 @@ impl Ledger {
         self.runs
             .iter()
             .flatten()
-            .map(|run| 1 + run.rest.len())
+            .map(|run| 1 + run.behind.len() + run.rest.len())
             .sum()
     }
 }

@@ -30,6 +30,7 @@ mod outcomes;
 mod overdue;
 mod pump;
 mod reports;
+mod roster;
 mod schedule;
 mod settling;
 mod shared;

@@ -353,6 +353,7 @@ impl Pump {
 /// A dispatcher that is dropped in the middle drops its handlers: what they spawned hears of it.
 impl Drop for Pump {
     fn drop(&mut self) {
+        self.shared.roster.leave(self.assignment.number);
         self.forget_overdue(None);
         if self.ledger.active() > 0 {
             self.cancel_for_stop();

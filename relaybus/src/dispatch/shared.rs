@@ -4,12 +4,15 @@
 use super::batches::Batches;
 use super::company::Company;
 use super::overdue::Overdue;
+use super::roster::Roster;
 use crate::attempt::Uncharged;
 
 #[derive(Debug)]
 pub(crate) struct Shared {
     /// The dispatchers of this process.
     pub(crate) company: Company,
+    /// Those of the running bus.
+    pub(crate) roster: Roster,
     /// Deliveries whose last attempts the database failed.
     pub(super) uncharged: Uncharged,
     /// Handlers that run for long.
@@ -22,6 +25,7 @@ impl Shared {
     pub(crate) fn of(company: Company) -> Self {
         Self {
             company,
+            roster: Roster::default(),
             uncharged: Uncharged::default(),
             overdue: Overdue::default(),
             batches: Batches::default(),

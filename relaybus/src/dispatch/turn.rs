@@ -77,7 +77,9 @@ impl Pump {
         let options = &self.assignment.options;
         let claim = (!claimable.is_empty())
             .then(|| ClaimRequest::new(&claimable, limit, options.run_length).bytes(room.max(1)));
-        let request = sent.request(options, &completed, &finished, claim);
+        let living = self.shared.roster.beside(self.assignment.number);
+        let mut request = sent.request(options, &completed, &finished, claim);
+        request.living = &living;
         if is_empty(&request) && !self.failures.are_doubted() {
             // Every handler is at its own limit, or there is no room: there is nothing to ask for.
             self.schedule.claimed(sent.at, Left::Nothing);
@@ -234,6 +236,8 @@ impl Pump {
             match pending.waits {
                 Some(run) if is_durable => self.go_on(run),
                 Some(run) => self.break_off(run),
+                // The slot of a chained run was free before; its key is free now.
+                None if pending.frees_its_key() => self.schedule.made_room(),
                 None => {}
             }
         }

@@ -169,8 +169,8 @@ impl DispatcherOptions {
         self
     }
 
-    /// Requests that wait for one transport at once. They take nothing of `concurrency`. Defaults
-    /// to 600.
+    /// Requests that wait for one transport at once. They take nothing of `concurrency`, and one
+    /// of several destinations has half of them at most. Defaults to 600.
     #[must_use]
     pub fn send_concurrency(mut self, requests: usize) -> Self {
         self.send_concurrency = requests;

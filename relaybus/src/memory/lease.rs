@@ -17,13 +17,16 @@
 
 use super::state::{Place, SessionRow, State, Status};
 use crate::clock::Timestamp;
-use crate::store::{AfterCrash, Lease, LeaseState, LeaseToken, SessionRequest, Settled};
+use crate::store::{
+    AfterCrash, Lease, LeaseState, LeaseToken, SessionRequest, Settled, TurnRequest,
+};
 
 impl State {
     pub(super) fn open_session(&mut self, request: &SessionRequest) -> i64 {
         self.last_session += 1;
         let expires_at = request.steady.after(request.lease);
         let row = SessionRow {
+            owner: request.owner.clone(),
             expires_at,
             seen: request.now,
             held: Default::default(),
@@ -93,11 +96,12 @@ impl State {
         &mut self,
         own: i64,
         after_crash: &AfterCrash,
-        steady: Timestamp,
-        now: Timestamp,
+        request: &TurnRequest<'_>,
     ) -> usize {
-        let expired =
-            |(&id, row): (&i64, &SessionRow)| (id != own && row.expires_at <= steady).then_some(id);
+        let expired = |(&id, row): (&i64, &SessionRow)| {
+            let lives = id == own || request.living.contains(&row.owner);
+            (!lives && row.expires_at <= request.steady).then_some(id)
+        };
         let victims: Vec<i64> = self.sessions.iter().filter_map(expired).collect();
         for &victim in &victims {
             let held = self.held_by(victim);
@@ -107,7 +111,7 @@ impl State {
                 .collect();
             for (place, started) in held.into_iter().zip(started) {
                 if started {
-                    self.charge(place, after_crash, now)
+                    self.charge(place, after_crash, request.now)
                 } else {
                     self.give_back(place)
                 }

@@ -398,8 +398,7 @@ impl State {
             self.renew(session, expires_at);
         }
         if request.sweep {
-            turn.taken_over =
-                self.take_over_expired(session, after_crash, request.steady, request.now);
+            turn.taken_over = self.take_over_expired(session, after_crash, request);
         }
         if let Some(claim) = &request.claim {
             (turn.runs, turn.more) = self.claim(session, claim, request.now);

@@ -242,6 +242,7 @@ impl Queue {
 /// One dispatcher's presence. While the row exists, what it holds is nobody else's.
 #[derive(Debug)]
 pub(super) struct SessionRow {
+    pub(super) owner: String,
     /// In steady time.
     pub(super) expires_at: Timestamp,
     /// The time of its last turn.

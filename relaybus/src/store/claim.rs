@@ -30,6 +30,9 @@ pub struct TurnRequest<'a> {
     /// Whether to look for expired sessions and for work that ordinary claims may have passed. Once
     /// a poll interval.
     pub sweep: bool,
+    /// The owners of other sessions whose dispatchers are known to live. This turn does not take them
+    /// over because their leases have expired.
+    pub living: &'a [String],
     /// What to claim, if anything.
     pub claim: Option<ClaimRequest<'a>>,
 }
@@ -45,6 +48,7 @@ impl<'a> TurnRequest<'a> {
             finished: &[],
             renew: None,
             sweep: false,
+            living: &[],
             claim: None,
         }
     }

@@ -7,7 +7,9 @@ use relaybus::observe::{Observer, TransportSent};
 use relaybus::store::DeliveryStatus;
 use relaybus::{DispatcherOptions, Error, MemoryStore, RelayBus, Route};
 
-use crate::kit::{Broker, Placed, Seen, builder, deliveries, memory, ms, pass, placed, secs};
+use crate::kit::{
+    Broker, Note, Placed, Probe, Seen, builder, deliveries, memory, ms, note, pass, placed, secs,
+};
 
 fn refused(retryable: bool) -> Error {
     Error::Transport {
@@ -78,6 +80,59 @@ async fn however_a_request_ends_only_the_first_unconfirmed_event_is_charged() {
             assert_eq!(numbers(&broker), [0, 1, 2, 3]);
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_goes_on_at_once_when_its_completions_take_several_turns() {
+    let broker = Broker::new("kafka").taking_runs();
+    let one_by_one = DispatcherOptions::default().completion_window(ms(0));
+    let _bus = sending(memory().dispatcher(one_by_one), &broker, 300).await;
+    pass(ms(100)).await;
+    assert_eq!(broker.sent().count(), 300);
+}
+
+#[tokio::test(start_paused = true)]
+async fn claims_do_not_outrun_completions() {
+    let (store, broker) = (
+        Probe::new(MemoryStore::new()),
+        Broker::new("kafka").taking_runs(),
+    );
+    let bus = builder(store.clone())
+        .dispatcher(
+            DispatcherOptions::default()
+                .send_concurrency(2)
+                .send_run_length(4_000),
+        )
+        .transport(broker.shared())
+        .route(Route::to("kafka", "orders").event::<Placed>())
+        .build()
+        .unwrap();
+    let events = (0..24_000).map(|number| placed(&format!("k{}", number % 6), number));
+    bus.publish_all_detached(events.collect::<relaybus::EventBatch>())
+        .await
+        .unwrap();
+    bus.start().await.unwrap();
+    broker.sent().until(24_000).await;
+    let mut held = 0;
+    for take in store.takes().all() {
+        held = held + take.claimed - take.completed;
+        assert!(held <= 8_000, "{held} are more than two runs");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_destination_that_hangs_leaves_slots_to_the_others() {
+    let broker = Broker::new("kafka");
+    (0..8).for_each(|_| broker.hang());
+    let bus = memory()
+        .dispatcher(DispatcherOptions::default().send_concurrency(8))
+        .route(Route::to("kafka", "notes").event::<Note>());
+    let bus = sending(bus, &broker, 0).await;
+    for _ in 0..8 {
+        bus.publish_detached(note("n")).await.unwrap();
+    }
+    pass(secs(5)).await;
+    assert_eq!(broker.attempts().count(), 4);
 }
 
 struct Confirmed(Seen<bool>);

@@ -1,8 +1,11 @@
 //! Several sessions for the handlers of one bus: limits and order hold for all of them together.
 
-use relaybus::{DispatcherOptions, Envelope, Handler};
+use relaybus::{DispatcherOptions, Envelope, Handler, MemoryStore};
 
-use crate::kit::{Note, Placed, Seen, memory, ms, note, pass, placed, refusal, secs};
+use crate::kit::{
+    Fault, Note, Placed, Probe, Seen, builder, deliveries, memory, ms, note, pass, placed, refusal,
+    secs,
+};
 
 fn sessions(count: usize) -> DispatcherOptions {
     DispatcherOptions::default().sessions(count)
@@ -62,6 +65,60 @@ async fn keys_keep_their_order_from_session_to_session() {
     let mut handled = seen.all();
     handled.sort_by_key(|event| event.order_id.clone());
     assert!(handled.is_sorted_by(|a, b| (&a.order_id, a.number) < (&b.order_id, b.number)));
+}
+
+/// Handlers that take a second, and one event at a time.
+fn slow(id: &str, seen: &Seen) -> Handler {
+    let seen = seen.clone();
+    let handler = Handler::new(id, move |event: Envelope<Note>, _| {
+        seen.push(event.payload.text);
+        pass(secs(1))
+    });
+    handler.concurrency(1)
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_an_outage_beyond_the_lease_no_session_takes_over_its_siblings() {
+    let (store, seen) = (Probe::new(MemoryStore::new()), Seen::default());
+    let bus = builder(store.clone()).dispatcher(sessions(2).concurrency(2));
+    let bus = bus
+        .handler(slow("a", &seen))
+        .handler(slow("b", &seen))
+        .build()
+        .unwrap();
+    bus.publish_detached(note("n")).await.unwrap();
+    bus.start().await.unwrap();
+    pass(ms(100)).await;
+    assert_eq!(seen.count(), 2, "each handler is in another session");
+    store.always("turn", Fault::Fail);
+    pass(secs(100)).await;
+    assert_eq!(deliveries(&bus).await.len(), 2);
+    store.heal("turn");
+    pass(secs(100)).await;
+    assert_eq!((seen.count(), deliveries(&bus).await.len()), (2, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bus_is_not_ready_while_one_of_its_sessions_cannot_open() {
+    let (store, seen) = (Probe::new(MemoryStore::new()), Seen::default());
+    let bus = builder(store.clone()).dispatcher(sessions(2));
+    let bus = bus
+        .handler(slow("a", &seen))
+        .handler(slow("b", &seen))
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    pass(ms(100)).await;
+    store.always("open_session", Fault::Fail);
+    store.once("turn", Fault::SessionLost);
+    for _ in 0..20 {
+        bus.wake();
+        pass(ms(70)).await;
+        assert!(!bus.is_ready());
+    }
+    store.heal("open_session");
+    pass(secs(2)).await;
+    assert!(bus.is_ready());
 }
 
 #[test]

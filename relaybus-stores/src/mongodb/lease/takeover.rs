@@ -43,7 +43,10 @@ impl Inner {
             return 0;
         }
         let mut taken = 0;
-        for dead in ended {
+        for dead in ended
+            .iter()
+            .filter(|other| !request.living.contains(&other.owner))
+        {
             let which = doc! { "_id": &dead.owner, "x": dead.ends };
             match self.end_session(session, which, Some(request.now)).await {
                 Ok(true) => {

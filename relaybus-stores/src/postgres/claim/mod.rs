@@ -109,6 +109,9 @@ impl Inner {
         if self.builder.margin == Duration::MAX {
             return Ok(());
         }
+        session
+            .ended
+            .retain(|other| !request.living.contains(&other.owner));
         let halted = self.halt_silent(session, &silent).await?;
         let mut taken = 0;
         if session.may_take_over() {

@@ -153,11 +153,14 @@ impl Missed {
     /// Takes over what a look has found. The keys that are new.
     pub(crate) fn update(&mut self, keys: &[i64]) -> Vec<i64> {
         self.0.retain(|key, _| keys.contains(key));
-        let new: Vec<i64> = keys
+        let mut new: Vec<i64> = keys
             .iter()
             .copied()
             .filter(|key| !self.0.contains_key(key))
             .collect();
+        // The sessions of one process have one key.
+        new.sort_unstable();
+        new.dedup();
         self.0.extend(new.iter().map(|&key| (key, instant())));
         new
     }

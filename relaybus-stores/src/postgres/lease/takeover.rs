@@ -213,7 +213,10 @@ impl Inner {
     ) -> std::result::Result<bool, sqlx::Error> {
         connection.run(BEGIN).await?;
         let rows = connection.rows(lock, binds).await?;
-        let freed = match rows.first() {
+        // The sessions of a process have one sign. The time chooses among them, so that one with a
+        // locked delivery keeps nobody from the others.
+        let any = usize::from(freeing.now.as_micros().to_le_bytes()[0]) % rows.len().max(1);
+        let freed = match rows.get(any) {
             Some(row) => self.free(connection, &Locked::read(row)?, freeing).await?,
             None => false,
         };

@@ -31,6 +31,8 @@ pub(crate) const RUN_BYTES: usize = 1024 * 1024;
 const FOLLOWERS_BYTES: usize = 64 * 1024 * 1024;
 /// Most heads and followers of one claim, which holds the write lock while it reads them.
 const MOST_DELIVERIES: usize = 10_240;
+/// Keys that such a claim has room for, beyond twice those of the last.
+const NEW_KEYS: usize = 32;
 
 /// What a turn claims at most, of the handlers it reads this time.
 #[derive(Debug)]
@@ -51,19 +53,29 @@ impl<'a> Wanted<'a> {
         session: &SqliteSession,
     ) -> Self {
         let followers = claim.run_length > 1 && session.keyed;
-        // Few keys get long runs, and many keys short ones.
-        let limit = if followers {
-            limit.min((MOST_DELIVERIES / claim.run_length).max(2 * session.found + 1))
-        } else {
-            limit
-        };
-        Self {
+        let mut wanted = Self {
             handlers,
             limit,
-            run_length: claim.run_length.min(MOST_DELIVERIES / limit.max(1)),
+            run_length: claim.run_length,
             bytes: claim.bytes,
             followers,
+        };
+        if followers && limit.saturating_mul(claim.run_length) > MOST_DELIVERIES {
+            wanted.narrow(session);
         }
+        wanted
+    }
+
+    /// Fits a claim of many long runs to what the last one found: few keys get long runs, many keys
+    /// and large events get short ones.
+    fn narrow(&mut self, session: &SqliteSession) {
+        self.limit = self.limit.min(2 * session.found + NEW_KEYS);
+        let run_bytes = RUN_BYTES.min(self.at_most(FOLLOWERS_BYTES) / self.limit);
+        let fitting = 1 + run_bytes / session.usual_bytes.saturating_mul(2).max(1);
+        self.run_length = self
+            .run_length
+            .min(fitting)
+            .min(MOST_DELIVERIES / self.limit);
     }
 
     fn prefetch(&self) -> usize {

@@ -63,7 +63,7 @@ impl Inner {
                     .await?;
             }
             let others = rows(&seen);
-            let Some(dead) = self.column(self.first_dead(others, limit))? else {
+            let Some(dead) = self.column(self.first_dead(others, request.living, limit))? else {
                 break;
             };
             match self
@@ -103,11 +103,16 @@ impl Inner {
     }
 
     /// The first session that is to be taken over.
-    fn first_dead(&self, others: &[SqliteRow], limit: i64) -> Result<Option<Dead>, sqlx::Error> {
+    fn first_dead(
+        &self,
+        others: &[SqliteRow],
+        living: &[String],
+        limit: i64,
+    ) -> Result<Option<Dead>, sqlx::Error> {
         for row in others {
             let owner: String = row.try_get(1)?;
             let has_expired: bool = row.try_get(2)?;
-            if has_expired || self.signs.is_dead(&owner) {
+            if !living.contains(&owner) && (has_expired || self.signs.is_dead(&owner)) {
                 return Ok(Some(Dead {
                     id: row.try_get(0)?,
                     owner,
