@@ -51,6 +51,8 @@ pub trait Transport: Send + Sync + 'static {
     /// Receivers then see the first appearance of each event in the order of commits. After a crash a
     /// stretch may be repeated, in its order; the inbox drops it.
     ///
+    /// A transport that promises its users no order may say yes too.
+    ///
     /// Defaults to no: then the next event of a key is sent when the store knows that the one before is
     /// done. The bus asks once, when it is built.
     fn takes_runs(&self) -> bool {
