@@ -22,7 +22,7 @@ services:
       retries: 60
 
   # A replica set of one: transactions and change streams need a replica set.
-  # RELAYBUS_TEST_MONGODB_URL=mongodb://127.0.0.1:27017/?replicaSet=rs0&directConnection=true
+  # RELAYBUS_TEST_MONGODB_URL='mongodb://127.0.0.1:27017/?replicaSet=rs0&directConnection=true'
   mongodb:
     image: mongo:8.0
     command: ["mongod", "--replSet", "rs0", "--bind_ip_all", "--setParameter", "enableTestCommands=1"]

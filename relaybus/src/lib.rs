@@ -33,8 +33,9 @@
 //! # }
 //! ```
 //!
-//! `MemoryStore` is for tests. The crate `relaybus-stores` has the stores for services: one on a
-//! SQLite file, and one on PostgreSQL. `relaybus-testing` is the test kit.
+//! `MemoryStore` is for tests. The crate `relaybus-stores` has the stores for services: SQLite,
+//! PostgreSQL and MongoDB. `relaybus-transports` has Kafka and RabbitMQ.
+//! `relaybus-testing` is the test kit.
 //!
 //! # Pages
 //!
@@ -42,8 +43,8 @@
 //! | --- | --- |
 //! | begin | [first steps](docs::start), [publishing](docs::publishing), [handlers](docs::handlers) |
 //! | test a service | [testing](docs::testing) |
-//! | go live | [production](docs::production), [options](docs::options), [SQLite](docs::sqlite), [PostgreSQL](docs::postgres) |
-//! | share events between services | [catalogs](docs::catalogs), [brokers](docs::brokers) |
+//! | go live | [production](docs::production), [options](docs::options), [SQLite](docs::sqlite), [PostgreSQL](docs::postgres), [MongoDB](docs::mongodb) |
+//! | share events between services | [catalogs](docs::catalogs), [brokers](docs::brokers), [Kafka](docs::kafka), [RabbitMQ](docs::rabbitmq) |
 //! | want to know how it works | [guarantees](docs::guarantees), [inside](docs::inside) |
 //!
 //! # The way of an event

@@ -24,7 +24,6 @@ mod error;
 mod health;
 mod message;
 mod options;
-mod pending;
 mod producer;
 mod rebalance;
 mod send;
@@ -32,6 +31,7 @@ mod settings;
 mod size;
 mod topic;
 mod transport;
+mod unconfirmed_sends;
 
 pub use dead_letters::{InvalidMessage, OnInvalid};
 pub use options::{KafkaOptions, Sasl};

@@ -24,11 +24,11 @@ use relaybus::{Envelope, Result};
 use super::connection::{Connection, Way};
 use super::error::{closed, publish_timeout, refused, refused_for_good, unencodable};
 use super::message::record_of;
-use super::pending::Awaited;
 use super::producer::Producer;
 use super::settings::LARGEST_RECORD;
 use super::size::size_of_record;
 use super::topic::Topic;
+use super::unconfirmed_sends::Awaited;
 use crate::shared::background::within;
 
 pub(super) async fn publish(connection: &Arc<Connection>, request: SendRequest<'_>) -> Result<()> {

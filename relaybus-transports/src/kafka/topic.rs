@@ -12,8 +12,8 @@ use rdkafka::client::DefaultClientContext;
 use tokio::sync::watch;
 
 use super::close::{Client, Life};
-use super::pending::Pending;
 use super::producer::ANSWER_TIME;
+use super::unconfirmed_sends::Pending;
 
 #[derive(Default)]
 pub(super) struct Topic {

@@ -17,7 +17,7 @@
 
 mod connection;
 mod consume;
-mod copies;
+mod copy_headers;
 mod error;
 mod message;
 mod options;

@@ -22,7 +22,7 @@ use relaybus::transport::Inbox;
 use relaybus::{Error, Result};
 use tokio_util::sync::CancellationToken;
 
-use super::copies;
+use super::copy_headers;
 use super::error::{MALFORMED, unavailable};
 use super::message::{Outgoing, incoming, routing_key};
 use super::options::RabbitMqOptions;
@@ -128,7 +128,8 @@ impl Settler {
             .first()
             .map_or(now, |first| self.waits_since(first, now));
         let (old, young): (Vec<_>, Vec<_>) = held.into_iter().partition(|delivery| {
-            now.since(copies::first_failure(delivery).unwrap_or(since)) >= self.options.max_age
+            now.since(copy_headers::first_failure(delivery).unwrap_or(since))
+                >= self.options.max_age
         });
         for delivery in &old {
             if self.stopping.is_cancelled() || !channel.status().connected() {
@@ -180,11 +181,14 @@ impl Settler {
 
     /// Whether a retry queue has it now.
     async fn copy_for_retry(&self, delivery: &Delivery, since: Timestamp) -> bool {
-        let delay = self.options.tiers.draw(copies::redeliveries(delivery));
+        let delay = self
+            .options
+            .tiers
+            .draw(copy_headers::redeliveries(delivery));
         let Some(queue) = self.topology.retry_queue(delay) else {
             return false;
         };
-        let properties = copies::for_retry(delivery, since);
+        let properties = copy_headers::for_retry(delivery, since);
         let copied = self
             .copy(&ShortString::default(), queue, properties, delivery)
             .await;
@@ -232,7 +236,7 @@ impl Settler {
             code = why.class.code,
             "a message goes to the dead letters"
         );
-        let properties = copies::for_dead_letters(delivery, why);
+        let properties = copy_headers::for_dead_letters(delivery, why);
         let Err(error) = self
             .copy(&self.topology.dead_exchange, queue, properties, delivery)
             .await

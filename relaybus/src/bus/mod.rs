@@ -159,7 +159,7 @@ impl<S: EventStore> RelayBus<S> {
     /// Writes an event in a transaction of its own: durable, but not atomic with anything else.
     ///
     /// Not for inside a transaction. It would be kept when that one rolls back; and where one
-    /// transaction at a time can write (SQLite), or one that holds the same key or id (PostgreSQL),
+    /// transaction at a time can write (SQLite), or one that holds the same key or id (the others),
     /// it would wait for it, and is refused with `RELAYBUS_TRANSACTION_REQUIRED`.
     ///
     /// Returns a builder; nothing happens until it is awaited. When that future is dropped midway,

@@ -196,6 +196,7 @@ async fn a_serialization_failure_reruns_all_of_it() {
             Ok(run)
         }
     };
+    #[allow(clippy::disallowed_methods, reason = "it reads virtual time")]
     let began = tokio::time::Instant::now();
     assert_eq!(
         bus.transaction_at(IsolationLevel::Serializable, 3, work.clone())
