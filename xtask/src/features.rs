@@ -1,7 +1,5 @@
 //! Each feature alone, and none: what compiles with the default features need not compile without.
 
-use std::process::Command;
-
 use serde_json::Value;
 
 use crate::Outcome;
@@ -9,19 +7,17 @@ use crate::test_command::finished;
 use crate::workspace::{cargo, metadata, packages};
 
 /// Lints every published member that has features once without any and once with each alone.
+/// `config` is given to Cargo.
 ///
 /// # Errors
 ///
 /// When one of these choices does not compile or has a warning: it is named.
-pub(crate) fn run() -> Outcome {
+pub(crate) fn run(config: &str) -> Outcome {
     let metadata = metadata(&["--no-deps"])?;
     let published = packages(&metadata)
         .iter()
         .filter(|package| package["publish"].is_null());
     let choices: Vec<Choice> = published.flat_map(choices).collect();
-    // Lints link nothing, and each choice would compile librdkafka anew.
-    let host = finished(Command::new("rustc").args(["--print", "host-tuple"]))?;
-    let unbuilt = format!("target.{host}.rdkafka.rustc-link-lib=[]");
     for choice in &choices {
         println!(
             "--- {} with {}",
@@ -32,7 +28,7 @@ pub(crate) fn run() -> Outcome {
         command.args([
             "clippy",
             "--config",
-            &unbuilt,
+            config,
             "--package",
             &choice.package,
             "--no-default-features",

@@ -7,6 +7,7 @@
 )]
 
 mod bench;
+mod checks;
 mod child;
 mod features;
 mod fuzz;
@@ -35,6 +36,7 @@ usage: cargo xtask <command>
   test [--quick|--embedded]   everything a change must pass; --quick leaves out formatting, lints and docs, --embedded is
                               the tests that need no server
   ci                          the same as test
+  check                       lints, docs, each feature alone, packages and a short run of the fuzzer
   tidy                        house style: fails on what is never right, reports the rest
   fuzz <seconds>              the decoders under libFuzzer
   licences                    licence and origin of every dependency
@@ -49,6 +51,7 @@ fn main() -> ExitCode {
         ["test" | "ci"] => test_command::run(test_command::Extent::Whole),
         ["test" | "ci", "--quick"] => test_command::run(test_command::Extent::Quick),
         ["test", "--embedded"] => test_command::run(test_command::Extent::Embedded),
+        ["check"] => checks::run(),
         ["tidy"] => tidy::run(),
         ["fuzz", seconds] => fuzz::run(seconds),
         ["licences"] => licences::run(),

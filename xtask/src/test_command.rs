@@ -11,8 +11,7 @@ use relaybus_servers::{Running, SERVICES, postgres};
 use crate::steps::Steps;
 use crate::tally::Tally;
 use crate::{
-    Outcome, bench, child, features, fuzz, licences, newest, packages, quickstart, services, tidy,
-    workspace,
+    Outcome, bench, checks, child, licences, newest, quickstart, services, tidy, workspace,
 };
 
 /// How much to run.
@@ -45,15 +44,9 @@ pub(crate) fn run(extent: Extent) -> Outcome {
         });
         steps.step("tidy", |_| tidy::run());
         steps.step("licences", |_| licences::run());
-        steps.step("lints", |_| {
-            succeeded(of_everything("clippy").args(["--all-targets", "--", "-D", "warnings"]))
-        });
-        steps.step("features", |_| features::run());
-        steps.step("packages", |_| packages::run());
-        steps.step("docs", |_| docs());
-        steps.step("fuzz", |_| fuzz::briefly());
     }
     steps.step("build", |_| succeeded(of_everything("build").args(TARGETS)));
+    let checks = (extent == Extent::Whole).then(checks::Beside::start);
     steps.step("tests", all_tests);
     steps.step("newest postgres", newest_postgres_tests);
     steps.step("doc tests", |tally| {
@@ -61,13 +54,16 @@ pub(crate) fn run(extent: Extent) -> Outcome {
     });
     steps.step("quickstart", |_| quickstart::run());
     steps.step("bench", |_| bench::smoke());
+    if let Some(checks) = checks {
+        steps.step("checks", |_| checks?.finish());
+    }
     steps.finish()
 }
 
 /// Everything but doc tests.
 const TARGETS: [&str; 4] = ["--lib", "--bins", "--tests", "--examples"];
 
-fn of_everything(verb: &str) -> Command {
+pub(crate) fn of_everything(verb: &str) -> Command {
     let mut command = workspace::cargo();
     command.args([verb, "--workspace", "--all-features"]);
     command
@@ -95,14 +91,6 @@ fn channel(toolchain_file: &str) -> Option<&str> {
         .lines()
         .find_map(|line| line.trim().strip_prefix("channel"))?;
     line.split('"').nth(1)
-}
-
-fn docs() -> Outcome {
-    succeeded(
-        of_everything("doc")
-            .arg("--no-deps")
-            .env("RUSTDOCFLAGS", "-D warnings"),
-    )
 }
 
 fn embedded_tests(tally: &mut Tally) -> Outcome {
@@ -163,7 +151,7 @@ fn newest_postgres_tests(tally: &mut Tally) -> Outcome {
     tests(&mut command, tally).map(|note| format!("{version}: {note}"))
 }
 
-fn succeeded(command: &mut Command) -> Outcome {
+pub(crate) fn succeeded(command: &mut Command) -> Outcome {
     finished(command).map(|_| String::new())
 }
 
