@@ -5,7 +5,7 @@ use std::process::Command;
 
 use relaybus_servers::{Running, Service, kafka, mongodb, postgres, rabbitmq};
 
-use crate::test_command::finished;
+use crate::test_command::{finished, of_everything};
 use crate::{Outcome, peers, workspace};
 
 /// The servers. The name of each is also a feature of the benchmarks, and how its groups begin.
@@ -78,12 +78,14 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     }
 }
 
-/// A little of every benchmark that is quick to show that it runs, as the test command has built it.
+/// A little of every benchmark that is quick to show that it runs.
 ///
 /// # Errors
 ///
 /// When one does not.
 pub(crate) fn smoke() -> Outcome {
+    // With `--examples` the dependencies are those that the tests were built with.
+    finished(of_everything("build").args(["--bin", "relaybus-bench", "--examples"]))?;
     let servers = Running::start(SERVERS)?;
     let mut command = Command::new(workspace::target().join("debug/relaybus-bench"));
     command.current_dir(workspace::root());

@@ -45,7 +45,9 @@ pub(crate) fn run(extent: Extent) -> Outcome {
         steps.step("tidy", |_| tidy::run());
         steps.step("licences", |_| licences::run());
     }
-    steps.step("build", |_| succeeded(of_everything("build").args(TARGETS)));
+    steps.step("build", |_| {
+        succeeded(of_everything("test").args(TARGETS).arg("--no-run"))
+    });
     let checks = (extent == Extent::Whole).then(checks::Beside::start);
     steps.step("tests", all_tests);
     steps.step("newest postgres", newest_postgres_tests);

@@ -268,12 +268,15 @@ async fn a_detached_publish_does_not_wait_for_the_transaction_around_it() {
     let bus = bus(&*place.store().await, PATIENCE).await;
     bus.transaction(async |tx| -> Result<()> {
         bus.publish(tx, Paid {}).key("k").id("another").await?;
+        // relaybus-lint: allow(publish_detached): which are refused is tested
         bus.publish_detached(Paid {})
             .id("another")
             .await
             .unwrap_err();
+        // relaybus-lint: allow(publish_detached): which are refused is tested
         let refused = bus.publish_detached(Paid {}).key("k").await.unwrap_err();
         assert_eq!(refused.code(), "RELAYBUS_TRANSACTION_REQUIRED");
+        // relaybus-lint: allow(publish_detached): which are refused is tested
         bus.publish_detached(Paid {}).key("another").await.map(drop)
     })
     .await
