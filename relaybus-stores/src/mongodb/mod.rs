@@ -1,7 +1,7 @@
 //! The MongoDB store: the application's own replica set, one document an event, nothing lost.
 //!
 //! An event commits with the documents it tells of, and the completion of a transactional handler
-//! with its effects. MongoDB 6.0 or newer. [`relaybus::docs::mongodb`] says how to use and run it.
+//! with its effects. MongoDB 6.0 or newer. `relaybus::docs::mongodb` says how to use and run it.
 //!
 //! ```no_run
 //! # async fn example() -> relaybus::Result<()> {
