@@ -6,8 +6,8 @@
 //! Every commit of any process writes the file's log (`-wal`), so the folder's change events report
 //! them all, the application's own transactions included. The log is deleted and made again, so the
 //! folder is watched and not the file. Each is a reason to look whether others have made something
-//! due (`foreign_commits`): at the first event at once, then once in [`MERGE`], and once more when it has
-//! been quiet for [`LATE`]. Only that wakes.
+//! due (`foreign_commits`): at the first event at once, then once in [`MERGE`], and again after each
+//! quiet time of [`LATE`]. Only that wakes.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -24,10 +24,14 @@ use crate::background::{AbortOnDrop, pause, spawn, within};
 /// Change events within this time are one look.
 const MERGE: Duration = Duration::from_millis(2);
 
-/// When it has been quiet this long, there is one more look: the event tells of the write to the
+/// After each of these quiet times there is one more look: the event tells of the write to the
 /// log, and what it commits can be seen a moment later, which is long where the writer has to wait
-/// for a processor.
-const LATE: Duration = Duration::from_millis(100);
+/// for its disk or for a processor.
+const LATE: [Duration; 3] = [
+    Duration::from_millis(100),
+    Duration::from_millis(300),
+    Duration::from_secs(2),
+];
 
 /// Watches the folder and passes its changes on, as long as it lives.
 struct FolderWatch {
@@ -76,16 +80,18 @@ fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderW
     .ok()?;
     watcher.watch(folder, RecursiveMode::NonRecursive).ok()?;
     let task = spawn(async move {
+        let mut quiet = LATE.len();
         loop {
-            changed.notified().await;
-            loop {
-                others.wake(&wake).await;
-                pause(MERGE).await;
-                if within(LATE, changed.notified()).await.is_none() {
-                    break;
+            let change = match LATE.get(quiet) {
+                Some(&time) => within(time, changed.notified()).await,
+                None => {
+                    changed.notified().await;
+                    Some(())
                 }
-            }
+            };
+            quiet = change.map_or(quiet + 1, |()| 0);
             others.wake(&wake).await;
+            pause(MERGE).await;
         }
     });
     Some(FolderWatch {

@@ -298,8 +298,13 @@ async fn a_transaction_of_the_application_wakes_once_if_it_published() {
             transaction.execute(end).await.unwrap();
             transaction.commit().await.unwrap();
         }
-        // sleep: that nothing more comes can only be waited for.
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        for _ in 0..30 {
+            // sleep: that nothing more comes can only be waited for.
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            if !publishes || count.load(Ordering::SeqCst) > 0 {
+                break;
+            }
+        }
         // What went with a savepoint may have been told.
         let told = count.swap(0, Ordering::SeqCst);
         assert!(
