@@ -99,19 +99,11 @@ async fn group_of(
         "postgres-workers" => workers::run(server, rounds.min(3), percent).await,
         "postgres-peers" => peers::run(server, machine, rounds.min(2), percent).await,
         #[cfg(feature = "kafka")]
-        "kafka" => {
-            brokers::run(
-                brokers::kafka::Kafka::connect()?,
-                server,
-                rounds.min(3),
-                percent,
-            )
-            .await
-        }
+        "kafka" => brokers::run(brokers::kafka::Kafka::connect()?, server, rounds, percent).await,
         #[cfg(feature = "rabbitmq")]
         "rabbitmq" => {
             let broker = brokers::rabbitmq::RabbitMq::connect().await?;
-            brokers::run(broker, server, rounds.min(3), percent).await
+            brokers::run(broker, server, rounds, percent).await
         }
         other => Err(format!("`{other}` is not a group").into()),
     }

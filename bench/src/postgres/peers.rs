@@ -21,9 +21,10 @@ use crate::processes::Started;
 /// The variable with the folder of the built peers.
 const VARIABLE: &str = "RELAYBUS_BENCH_PEERS";
 const DATABASE: &str = "bench_peers";
-/// Sessions and slots of relaybus, tuned: a session for each core, with nearly all that one can hold.
-const SESSIONS: usize = 2;
-const SLOTS: usize = 1_600;
+/// Sessions and slots of relaybus, tuned: one more session than there are cores, each with nearly all
+/// that it can hold.
+const SESSIONS: usize = 3;
+const SLOTS: usize = 2_400;
 /// What takes some three jobs a second by default, for 20 seconds.
 const SLOW: usize = 60;
 

@@ -97,6 +97,7 @@ impl Broker for Kafka {
         Ok(Arc::new(
             KafkaTransport::builder(&self.brokers)
                 .group(&self.topic)
+                .batch_size(super::BATCH)
                 .build()?,
         ))
     }

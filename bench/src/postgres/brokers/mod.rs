@@ -26,8 +26,10 @@ use crate::events::{HANDLER, event};
 use counted::{Counted, NAME};
 
 const DATABASE: &str = "bench_broker";
-/// Messages that the bare client has unconfirmed.
+/// Messages that the bare client has unconfirmed, and requests that a route has.
 const IN_FLIGHT: usize = 800;
+/// Received events that are stored together.
+const BATCH: usize = 500;
 const SHAPES: [(&str, Option<usize>); 3] = [
     ("no keys", None),
     ("10 keys", Some(10)),
@@ -43,7 +45,7 @@ pub(super) trait Broker {
     /// Leaves the destination without messages, and gives its name.
     async fn empty(&mut self) -> Result<String, BoxError>;
 
-    /// A transport with default settings, in a group.
+    /// A transport in a group, which receives in batches of [`BATCH`].
     fn transport(&self) -> Result<Arc<dyn Transport>, BoxError>;
 
     /// The rate at which the client alone gets these events confirmed, encoded beforehand.
@@ -90,7 +92,7 @@ pub(super) async fn run<B: Broker>(
 ) -> Result<Report, BoxError> {
     let count = B::EVENTS * percent / 100;
     let mut rates = Rates::default();
-    let usual = DispatcherOptions::default;
+    let usual = || DispatcherOptions::default().send_concurrency(IN_FLIGHT);
     // A broker that has just started is slow, which would lower the bound.
     let mut to = broker.empty().await?;
     broker.bare(&envelopes(count, None)).await?;
@@ -248,7 +250,7 @@ async fn receive(
         .build()?;
     bus.start().await?;
     if is_alone {
-        for some in events.chunks(200) {
+        for some in events.chunks(BATCH) {
             let batch = some.iter().map(|event| Received::new(event.clone(), from));
             counted.inbox().receive_all(batch.collect()).await?;
         }

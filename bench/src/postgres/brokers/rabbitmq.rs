@@ -105,7 +105,10 @@ impl Broker for RabbitMq {
     }
 
     fn transport(&self) -> Result<Arc<dyn Transport>, BoxError> {
-        let options = RabbitMqTransport::builder(&self.url).queue(&self.queue);
+        let options = RabbitMqTransport::builder(&self.url)
+            .queue(&self.queue)
+            .batch_size(super::BATCH)
+            .prefetch(2_000);
         Ok(Arc::new(options.redelivery_backoff(DELAY, DELAY).build()?))
     }
 
