@@ -1,0 +1,1 @@
+//! The dashboard of relaybus, as an axum router.
