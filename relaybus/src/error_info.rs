@@ -58,22 +58,7 @@ impl ErrorInfo {
     /// takes: a text that it refused would be sent again and again.
     #[must_use]
     pub fn to_json(&self) -> String {
-        let text = serde_json::to_string(self).unwrap_or_default();
-        if text.is_ascii() {
-            return text;
-        }
-        // In JSON everything else than ASCII is inside of a string.
-        let mut escaped = String::with_capacity(text.len() * 2);
-        for character in text.chars() {
-            if character.is_ascii() {
-                escaped.push(character);
-                continue;
-            }
-            for unit in character.encode_utf16(&mut [0; 2]) {
-                escaped.push_str(&format!("\\u{unit:04x}"));
-            }
-        }
-        escaped
+        crate::text::ascii_json(self)
     }
 }
 

@@ -13,6 +13,8 @@ text_newtype! {
 /// Longest handler id, in bytes.
 const MAX_HANDLER_ID: usize = 255;
 
+crate::text::deserialize_with!(HandlerId, HandlerId::new);
+
 impl HandlerId {
     /// A handler id.
     ///

@@ -126,3 +126,49 @@ macro_rules! text_newtype {
     };
 }
 pub(crate) use text_newtype;
+
+/// Serde for a type that is written with `Display` and read with `FromStr`.
+macro_rules! serde_as_text {
+    ($name:ident) => {
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+
+        $crate::text::deserialize_with!($name, |text: String| text.parse::<$name>());
+    };
+}
+pub(crate) use serde_as_text;
+
+/// Reads a type from a string through the function that checks it.
+macro_rules! deserialize_with {
+    ($name:ident, $checked:expr) => {
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                $checked(String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+            }
+        }
+    };
+}
+pub(crate) use deserialize_with;
+
+/// JSON in ASCII, which a database of any encoding takes.
+pub(crate) fn ascii_json(value: &impl serde::Serialize) -> String {
+    let text = serde_json::to_string(value).unwrap_or_default();
+    if text.is_ascii() {
+        return text;
+    }
+    // In JSON everything else than ASCII is inside of a string.
+    let mut escaped = String::with_capacity(text.len() * 2);
+    for character in text.chars() {
+        if character.is_ascii() {
+            escaped.push(character);
+            continue;
+        }
+        for unit in character.encode_utf16(&mut [0; 2]) {
+            escaped.push_str(&format!("\\u{unit:04x}"));
+        }
+    }
+    escaped
+}

@@ -17,6 +17,8 @@ text_newtype! {
 /// Longest event type, in characters.
 pub(crate) const MAX_EVENT_TYPE: usize = 255;
 
+crate::text::deserialize_with!(EventType, EventType::new);
+
 impl EventType {
     /// A type name known at compile time. In a `const` the compiler refuses an invalid one.
     ///

@@ -14,6 +14,8 @@ text_newtype! {
 /// Longest event id, in bytes.
 const MAX_ID_BYTES: usize = 1024;
 
+crate::text::deserialize_with!(EventId, EventId::new);
+
 impl EventId {
     /// An id of the caller's own.
     ///

@@ -14,6 +14,8 @@ text_newtype! {
 /// Longest ordering key, in bytes.
 const MAX_KEY_BYTES: usize = 64 * 1024;
 
+crate::text::deserialize_with!(OrderingKey, OrderingKey::new);
+
 impl OrderingKey {
     /// A key.
     ///

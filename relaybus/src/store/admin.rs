@@ -59,8 +59,11 @@ impl FromStr for DeliveryId {
     }
 }
 
+crate::text::serde_as_text!(DeliveryId);
+
 /// The status of a delivery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum DeliveryStatus {
     /// It waits: for its time, for an earlier one of its key, or for a worker.
     Pending,

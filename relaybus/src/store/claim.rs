@@ -6,6 +6,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use super::lease::Lease;
+use super::operate::PauseTarget;
 use super::settle::{Completed, Settled};
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
@@ -145,6 +146,9 @@ pub struct Turn {
     pub look_again: Option<Duration>,
     /// What the store's own clock showed during this turn, where it has one and was asked for it.
     pub store_time: Option<Timestamp>,
+    /// All that is paused, at least of the session's handlers, where this turn has looked: one that
+    /// sweeps does. The store claims none of it; the dispatcher goes no further in runs that it has.
+    pub paused: Option<Vec<PauseTarget>>,
 }
 
 impl Turn {
@@ -160,6 +164,7 @@ impl Turn {
             taken_over: 0,
             look_again: None,
             store_time: None,
+            paused: None,
         }
     }
 }

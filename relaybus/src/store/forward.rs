@@ -57,6 +57,7 @@ macro_rules! __store_operations {
                 handles() -> &'static [$crate::store::TypeRef];
                 database() -> Option<&$crate::store::Database>;
                 share() -> Option<&$crate::store::Share>;
+                operate() -> Option<&dyn $crate::store::operate::AdminStore>;
                 is_serialization_failure(error: &(dyn std::error::Error + 'static)) -> bool;
                 fault_in(error: &(dyn std::error::Error + 'static)) -> Option<$crate::store::StoreFault>;
                 force_close() -> ();
@@ -160,6 +161,7 @@ macro_rules! __unless_own {
     (capabilities [capabilities $($more:ident)*] $code:tt) => {};
     (handles [handles $($more:ident)*] $code:tt) => {};
     (database [database $($more:ident)*] $code:tt) => {};
+    (operate [operate $($more:ident)*] $code:tt) => {};
     (share [share $($more:ident)*] $code:tt) => {};
     (is_serialization_failure [is_serialization_failure $($more:ident)*] $code:tt) => {};
     (fault_in [fault_in $($more:ident)*] $code:tt) => {};

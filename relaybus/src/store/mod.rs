@@ -70,6 +70,7 @@ mod fault;
 mod forward;
 mod handle;
 mod lease;
+pub mod operate;
 mod settle;
 mod share;
 mod transaction;
@@ -344,6 +345,13 @@ pub trait EventStore: Send + Sync + 'static {
     /// `None` when the store has nothing to report: then the bus looks after each commit of its
     /// own, and the poll finds the rest.
     fn watch(&self, wake: WakeUp) -> impl Future<Output = Result<Option<WatchGuard>>> + Send;
+
+    /// What [`Admin`](crate::admin::Admin) asks and changes.
+    ///
+    /// Defaults to none: the store works, and nobody can look into it.
+    fn operate(&self) -> Option<&dyn operate::AdminStore> {
+        None
+    }
 
     /// Who works with this store and its clones, where it can be cloned: a bus that stops closes it
     /// unless others do.
