@@ -133,11 +133,7 @@ impl State {
 
     /// Makes a dead delivery pending, due now, with a fresh budget of attempts.
     pub(super) fn requeue(&mut self, id: &DeliveryId, now: Timestamp) -> Requeued {
-        let place = self
-            .names
-            .get(id.handler())
-            .zip(self.ids.get(id.event_id()));
-        let Some(place) = place.map(|(&queue, &position)| Place { queue, position }) else {
+        let Some(place) = self.place_of(id) else {
             return Requeued::Unknown;
         };
         match self.delivery(place).map(|(_, delivery)| delivery.status) {
@@ -151,6 +147,13 @@ impl State {
             Some(Status::Pending | Status::Processing { .. }) => Requeued::NotDead,
             Some(Status::Completed { .. }) | None => Requeued::Unknown,
         }
+    }
+
+    pub(super) fn place_of(&self, id: &DeliveryId) -> Option<Place> {
+        Some(Place {
+            queue: *self.names.get(id.handler())?,
+            position: *self.ids.get(id.event_id())?,
+        })
     }
 
     pub(super) fn statistics(&self, now: Timestamp) -> Statistics {
@@ -275,7 +278,7 @@ fn is_past(delivery: &Delivery, request: &PurgeRequest) -> bool {
     }
 }
 
-fn public_status(status: Status) -> DeliveryStatus {
+pub(super) fn public_status(status: Status) -> DeliveryStatus {
     match status {
         Status::Pending => DeliveryStatus::Pending,
         Status::Processing { .. } => DeliveryStatus::Processing,

@@ -72,7 +72,7 @@ impl State {
     }
 
     /// Makes a pending delivery due now, if `is_for_now`.
-    fn bring_forward(
+    pub(super) fn bring_forward(
         &mut self,
         place: Place,
         now: Timestamp,

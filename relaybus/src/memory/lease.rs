@@ -27,6 +27,8 @@ impl State {
         let expires_at = request.steady.after(request.lease);
         let row = SessionRow {
             owner: request.owner.clone(),
+            handlers: request.handlers.clone(),
+            after_crash: request.after_crash.clone(),
             expires_at,
             seen: request.now,
             held: Default::default(),
@@ -104,21 +106,26 @@ impl State {
         };
         let victims: Vec<i64> = self.sessions.iter().filter_map(expired).collect();
         for &victim in &victims {
-            let held = self.held_by(victim);
-            let started: Vec<bool> = held
-                .iter()
-                .map(|&place| self.may_have_started(place))
-                .collect();
-            for (place, started) in held.into_iter().zip(started) {
-                if started {
-                    self.charge(place, after_crash, request.now)
-                } else {
-                    self.give_back(place)
-                }
-            }
-            self.sessions.remove(&victim);
+            self.take_over(victim, after_crash, request.now);
         }
         victims.len()
+    }
+
+    /// Ends a session, and charges what it may have started.
+    pub(super) fn take_over(&mut self, victim: i64, after_crash: &AfterCrash, now: Timestamp) {
+        let held = self.held_by(victim);
+        let started: Vec<bool> = held
+            .iter()
+            .map(|&place| self.may_have_started(place))
+            .collect();
+        for (place, started) in held.into_iter().zip(started) {
+            if started {
+                self.charge(place, after_crash, now)
+            } else {
+                self.give_back(place)
+            }
+        }
+        self.sessions.remove(&victim);
     }
 
     /// Ends a session without charging anything. Returns how many deliveries it handed back.

@@ -16,8 +16,8 @@
 //! 1. The statuses in the events are the truth; every queue, chain, count and set of
 //!    held deliveries is derived from them in `State::set_status`, the only place where
 //!    a status changes.
-//! 2. A key is listed in its handler's due queue exactly when it has pending deliveries and no
-//!    session holds one of its deliveries; what is listed is the earliest pending one.
+//! 2. A key is listed in its handler's due queue exactly when it has pending deliveries, is not
+//!    paused, and no session holds one of its deliveries; what is listed is the earliest pending one.
 //! 3. A delivery is processing exactly as long as one session that exists holds it.
 //! 4. A token that was given out once is never given out again.
 //!
@@ -50,6 +50,7 @@
 //! | `settle` | one critical section |
 //! | `complete_in` | staged; the lease is checked when the transaction commits |
 //! | `watch` | a callback after the mutex was released |
+//! | `operate` | a step is one critical section; counts are exact, and a list walks all events |
 //! | `server_time` | none: the store goes by the times that it is given |
 
 mod admin;
@@ -57,6 +58,7 @@ mod append;
 mod claim;
 mod clock;
 mod lease;
+mod operate;
 mod settle;
 mod state;
 #[cfg(test)]
@@ -73,6 +75,7 @@ use state::State;
 
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
+use crate::store::operate::AdminStore;
 use crate::store::{
     AfterCrash, AppendBatch, Appended, Capabilities, Completed, DeliveryId, DeliveryPage,
     DeliveryQuery, EventPage, EventQuery, EventStore, Family, HandlerBacklog, Lease, LeaseState,
@@ -372,6 +375,10 @@ impl EventStore for MemoryStore {
         Ok(Some(self.shared.watchers.add(wake)))
     }
 
+    fn operate(&self) -> Option<&dyn AdminStore> {
+        Some(self)
+    }
+
     async fn close(&self) -> Result<()> {
         Ok(())
     }
@@ -399,6 +406,7 @@ impl State {
         }
         if request.sweep {
             turn.taken_over = self.take_over_expired(session, after_crash, request);
+            turn.paused = Some(self.pauses.keys().cloned().collect());
         }
         if let Some(claim) = &request.claim {
             (turn.runs, turn.more) = self.claim(session, claim, request.now);

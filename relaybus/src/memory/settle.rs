@@ -5,6 +5,7 @@
 
 use super::state::{Place, State, Status};
 use crate::clock::Timestamp;
+use crate::store::operate::{ErrorId, FAILURES_KEPT, Failure};
 use crate::store::{Completed, RunPart, Settled, Settlement, Verdict};
 
 impl State {
@@ -68,26 +69,30 @@ impl State {
     }
 
     fn end_claim(&mut self, place: Place, verdict: &Verdict, now: Timestamp) {
-        match verdict {
-            Verdict::Release => self.give_back(place),
-            Verdict::Reschedule { due_at, error } => self.put_off(place, *due_at, error, 1),
-            Verdict::Postpone { due_at, error } => self.put_off(place, *due_at, error, 0),
-            Verdict::Bury { error, charge } => {
-                self.set_status(place, Some(Status::Dead { at: now }), |delivery| {
-                    delivery.claims += 1;
-                    delivery.attempts = delivery.attempts.saturating_add(u32::from(*charge));
-                    delivery.last_error = Some(error.clone());
-                })
-            }
-        }
-    }
-
-    fn put_off(&mut self, place: Place, due_at: Timestamp, error: &str, charge: u32) {
-        self.set_status(place, Some(Status::Pending), |delivery| {
+        let (error, charge, due_at) = match verdict {
+            Verdict::Release => return self.give_back(place),
+            Verdict::Reschedule { due_at, error } => (error, 1, Some(*due_at)),
+            Verdict::Postpone { due_at, error } => (error, 0, Some(*due_at)),
+            Verdict::Bury { error, charge } => (error, u32::from(*charge), None),
+        };
+        let handler = &self.queues[place.queue].handler;
+        let (status, error_id) = match due_at {
+            Some(_) => (Status::Pending, None),
+            None => (Status::Dead { at: now }, Some(ErrorId::of(handler, error))),
+        };
+        self.set_status(place, Some(status), |delivery| {
             delivery.claims += 1;
             delivery.attempts = delivery.attempts.saturating_add(charge);
-            delivery.due_at = due_at;
-            delivery.last_error = Some(error.to_owned());
+            delivery.due_at = due_at.unwrap_or(delivery.due_at);
+            delivery.last_error = Some(error.clone());
+            delivery.error_id = error_id;
+            if delivery.failures.len() == FAILURES_KEPT {
+                delivery.failures.remove(1);
+            }
+            // Through its line, so that it is cut as in every store.
+            delivery
+                .failures
+                .extend(Failure::from_line(&Failure::line(now, error)));
         });
     }
 

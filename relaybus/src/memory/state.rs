@@ -15,6 +15,8 @@ use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
+use crate::store::AfterCrash;
+use crate::store::operate::{ErrorId, Failure, Pause, PauseTarget, Record, ReportKind};
 
 /// Where a delivery is: the queue of its handler and the position of its event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -37,7 +39,7 @@ pub(super) enum Status {
 }
 
 /// One event for one handler.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Delivery {
     pub(super) queue: usize,
     pub(super) status: Status,
@@ -46,6 +48,9 @@ pub(super) struct Delivery {
     /// Claims that ended without completing the delivery: the last part of its token.
     pub(super) claims: i64,
     pub(super) last_error: Option<String>,
+    /// The kind of its error; it counts only while the delivery is dead.
+    pub(super) error_id: Option<ErrorId>,
+    pub(super) failures: Vec<Failure>,
 }
 
 /// An event with its deliveries: unfinished, dead and, where a history is kept, completed.
@@ -103,11 +108,13 @@ pub(super) struct Chain {
     pub(super) run: SmallVec<[i64; 4]>,
     /// The entry of the due queue that stands for this key.
     listed: Option<Due>,
+    /// A paused key has a chain also without deliveries, and is never listed.
+    is_paused: bool,
 }
 
 impl Chain {
     fn relist(&mut self, due: &mut BTreeSet<Due>) {
-        let head = if self.run.is_empty() {
+        let head = if self.run.is_empty() && !self.is_paused {
             self.pending.first_key_value()
         } else {
             None
@@ -132,6 +139,7 @@ pub(super) struct Queue {
     pub(super) due: BTreeSet<Due>,
     pub(super) keys: HashMap<OrderingKey, Chain>,
     pub(super) counts: Counts,
+    pub(super) is_paused: bool,
 }
 
 impl Queue {
@@ -141,6 +149,7 @@ impl Queue {
             due: BTreeSet::new(),
             keys: HashMap::new(),
             counts: Counts::default(),
+            is_paused: false,
         }
     }
 
@@ -149,7 +158,17 @@ impl Queue {
         self.due
             .first()
             .copied()
-            .filter(|&(due_at, _)| due_at <= now)
+            .filter(|&(due_at, _)| due_at <= now && !self.is_paused)
+    }
+
+    /// Follows a pause of the handler, or of one of its keys, that began or ended.
+    pub(super) fn follow_pause(&mut self, key: Option<&OrderingKey>, pause: Option<&Pause>) {
+        let Some(key) = key else {
+            self.is_paused = pause.is_some();
+            return;
+        };
+        self.keys.entry(key.clone()).or_default().is_paused = pause.is_some();
+        self.reindex_keyed(key, (Timestamp::EPOCH, 0), None, None);
     }
 
     /// The positions behind `position` in the run that holds it.
@@ -233,7 +252,7 @@ impl Queue {
             Some(Status::Completed { .. } | Status::Dead { .. }) | None => {}
         }
         chain.relist(&mut self.due);
-        if chain.pending.is_empty() && chain.run.is_empty() {
+        if chain.pending.is_empty() && chain.run.is_empty() && !chain.is_paused {
             self.keys.remove(key);
         }
     }
@@ -243,6 +262,9 @@ impl Queue {
 #[derive(Debug)]
 pub(super) struct SessionRow {
     pub(super) owner: String,
+    pub(super) handlers: Vec<HandlerId>,
+    /// For an operator who ends it: no other session is there to be asked.
+    pub(super) after_crash: AfterCrash,
     /// In steady time.
     pub(super) expires_at: Timestamp,
     /// The time of its last turn.
@@ -268,6 +290,10 @@ pub(super) struct State {
     pub(super) now: Option<Timestamp>,
     /// Where the next purge starts to look.
     pub(super) purge_from: i64,
+    pub(super) pauses: BTreeMap<PauseTarget, Pause>,
+    /// The records of actions, by the names of their plans.
+    pub(super) records: HashMap<String, Record>,
+    pub(super) reports: BTreeMap<(ReportKind, Timestamp, String), String>,
     pub(super) completion_history: bool,
     pub(super) allow_in_production: bool,
 }
@@ -303,6 +329,8 @@ impl State {
             attempts: 0,
             claims: 0,
             last_error: None,
+            error_id: None,
+            failures: Vec::new(),
         });
         let key = row.key.as_ref();
         self.queues[queue].reindex(key, (due_at, place.position), None, Some(status));

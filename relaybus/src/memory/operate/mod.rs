@@ -1,0 +1,168 @@
+//! The side of the in-memory store that operators use: the reference for
+//! [`crate::store::operate`].
+//!
+//! Each question and each step is one critical section, so a step and its record are one change,
+//! and it meets a claim, a verdict or its own repetition only before or after. Lists walk the
+//! events: they are written to be plainly right, and do not keep the bound of stores with indexes.
+
+mod page;
+mod questions;
+mod step;
+
+use std::cmp::Reverse;
+use std::ops::Range;
+
+use super::MemoryStore;
+use super::state::State;
+use crate::clock::Timestamp;
+use crate::error::Result;
+use crate::event::EventId;
+use crate::handler_id::HandlerId;
+use crate::store::operate::{
+    AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, EventSearch,
+    Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind, Session, Step,
+    StoredEvent,
+};
+
+impl AdminStore for MemoryStore {
+    fn description(&self) -> String {
+        "in memory".to_owned()
+    }
+
+    fn queues(&self, _counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
+        self.answer(move |state| Ok(state.count_queues(now)))
+    }
+
+    fn page<'a>(
+        &'a self,
+        listing: &'a Listing,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        self.answer(move |state| state.page(listing, after, limit))
+    }
+
+    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
+        self.answer(move |state| Ok(state.locate(event)))
+    }
+
+    fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
+        self.answer(move |state| Ok(state.chain(delivery)))
+    }
+
+    fn dead_groups<'a>(
+        &'a self,
+        handler: Option<&'a HandlerId>,
+        counted: u64,
+        limit: usize,
+    ) -> Answer<'a, Vec<DeadGroup>> {
+        self.answer(move |state| Ok(state.dead_groups(handler, counted, limit)))
+    }
+
+    fn count_dead<'a>(&'a self, range: &'a DeadRange, _counting: Counting) -> Answer<'a, Count> {
+        self.answer(move |state| Ok(state.count_dead(range)))
+    }
+
+    fn events<'a>(
+        &'a self,
+        search: EventSearch<'a>,
+        limit: usize,
+    ) -> Answer<'a, Page<StoredEvent>> {
+        self.answer(move |state| state.search(search, limit))
+    }
+
+    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
+        self.answer(move |state| {
+            let sessions = state.sessions.values().map(|row| Session {
+                owner: row.owner.clone(),
+                handlers: row.handlers.clone(),
+                expires_at: now
+                    .after(row.expires_at.since(steady))
+                    .before(steady.since(row.expires_at)),
+            });
+            Ok(sessions.collect())
+        })
+    }
+
+    fn pauses(&self) -> Answer<'_, Vec<Pause>> {
+        self.answer(|state| Ok(state.pauses.values().cloned().collect()))
+    }
+
+    fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
+        Box::pin(async move {
+            let record = self.shared.lock().step(step);
+            self.shared.watchers.wake();
+            Ok(record)
+        })
+    }
+
+    fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
+        self.answer(move |state| {
+            let mut records: Vec<&Record> = state.records.values().collect();
+            records.retain(|record| before.is_none_or(|before| record.number < before));
+            records.sort_unstable_by_key(|record| Reverse(record.number));
+            Ok(records.into_iter().take(limit).cloned().collect())
+        })
+    }
+
+    fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
+        self.answer(move |state| {
+            for report in reports {
+                let key = (report.kind, report.at, report.name.clone());
+                if existing == Existing::Replace || !state.reports.contains_key(&key) {
+                    state.reports.insert(key, report.body.clone());
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn reports(
+        &self,
+        kind: ReportKind,
+        range: Range<Timestamp>,
+        limit: usize,
+    ) -> Answer<'_, Vec<Report>> {
+        self.answer(move |state| {
+            let found = state.reports.range(keys_of(kind, range)).rev().take(limit);
+            let reports = found.map(|((_, at, name), body)| Report {
+                kind,
+                at: *at,
+                name: name.clone(),
+                body: body.clone(),
+            });
+            Ok(reports.collect())
+        })
+    }
+
+    fn delete_reports<'a>(
+        &'a self,
+        kind: ReportKind,
+        range: Range<Timestamp>,
+        name: Option<&'a str>,
+    ) -> Answer<'a, ()> {
+        self.answer(move |state| {
+            let deleted = state
+                .reports
+                .extract_if(keys_of(kind, range), |(_, _, own), _| {
+                    name.is_none_or(|name| name == own)
+                });
+            deleted.for_each(drop);
+            Ok(())
+        })
+    }
+}
+
+impl MemoryStore {
+    fn answer<'a, T>(
+        &'a self,
+        ask: impl FnOnce(&mut State) -> Result<T> + Send + 'a,
+    ) -> Answer<'a, T> {
+        Box::pin(async move { ask(&mut self.shared.lock()) })
+    }
+}
+
+fn keys_of(kind: ReportKind, range: Range<Timestamp>) -> Range<(ReportKind, Timestamp, String)> {
+    // A map panics at a range that ends before it begins.
+    (kind, range.start, String::new())..(kind, range.end.max(range.start), String::new())
+}

@@ -1,0 +1,187 @@
+//! Lists of deliveries and of events, a page at a time. A page ends with the rank of its last item.
+
+use crate::clock::Timestamp;
+use crate::error::{Error, Result};
+use crate::error_info::ErrorInfo;
+use crate::handler_id::HandlerId;
+use crate::memory::admin::public_status;
+use crate::memory::state::{self, EventRow, Place, State, Status};
+use crate::store::DeliveryId;
+use crate::store::operate::{
+    DeadRange, Delivery, ErrorId, EventSearch, Listing, Page, StoredEvent,
+};
+
+/// What a list is sorted by.
+type Rank = [i64; 3];
+
+impl State {
+    pub(super) fn page(
+        &self,
+        listing: &Listing,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<Delivery>> {
+        let handler = match listing {
+            Listing::Unfinished(handler) | Listing::Key(handler, _) | Listing::Failing(handler) => {
+                handler
+            }
+            Listing::Dead(range) | Listing::DeadInOrder(range) => &range.handler,
+        };
+        let ranked = self
+            .deliveries_of(handler)
+            .filter_map(|(place, row, delivery)| {
+                Some((rank(listing, place.position, row, delivery)?, place))
+            });
+        page_of(ranked, after, limit, |place| self.show(place))
+    }
+
+    pub(super) fn search(
+        &self,
+        search: EventSearch<'_>,
+        limit: usize,
+    ) -> Result<Page<StoredEvent>> {
+        let show = |row| self.show_event(row);
+        let items = match search {
+            EventSearch::Ids(ids) => {
+                let positions: std::collections::BTreeSet<_> =
+                    ids.iter().filter_map(|id| self.ids.get(id)).collect();
+                let rows = positions.into_iter().filter_map(|at| self.events.get(at));
+                rows.take(limit).map(show).collect()
+            }
+            EventSearch::Prefix(prefix) => {
+                let begins_so = |row: &&EventRow| row.event.id.as_str().starts_with(prefix);
+                self.events
+                    .values()
+                    .filter(begins_so)
+                    .take(limit)
+                    .map(show)
+                    .collect()
+            }
+            EventSearch::Newest(after) => {
+                let ranked = self.events.iter().map(|(at, row)| ([0, 0, -at], row));
+                return page_of(ranked, after, limit, |row| Some(show(row)));
+            }
+        };
+        Ok(Page { items, next: None })
+    }
+
+    /// All that a handler has, in the order of their events.
+    pub(super) fn deliveries_of(
+        &self,
+        handler: &HandlerId,
+    ) -> impl Iterator<Item = (Place, &EventRow, &state::Delivery)> {
+        let queue = self.names.get(handler).copied();
+        self.events.iter().filter_map(move |(&position, row)| {
+            let queue = queue?;
+            Some((Place { queue, position }, row, row.delivery(queue)?))
+        })
+    }
+
+    /// A delivery as operators see it, unless it is completed.
+    pub(super) fn show(&self, place: Place) -> Option<Delivery> {
+        let (row, delivery) = self.delivery(place)?;
+        let session = match delivery.status {
+            Status::Completed { .. } => return None,
+            Status::Processing { session } => self.sessions.get(&session),
+            Status::Pending | Status::Dead { .. } => None,
+        };
+        let (error_id, died_at) = death_of(delivery).unzip();
+        let handler = self.queues[place.queue].handler.clone();
+        Some(Delivery {
+            id: DeliveryId::new(handler, row.event.id.clone()),
+            event_type: row.event.event_type.clone(),
+            key: row.key.clone(),
+            status: public_status(delivery.status),
+            attempts: delivery.attempts,
+            due_at: delivery.due_at,
+            stored_at: row.stored_at,
+            died_at,
+            session: session.map(|session| session.owner.clone()),
+            error: delivery
+                .last_error
+                .as_deref()
+                .and_then(ErrorInfo::from_json),
+            error_id,
+            failures: delivery.failures.clone(),
+            position: place.position,
+            claims: delivery.claims,
+        })
+    }
+
+    pub(super) fn show_event(&self, row: &EventRow) -> StoredEvent {
+        let handler = |&queue: &usize| self.queues[queue].handler.clone();
+        StoredEvent {
+            envelope: (*row.event).clone(),
+            stored_at: row.stored_at,
+            handlers: row.handlers.iter().map(handler).collect(),
+        }
+    }
+}
+
+/// Where a delivery of the listing's handler is in it, if it is.
+fn rank(
+    listing: &Listing,
+    position: i64,
+    row: &EventRow,
+    delivery: &state::Delivery,
+) -> Option<Rank> {
+    let is_unfinished = matches!(delivery.status, Status::Pending | Status::Processing { .. });
+    let by_time = is_unfinished.then_some([0, delivery.due_at.as_micros(), position]);
+    let in_order = [0, 0, position];
+    match listing {
+        Listing::Unfinished(_) => by_time,
+        Listing::Failing(_) => by_time.filter(|_| row.key.is_some() && delivery.attempts > 0),
+        Listing::Key(_, key) => {
+            (is_unfinished && row.key.as_ref() == Some(key)).then_some(in_order)
+        }
+        Listing::Dead(range) => death_in(range, delivery)
+            .map(|(kind, at)| [kind.0.into(), at.as_micros().saturating_neg(), -position]),
+        Listing::DeadInOrder(range) => death_in(range, delivery).map(|_| in_order),
+    }
+}
+
+pub(super) fn death_in(
+    range: &DeadRange,
+    delivery: &state::Delivery,
+) -> Option<(ErrorId, Timestamp)> {
+    death_of(delivery).filter(|(kind, at)| {
+        range.died.contains(at) && range.error_id.is_none_or(|wanted| wanted == *kind)
+    })
+}
+
+/// Of what and when a dead letter died.
+pub(super) fn death_of(delivery: &state::Delivery) -> Option<(ErrorId, Timestamp)> {
+    let Status::Dead { at } = delivery.status else {
+        return None;
+    };
+    Some((delivery.error_id?, at))
+}
+
+fn page_of<R, T>(
+    ranked: impl Iterator<Item = (Rank, R)>,
+    after: Option<&str>,
+    limit: usize,
+    show: impl Fn(R) -> Option<T>,
+) -> Result<Page<T>> {
+    let after = after.map(read_rank).transpose()?;
+    let mut found: Vec<_> = ranked.filter(|(rank, _)| Some(*rank) > after).collect();
+    found.sort_unstable_by_key(|(rank, _)| *rank);
+    let has_more = found.len() > limit;
+    found.truncate(limit);
+    let last = found.last().filter(|_| has_more);
+    Ok(Page {
+        next: last.map(|([kind, time, position], _)| format!("{kind}.{time}.{position}")),
+        items: found.into_iter().filter_map(|(_, row)| show(row)).collect(),
+    })
+}
+
+fn read_rank(text: &str) -> Result<Rank> {
+    let numbers: Option<Vec<i64>> = text.split('.').map(|part| part.parse().ok()).collect();
+    let rank = numbers.and_then(|numbers| numbers.try_into().ok());
+    rank.ok_or_else(|| {
+        Error::configuration(format!(
+            "`{}` is not where a page ended: begin with the first page",
+            text.escape_debug()
+        ))
+    })
+}

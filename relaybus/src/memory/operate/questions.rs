@@ -1,0 +1,108 @@
+//! Counts, kinds of dead letters, and where one delivery stands.
+
+use std::collections::BTreeMap;
+
+use super::page::{death_in, death_of};
+use crate::clock::Timestamp;
+use crate::event::EventId;
+use crate::handler_id::HandlerId;
+use crate::memory::state::{self, Place, State};
+use crate::store::operate::{Chain, Count, DeadGroup, DeadRange, Delivery, Located, Queue};
+
+impl State {
+    pub(super) fn count_queues(&self, now: Timestamp) -> Vec<Queue> {
+        let in_use = |queue: &&state::Queue| {
+            queue.counts.pending + queue.counts.processing + queue.counts.dead > 0
+        };
+        self.queues
+            .iter()
+            .filter(in_use)
+            .map(|queue| self.count_queue(queue, now))
+            .collect()
+    }
+
+    /// Workers ask this again and again, so it walks what is pending and not the events.
+    fn count_queue(&self, queue: &state::Queue, now: Timestamp) -> Queue {
+        let has_no_key = |position| {
+            self.events
+                .get(position)
+                .is_some_and(|row| row.key.is_none())
+        };
+        let unkeyed = queue
+            .due
+            .iter()
+            .filter_map(|(due_at, position)| has_no_key(position).then_some(due_at));
+        let keyed = queue.keys.values().flat_map(|chain| chain.pending.values());
+        let due: Vec<Timestamp> = unkeyed
+            .chain(keyed)
+            .copied()
+            .filter(|&at| at <= now)
+            .collect();
+        Queue {
+            handler: queue.handler.clone(),
+            waiting: Count::Exact(due.len() as u64),
+            later: Count::Exact(queue.counts.pending - due.len() as u64),
+            dead: Count::Exact(queue.counts.dead),
+            oldest_due_at: due.into_iter().min(),
+        }
+    }
+
+    pub(super) fn locate(&self, event: &EventId) -> Option<Located> {
+        let position = *self.ids.get(event)?;
+        let row = self.events.get(&position)?;
+        let show = |&queue| self.show(Place { queue, position });
+        Some(Located {
+            event: self.show_event(row),
+            deliveries: row.handlers.iter().filter_map(show).collect(),
+        })
+    }
+
+    pub(super) fn chain(&self, delivery: &Delivery) -> Option<Chain> {
+        let queue = *self.names.get(delivery.id.handler())?;
+        let chain = self.queues[queue].keys.get(delivery.key.as_ref()?)?;
+        let unfinished = || chain.run.iter().chain(chain.pending.keys()).copied();
+        let position = unfinished().next()?;
+        Some(Chain {
+            first: self.show(Place { queue, position })?,
+            ahead: count(unfinished().filter(|&other| other < delivery.position)),
+            behind: count(unfinished().filter(|&other| other > delivery.position)),
+        })
+    }
+
+    pub(super) fn dead_groups(
+        &self,
+        handler: Option<&HandlerId>,
+        counted: u64,
+        limit: usize,
+    ) -> Vec<DeadGroup> {
+        let mut groups = BTreeMap::new();
+        for delivery in self.events.values().flat_map(|row| &row.deliveries) {
+            let own = &self.queues[delivery.queue].handler;
+            if let Some((kind, at)) = death_of(delivery)
+                && handler.is_none_or(|wanted| wanted == own)
+            {
+                let (found, first, last) = groups.entry((own, kind)).or_insert((0, at, at));
+                (*found, *first, *last) = (*found + 1, at.min(*first), at.max(*last));
+            }
+        }
+        let groups = groups.into_iter().take(limit);
+        groups
+            .map(|((own, error_id), (found, first_at, last_at))| DeadGroup {
+                handler: own.clone(),
+                error_id,
+                count: Count::up_to(found, counted),
+                first_at,
+                last_at,
+            })
+            .collect()
+    }
+
+    pub(super) fn count_dead(&self, range: &DeadRange) -> Count {
+        let all = self.deliveries_of(&range.handler);
+        count(all.filter_map(|(_, _, delivery)| death_in(range, delivery)))
+    }
+}
+
+fn count(items: impl Iterator) -> Count {
+    Count::Exact(items.count() as u64)
+}
