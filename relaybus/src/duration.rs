@@ -70,6 +70,48 @@ impl IntoDuration for String {
     }
 }
 
+/// Serde for a duration as a number of seconds.
+pub(crate) mod seconds {
+    use std::time::Duration;
+
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(duration: &Duration, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_f64(duration.as_secs_f64())
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+        duration_of(f64::deserialize(from)?)
+    }
+
+    /// The longest duration is rounded up on its way to a float.
+    fn duration_of<E: serde::de::Error>(seconds: f64) -> Result<Duration, E> {
+        if seconds >= Duration::MAX.as_secs_f64() {
+            return Ok(Duration::MAX);
+        }
+        Duration::try_from_secs_f64(seconds).map_err(E::custom)
+    }
+
+    pub(crate) mod optional {
+        use serde::Serialize;
+
+        use super::{Deserialize, Deserializer, Duration, Serializer, duration_of};
+
+        pub(crate) fn serialize<S: Serializer>(
+            duration: &Option<Duration>,
+            to: S,
+        ) -> Result<S::Ok, S::Error> {
+            duration.as_ref().map(Duration::as_secs_f64).serialize(to)
+        }
+
+        pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+            from: D,
+        ) -> Result<Option<Duration>, D::Error> {
+            Option::deserialize(from)?.map(duration_of).transpose()
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

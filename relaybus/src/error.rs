@@ -20,6 +20,13 @@ pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
+    /// Somebody who may only look or read tried an action.
+    #[error("`{actor}` may not act here: ask somebody who may")]
+    Forbidden {
+        /// Their name.
+        actor: String,
+    },
+
     /// Invalid options, an invalid key or an application that cannot start as configured.
     #[error("{message}")]
     Configuration {
@@ -303,6 +310,7 @@ impl Error {
             Self::HandlerTimeout { .. } => "RELAYBUS_HANDLER_TIMEOUT",
             Self::DispatcherStopped => "RELAYBUS_DISPATCHER_STOPPED",
             Self::AttemptsExhausted { .. } => "RELAYBUS_ATTEMPTS_EXHAUSTED",
+            Self::Forbidden { .. } => "RELAYBUS_FORBIDDEN",
             Self::Lifecycle { .. } => "RELAYBUS_LIFECYCLE",
             Self::DrainIncomplete { .. } => "RELAYBUS_DRAIN_INCOMPLETE",
             Self::Transport { code, .. } => code,
@@ -354,6 +362,7 @@ impl Error {
             | Self::EventIdConflict { .. }
             | Self::EventTypeMismatch { .. }
             | Self::InvalidEnvelope { .. }
+            | Self::Forbidden { .. }
             | Self::AttemptsExhausted { .. } => false,
         }
     }
@@ -381,6 +390,7 @@ impl Error {
             Self::HandlerTimeout { .. } => "HandlerTimeoutError",
             Self::DispatcherStopped => "DispatcherStoppedError",
             Self::AttemptsExhausted { .. } => "AttemptsExhaustedError",
+            Self::Forbidden { .. } => "ForbiddenError",
             Self::Lifecycle { .. } => "LifecycleError",
             Self::DrainIncomplete { .. } => "DrainIncompleteError",
             Self::HandlerPanicked { .. } | Self::ObserverPanicked { .. } => "Panic",

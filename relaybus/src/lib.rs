@@ -113,6 +113,7 @@ extern crate self as relaybus;
 #[doc(hidden)]
 #[path = "private.rs"]
 pub mod __private;
+pub mod admin;
 mod attempt;
 pub mod bus;
 mod cancel;
@@ -137,6 +138,7 @@ pub mod observe;
 mod panics;
 pub mod publish;
 pub mod registry;
+mod reports;
 pub mod retry;
 pub mod store;
 mod task;

@@ -39,7 +39,7 @@ pub(crate) async fn run_delivery(
     let attempt = async {
         let context =
             HandlerContext::new(claimed, spec.retry.attempts, cancel.clone(), states.clone());
-        let started = reports::started(engine, std::slice::from_ref(claimed));
+        let started = reports::started(engine, spec, std::slice::from_ref(claimed));
         let mut span = None;
         let ending = {
             let work = pin!(async {
@@ -66,7 +66,7 @@ pub(crate) async fn run_delivery(
         };
         let ending = ending.unwrap_or_else(|panic| Ending::Failed(panicked(panic)));
         trace::finish(span, ending.error());
-        reports::finished(engine, claimed, started, ending.error());
+        reports::finished(engine, spec, claimed, started, ending.error());
         ending.kept(&engine.store)
     };
     // Pinned first: the futures have kilobytes, which each wrapper would copy for each delivery.

@@ -91,7 +91,7 @@ impl Sending<'_> {
     /// Sends, and tells observers and the tracer of each event.
     async fn observed(&self) -> Sent {
         let engine = self.engine;
-        let started = reports::started(engine, self.run);
+        let started = reports::started(engine, self.spec, self.run);
         let began = engine
             .observers
             .want(Interest::SEND)
@@ -110,7 +110,7 @@ impl Sending<'_> {
             let error = ending.error().filter(|_| index >= confirmed);
             self.report(claimed, began, error);
             trace::finish(spans.next(), error);
-            reports::finished(engine, claimed, started, error);
+            reports::finished(engine, self.spec, claimed, started, error);
         }
         let next = if confirmed < self.run.len() {
             Some(ending.kept(&engine.store))

@@ -243,6 +243,7 @@ mod tests {
     fn handler() -> HandlerSpec {
         let call: DynCall = Arc::new(|_: &mut Parts<'_>| Ok(Box::pin(std::future::ready(Ok(())))));
         HandlerSpec {
+            meter: crate::reports::Meter::default(),
             id: HandlerId::from_static("h"),
             types: TakenTypes::one(TYPE, &[]),
             kind: Kind::Closure {

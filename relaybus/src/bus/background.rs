@@ -1,10 +1,14 @@
-//! What a running bus does beside dispatching: cleaning up, reading the backlog, and asking a store
-//! that nobody has heard of.
+//! What a running bus does beside dispatching: cleaning up, reporting, reading the backlog, and asking
+//! a store that nobody has heard of.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Mutex;
+
+use super::reporter::{Reporter, current_reading};
 use super::supervise;
+use crate::dispatch::Shared;
 use crate::engine::{DEFAULT_PURGE_BATCH, Engine};
 use crate::error::Result;
 use crate::observe::{BacklogRead, Interest, Stage};
@@ -43,6 +47,31 @@ pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
     tasks
 }
 
+/// The task that reports. What it has gathered outlives it, for the last report.
+pub(super) struct Reporting {
+    task: AbortOnDrop,
+    reporter: Arc<Mutex<Reporter>>,
+}
+
+impl Reporting {
+    pub(super) fn start(engine: &Arc<Engine>, dispatchers: &Arc<Shared>) -> Self {
+        let reporter = Arc::new(Mutex::new(Reporter::new(engine, dispatchers)));
+        let shared = reporter.clone();
+        let task = supervise::spawn(engine, "report of the worker", Stage::Backlog, move |_| {
+            let reporter = shared.clone();
+            async move { reporter.lock().await.run().await }
+        });
+        Self { task, reporter }
+    }
+
+    pub(super) async fn stop(self) {
+        drop(self.task);
+        if let Err(error) = self.reporter.lock().await.stop().await {
+            tracing::debug!(%error, "the worker's last report failed");
+        }
+    }
+}
+
 async fn purge_regularly(engine: Arc<Engine>) {
     loop {
         engine.clock.sleep(engine.options.retention.interval).await;
@@ -55,19 +84,25 @@ async fn purge_regularly(engine: Arc<Engine>) {
 async fn read_backlog_regularly(engine: Arc<Engine>, interval: Duration) {
     loop {
         engine.clock.sleep(interval).await;
-        match engine.statistics().await {
-            Ok((statistics, oldest_age)) => {
-                let report = BacklogRead {
-                    statistics: &statistics,
-                    oldest_age,
-                };
-                engine
-                    .observers
-                    .call(Interest::BACKLOG, |observer| observer.backlog(&report));
-            }
-            Err(error) => engine.observers.failure(Stage::Backlog, &error),
+        if let Err(error) = read_backlog(&engine).await {
+            engine.observers.failure(Stage::Backlog, &error);
         }
     }
+}
+
+async fn read_backlog(engine: &Engine) -> Result {
+    let (statistics, oldest_age) = engine.statistics().await?;
+    let reading = current_reading(engine).await?;
+    let report = BacklogRead {
+        statistics: &statistics,
+        oldest_age,
+        queues: &reading.queues,
+        queues_read_at: reading.at,
+    };
+    engine
+        .observers
+        .call(Interest::BACKLOG, |observer| observer.backlog(&report));
+    Ok(())
 }
 
 /// Asks the store while nobody else does.

@@ -127,6 +127,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             looks: Arc::default(),
             store_reports_commits: OnceLock::new(),
             store_time: StoreTime::default(),
+            worker_id: OnceLock::new(),
         });
         let lifecycle = Lifecycle::new(
             engine.clone(),

@@ -67,6 +67,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
                 dispatcher: DispatcherOptions::default(),
                 retention: RetentionOptions::default(),
                 setup_store: true,
+                version: None,
+                reports: true,
                 backlog_interval: None,
                 subscriptions: Vec::new(),
                 left_out: Vec::new(),
@@ -149,6 +151,20 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// Whether `start` creates what the store needs. Defaults to true.
     pub fn setup_store(mut self, setup: bool) -> Self {
         self.options.setup_store = setup;
+        self
+    }
+
+    /// The version of this service, such as `env!("CARGO_PKG_VERSION")`. Operators see it beside each
+    /// worker, and its start in every chart. Defaults to none.
+    pub fn version(mut self, version: impl Into<String>) -> Self {
+        self.options.version = Some(version.into());
+        self
+    }
+
+    /// Whether a bus that runs handlers writes its figures into the store every ten seconds, for
+    /// [`Admin`](crate::admin::Admin). Defaults to yes.
+    pub fn reports(mut self, reports: bool) -> Self {
+        self.options.reports = reports;
         self
     }
 

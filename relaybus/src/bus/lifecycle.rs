@@ -69,6 +69,7 @@ pub(super) struct Running {
     pub(super) dispatchers: Vec<Dispatcher>,
     pub(super) background: Vec<AbortOnDrop>,
     pub(super) watch: Option<WatchGuard>,
+    pub(super) reporting: Option<background::Reporting>,
 }
 
 /// What a stop finds.
@@ -268,7 +269,9 @@ impl Lifecycle {
             let start = |one| Dispatcher::start(engine, self.states(), &self.dispatchers, one);
             dispatchers.extend(Assignment::of_a_bus(engine).map(start));
         }
+        let reports = engine.options.reports && !dispatchers.is_empty();
         Ok(Running {
+            reporting: reports.then(|| background::Reporting::start(engine, &self.dispatchers)),
             dispatchers,
             background: background::start(engine),
             watch,

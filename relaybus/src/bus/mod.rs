@@ -11,6 +11,7 @@ mod closure;
 mod health;
 mod lifecycle;
 mod receive;
+mod reporter;
 mod scope;
 mod stop;
 mod supervise;
@@ -40,6 +41,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use crate::admin::Admin;
 use crate::catalog::{Catalog, CatalogView};
 use crate::dispatch::{Until, run_batches};
 use crate::engine::Engine;
@@ -266,6 +268,12 @@ impl<S: EventStore> RelayBus<S> {
             until,
         )
         .await
+    }
+
+    /// What needs a person, why, and the actions that mend it: about all workers of the store.
+    #[must_use]
+    pub fn admin(&self) -> Admin {
+        Admin::new(self.engine.store.clone(), self.engine.clock.clone())
     }
 
     /// The handlers and routes, sorted by id; a route once for each of its event types.

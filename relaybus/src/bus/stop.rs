@@ -103,6 +103,7 @@ impl Stop {
             dispatchers,
             background,
             watch,
+            reporting,
         } = std::mem::take(&mut self.running);
         drop((background, watch));
         let (abandoned, batches_ended) = join(
@@ -114,6 +115,12 @@ impl Stop {
             end_batches(engine, &lifecycle.dispatchers.batches, times),
         )
         .await;
+        if let Some(reporting) = reporting {
+            // Figures are not worth a forced close.
+            let now = engine.clock.monotonic();
+            let patience = (times.deadline.saturating_sub(now) / 4).min(Duration::from_secs(1));
+            ended_by(engine, reporting.stop(), now + patience).await;
+        }
         let closed = close(&lifecycle, times).await;
         self.result.graceful = abandoned.iter().all(Option::is_none) && batches_ended && closed;
         self.result.abandoned_deliveries = abandoned.iter().flatten().sum();

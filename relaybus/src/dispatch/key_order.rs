@@ -76,6 +76,13 @@ impl Pump {
         let Some(active) = self.ledger.get_mut(run) else {
             return;
         };
+        if active
+            .rest
+            .front()
+            .is_some_and(|next| self.slots.desk.is_paused(next))
+        {
+            return self.break_off(run);
+        }
         let next = active.rest.pop_front().filter(|_| self.claiming);
         let Some(next) = next else {
             return self.end_run(run);
@@ -140,9 +147,9 @@ impl Pump {
         self.give_back(run, Verdict::Release);
     }
 
-    /// The completion of a strict run's delivery found it gone, or another's. What was claimed
-    /// behind it never starts here: nobody else hands it back while the session lives, and its key
-    /// would stand still.
+    /// The completion of a strict run's delivery found it gone or another's, or the run is paused.
+    /// What was claimed behind it never starts here: nobody else hands it back while the session
+    /// lives, and its key would stand still.
     pub(super) fn break_off(&mut self, run: usize) {
         let active = self.ledger.get_mut(run);
         let rest = active.map(|active| std::mem::take(&mut active.rest));

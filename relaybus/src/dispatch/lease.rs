@@ -21,6 +21,7 @@ use crate::cancel::Cancel;
 use crate::clock::Timestamp;
 use crate::handler_id::HandlerId;
 use crate::observe::Stage;
+use crate::reports::session_owner;
 use crate::store::{AfterCrash, EventStore, SessionRequest};
 
 impl Pump {
@@ -86,11 +87,7 @@ impl Pump {
         let sent = self.engine.clock.monotonic();
         let handlers = self.assignment.handlers.iter();
         let handlers = handlers.map(|(spec, _)| spec.id.clone()).collect();
-        let owner = format!(
-            "{}-{:032x}",
-            self.engine.options.source,
-            self.engine.chance.bits()
-        );
+        let owner = session_owner(self.engine.worker_id(), self.engine.chance.bits());
         let engine = self.engine.clone();
         let delay = move |handler: &HandlerId, attempts| engine.after_crash(handler, attempts);
         let mut request = SessionRequest::new(owner, handlers, options.lease, now)

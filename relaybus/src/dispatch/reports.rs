@@ -1,11 +1,13 @@
 //! What observers and the log are told of deliveries that have ended, once that is durable.
 
 use super::failures::PendingFailure;
+use crate::engine::Engine;
 use crate::observe::{
     AttemptInfo, DeliveryCompleted, DeliveryDead, Interest, LeaseLost, Observers, RetryScheduled,
     log_attempt,
 };
 use crate::store::Verdict;
+use crate::store::operate::ErrorId;
 
 pub(super) fn completed(observers: &Observers, attempt: AttemptInfo<'_>) {
     let report = DeliveryCompleted { attempt };
@@ -20,11 +22,17 @@ pub(super) fn lost(observers: &Observers, attempt: AttemptInfo<'_>) {
     log_attempt!(warn, attempt, "lease lost while the delivery ran");
 }
 
-pub(super) fn failed(observers: &Observers, failure: &PendingFailure) {
+pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
     let Some((error, delay)) = &failure.report else {
         return;
     };
-    let attempt = failure.info();
+    let (observers, attempt) = (&engine.observers, failure.info());
+    if let Some(spec) = engine.handlers.by_id.get(attempt.handler) {
+        match &failure.settlement.verdict {
+            Verdict::Bury { error, .. } => spec.meter.died(ErrorId::of(&spec.id, error)),
+            _ => spec.meter.failed(),
+        }
+    }
     if let Some(delay) = *delay {
         if matches!(failure.settlement.verdict, Verdict::Postpone { .. }) {
             log_attempt!(warn, attempt, ?delay, error = %error.message, "the database failed an attempt, which costs nothing: retry scheduled");

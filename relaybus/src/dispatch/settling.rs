@@ -42,7 +42,7 @@ impl Pump {
 
     fn settled(&mut self, failure: PendingFailure, answer: Settled) {
         match answer {
-            Settled::Applied => reports::failed(&self.engine.observers, &failure),
+            Settled::Applied => reports::failed(&self.engine, &failure),
             // The handler's own commit, which nobody could answer for, if the session still stands.
             Settled::Gone if !failure.repeated => {
                 let completion = PendingCompletion {

@@ -17,6 +17,7 @@ use crate::attempt::{Ending, Outcome, Sent, run_delivery, send_run};
 use crate::cancel::Cancel;
 use crate::engine::{Engine, HandlerSpec, Kind};
 use crate::registry::States;
+use crate::store::operate::PauseTarget;
 use crate::store::{Claimed, RunPart};
 use crate::task::{self, AbortOnDrop};
 
@@ -54,6 +55,9 @@ pub(super) struct Desk {
     valid_until: AtomicU64,
     /// Runs are not gone through any further: the dispatcher stops.
     draining: AtomicBool,
+    /// Nor are runs of these. What a claim has just handed out starts whatever is listed here: the
+    /// store may know of a resume sooner, and would hand it out again and again.
+    paused: Mutex<Vec<PauseTarget>>,
 }
 
 impl Desk {
@@ -90,6 +94,16 @@ impl Desk {
 
     fn may_start(&self, engine: &Engine, cancel: &Cancel) -> bool {
         !cancel.token.is_cancelled() && self.is_valid(engine.clock.monotonic())
+    }
+
+    pub(super) fn set_paused(&self, paused: Vec<PauseTarget>) {
+        *lock(&self.paused) = paused;
+    }
+
+    pub(super) fn is_paused(&self, Claimed { lease, .. }: &Claimed) -> bool {
+        lock(&self.paused)
+            .iter()
+            .any(|target| target.covers(&lease.handler, lease.key.as_ref()))
     }
 
     pub(super) fn drain(&self) {
@@ -149,6 +163,7 @@ async fn slot(engine: Arc<Engine>, states: Arc<States>, desk: Arc<Desk>) {
             continue;
         };
         let sent = if desk.may_start(&engine, &job.cancel) {
+            let _slot = job.spec.meter.occupy();
             send_run(&engine, &job.spec, route, &job.deliveries, &job.cancel).await
         } else {
             Sent::nothing(Ending::Stopped)
@@ -183,6 +198,7 @@ async fn run_job(engine: &Engine, states: &Arc<States>, desk: &Desk, job: Job) {
         followed,
         cancel,
     } = job;
+    let _slot = spec.meter.occupy();
     let mut rest = deliveries.into_iter();
     let mut began_before = false;
     while let Some(claimed) = rest.next() {
@@ -192,8 +208,9 @@ async fn run_job(engine: &Engine, states: &Arc<States>, desk: &Desk, job: Job) {
         } else {
             RunPart::Continues
         };
-        let drained = began_before && desk.draining.load(Ordering::Acquire);
-        let ending = if !drained && desk.may_start(engine, &cancel) {
+        let halts =
+            began_before && (desk.draining.load(Ordering::Acquire) || desk.is_paused(&claimed));
+        let ending = if !halts && desk.may_start(engine, &cancel) {
             run_delivery(engine, states, &spec, &claimed, part, &cancel).await
         } else {
             // Never started: it goes back as it was. Where its lease is gone, the store has

@@ -178,9 +178,12 @@ impl Pump {
         if let Some(wait) = turn.look_again {
             self.sweep_at = self.sweep_at.min(answered + wait);
         }
+        if let Some(paused) = turn.paused {
+            self.slots.desk.set_paused(paused);
+        }
         self.store_answered();
         for failure in self.failures.resolved() {
-            reports::failed(&self.engine.observers, &failure);
+            reports::failed(&self.engine, &failure);
             self.end_run(failure.run);
         }
         if sent.renews {

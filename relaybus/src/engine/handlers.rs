@@ -12,6 +12,7 @@ use crate::error::Result;
 use crate::event::{EventType, TakenType, TakenTypes};
 use crate::handler_id::HandlerId;
 use crate::registry::{CallFn, DecodeFn, Order, Parts};
+use crate::reports::Meter;
 use crate::retry::RetryPolicy;
 use crate::transport::Transport;
 
@@ -29,6 +30,7 @@ pub(crate) struct HandlerSpec {
     pub(crate) concurrency: Option<usize>,
     pub(crate) order: Order,
     pub(crate) transactional: bool,
+    pub(crate) meter: Meter,
 }
 
 /// What a handler does with an event.

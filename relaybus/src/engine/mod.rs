@@ -81,6 +81,7 @@ pub(crate) struct Engine {
     pub(crate) looks: Arc<Looks>,
     pub(crate) store_reports_commits: OnceLock<bool>,
     pub(crate) store_time: StoreTime,
+    pub(crate) worker_id: OnceLock<String>,
 }
 
 impl fmt::Debug for Engine {
@@ -142,6 +143,12 @@ impl Engine {
         if !self.hears_commits.load(Ordering::Relaxed) {
             self.dispatchers.wake();
         }
+    }
+
+    /// The name under which operators know this bus.
+    pub(crate) fn worker_id(&self) -> &str {
+        let name = || format!("{}-{:08x}", self.options.source, self.chance.bits() >> 96);
+        self.worker_id.get_or_init(name)
     }
 
     pub(crate) fn next_id(&self) -> EventId {

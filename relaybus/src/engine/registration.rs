@@ -9,6 +9,7 @@ use crate::error::{Error, Result};
 use crate::event::{EventType, HashedType, TakenType, TakenTypes};
 use crate::handler_id::HandlerId;
 use crate::registry::{ConsumerOptions, Entry, Needs, Order, SetTimeout, States};
+use crate::reports::Meter;
 use crate::retry::RetryPolicy;
 use crate::store::TypeRef;
 use crate::transport::{ROUTE_PREFIX, Route, Transport};
@@ -150,6 +151,7 @@ fn local_spec(
         return Err(faults);
     }
     Ok(HandlerSpec {
+        meter: Meter::default(),
         id,
         types: handler.types,
         kind: handler.kind,
@@ -213,6 +215,7 @@ fn add_route(
     let retry = route.policy();
     retry.validate(&format!("retry of route `{id}`"))?;
     let spec = specs.entry(id.clone()).or_insert_with(|| HandlerSpec {
+        meter: Meter::default(),
         id: id.clone(),
         types: TakenTypes::default(),
         kind: Kind::Route(RouteTarget {

@@ -4,10 +4,12 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{AttemptInfo, Stage};
+use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, ErrorInfo};
 use crate::event::EventType;
 use crate::store::Statistics;
+use crate::store::operate::Queue;
 use crate::transport::ReceiveOutcome;
 
 /// Reports of a publish.
@@ -156,6 +158,10 @@ pub struct BacklogRead<'a> {
     pub statistics: &'a Statistics,
     /// How long the oldest due delivery has waited.
     pub oldest_age: Duration,
+    /// The handlers that have deliveries, as one of the store's workers last read them for all.
+    pub queues: &'a [Queue],
+    /// When that was.
+    pub queues_read_at: Timestamp,
 }
 
 /// Report of a delivery that is done.

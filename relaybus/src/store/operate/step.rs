@@ -52,8 +52,9 @@ pub enum Change {
     /// attempts, errors and error ids. It has more to do while it finds any.
     ///
     /// Those of a key go from the earliest on, and take their place among those of `to` by the order
-    /// of their events. A key of which a session holds a delivery of `from` is left alone. Each event
-    /// remembers both handlers. Where it has had `to` already, the delivery of `from` is deleted.
+    /// of their events. A key of which a session holds a delivery of `from` is left alone. Where an
+    /// event has had `to` already, the delivery of `from` is deleted. Either way the event has `to` among
+    /// its handlers afterwards and no longer `from`: so a hand-over can be taken back.
     HandOver {
         /// The handler that has them.
         from: HandlerId,

@@ -1,0 +1,299 @@
+//! Lists of deliveries, and events with their payloads. All that a reader gets of either passes here,
+//! and loses what is hidden from them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::access::Level;
+use super::action::DeadLetters;
+use super::handle::Admin;
+use super::redaction::Secrets;
+use crate::clock::Timestamp;
+use crate::error::{Error, Result};
+use crate::event::{EventId, EventType, OrderingKey};
+use crate::handler_id::HandlerId;
+use crate::store::operate::{
+    Counting, Delivery, ErrorId, EventSearch, Listing, Page, StoredEvent, pattern_of,
+};
+use crate::store::{DeliveryId, DeliveryStatus, MAX_PAGE};
+use crate::trace::trace_context_of;
+
+/// Deliveries that one page passes over at most, because they do not match.
+const PASSED_OVER: usize = 2_000;
+/// Events that are in memory together: each may be large.
+pub(super) const EVENTS_AT_ONCE: usize = 100;
+
+/// Which deliveries to list: handler by handler, the next due first; of a key in its order; dead letters
+/// by kind, the latest first. What is `None` does not matter.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Deliveries {
+    /// The handler.
+    pub handler: Option<HandlerId>,
+    /// The ordering key.
+    pub key: Option<OrderingKey>,
+    /// The type of event.
+    pub event_type: Option<EventType>,
+    /// The status. Without one, pending and processing are listed.
+    pub status: Option<DeliveryStatus>,
+    /// Dead letters with this kind of error.
+    pub error: Option<ErrorId>,
+    /// Stored at this time or later; of dead letters: died.
+    pub since: Option<Timestamp>,
+    /// Stored at this time or earlier; of dead letters: died.
+    pub until: Option<Timestamp>,
+    /// The [`Page::next`] of the page before.
+    pub after: Option<String>,
+}
+
+impl Deliveries {
+    fn listing(&self, handler: HandlerId) -> Listing {
+        if self.status == Some(DeliveryStatus::Dead) || self.error.is_some() {
+            let (error, since, until) = (self.error, self.since, self.until);
+            return Listing::Dead(
+                DeadLetters {
+                    error,
+                    since,
+                    until,
+                    ..DeadLetters::of(handler)
+                }
+                .range(),
+            );
+        }
+        match &self.key {
+            Some(key) => Listing::Key(handler, key.clone()),
+            None => Listing::Unfinished(handler),
+        }
+    }
+
+    fn has(&self, delivery: &Delivery) -> bool {
+        let at = delivery.died_at.unwrap_or(delivery.stored_at);
+        (self.key.is_none() || self.key == delivery.key)
+            && self.status.is_none_or(|status| status == delivery.status)
+            && self
+                .event_type
+                .as_ref()
+                .is_none_or(|name| *name == delivery.event_type)
+            && self.since.is_none_or(|since| since <= at)
+            && self.until.is_none_or(|until| at <= until)
+    }
+}
+
+/// An event, as far as the reader may see it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct EventView {
+    /// Its id.
+    pub id: EventId,
+    /// Its type.
+    pub event_type: EventType,
+    /// The service that published it.
+    pub source: String,
+    /// Its ordering key.
+    pub key: Option<OrderingKey>,
+    /// When it happened.
+    pub occurred_at: Timestamp,
+    /// When it was stored.
+    pub stored_at: Timestamp,
+    /// Its business transaction.
+    pub correlation_id: String,
+    /// What caused it.
+    pub causation_id: Option<String>,
+    /// The trace that it was published in.
+    pub trace_id: Option<String>,
+    /// Every handler that it was stored for.
+    pub handlers: Vec<HandlerId>,
+    /// Its headers; empty below [`Level::Read`].
+    pub headers: BTreeMap<String, String>,
+    /// Its JSON text as it was published, but for hidden fields; `None` below [`Level::Read`].
+    pub payload: Option<String>,
+    /// The length of the whole payload.
+    pub payload_bytes: usize,
+}
+
+impl Admin {
+    /// A page of about `limit` deliveries, at most 1,000. What has no index (type, time, processing) is
+    /// looked for among 2,000: then a page may be short or empty although more follow.
+    ///
+    /// # Errors
+    /// The store's.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn deliveries(&self, query: &Deliveries, limit: usize) -> Result<Page<Delivery>> {
+        if query.status == Some(DeliveryStatus::Completed) {
+            return Err(Error::configuration(
+                "completed deliveries are not listed: find their event, which names its handlers",
+            ));
+        }
+        let (handler, after) = (query.handler.as_ref(), query.after.as_deref());
+        let listing = |handler| query.listing(handler);
+        let mut page = self
+            .across(handler, after, limit, listing, |one| query.has(one))
+            .await?;
+        self.redact(&mut page.items).await?;
+        Ok(page)
+    }
+
+    /// A page of one handler's listing, or of those of all. Its cursor is `<handler>#<the store's>`.
+    pub(super) async fn across(
+        &self,
+        handler: Option<&HandlerId>,
+        after: Option<&str>,
+        limit: usize,
+        listing: impl Fn(HandlerId) -> Listing,
+        wanted: impl Fn(&Delivery) -> bool,
+    ) -> Result<Page<Delivery>> {
+        let limit = limit.clamp(1, MAX_PAGE);
+        let (begins, place) = after.unwrap_or("#").split_once('#').ok_or_else(|| {
+            Error::configuration("this is not a place in a list: begin at its first page")
+        })?;
+        let mut handlers = match handler {
+            Some(handler) => vec![handler.clone()],
+            None => self.handlers_with_deliveries().await?,
+        };
+        handlers.retain(|handler| handler.as_str() >= begins);
+        let (mut items, mut passed) = (Vec::new(), 0);
+        for handler in handlers {
+            let listing = listing(handler.clone());
+            let mut next = Some(if handler == begins { place } else { "" }.to_owned());
+            while let Some(place) = next {
+                if items.len() >= limit || passed >= PASSED_OVER {
+                    return Ok(Page {
+                        items,
+                        next: Some(format!("{handler}#{place}")),
+                    });
+                }
+                let after = Some(place.as_str()).filter(|place| !place.is_empty());
+                // Asking for the last missing one again and again would be a call for each row.
+                let asked = if passed == 0 {
+                    limit - items.len()
+                } else {
+                    limit.max(50)
+                };
+                let mut page = self.store()?.page(&listing, after, asked).await?;
+                let read = if page.next.is_some() {
+                    asked
+                } else {
+                    page.items.len()
+                };
+                page.items.retain(&wanted);
+                passed += read.saturating_sub(page.items.len());
+                items.append(&mut page.items);
+                next = page.next;
+            }
+        }
+        Ok(Page { items, next: None })
+    }
+
+    pub(super) async fn handlers_with_deliveries(&self) -> Result<Vec<HandlerId>> {
+        let queues = self
+            .store()?
+            .queues(Counting::Bounded, self.now().await?)
+            .await?;
+        let mut handlers: Vec<_> = queues.into_iter().map(|queue| queue.handler).collect();
+        handlers.sort();
+        Ok(handlers)
+    }
+
+    /// The events of these ids, as far as they are stored, in any order.
+    ///
+    /// # Errors
+    /// The store's.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn events(&self, ids: &[EventId]) -> Result<Vec<EventView>> {
+        let mut views = Vec::new();
+        for ids in ids.chunks(EVENTS_AT_ONCE) {
+            let events = self
+                .store()?
+                .events(EventSearch::Ids(ids), ids.len())
+                .await?;
+            views.extend(events.items.iter().map(|event| self.view_of(event)));
+        }
+        Ok(views)
+    }
+
+    pub(super) fn view_of(&self, stored: &StoredEvent) -> EventView {
+        let event = &stored.envelope;
+        let shown = |json| (self.level >= Level::Read).then(|| self.redaction.of(json));
+        let headers =
+            shown(event.headers.as_json()).and_then(|json| serde_json::from_str(&json).ok());
+        let mut handlers = stored.handlers.clone();
+        handlers.sort();
+        EventView {
+            id: event.id.clone(),
+            event_type: event.event_type.clone(),
+            source: event.source.to_string(),
+            key: event.key.clone(),
+            occurred_at: event.occurred_at,
+            stored_at: stored.stored_at,
+            correlation_id: event.correlation_id.to_string(),
+            causation_id: event.causation_id.as_deref().map(str::to_owned),
+            trace_id: trace_context_of(&event.headers).map(|context| context.trace_id),
+            handlers,
+            headers: headers.unwrap_or_default(),
+            payload: shown(event.payload.as_str()),
+            payload_bytes: event.payload.as_str().len(),
+        }
+    }
+
+    /// An unfinished or dead delivery, with nothing hidden.
+    pub(super) async fn located(&self, id: &DeliveryId) -> Result<Option<Delivery>> {
+        let located = self.store()?.locate(id.event_id()).await?;
+        Ok(located.and_then(|located| located.deliveries.into_iter().find(|one| one.id == *id)))
+    }
+
+    /// Takes out of errors what the reader may not see.
+    pub(super) async fn redact(&self, deliveries: &mut [Delivery]) -> Result {
+        for deliveries in deliveries.chunks_mut(EVENTS_AT_ONCE) {
+            let failed = deliveries
+                .iter()
+                .filter(|one| one.error.is_some() || !one.failures.is_empty());
+            let ids: Vec<_> = failed.map(|one| one.id.event_id().clone()).collect();
+            if ids.is_empty() {
+                continue;
+            }
+            let events = self
+                .store()?
+                .events(EventSearch::Ids(&ids), ids.len())
+                .await?;
+            let secrets: HashMap<_, _> = events
+                .items
+                .iter()
+                .map(|event| (&event.envelope.id, self.redaction.secrets(&event.envelope)))
+                .collect();
+            for delivery in deliveries {
+                self.redact_one(delivery, secrets.get(delivery.id.event_id()));
+            }
+        }
+        Ok(())
+    }
+
+    fn redact_one(&self, delivery: &mut Delivery, secrets: Option<&Secrets>) {
+        let last = delivery.error.iter_mut().map(|error| &mut error.message);
+        for message in last.chain(
+            delivery
+                .failures
+                .iter_mut()
+                .map(|failure| &mut failure.message),
+        ) {
+            if let Some(secrets) = secrets {
+                *message = secrets.out_of(message);
+            }
+            // Without its event nobody knows what is secret in it.
+            if self.level < Level::Read || secrets.is_none() {
+                *message = pattern_of(message);
+            }
+        }
+    }
+}
+
+/// How long a delivery has been due.
+pub(super) fn waited(due_at: Option<Timestamp>, now: Timestamp) -> Duration {
+    due_at.map_or(Duration::ZERO, |due_at| now.since(due_at))
+}

@@ -1,0 +1,259 @@
+//! Explaining one delivery, from the facts that a claim goes by. The first reason that holds is the answer.
+//!
+//! The contract suite holds both together: [`Why::Next`] exactly when a free worker takes it.
+
+use serde::Serialize;
+
+use super::action::Action;
+use super::deliveries::EventView;
+use super::handle::Admin;
+use super::why::Why;
+use super::workers::{Worker, successor};
+use crate::clock::Timestamp;
+use crate::error::Result;
+use crate::handler_id::HandlerId;
+use crate::reports::{HandlerPolicy, worker_of};
+use crate::store::operate::{Count, Delivery, Listing, Pause, StoredEvent};
+use crate::store::{DeliveryId, DeliveryStatus};
+
+/// The latest actions, among which those are looked for that may have taken a delivery away.
+const ACTIONS: usize = 100;
+/// How far the line before a delivery is counted.
+const AHEAD: usize = 200;
+
+/// Everything about one delivery.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Explanation {
+    /// Its name.
+    pub id: DeliveryId,
+    /// When this was read.
+    pub read_at: Timestamp,
+    /// Why it is where it is.
+    pub why: Why,
+    /// [`Why::sentence`].
+    pub sentence: String,
+    /// [`Why::remedies`].
+    pub remedies: Vec<Action>,
+    /// The delivery, while it is unfinished or dead.
+    pub delivery: Option<Delivery>,
+    /// How many of its key wait behind it.
+    pub behind: Count,
+    /// Its event.
+    pub event: Option<EventView>,
+    /// The event's other deliveries that are unfinished or dead. Its remaining handlers are done.
+    pub others: Vec<Delivery>,
+    /// The options of its handler.
+    pub policy: Option<HandlerPolicy>,
+}
+
+/// What decides about a delivery whose turn it is.
+struct Facts {
+    now: Timestamp,
+    workers: Vec<Worker>,
+    pauses: Vec<Pause>,
+}
+
+impl Admin {
+    /// Why a delivery is where it is, with its event and what can be done.
+    ///
+    /// # Errors
+    /// The store's.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn explain(&self, id: &DeliveryId) -> Result<Explanation> {
+        let (event, mut others) = match self.store()?.locate(id.event_id()).await? {
+            Some(located) => (Some(located.event), located.deliveries),
+            None => (None, Vec::new()),
+        };
+        let now = self.now().await?;
+        let facts = Facts {
+            now,
+            workers: self.workers_at(now).await?,
+            pauses: self.pauses().await?,
+        };
+        self.redact(&mut others).await?;
+        others.sort_by(|one, other| one.id.cmp(&other.id));
+        let delivery = others
+            .iter()
+            .position(|one| one.id == *id)
+            .map(|place| others.remove(place));
+        let (why, behind) = match (&event, &delivery) {
+            (None, _) => (Why::Unknown, Count::default()),
+            (Some(event), None) => (self.why_absent(id, event).await?, Count::default()),
+            (Some(event), Some(delivery)) => self.why_present(delivery, event, &facts).await?,
+        };
+        Ok(Explanation {
+            id: id.clone(),
+            read_at: now,
+            sentence: why.sentence(now),
+            remedies: why.remedies(id),
+            why,
+            delivery,
+            behind,
+            event: event.map(|event| self.view_of(&event)),
+            others,
+            policy: facts.policy(id.handler()).cloned(),
+        })
+    }
+
+    async fn why_absent(&self, id: &DeliveryId, event: &StoredEvent) -> Result<Why> {
+        let is_addressed = event.handlers.contains(id.handler());
+        let mut actions = self.actions(None, ACTIONS).await?;
+        actions.retain(|record| {
+            let concerns_it = match &record.action {
+                Action::Discard { selection } if is_addressed => {
+                    selection.handler == *id.handler()
+                        && selection
+                            .event
+                            .as_ref()
+                            .is_none_or(|event| event == id.event_id())
+                }
+                Action::HandOver { from, to } if !is_addressed => {
+                    from == id.handler() && event.handlers.contains(to)
+                }
+                Action::Purge { dead, .. } => is_addressed && dead.is_some(),
+                _ => false,
+            };
+            concerns_it && record.count > 0 && record.updated_at >= event.stored_at
+        });
+        if !is_addressed && actions.is_empty() {
+            return Ok(Why::NotAddressed);
+        }
+        Ok(Why::Done { actions })
+    }
+
+    /// The reason, and how many wait behind the delivery.
+    async fn why_present(
+        &self,
+        delivery: &Delivery,
+        event: &StoredEvent,
+        facts: &Facts,
+    ) -> Result<(Why, Count)> {
+        if let Some(at) = delivery.died_at {
+            return Ok((
+                Why::Dead {
+                    at,
+                    attempts: delivery.attempts,
+                },
+                Count::default(),
+            ));
+        }
+        let chain = self.store()?.chain(delivery).await?;
+        let behind = chain.as_ref().map(|chain| chain.behind).unwrap_or_default();
+        let Some(mut chain) = chain.filter(|chain| chain.first.id != delivery.id) else {
+            return Ok((self.why_first(delivery, event, facts).await?, behind));
+        };
+        self.redact(std::slice::from_mut(&mut chain.first)).await?;
+        let why = Why::Behind {
+            because: Box::new(self.why_first(&chain.first, event, facts).await?),
+            first: Box::new(chain.first),
+            // What was requeued may wait for a later one that runs.
+            ahead: if chain.ahead.is_zero() {
+                Count::Exact(1)
+            } else {
+                chain.ahead
+            },
+            behind,
+        };
+        Ok((why, behind))
+    }
+
+    async fn why_first(
+        &self,
+        delivery: &Delivery,
+        event: &StoredEvent,
+        facts: &Facts,
+    ) -> Result<Why> {
+        let mut why = facts.why(delivery, event);
+        if let Why::Busy { ahead, .. } = &mut why {
+            let line = Listing::Unfinished(delivery.id.handler().clone());
+            let line = self.store()?.page(&line, None, AHEAD).await?.items;
+            let before = line.iter().take_while(|one| one.id != delivery.id);
+            let found = before
+                .clone()
+                .filter(|one| one.status == DeliveryStatus::Pending)
+                .count() as u64;
+            *ahead = if before.count() < line.len() {
+                Count::Exact(found)
+            } else {
+                Count::AtLeast(found)
+            };
+        }
+        Ok(why)
+    }
+}
+
+impl Facts {
+    fn why(&self, delivery: &Delivery, event: &StoredEvent) -> Why {
+        let (handler, key) = (delivery.id.handler(), delivery.key.as_ref());
+        let workers = self.workers.iter().filter(|worker| worker.runs(handler));
+        let reports = workers.clone().map(|worker| worker.report_of(handler));
+        if let Some(owner) = &delivery.session {
+            self.running(delivery, owner)
+        } else if let Some(pause) = self
+            .pauses
+            .iter()
+            .find(|pause| pause.target.covers(handler, key))
+        {
+            Why::Paused(pause.clone())
+        } else if delivery.due_at > self.now {
+            let allowed = self.policy(handler).and_then(|policy| policy.attempts);
+            Why::Later {
+                due_at: delivery.due_at,
+                attempts: delivery.attempts,
+                allowed,
+            }
+        } else if workers.clone().next().is_none() {
+            Why::NoWorker {
+                similar: successor(&self.workers, handler, event),
+            }
+        } else if reports
+            .clone()
+            .all(|report| report.is_some_and(|report| report.free == 0))
+        {
+            Why::Busy {
+                slots: reports.flatten().map(|report| report.slots).sum(),
+                ahead: Count::default(),
+            }
+        } else {
+            let poll = workers
+                .filter_map(|worker| Some(worker.report.as_ref()?.poll_interval))
+                .max();
+            Why::Next {
+                is_late: poll.is_some_and(|poll| self.now.since(delivery.due_at) / 2 > poll),
+            }
+        }
+    }
+
+    fn running(&self, delivery: &Delivery, owner: &str) -> Why {
+        let worker = self
+            .workers
+            .iter()
+            .find(|worker| worker.id == worker_of(owner));
+        let session =
+            worker.and_then(|worker| worker.sessions.iter().find(|one| one.owner == owner));
+        let long_runs = worker
+            .and_then(|worker| worker.report.as_ref())
+            .map(|report| &report.long_runs);
+        let long_run = long_runs
+            .into_iter()
+            .flatten()
+            .find(|run| run.delivery == delivery.id);
+        Why::Running {
+            worker: worker_of(owner).to_owned(),
+            session: owner.to_owned(),
+            attempt: delivery.attempts.saturating_add(1),
+            since: long_run.map(|run| run.since),
+            lease_until: session.map_or(self.now, |session| session.expires_at),
+        }
+    }
+
+    fn policy(&self, handler: &HandlerId) -> Option<&HandlerPolicy> {
+        self.workers
+            .iter()
+            .find_map(|worker| Some(&worker.report_of(handler)?.policy))
+    }
+}

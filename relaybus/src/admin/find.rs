@@ -1,0 +1,182 @@
+//! Finding by whatever somebody has in hand: an id or its beginning, a key, a handler, a trace, or text.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::deliveries::{Deliveries, EVENTS_AT_ONCE, EventView};
+use super::handle::Admin;
+use super::workers::Worker;
+use crate::clock::Timestamp;
+use crate::error::{Error, Result};
+use crate::event::{EventId, OrderingKey};
+use crate::handler_id::HandlerId;
+use crate::store::DeliveryId;
+use crate::store::operate::{Delivery, EventSearch, StoredEvent};
+
+/// How long one search reads events.
+const BUDGET: Duration = Duration::from_millis(500);
+/// Finds of each sort after which a search ends.
+const ENOUGH: usize = 20;
+/// Fewer characters are the beginning of too many ids.
+const SHORTEST_PREFIX: usize = 8;
+
+/// What a search has found.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Found {
+    /// Handlers with the text in their id.
+    pub handlers: Vec<HandlerId>,
+    /// The first unfinished deliveries whose key it is.
+    pub deliveries: Vec<Delivery>,
+    /// Events whose id begins with it; where there are none, those whose key, type, trace, correlation
+    /// or cause it is, or that have it in their payload.
+    pub events: Vec<EventView>,
+    /// Events that were looked through.
+    pub searched: u64,
+    /// When the last of them was stored.
+    pub searched_back_to: Option<Timestamp>,
+    /// Where to go on; `None` when nothing is left.
+    pub next: Option<String>,
+}
+
+impl Admin {
+    /// Looks for `text`: in indexes, and from the newest event back for half a second. `after` is the
+    /// [`Found::next`] of the search before. What the reader may not see is not searched.
+    ///
+    /// # Errors
+    /// The store's.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn find(&self, text: &str, after: Option<&str>) -> Result<Found> {
+        let mut found = Found::default();
+        if text.is_empty() || text.contains('\0') {
+            return Ok(found);
+        }
+        if after.is_none() {
+            self.look_up(text, &mut found).await?;
+            if !found.events.is_empty() {
+                return Ok(found);
+            }
+        }
+        let deadline = self.clock.monotonic() + BUDGET;
+        found.next = after.map(str::to_owned);
+        loop {
+            let search = EventSearch::Newest(found.next.as_deref());
+            let page = self.store()?.events(search, EVENTS_AT_ONCE).await?;
+            found.events.extend(
+                page.items
+                    .iter()
+                    .filter_map(|event| self.matching(event, text)),
+            );
+            found.searched += page.items.len() as u64;
+            found.searched_back_to = page
+                .items
+                .last()
+                .map(|event| event.stored_at)
+                .or(found.searched_back_to);
+            found.next = page.next;
+            if found.next.is_none()
+                || found.events.len() >= ENOUGH
+                || self.clock.monotonic() >= deadline
+            {
+                return Ok(found);
+            }
+        }
+    }
+
+    async fn look_up(&self, text: &str, found: &mut Found) -> Result {
+        let workers = self.workers().await?;
+        found.handlers = self.handlers_with_deliveries().await?;
+        found
+            .handlers
+            .extend(workers.iter().flat_map(Worker::handlers).cloned());
+        found
+            .handlers
+            .retain(|handler| handler.as_str().contains(text));
+        found.handlers.sort();
+        found.handlers.dedup();
+        if let Ok(key) = OrderingKey::new(text) {
+            let query = Deliveries {
+                key: Some(key),
+                ..Deliveries::default()
+            };
+            found.deliveries = self.deliveries(&query, ENOUGH).await?.items;
+        }
+        let mut events = self.named(text).await?;
+        if let (true, Some((_, event))) = (events.is_empty(), text.split_once('#')) {
+            events = self.named(event).await?;
+        }
+        found.events = events.iter().map(|event| self.view_of(event)).collect();
+        Ok(())
+    }
+
+    /// The event of this id, or else those whose id begins so.
+    async fn named(&self, text: &str) -> Result<Vec<StoredEvent>> {
+        let (store, Ok(id)) = (self.store()?, EventId::new(text)) else {
+            return Ok(Vec::new());
+        };
+        let exact = store.events(EventSearch::Ids(&[id]), 1).await?.items;
+        if !exact.is_empty() || text.len() < SHORTEST_PREFIX {
+            return Ok(exact);
+        }
+        Ok(store.events(EventSearch::Prefix(text), ENOUGH).await?.items)
+    }
+
+    fn matching(&self, stored: &StoredEvent, text: &str) -> Option<EventView> {
+        let event = &stored.envelope;
+        let is_named = event.key.as_ref().is_some_and(|key| key == text)
+            || event.event_type == text
+            || *event.correlation_id == *text
+            || event.causation_id.as_deref() == Some(text);
+        if !is_named
+            && !event.payload.as_str().contains(text)
+            && !event.headers.as_json().contains(text)
+        {
+            return None;
+        }
+        let view = self.view_of(stored);
+        let is_seen = view
+            .payload
+            .iter()
+            .chain(view.headers.values())
+            .any(|shown| shown.contains(text));
+        (is_named || is_seen || view.trace_id.as_deref() == Some(text)).then_some(view)
+    }
+
+    /// Reads `<handler>#<event id>`, where the event's part may be shortened to eight characters or more.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` when it has another form, or fits several events, which it names. The store's.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn resolve(&self, text: &str) -> Result<DeliveryId> {
+        let id: DeliveryId = text.parse()?;
+        let mut events = self.named(id.event_id().as_str()).await?;
+        let is_addressed = |event: &StoredEvent| event.handlers.contains(id.handler());
+        if events.len() < ENOUGH && events.iter().any(is_addressed) {
+            events.retain(is_addressed);
+        }
+        match events.as_slice() {
+            [] => Ok(id),
+            [event] => Ok(DeliveryId::new(
+                id.handler().clone(),
+                event.envelope.id.clone(),
+            )),
+            several => {
+                let ids: Vec<_> = several
+                    .iter()
+                    .map(|event| event.envelope.id.as_str())
+                    .collect();
+                Err(Error::configuration(format!(
+                    "`{}` is the beginning of several events: write more of it, as in `{}`",
+                    id.event_id(),
+                    ids.join("`, `")
+                )))
+            }
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! One reading of everything: what `relaybus status` and the dashboard's first page show.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::figures::Figures;
+use super::handle::Admin;
+use super::handlers::{HandlerView, Scene};
+use super::needs::Need;
+use super::workers::{Worker, WorkerState};
+use crate::clock::Timestamp;
+use crate::error::Result;
+use crate::reports::HOUR;
+use crate::store::operate::{Count, Queue};
+
+/// Failing keys of each handler that are looked at.
+const KEYS: usize = 10;
+
+/// How a store and its workers are.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Overview {
+    /// When it was read, by the store's clock.
+    pub read_at: Timestamp,
+    /// Which store it is: `PostgreSQL, schema app`.
+    pub store: String,
+    /// The services of the living workers.
+    pub services: BTreeSet<String>,
+    /// Their versions.
+    pub versions: BTreeSet<String>,
+    /// What wants a person, the worst first.
+    pub needs: Vec<Need>,
+    /// All handlers together.
+    pub totals: Totals,
+    /// The handlers, those with trouble first.
+    pub handlers: Vec<HandlerView>,
+    /// As [`Admin::workers`].
+    pub workers: Vec<Worker>,
+    /// The last hour. It is not serialized with the rest, being many times as long.
+    #[serde(skip)]
+    pub figures: Figures,
+}
+
+/// The figures of all handlers together.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Totals {
+    /// Deliveries handled in the last minute.
+    pub per_minute: u64,
+    /// Due and waiting.
+    pub waiting: Count,
+    /// Not due yet.
+    pub later: Count,
+    /// Dead letters.
+    pub dead: Count,
+    /// Since when the oldest of the waiting is due.
+    pub oldest_due_at: Option<Timestamp>,
+    /// Slots that handlers took at the workers' last reports. Routes have slots of their own.
+    pub running: u64,
+    /// Slots that there are for handlers.
+    pub slots: u64,
+    /// Living workers.
+    pub workers: usize,
+}
+
+impl Admin {
+    /// Reads how everything is. It costs a few bounded questions for each handler with trouble.
+    ///
+    /// # Errors
+    /// The store's.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn overview(&self) -> Result<Overview> {
+        let scene = self.scene().await?;
+        let handlers = self.handlers_in(&scene).await?;
+        let needs = self.needs_in(&scene, &handlers).await?;
+        let alive = scene
+            .workers
+            .iter()
+            .filter(|worker| worker.state == WorkerState::Alive);
+        let reports = alive.clone().filter_map(|worker| worker.report.as_ref());
+        let queues = handlers.iter().map(|handler| &handler.queue);
+        Ok(Overview {
+            read_at: scene.now,
+            store: self.store()?.description(),
+            services: reports
+                .clone()
+                .map(|report| report.service.clone())
+                .collect(),
+            versions: reports
+                .clone()
+                .filter_map(|report| report.version.clone())
+                .collect(),
+            needs,
+            totals: Totals {
+                per_minute: handlers.iter().map(|handler| handler.per_minute).sum(),
+                waiting: queues.clone().map(|queue| queue.waiting).sum(),
+                later: queues.clone().map(|queue| queue.later).sum(),
+                dead: queues.clone().map(|queue| queue.dead).sum(),
+                oldest_due_at: queues.filter_map(|queue| queue.oldest_due_at).min(),
+                running: reports.clone().map(|report| report.running).sum(),
+                slots: reports.map(|report| report.slots).sum(),
+                workers: alive.count(),
+            },
+            handlers,
+            workers: scene.workers,
+            figures: scene.figures,
+        })
+    }
+
+    /// What wants a person, the worst first, each with its remedy.
+    ///
+    /// # Errors
+    /// The store's.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn needs(&self) -> Result<Vec<Need>> {
+        Ok(self.overview().await?.needs)
+    }
+
+    /// The handlers, those with trouble first.
+    ///
+    /// # Errors
+    /// The store's.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn handlers(&self) -> Result<Vec<HandlerView>> {
+        self.handlers_in(&self.scene().await?).await
+    }
+
+    async fn scene(&self) -> Result<Scene> {
+        let now = self.now().await?;
+        Ok(Scene {
+            now,
+            workers: self.workers_at(now).await?,
+            pauses: self.pauses().await?,
+            figures: self.figures_at(HOUR, now).await?,
+        })
+    }
+
+    async fn handlers_in(&self, scene: &Scene) -> Result<Vec<HandlerView>> {
+        let counted = self.store()?.queues(self.counting, scene.now).await?;
+        let queues: BTreeMap<_, _> = scene
+            .workers
+            .iter()
+            .flat_map(Worker::handlers)
+            .chain(scene.pauses.iter().map(|pause| &pause.target.handler))
+            .map(|handler| Queue::new(handler.clone()))
+            .chain(counted)
+            .map(|queue| (queue.handler.clone(), queue))
+            .collect();
+        let mut views = Vec::new();
+        for (handler, queue) in queues {
+            let mut held_keys = Vec::new();
+            if !queue.waiting.is_zero() {
+                held_keys = self.held_keys(Some(&handler), None, KEYS).await?.items;
+            }
+            views.push(scene.view_of(queue, held_keys));
+        }
+        views.sort_by_key(|view| (view.state, Reverse(view.queue.dead.number())));
+        Ok(views)
+    }
+}

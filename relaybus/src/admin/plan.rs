@@ -1,0 +1,343 @@
+//! Plans: what an action would do, said before it is done. It is the dry run, the question and the page
+//! that asks for a confirmation.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::action::{Action, DeadLetters};
+use super::errors::pattern_in;
+use super::handle::Admin;
+use super::selection::BATCH;
+use super::why::Why;
+use super::words::{counted, number, span, time};
+use crate::clock::Timestamp;
+use crate::error::Result;
+use crate::handler_id::HandlerId;
+use crate::store::operate::{Count, Listing, PauseTarget, Queue};
+use crate::store::{DeliveryId, DeliveryStatus};
+use crate::task::Chance;
+
+/// An action that was looked at and not done. [`Admin::act`] does it once, however often it is given.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Plan {
+    /// Its random name.
+    pub id: String,
+    /// When it was made.
+    pub at: Timestamp,
+    /// The action, its selection ending at the plan's time at the latest.
+    pub action: Action,
+    /// What it would change; zero when there is nothing to do, `None` when only doing it tells.
+    pub count: Option<Count>,
+    /// What it is about: `4,812 dead letters of billing.invoice: tax service answered 503`.
+    pub summary: String,
+    /// How it goes about it.
+    pub notes: Vec<String>,
+    /// What to think of first.
+    pub warnings: Vec<String>,
+}
+
+impl Plan {
+    fn has_nothing_to_do(&mut self, why: impl Into<String>) {
+        self.count = Some(Count::Exact(0));
+        self.warnings.push(why.into());
+    }
+}
+
+impl Admin {
+    /// Looks at what an action would do, and changes nothing. It counts a selection to its end.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` for an action that would do harm or has no meaning. The store's.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn plan(&self, mut action: Action) -> Result<Plan> {
+        let at = self.now().await?;
+        if let Action::Requeue { selection, .. } | Action::Discard { selection } = &mut action {
+            selection.until = Some(selection.until.map_or(at, |until| until.min(at)));
+        }
+        self.check(&action).await?;
+        let mut plan = Plan {
+            id: format!("{:032x}", Chance::default().bits()),
+            at,
+            action: action.clone(),
+            count: Some(Count::Exact(1)),
+            summary: String::new(),
+            notes: Vec::new(),
+            warnings: Vec::new(),
+        };
+        match &action {
+            Action::Requeue {
+                selection,
+                first,
+                spread,
+            } => {
+                let count = self.plan_selection(&mut plan, selection, *first).await?;
+                plan_spread(&mut plan, count, spread.unwrap_or_default());
+                self.warn_of_standstill(&mut plan, &selection.handler)
+                    .await?;
+            }
+            Action::Discard { selection } => {
+                self.plan_selection(&mut plan, selection, None).await?;
+                plan.warnings
+                    .push("They are deleted for good, and never handled".into());
+            }
+            Action::RunNow { delivery }
+            | Action::GiveUp { delivery }
+            | Action::Deliver { delivery } => {
+                self.plan_one(&mut plan, delivery).await?;
+            }
+            Action::Pause(target) | Action::Resume(target) => {
+                self.plan_pause(&mut plan, target).await?
+            }
+            Action::HandOver { from, to } => self.plan_hand_over(&mut plan, from, to).await?,
+            Action::EndSession { session } => self.plan_end(&mut plan, session).await?,
+            Action::Purge { completed, dead } => plan_purge(&mut plan, *completed, *dead),
+        }
+        Ok(plan)
+    }
+
+    async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
+        if self.is_paused(handler).await? {
+            plan.warnings.push(format!(
+                "{handler} is paused: nothing runs until it is resumed"
+            ));
+        } else if !self.has_worker(handler).await? {
+            plan.warnings
+                .push(format!("No worker runs {handler} at the moment"));
+        }
+        Ok(())
+    }
+
+    async fn plan_selection(
+        &self,
+        plan: &mut Plan,
+        selection: &DeadLetters,
+        first: Option<u64>,
+    ) -> Result<u64> {
+        let all = self.count_selected(selection).await?;
+        let count = first.map_or(all, |first| first.min(all));
+        plan.count = Some(Count::Exact(count));
+        if count < all {
+            plan.summary = format!("The first {} of ", number(count));
+        }
+        let letters = counted(Count::Exact(all), "dead letter", "dead letters");
+        plan.summary += &format!("{letters} of {}", selection.handler);
+        if selection.error.is_some() {
+            let mut newest = self
+                .store()?
+                .page(&Listing::Dead(selection.range()), None, 1)
+                .await?
+                .items;
+            self.redact(&mut newest).await?;
+            plan.summary.extend(
+                newest
+                    .iter()
+                    .map(|newest| format!(": {}", pattern_in(newest))),
+            );
+        }
+        let only = [
+            selection
+                .event
+                .as_ref()
+                .map(|event| format!("only event {event}")),
+            selection
+                .event_type
+                .as_ref()
+                .map(|name| format!("only of type {name}")),
+            selection
+                .key
+                .as_ref()
+                .map(|key| format!("only of key {key}")),
+            selection
+                .since
+                .map(|since| format!("none from before {}", time(since, plan.at))),
+            selection
+                .until
+                .map(|until| format!("those that died up to {}", time(until, plan.at))),
+        ];
+        plan.notes.extend(only.into_iter().flatten());
+        Ok(count)
+    }
+
+    async fn plan_one(&self, plan: &mut Plan, id: &DeliveryId) -> Result {
+        let found = self.explain(id).await?;
+        plan.summary = format!("The delivery {id}");
+        let is_new = found
+            .event
+            .is_some_and(|event| !event.handlers.contains(id.handler()));
+        let pending = found
+            .delivery
+            .filter(|one| one.status == DeliveryStatus::Pending);
+        match (&plan.action, pending) {
+            (Action::RunNow { .. }, Some(pending)) if pending.due_at > plan.at => {
+                plan.notes.push(format!(
+                    "it becomes due now instead of at {}",
+                    time(pending.due_at, plan.at)
+                ));
+                if !matches!(found.why, Why::Later { .. }) {
+                    plan.warnings.push(found.sentence);
+                }
+            }
+            (Action::GiveUp { .. }, Some(_)) => {
+                plan.notes
+                    .push("it becomes a dead letter, which can be requeued".into());
+                if !found.behind.is_zero() {
+                    let later = counted(found.behind, "later event", "later events");
+                    plan.warnings
+                        .push(format!("{later} of its key will run without it"));
+                }
+            }
+            (Action::Deliver { .. }, _) if is_new => {
+                plan.notes
+                    .push("it is due at once; later events of its key may have run".into());
+                self.warn_of_standstill(plan, id.handler()).await?;
+            }
+            _ => plan.has_nothing_to_do(found.sentence),
+        }
+        Ok(())
+    }
+
+    async fn plan_pause(&self, plan: &mut Plan, target: &PauseTarget) -> Result {
+        let handler = &target.handler;
+        plan.summary = match &target.key {
+            Some(key) => format!("The key {key} of {handler}"),
+            None => format!("The handler {handler}"),
+        };
+        let is_paused = self
+            .pauses()
+            .await?
+            .iter()
+            .any(|pause| pause.target == *target);
+        match (&plan.action, is_paused) {
+            (Action::Pause(_), true) => plan.has_nothing_to_do("It is paused already"),
+            (Action::Pause(_), false) => {
+                let workers = self.workers().await?;
+                let running: u64 = workers
+                    .iter()
+                    .filter(|worker| worker.runs(handler))
+                    .filter_map(|worker| Some(worker.report_of(handler)?.running))
+                    .sum();
+                plan.notes.push(
+                    "after a poll interval nothing of it starts; events are still stored".into(),
+                );
+                plan.notes.push(format!(
+                    "what runs goes on to its end ({running} of {handler} at the last report)"
+                ));
+                self.warn_of_standstill(plan, handler).await?;
+            }
+            (_, true) => plan.notes.push("what has waited runs again".into()),
+            (_, false) => plan.has_nothing_to_do("It is not paused"),
+        }
+        Ok(())
+    }
+
+    async fn plan_hand_over(&self, plan: &mut Plan, from: &HandlerId, to: &HandlerId) -> Result {
+        let queues = self.store()?.queues(self.counting, plan.at).await?;
+        let queue = queues.into_iter().find(|queue| queue.handler == *from);
+        let queue = queue.unwrap_or_else(|| Queue::new(from.clone()));
+        let count = queue.waiting + queue.later + queue.dead;
+        plan.count = Some(count);
+        plan.summary = format!(
+            "{} of {from}, to {to}",
+            counted(count, "delivery", "deliveries")
+        );
+        plan.notes
+            .push("dead letters too; events of one key in their order".into());
+        plan.notes
+            .push(format!("one whose event {to} has had already is deleted"));
+        plan.warnings.push(format!(
+            "{to} may have run later events of their keys, and their idempotency keys change"
+        ));
+        let line = self
+            .store()?
+            .page(&Listing::Unfinished(from.clone()), None, BATCH)
+            .await?
+            .items;
+        let sample: Vec<_> = line
+            .iter()
+            .take(100)
+            .map(|one| one.id.event_id().clone())
+            .collect();
+        let events = self.events(&sample).await?;
+        let had = events
+            .iter()
+            .filter(|event| event.handlers.contains(to))
+            .count();
+        if had > 0 {
+            let of = sample.len();
+            plan.warnings.push(format!(
+                "{to} has had {had} of the first {of} already: these are deleted, not run"
+            ));
+        }
+        let workers = self.workers().await?;
+        if let Some(taker) = workers.iter().find_map(|worker| worker.report_of(to))
+            && let Some(foreign) = line
+                .iter()
+                .find(|one| !taker.policy.events.contains(&one.event_type))
+        {
+            plan.warnings.push(format!(
+                "{to} does not take {}: these become dead letters",
+                foreign.event_type
+            ));
+        }
+        if line
+            .iter()
+            .any(|one| one.status == DeliveryStatus::Processing)
+        {
+            plan.warnings
+                .push("A session still holds some: these and their keys stay".into());
+        }
+        self.warn_of_standstill(plan, to).await
+    }
+
+    async fn plan_end(&self, plan: &mut Plan, owner: &str) -> Result {
+        plan.summary = format!("The session {owner}");
+        plan.notes
+            .push("what it runs is charged an attempt, and runs again".into());
+        let workers = self.workers().await?;
+        match workers.iter().flat_map(|worker| &worker.sessions).find(|one| one.owner == owner) {
+            None => plan.has_nothing_to_do("There is no such session"),
+            Some(session) if session.expires_at > plan.at => plan.warnings.push(
+                "Its lease stands: until its worker notices, a handler may run there beside its own retry".into(),
+            ),
+            Some(_) => {}
+        }
+        Ok(())
+    }
+}
+
+fn plan_spread(plan: &mut Plan, count: u64, spread: Duration) {
+    if !spread.is_zero() && count > 1 {
+        let pace = match count as f64 / spread.as_secs_f64() {
+            rate @ 1.0.. => format!("{} a second", number(rate.round() as u64)),
+            _ => format!("one every {}", span(spread.div_f64(count as f64))),
+        };
+        plan.notes.push(format!("{pace} for {}", span(spread)));
+        plan.warnings
+            .push("Newer events of their keys wait until they have run".into());
+    }
+    plan.notes.push("events of one key in their order".into());
+}
+
+fn plan_purge(plan: &mut Plan, completed: Option<Duration>, dead: Option<Duration>) {
+    let before = |age| time(plan.at.before(age).max(Timestamp::EPOCH), plan.at);
+    let parts = [
+        completed.map(|age| format!("events that were completed before {}", before(age))),
+        dead.map(|age| format!("dead letters that died before {}", before(age))),
+    ];
+    plan.count = None;
+    plan.summary = format!(
+        "All {}",
+        parts
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join(" and ")
+    );
+    plan.warnings.push(
+        "They are deleted for good, and a deleted event that comes again is handled again".into(),
+    );
+}

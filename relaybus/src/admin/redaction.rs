@@ -1,0 +1,165 @@
+//! Hidden fields: taken out of JSON without writing anything else anew, and out of errors that quote
+//! them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::envelope::Envelope;
+
+/// What stands in the place of a hidden value; in JSON as a string.
+pub const HIDDEN: &str = "[hidden]";
+
+/// Shorter values are in every sentence by chance, and marking them there would give them away.
+const SHORTEST_SECRET: usize = 3;
+
+/// The names of hidden fields, in lower case and without separators.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Redaction(Arc<[String]>);
+
+impl Redaction {
+    pub(super) fn usual() -> Self {
+        Self::default().and(["password", "secret", "token", "authorization", "card"])
+    }
+
+    pub(super) fn and(&self, fields: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        let more = fields.into_iter().map(|field| words_of(field.as_ref()).0);
+        Self(
+            self.0
+                .iter()
+                .cloned()
+                .chain(more.filter(|name| !name.is_empty()))
+                .collect(),
+        )
+    }
+
+    /// `json` without the hidden values.
+    pub(super) fn of(&self, json: &str) -> String {
+        self.split(json, |_| {})
+    }
+
+    /// The hidden values of an event, in the spellings in which errors quote them.
+    pub(super) fn secrets(&self, event: &Envelope) -> Secrets {
+        let mut secrets = BTreeSet::new();
+        for json in [event.payload.as_str(), event.headers.as_json()] {
+            self.split(json, |value| {
+                let text = text_of(value);
+                secrets.insert(value.trim_matches('"').to_owned());
+                secrets.insert(format!("{text:?}").trim_matches('"').to_owned());
+                secrets.insert(text);
+            });
+        }
+        secrets.retain(|secret| secret.len() >= SHORTEST_SECRET);
+        Secrets(secrets)
+    }
+
+    /// Returns what may be seen, and gives each string and number of the rest to `hidden`. It does not
+    /// recurse: a payload may be nested as deep as its sender likes.
+    fn split(&self, json: &str, mut hidden: impl FnMut(&str)) -> String {
+        let mut shown = String::with_capacity(json.len());
+        // How deep inside of a hidden value this is.
+        let mut depth: Option<usize> = None;
+        let mut rest = json;
+        while !rest.is_empty() {
+            let token;
+            (token, rest) = rest.split_at(token_length(rest));
+            let is_name = token.starts_with('"') && rest.trim_start().starts_with(':');
+            depth = match (depth, token.trim()) {
+                (None, _) if is_name && self.hides(&text_of(token)) => {
+                    shown.extend([token, ":\"", HIDDEN, "\""]);
+                    Some(0)
+                }
+                (None, _) => {
+                    shown.push_str(token);
+                    None
+                }
+                (Some(_), "" | ":" | ",") => depth,
+                (Some(depth), "{" | "[") => Some(depth + 1),
+                (Some(depth), "}" | "]") => (depth > 1).then(|| depth - 1),
+                (Some(depth), value) => {
+                    if !is_name && !matches!(value, "true" | "false" | "null") {
+                        hidden(value);
+                    }
+                    (depth > 0).then_some(depth)
+                }
+            };
+        }
+        shown
+    }
+
+    fn hides(&self, field: &str) -> bool {
+        let (letters, edges) = words_of(field);
+        let is_edge = |place: usize| edges.binary_search(&place).is_ok();
+        self.0.iter().any(|name| {
+            letters.match_indices(name.as_str()).any(|(start, _)| {
+                let end = start + name.len();
+                let is_plural = letters[end..].starts_with('s') && is_edge(end + 1);
+                is_edge(start) && (is_edge(end) || is_plural)
+            })
+        })
+    }
+}
+
+/// The letters and digits of a name in lower case, and the places where a word may begin or end.
+fn words_of(name: &str) -> (String, Vec<usize>) {
+    let (mut letters, mut edges) = (String::new(), Vec::new());
+    let mut before = ' ';
+    for character in name.chars() {
+        if !character.is_lowercase() || !before.is_alphabetic() {
+            edges.push(letters.len());
+        }
+        letters.extend(character.to_lowercase().filter(|c| c.is_alphanumeric()));
+        before = character;
+    }
+    edges.push(letters.len());
+    (letters, edges)
+}
+
+fn token_length(json: &str) -> usize {
+    let bytes = json.as_bytes();
+    if bytes.first() != Some(&b'"') {
+        let end = bytes
+            .iter()
+            .position(|byte| b"{}[]:,\" \t\r\n".contains(byte));
+        return end.unwrap_or(bytes.len()).max(1);
+    }
+    let mut place = 1;
+    while let Some(byte) = bytes.get(place) {
+        place += if *byte == b'\\' { 2 } else { 1 };
+        if *byte == b'"' {
+            break;
+        }
+    }
+    place.min(bytes.len())
+}
+
+fn text_of(token: &str) -> String {
+    serde_json::from_str(token).unwrap_or_else(|_| token.to_owned())
+}
+
+/// The hidden values of one event.
+#[derive(Default)]
+pub(super) struct Secrets(BTreeSet<String>);
+
+impl Secrets {
+    /// `message` without them, and without the beginning of one where it was cut.
+    pub(super) fn out_of(&self, message: &str) -> String {
+        let mut is_hidden = vec![false; message.len()];
+        for secret in &self.0 {
+            for (start, _) in message.match_indices(secret.as_str()) {
+                is_hidden[start..start + secret.len()].fill(true);
+            }
+            let cut = (SHORTEST_SECRET..=secret.len().min(message.len()))
+                .rfind(|&length| message.as_bytes().ends_with(&secret.as_bytes()[..length]));
+            is_hidden[message.len() - cut.unwrap_or(0)..].fill(true);
+        }
+        let mut shown = String::new();
+        for (place, character) in message.char_indices() {
+            if !is_hidden[place] {
+                shown.push(character);
+            } else if place == 0 || !is_hidden[place - 1] {
+                shown.push_str(HIDDEN);
+            }
+        }
+        shown
+    }
+}

@@ -1,0 +1,52 @@
+//! Walking through a selection of dead letters: to count it for a plan, and to change it.
+
+use super::action::DeadLetters;
+use super::handle::Admin;
+use crate::error::Result;
+use crate::store::DeliveryId;
+use crate::store::operate::{Counting, Delivery, Listing, Page};
+
+/// Rows that one transaction of an action changes.
+pub(super) const BATCH: usize = 500;
+
+impl Admin {
+    /// The next dead letters of a selection, those of each key in its order.
+    pub(super) async fn selected(
+        &self,
+        selection: &DeadLetters,
+        after: Option<&str>,
+    ) -> Result<Page<Delivery>> {
+        let mut page = if let Some(event) = &selection.event {
+            let id = DeliveryId::new(selection.handler.clone(), event.clone());
+            Page {
+                items: self.located(&id).await?.into_iter().collect(),
+                next: None,
+            }
+        } else {
+            self.store()?
+                .page(&Listing::DeadInOrder(selection.range()), after, BATCH)
+                .await?
+        };
+        page.items.retain(|delivery| selection.has(delivery));
+        Ok(page)
+    }
+
+    pub(super) async fn count_selected(&self, selection: &DeadLetters) -> Result<u64> {
+        if selection.is_its_range() {
+            return Ok(self
+                .store()?
+                .count_dead(&selection.range(), Counting::Exact)
+                .await?
+                .number());
+        }
+        let (mut count, mut after) = (0, None);
+        loop {
+            let page = self.selected(selection, after.as_deref()).await?;
+            count += page.items.len() as u64;
+            after = page.next;
+            if after.is_none() {
+                return Ok(count);
+            }
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Numbers, times and foreign text, as every face writes them.
+
+use std::time::Duration;
+
+use crate::clock::Timestamp;
+use crate::store::operate::Count;
+
+/// `1,826`.
+#[must_use]
+pub fn number(number: u64) -> String {
+    Count::Exact(number).to_string()
+}
+
+/// `1 delivery waits`, `318 deliveries wait`.
+#[must_use]
+pub fn counted(count: Count, one: &str, many: &str) -> String {
+    format!(
+        "{count} {}",
+        if count == Count::Exact(1) { one } else { many }
+    )
+}
+
+/// A duration in its two largest units: `320 ms`, `4.2 s`, `5 min 52 s`, `1 h 21 min`, `3 d`.
+#[must_use]
+pub fn span(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let (large, unit, small, small_unit) = match seconds {
+        0 => return format!("{} ms", duration.as_millis()),
+        1..10 if duration.subsec_millis() >= 100 => {
+            return format!("{seconds}.{} s", duration.subsec_millis() / 100);
+        }
+        1..60 => (seconds, "s", 0, ""),
+        60..3_600 => (seconds / 60, "min", seconds % 60, "s"),
+        3_600..86_400 => (seconds / 3_600, "h", seconds / 60 % 60, "min"),
+        _ => (seconds / 86_400, "d", seconds / 3_600 % 24, "h"),
+    };
+    match small {
+        0 => format!("{large} {unit}"),
+        _ => format!("{large} {unit} {small} {small_unit}"),
+    }
+}
+
+/// As [`span`], without the seconds behind minutes: `29 min`.
+#[must_use]
+pub fn rough_span(duration: Duration) -> String {
+    match duration.as_secs() / 60 {
+        0 => span(duration),
+        minutes => span(Duration::from_secs(minutes * 60)),
+    }
+}
+
+/// A time in UTC: `14:31:07`, with its date where that is not the one of `now`.
+#[must_use]
+pub fn time(at: Timestamp, now: Timestamp) -> String {
+    let text = at.to_string();
+    match text
+        .split_once('T')
+        .and_then(|(date, time)| Some((date, time.get(..8)?)))
+    {
+        Some((date, time)) if now.to_string().starts_with(date) => time.to_owned(),
+        Some((date, time)) => format!("{date} {time}"),
+        None => "never".to_owned(),
+    }
+}
+
+/// Whether a character moves the cursor, turns the direction of writing, or cannot be seen.
+#[must_use]
+pub fn is_deceptive(character: char) -> bool {
+    character.is_control()
+        || matches!(
+            character,
+            '\u{ad}' | '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}'
+        )
+        || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{e0000}'..='\u{e007f}')
+}
+
+/// `text` on one line, with each [deceptive](is_deceptive) character written as `\n` or `\u{202e}`.
+#[must_use]
+pub fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        if is_deceptive(character) {
+            shown.extend(character.escape_default());
+        } else {
+            shown.push(character);
+        }
+    }
+    shown
+}
+
+/// `text` as one word of a shell's command, which is safe to print and to paste.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:/@#+,".contains(c);
+    if text.chars().all(is_plain) && text.starts_with(|c| c != '#') {
+        return text.to_owned();
+    }
+    // Shells disagree about a backslash between single quotes.
+    if !text.contains(|c| is_deceptive(c) || c == '\\') {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+    let bytes = text.bytes().map(|byte| match char::from(byte) {
+        plain if is_plain(plain) => plain.to_string(),
+        _ => format!("\\{byte:03o}"),
+    });
+    format!("$'{}'", bytes.collect::<String>())
+}

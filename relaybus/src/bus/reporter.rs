@@ -1,0 +1,313 @@
+//! A worker's reports: every ten seconds, and once more when it stops.
+//!
+//! One of the workers also reads the queues for all and merges old figures: the one that wrote the last
+//! reading, or anybody once that is overdue. Where two do, the one that wrote last goes on.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::Timestamp;
+use crate::dispatch::Shared;
+use crate::engine::{Engine, HandlerSpec, Kind};
+use crate::error::{ErrorInfo, Result};
+use crate::event::TakenType;
+use crate::registry::Order;
+use crate::reports::{
+    self, ALWAYS, ByHandler, Figure, HOUR, HandlerPolicy, HandlerReport, INTERVAL, LongRun, MINUTE,
+    Reading, VersionMark, WorkerReport, floor, report,
+};
+use crate::store::operate::{AdminStore, Counting, Existing, Report, ReportKind};
+use crate::store::{DEFAULT_PAGE, DeliveryId, EventStore};
+
+/// Reports are made so long after each full ten seconds: a timer that is early must not end a minute.
+const MARGIN: Duration = Duration::from_millis(50);
+/// The queues are read for one part in so many of the time at most: 250 ms in 10 s.
+const READING_SHARE: u32 = 40;
+/// Minutes that are kept while the store takes none.
+const UNSENT: usize = 3;
+const LONG_RUNS: usize = 10;
+
+pub(super) struct Reporter {
+    engine: Arc<Engine>,
+    dispatchers: Arc<Shared>,
+    worker: WorkerReport,
+    /// The running minute, and those that the store has not taken yet.
+    minutes: BTreeMap<Timestamp, ByHandler>,
+    has_begun: bool,
+    merged_at: Timestamp,
+}
+
+impl Reporter {
+    pub(super) fn new(engine: &Arc<Engine>, dispatchers: &Arc<Shared>) -> Self {
+        let (options, now) = (&engine.options, engine.now());
+        Self {
+            engine: engine.clone(),
+            dispatchers: dispatchers.clone(),
+            worker: WorkerReport {
+                id: engine.worker_id().to_owned(),
+                service: options.source.to_string(),
+                version: options.version.clone(),
+                host: gethostname::gethostname().to_string_lossy().into_owned(),
+                process: std::process::id(),
+                started_at: now,
+                seen_at: now,
+                slots: options.dispatcher.concurrency as u64,
+                poll_interval: options.dispatcher.poll_interval,
+                ..WorkerReport::default()
+            },
+            minutes: BTreeMap::new(),
+            has_begun: false,
+            merged_at: Timestamp::EPOCH,
+        }
+    }
+
+    pub(super) async fn run(&mut self) {
+        let engine = self.engine.clone();
+        let Some(store) = engine.store.operate() else {
+            return;
+        };
+        let mut has_failed = false;
+        loop {
+            let result = self.round(store).await;
+            if let (Err(error), false) = (&result, has_failed) {
+                let message = ErrorInfo::of(error).message;
+                tracing::warn!(code = error.code(), error = %message, "the worker's report failed: figures will have a gap");
+            }
+            has_failed = result.is_err();
+            let now = engine.now();
+            engine
+                .clock
+                .sleep(floor(now, INTERVAL).after(INTERVAL + MARGIN).since(now))
+                .await;
+        }
+    }
+
+    /// The last report, once the dispatchers have ended.
+    pub(super) async fn stop(&mut self) -> Result {
+        let engine = self.engine.clone();
+        let Some(store) = engine.store.operate() else {
+            return Ok(());
+        };
+        self.worker.has_stopped = true;
+        self.measure();
+        self.write(store).await?;
+        reports::retire(store, &self.worker).await
+    }
+
+    async fn round(&mut self, store: &dyn AdminStore) -> Result {
+        self.measure();
+        self.write(store).await?;
+        if self.has_begun {
+            return self.serve_all(store).await;
+        }
+        self.mark_version(store).await?;
+        self.has_begun = true;
+        Ok(())
+    }
+
+    /// Empties the meters into the minute in which the last report was made.
+    fn measure(&mut self) {
+        let engine = &self.engine;
+        let specs = engine.handlers.by_id.values();
+        let minute = self
+            .minutes
+            .entry(floor(self.worker.seen_at, MINUTE))
+            .or_default();
+        let mut taken = BTreeMap::<_, u64>::new();
+        for spec in specs.clone() {
+            *taken.entry(transport_of(spec)).or_default() += spec.meter.running();
+            let figure = spec.meter.take();
+            if figure != Figure::default() {
+                minute.entry(spec.id.clone()).or_default().add(&figure);
+            }
+        }
+        while self.minutes.len() > UNSENT {
+            self.minutes.pop_first();
+        }
+        let taken = |transport| taken.get(&transport).copied().unwrap_or(0);
+        let handlers = specs.map(|spec| {
+            (
+                spec.id.clone(),
+                handler_report(engine, spec, taken(transport_of(spec))),
+            )
+        });
+        let (now, monotonic) = (engine.now(), engine.clock.monotonic());
+        let mut overdue = self.dispatchers.overdue.now();
+        overdue.sort_by_key(|running| running.began);
+        let long_runs = overdue.into_iter().take(LONG_RUNS).map(|running| LongRun {
+            delivery: DeliveryId::new(running.handler, running.event.id.clone()),
+            since: now.before(monotonic.saturating_sub(running.began)),
+        });
+        self.worker.seen_at = now;
+        self.worker.running = taken(None);
+        self.worker.handlers = handlers.collect();
+        self.worker.long_runs = long_runs.collect();
+    }
+
+    async fn write(&mut self, store: &dyn AdminStore) -> Result {
+        let (worker, name) = (&self.worker, self.worker.name());
+        let reports: Vec<Report> = self
+            .minutes
+            .iter()
+            .filter(|(_, figures)| !figures.is_empty())
+            .map(|(at, figures)| report(ReportKind::WorkerMinute, *at, name, figures))
+            .chain([report(ReportKind::Worker, worker.started_at, name, worker)])
+            .collect();
+        store.put_reports(&reports, Existing::Replace).await?;
+        self.minutes
+            .retain(|at, _| *at == floor(worker.seen_at, MINUTE));
+        Ok(())
+    }
+
+    async fn mark_version(&self, store: &dyn AdminStore) -> Result {
+        let worker = &self.worker;
+        let Some(version) = worker.version.clone() else {
+            return Ok(());
+        };
+        let marks =
+            reports::read::<VersionMark>(store, ReportKind::Version, ALWAYS, DEFAULT_PAGE).await?;
+        let last = marks
+            .iter()
+            .find(|(_, mark)| mark.service == worker.service);
+        if last.is_some_and(|(_, mark)| mark.version == version) {
+            return Ok(());
+        }
+        let mark = VersionMark {
+            at: worker.started_at,
+            service: worker.service.clone(),
+            version,
+        };
+        store
+            .put_reports(
+                &[report(ReportKind::Version, mark.at, worker.name(), &mark)],
+                Existing::Keep,
+            )
+            .await
+    }
+
+    /// What one worker does for all, if it is this one.
+    async fn serve_all(&mut self, store: &dyn AdminStore) -> Result {
+        let now = self.worker.seen_at;
+        let last = last_reading(store).await?;
+        let is_due = last.worker == self.worker.id && now >= last.next_at;
+        if !is_due && last.is_kept_up(now) {
+            return Ok(());
+        }
+        // Figures are merged even where the queues cannot be read in time.
+        let read = self.read_queues(store, now).await;
+        if floor(now, MINUTE) != floor(self.merged_at, MINUTE) {
+            reports::merge_minutes(store, now).await?;
+        }
+        if floor(now, HOUR) != floor(self.merged_at, HOUR) {
+            reports::merge_hours(store, now).await?;
+        }
+        self.merged_at = now;
+        read
+    }
+
+    async fn read_queues(&mut self, store: &dyn AdminStore, now: Timestamp) -> Result {
+        let began = self.engine.clock.monotonic();
+        let queues = store.queues(Counting::Bounded, now).await;
+        let took = self.engine.clock.monotonic().saturating_sub(began);
+        // One that failed is written too, or every worker would try it every time.
+        let reading = Reading {
+            worker: self.worker.id.clone(),
+            at: now,
+            next_at: now.after(took.saturating_mul(READING_SHARE).min(5 * MINUTE)),
+            queues: queues.as_ref().cloned().unwrap_or_default(),
+        };
+        store
+            .put_reports(
+                &[report(ReportKind::Reading, Timestamp::EPOCH, "", &reading)],
+                Existing::Replace,
+            )
+            .await?;
+        let minute = self.minutes.entry(floor(now, MINUTE)).or_default();
+        for queue in queues? {
+            if let Some(due_at) = queue.oldest_due_at {
+                let (waiting, oldest) = (queue.waiting.number(), now.since(due_at));
+                minute.entry(queue.handler).or_default().add(&Figure {
+                    waiting,
+                    oldest,
+                    ..Figure::default()
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Reading {
+    /// Whether its worker still reads, and no clock was set back since.
+    fn is_kept_up(&self, now: Timestamp) -> bool {
+        !self.worker.is_empty()
+            && (self.at.before(MINUTE)..self.next_at.after(2 * INTERVAL)).contains(&now)
+    }
+}
+
+async fn last_reading(store: &dyn AdminStore) -> Result<Reading> {
+    let mut readings = reports::read(store, ReportKind::Reading, ALWAYS, 1).await?;
+    Ok(readings
+        .pop()
+        .map(|(_, reading)| reading)
+        .unwrap_or_default())
+}
+
+/// The reading that workers share, or a new one where no worker keeps that up.
+pub(super) async fn current_reading(engine: &Engine) -> Result<Reading> {
+    let Some(store) = engine.store.operate() else {
+        return Ok(Reading::default());
+    };
+    let (last, at) = (last_reading(store).await?, engine.now());
+    if last.is_kept_up(at) {
+        return Ok(last);
+    }
+    Ok(Reading {
+        at,
+        queues: store.queues(Counting::Bounded, at).await?,
+        ..Reading::default()
+    })
+}
+
+/// Handlers share the slots of the bus, routes those of their transport.
+fn transport_of(spec: &HandlerSpec) -> Option<&str> {
+    match &spec.kind {
+        Kind::Route(route) => Some(route.transport.name()),
+        Kind::Entry { .. } | Kind::Closure { .. } => None,
+    }
+}
+
+/// `taken` are the slots that it and those that it shares them with have.
+fn handler_report(engine: &Engine, spec: &HandlerSpec, taken: u64) -> HandlerReport {
+    let options = &engine.options.dispatcher;
+    let shared = if spec.kind.is_route() {
+        options.send_concurrency
+    } else {
+        options.concurrency
+    };
+    let slots = spec.concurrency.map_or(shared, |own| own.min(shared)) as u64;
+    let running = spec.meter.running();
+    HandlerReport {
+        policy: HandlerPolicy {
+            events: spec
+                .types
+                .iter()
+                .flat_map(TakenType::names)
+                .cloned()
+                .collect(),
+            is_route: spec.kind.is_route(),
+            is_transactional: spec.transactional,
+            replays: spec.order == Order::Replay,
+            attempts: spec.retry.attempts,
+            initial_delay: spec.retry.initial_delay,
+            max_delay: spec.retry.max_delay,
+            timeout: spec.timeout,
+        },
+        slots,
+        running,
+        free: slots
+            .saturating_sub(running)
+            .min((shared as u64).saturating_sub(taken)),
+    }
+}
