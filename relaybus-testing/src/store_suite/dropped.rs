@@ -43,7 +43,7 @@ impl<F: Future> Future for Polled<'_, F> {
 }
 
 /// Polls a call so many times and then drops it; its output if it ended before.
-async fn polled<F: Future>(future: F, polls: usize) -> Option<F::Output> {
+pub(super) async fn polled<F: Future>(future: F, polls: usize) -> Option<F::Output> {
     let future = pin!(future);
     Polled {
         future,

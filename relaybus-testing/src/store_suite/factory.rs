@@ -22,6 +22,12 @@ pub trait StoreFactory: Send + Sync + 'static {
     /// `None` when the store lives in one instance only; its `several_processes` is off then.
     fn peer(&self, store: &Self::Store) -> impl Future<Output = Option<Self::Store>> + Send;
 
+    /// Whether the store has [`EventStore::operate`]. Defaults to `true`, so that no store passes
+    /// the cases of [`operate`](super::operate) by leaving it out.
+    fn is_operated(&self) -> bool {
+        true
+    }
+
     /// Ends a store that a case used. Defaults to [`EventStore::close`].
     fn destroy(&self, store: Arc<Self::Store>) -> impl Future<Output = ()> + Send {
         async move {

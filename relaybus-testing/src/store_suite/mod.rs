@@ -42,6 +42,7 @@ pub mod inbox;
 pub mod instances;
 pub mod kit;
 pub mod lease;
+pub mod operate;
 pub mod order;
 pub mod purge;
 pub mod races;

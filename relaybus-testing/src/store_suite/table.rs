@@ -240,6 +240,35 @@ macro_rules! store_cases {
                 restless_workers_lose_nothing
                 workers_that_start_together_all_work
             }
+            operate {
+                requeued_deliveries_keep_their_places
+                an_event_remembers_what_was_discarded_and_delivered
+                what_runs_now_keeps_its_attempts_and_its_place
+                giving_up_frees_the_key
+                what_a_worker_did_meanwhile_stands
+                a_session_is_listed_until_it_is_ended
+                a_purge_is_recorded
+                next_is_what_a_free_worker_takes
+                deliveries_are_handed_over_as_they_are
+                a_hand_over_keeps_the_order_of_a_key
+                a_hand_over_leaves_what_runs_and_doubles_nothing
+                the_unfinished_are_listed_in_their_orders
+                dead_letters_are_grouped_by_their_kind
+                a_page_goes_on_where_the_last_one_ended
+                a_paused_handler_starts_nothing
+                a_paused_key_holds_up_nothing_else
+                queues_count_what_waits_is_later_and_is_dead
+                a_delivery_is_located_wherever_it_is
+                the_first_failure_and_the_last_nine_are_kept
+                a_chain_tells_whose_turn_it_is
+                events_are_found_by_id_beginning_and_age
+                any_text_is_asked_for_and_acted_on
+                a_step_is_made_and_recorded_once
+                steps_at_once_change_each_row_once
+                a_dropped_step_may_be_repeated
+                a_step_wakes_workers
+                reports_are_kept_by_kind_time_and_name
+            }
             dropped {
                 a_dropped_append_is_whole_or_nothing
                 a_dropped_transaction_holds_up_nobody

@@ -33,4 +33,8 @@ faults! {
     AlwaysChargesBurials ChargesPostponements
     ForgetsTheHandled RequeuesAnything SkipsBetweenPages ListsBackwards HidesUnknownHandlers CountsTheHeldAsPending PurgesWithoutEnd
     PurgesTheYoung PurgesTheDeadUnasked KeepsTheDead HasNoHistory
+    CannotBeOperated CountsTheDelayedAsWaiting RequeuesByTimeOfDeath RequeuesAtOnce TakesAllForFailing
+    TakesAnyCursor LocatesOnlyTheUnmoved KeepsFewFailures GivesTheTurnToTheEarliest CountsWithoutEnd HasWildcards
+    ChangesBeforeItRecords RepeatsSteps ReplacesEveryReport DeletesTheEndOfARange OverrulesWorkers
+    GivesUpWithoutAWord PausesWholeHandlers ResumesWholeHandlers CutsPausedKeys HandsOverWithoutEnd EndsNoSession HidesPauses
 }

@@ -8,6 +8,7 @@
 
 mod append;
 mod fault;
+mod operate;
 mod settle;
 mod store;
 mod turn;
@@ -140,4 +141,32 @@ planted_faults! {
     it_purges_the_dead_unasked: PurgesTheDeadUnasked => purge::nothing_goes_unasked;
     it_keeps_the_dead: KeepsTheDead => purge::dead_deliveries_go_when_asked_for;
     it_has_no_history: HasNoHistory => history::completed_deliveries_are_listed_with_a_history;
+
+    it_cannot_be_operated: CannotBeOperated => operate::queues_count_what_waits_is_later_and_is_dead;
+    it_counts_the_delayed_as_waiting: CountsTheDelayedAsWaiting =>
+        operate::queues_count_what_waits_is_later_and_is_dead;
+    it_requeues_by_time_of_death: RequeuesByTimeOfDeath => operate::requeued_deliveries_keep_their_places;
+    it_requeues_at_once: RequeuesAtOnce => operate::requeued_deliveries_keep_their_places;
+    it_takes_all_for_failing: TakesAllForFailing => operate::the_unfinished_are_listed_in_their_orders;
+    it_takes_any_cursor: TakesAnyCursor => operate::a_page_goes_on_where_the_last_one_ended;
+    it_locates_only_the_unmoved: LocatesOnlyTheUnmoved => operate::a_delivery_is_located_wherever_it_is;
+    it_keeps_few_failures: KeepsFewFailures => operate::the_first_failure_and_the_last_nine_are_kept;
+    it_gives_the_turn_to_the_earliest: GivesTheTurnToTheEarliest => operate::a_chain_tells_whose_turn_it_is;
+    it_counts_without_end: CountsWithoutEnd => operate::dead_letters_are_grouped_by_their_kind;
+    it_has_wildcards: HasWildcards => operate::events_are_found_by_id_beginning_and_age;
+    it_changes_before_it_records: ChangesBeforeItRecords => operate::a_dropped_step_may_be_repeated;
+    it_repeats_steps: RepeatsSteps => operate::a_step_is_made_and_recorded_once;
+    it_repeats_steps_of_others: RepeatsSteps => operate::steps_at_once_change_each_row_once;
+    it_replaces_every_report: ReplacesEveryReport => operate::reports_are_kept_by_kind_time_and_name;
+    it_deletes_the_end_of_a_range: DeletesTheEndOfARange => operate::reports_are_kept_by_kind_time_and_name;
+    it_overrules_workers: OverrulesWorkers => operate::what_a_worker_did_meanwhile_stands;
+    it_gives_up_without_a_word: GivesUpWithoutAWord => operate::giving_up_frees_the_key;
+    it_pauses_whole_handlers: PausesWholeHandlers => operate::a_paused_key_holds_up_nothing_else;
+    it_resumes_whole_handlers: ResumesWholeHandlers => operate::a_paused_handler_starts_nothing;
+    it_cuts_paused_keys: CutsPausedKeys => operate::any_text_is_asked_for_and_acted_on;
+    it_hands_over_without_end: HandsOverWithoutEnd => operate::a_hand_over_keeps_the_order_of_a_key;
+    it_ends_no_session: EndsNoSession => operate::a_session_is_listed_until_it_is_ended;
+    it_purges_without_end_for_operators: PurgesWithoutEnd => operate::a_purge_is_recorded;
+    it_hides_pauses: HidesPauses => operate::next_is_what_a_free_worker_takes;
+    it_claims_less_than_is_explained: LosesClaims => operate::next_is_what_a_free_worker_takes;
 }

@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 
 use relaybus::memory::{MemoryStore, MemoryTransaction};
+use relaybus::store::operate::AdminStore;
 use relaybus::store::{
     AfterCrash, AppendBatch, Appended, CommitError, Completed, DeliveryId, DeliveryPage,
     DeliveryQuery, EventPage, EventQuery, Family, HandleOf, HandlerBacklog, Lease, LeaseState,
@@ -314,9 +315,14 @@ impl EventStore for Mutant {
         self.inner.watch(wake).await
     }
 
+    fn operate(&self) -> Option<&dyn AdminStore> {
+        (!self.is(Fault::CannotBeOperated)).then_some(self)
+    }
+
     forward_store!(
         inner,
         except begin, append, append_alone, open_session, turn, settle, complete_in, inspect,
-        close_session, list_deliveries, list_events, requeue, statistics, backlog, purge, watch
+        close_session, list_deliveries, list_events, requeue, statistics, backlog, purge, watch,
+        operate
     );
 }

@@ -156,6 +156,9 @@ impl State {
         let (hits, queue) = (moved.len() as u64, self.queue_of(to));
         for (place, mut old) in moved {
             self.set_status(place, None, |_| {});
+            if let Some(row) = self.events.get_mut(&place.position) {
+                row.handlers.retain(|had| *had != place.queue);
+            }
             let place = Place { queue, ..place };
             if self.add_unless_had(place, old.due_at).is_some() {
                 old.queue = queue;
