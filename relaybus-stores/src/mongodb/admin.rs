@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use mongodb::bson::spec::BinarySubtype;
 use mongodb::bson::{Binary, Bson, Document, doc};
-use relaybus::event::EventType;
+use relaybus::event::{EventId, EventType};
 use relaybus::registry::HandlerId;
 use relaybus::store::{
     DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
@@ -18,15 +18,15 @@ use relaybus::{Result, clock::Timestamp};
 use super::connection::commands::{Query, id_parts, rows};
 use super::documents::{Row, apart_id, bucket_of, due_field, event_id, id_of, lane, number_at};
 use super::inner::Inner;
-use super::lease::document::{Peer, epoch_of};
+use super::lease::document::epoch_of;
 
 const LISTING: &str = "list what is stored";
 const COUNTING: &str = "count deliveries";
 
 type Processing = HashMap<DeliveryId, Lease>;
 
-/// The deliveries that have this time: `u`, `d`, `x` or `z`. One index answers it.
-fn having(time: &str) -> Document {
+/// The deliveries that have this number: `u`, `d`, `x`, `z` or `e`. One index answers it.
+pub(super) fn having(time: &str) -> Document {
     doc! { "h": { "$gte": "" }, time: { "$gte": i64::MIN } }
 }
 
@@ -105,13 +105,8 @@ impl Inner {
 
     async fn processing(&self) -> Result<Processing> {
         let mut commands = self.server.to(LISTING);
-        let sessions = Query {
-            collection: &self.server.sessions,
-            stages: Vec::new(),
-        };
         let mut processing = Processing::new();
-        for session in commands.ask(vec![sessions]).await? {
-            let session = Peer::read(&session);
+        for session in self.peers(&mut commands).await? {
             for held in session.in_flight(&mut commands).await? {
                 let lease = held.row.lease(epoch_of(&session.lease.owner));
                 processing.extend(lease.map(|lease| (lease.delivery_id(), lease)));
@@ -177,11 +172,7 @@ impl Inner {
                     None => Requeued::Unknown,
                     Some((None, _)) => Requeued::NotDead,
                     Some((Some(died_at), row)) => {
-                        let bucket = i32::from(bucket_of(lane(id.event_id(), row.key.as_ref())));
-                        let pending =
-                            doc! { due_field(row.key.as_ref()): now.as_micros(), "l": bucket };
-                        let change =
-                            doc! { "$set": pending, "$unset": { "x": 1, "v": 1, "a": 1, "y": 1 } };
+                        let change = revival(id.event_id(), row, now, now);
                         changes.push((
                             row.position,
                             (doc! { "_id": &row.id, "x": died_at.as_micros() }, change),
@@ -273,6 +264,16 @@ impl Inner {
         });
         Ok(counts.collect())
     }
+}
+
+/// Makes a dead letter pending, with all its attempts.
+pub(super) fn revival(event: &EventId, row: &Row, due_at: Timestamp, now: Timestamp) -> Document {
+    let bucket = i32::from(bucket_of(lane(event, row.key.as_ref())));
+    let mut pending = doc! { due_field(row.key.as_ref()): due_at.as_micros(), "l": bucket };
+    if due_at > now {
+        pending.insert("y", true);
+    }
+    doc! { "$set": pending, "$unset": { "x": 1, "e": 1, "v": 1, "a": 1 }, "$inc": { "c": 1_i64 } }
 }
 
 fn conditions(query: &DeliveryQuery, state: Document) -> Vec<Document> {

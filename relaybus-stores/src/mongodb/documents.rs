@@ -11,14 +11,19 @@
 //! | `b` | both | bytes of payload and headers, of a large event |
 //! | `at`, `oc`, `s`, `co`, `ca` | event | stored, occurred, source, correlation, causation |
 //! | `p`, `hd` | event | payload and headers as JSON text, which keeps every byte |
-//! | `hs` | event | every handler that it ever had a delivery for |
+//! | `hs` | event | every handler that it ever had a delivery for, but those that handed it over |
+//! | `g` | event | how often one did |
 //! | `h` | delivery | the handler; gone with the completion, unless a history is kept |
 //! | `l` | delivery | its bucket, while it is pending or processing |
 //! | `u` or `d` | delivery | when it is due, without or with `k`; `v` once it has ended |
 //! | `y` | delivery | it waits on purpose: a delay or a retry |
 //! | `c`, `a`, `err` | delivery | claims that ended, attempts, the last failure |
 //! | `x`, `z` | delivery | when it died, when it completed |
+//! | `e` | delivery | the id of its error, while it is dead |
+//! | `ff`, `fl` | delivery | its first failure and its last nine: the line `m` under the claims `c` |
 //! | `i` | delivery | how often a commit in doubt was looked up |
+
+use std::collections::BTreeMap;
 
 use mongodb::bson::spec::BinarySubtype;
 use mongodb::bson::{self, Binary, Bson, Document, RawBsonRef, RawDocument, doc};
@@ -26,6 +31,7 @@ use relaybus::Envelope;
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, EventType, Headers, OrderingKey, RawPayload};
 use relaybus::registry::HandlerId;
+use relaybus::store::operate::ErrorId;
 use relaybus::store::{DeliveryId, Lease, LeaseToken, lane_of};
 
 use crate::ids::{uuid_bytes, uuid_text};
@@ -99,6 +105,12 @@ pub(super) fn fence(ids: Vec<Bson>, claims: i64) -> Document {
     doc! { "_id": { "$in": ids }, "l": { "$exists": true }, "c": (claims != 0).then_some(claims) }
 }
 
+/// Takes the delivery out of the document of its event.
+pub(super) fn without_delivery() -> Document {
+    let fields = ["h", "l", "u", "d", "v", "y", "x", "e", "err", "ff", "fl"];
+    doc! { "$unset": Document::from_iter(fields.map(|name| (name.to_owned(), 1.into()))) }
+}
+
 /// A document as it was read. What it lacks, or has of another type, is empty.
 #[derive(Debug, Default)]
 pub(super) struct Row {
@@ -111,12 +123,16 @@ pub(super) struct Row {
     pub(super) bytes: usize,
     pub(super) stored_at: Option<Timestamp>,
     pub(super) handlers: Vec<HandlerId>,
+    pub(super) hand_overs: Option<i64>,
     pub(super) handler: Option<HandlerId>,
     pub(super) bucket: Option<u8>,
     pub(super) due: i64,
     pub(super) claims: i64,
     pub(super) attempts: u32,
     pub(super) error: Option<String>,
+    pub(super) error_id: Option<ErrorId>,
+    /// Lines of failures, by the claims that they ended.
+    pub(super) failures: BTreeMap<i64, String>,
     pub(super) died_at: Option<Timestamp>,
     pub(super) completed_at: Option<Timestamp>,
     occurred_at: Option<Timestamp>,
@@ -149,12 +165,16 @@ impl Row {
                 "p" => row.payload = value.as_str().map(RawPayload::stored),
                 "hd" => row.headers = text(),
                 "hs" => row.handlers = handlers_in(value),
+                "g" => row.hand_overs = number(value),
                 "h" => row.handler = text().map(HandlerId::stored),
                 "l" => row.bucket = number(value),
                 "u" | "d" | "v" => row.due = number(value).unwrap_or(0),
                 "c" => row.claims = number(value).unwrap_or(0),
                 "a" => row.attempts = number(value).unwrap_or(u32::MAX),
                 "err" => row.error = text(),
+                "e" => row.error_id = number(value).map(ErrorId),
+                "ff" => row.failures.extend(failure_in(value)),
+                "fl" => row.failures.extend(elements(value).filter_map(failure_in)),
                 "x" => row.died_at = time(),
                 "z" => row.completed_at = time(),
                 _ => {}
@@ -246,6 +266,14 @@ pub(super) fn handlers_in(array: RawBsonRef<'_>) -> Vec<HandlerId> {
     elements(array)
         .filter_map(|name| Some(HandlerId::stored(name.as_str()?.to_owned())))
         .collect()
+}
+
+fn failure_in(failure: RawBsonRef<'_>) -> Option<(i64, String)> {
+    let failure = failure.as_document()?;
+    Some((
+        number_at(failure, "c")?,
+        failure.get_str("m").ok()?.to_owned(),
+    ))
 }
 
 fn event_in(id: RawBsonRef<'_>) -> Option<EventId> {

@@ -30,6 +30,7 @@ pub(super) fn cause(error: &Error) -> Option<&DriverError> {
 pub(super) const STORING: &str = "store events";
 
 pub(super) const NO_COLLECTION: i32 = 26;
+pub(super) const NO_INDEX: i32 = 27;
 pub(super) const TOOK_TOO_LONG: i32 = 50;
 pub(super) const DUPLICATE: i32 = 11_000;
 

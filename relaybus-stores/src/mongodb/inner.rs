@@ -8,6 +8,7 @@ use mongodb::Client;
 use mongodb::options::{ReadConcern, WriteConcern};
 use relaybus::store::{IsolationLevel, Share, TransactionOptions};
 use relaybus::{Error, Result};
+use tokio::sync::Semaphore;
 
 use super::append::together::Together;
 use super::connection::key_lines::KeyLines;
@@ -20,6 +21,9 @@ use crate::lanes::ended_sessions::Sightings;
 /// A snapshot shows one state of the database, and lets two transactions commit that each wrote
 /// what the other has read.
 pub(super) const STRICTEST: Option<IsolationLevel> = Some(IsolationLevel::RepeatableRead);
+
+/// Questions of operators at once. Each keeps a connection, of which the driver's default is ten.
+const QUESTIONS: usize = 4;
 
 pub(super) struct Inner {
     pub(super) options: MongoOptions,
@@ -35,6 +39,7 @@ pub(super) struct Inner {
     /// The server has answered a walk over keys out of their order.
     pub(super) sorts_pages: AtomicBool,
     pub(super) together: Arc<Together>,
+    pub(super) questions: Semaphore,
     pub(super) share: Share,
 }
 
@@ -57,6 +62,7 @@ impl Inner {
             sightings: Mutex::default(),
             sorts_pages: AtomicBool::new(false),
             together: Arc::default(),
+            questions: Semaphore::new(QUESTIONS),
             share: Share::default(),
         })
     }

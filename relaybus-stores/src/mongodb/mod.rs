@@ -24,6 +24,7 @@
 //! - `claim`: the turn, and where it looks;
 //! - `lease`: late commands, lost answers, who owns a bucket, takeover;
 //! - `connection`: fail-over, commits in doubt, transactions that nobody ends;
+//! - `operate`: an operator's step against workers, publishers and itself;
 //! - `settle`, `purge`, `upgrade`, `wakeups`: each its own.
 //!
 //! `documents` has the layout.
@@ -36,6 +37,7 @@ mod documents;
 mod error;
 mod inner;
 mod lease;
+mod operate;
 mod options;
 mod purge;
 mod settle;
@@ -50,6 +52,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use mongodb::options::ClientOptions;
 use mongodb::{Client, ClientSession, Database};
+use relaybus::store::operate::AdminStore;
 use relaybus::store::{
     AppendBatch, Appended, Capabilities, Completed, DeliveryId, DeliveryPage, DeliveryQuery,
     EventPage, EventQuery, EventStore, HandlerBacklog, Lease, LeaseState, PurgeRequest, Purged,
@@ -207,7 +210,7 @@ impl EventStore for MongoStore {
     }
 
     async fn setup(&self) -> Result<()> {
-        self.inner.setup().await?;
+        self.inner.setup().boxed().await?;
         self.inner.upgrade().boxed().await
     }
 
@@ -307,6 +310,10 @@ impl EventStore for MongoStore {
             .change_streams
             .then_some(&self.inner.server);
         Ok(Some(self.inner.wakeups.watch(server, wake).await))
+    }
+
+    fn operate(&self) -> Option<&dyn AdminStore> {
+        Some(&*self.inner)
     }
 
     fn share(&self) -> Option<&Share> {

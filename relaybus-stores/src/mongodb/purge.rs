@@ -5,6 +5,7 @@
 //!
 //! - *A publish adds a handler meanwhile.* It writes the event's list of handlers, and the delete
 //!   matches only the list that it has seen.
+//! - *A delivery is handed over meanwhile.* The event counts that, and the delete compares the count.
 //! - *Another purge was faster, and the id is stored anew.* The delete repeats the condition on age.
 //! - *A dead letter is requeued meanwhile.* It is deleted only while it is dead.
 //! - *A step stops half-way.* Records go before their event, which the next step finds again.
@@ -15,35 +16,54 @@ use mongodb::bson::{Bson, doc};
 use relaybus::store::{PurgeRequest, Purged};
 use relaybus::{Result, clock::Timestamp};
 
-use super::connection::commands::{id_parts, rows};
+use super::connection::commands::{Commands, id_parts, rows};
 use super::connection::lock;
-use super::documents::{Row, apart_id, long};
+use super::documents::{Row, apart_id, long, without_delivery};
 use super::inner::Inner;
 use super::settle::SOON;
 
-const PURGING: &str = "purge";
+/// Time and position of the last event that a purge has looked at, unless it came to the end.
+pub(super) type Place = Option<(i64, i64)>;
 
 impl Inner {
     pub(super) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
-        let limit = request.limit.clamp(1, self.options.purge_batch);
-        let mut purged = Purged::default();
-        if let Some(cutoff) = request.dead_before {
-            self.purge_dead(cutoff, limit, &mut purged).await?;
-        }
-        if let Some(cutoff) = request.completed_before.filter(|_| !purged.more) {
-            let events = self.old_events(cutoff, limit).await?;
-            let last = events
-                .get(limit - 1)
-                .and_then(|row| Some((row.stored_at?.as_micros(), row.position)));
-            self.purge_events(events, cutoff, &mut purged).await?;
-            *lock(&self.purged_to) = last;
-            purged.more = last.is_some();
-        }
+        let (purged, place) = self.purge_by(&mut self.server.to("purge"), request).await?;
+        *lock(&self.purged_to) = place;
         Ok(purged)
     }
 
-    async fn purge_dead(&self, cutoff: Timestamp, limit: usize, purged: &mut Purged) -> Result<()> {
-        let mut commands = self.server.to(PURGING);
+    /// One step, and where the next goes on once this one is committed.
+    pub(super) async fn purge_by(
+        &self,
+        commands: &mut Commands<'_>,
+        request: &PurgeRequest,
+    ) -> Result<(Purged, Place)> {
+        let mut place = *lock(&self.purged_to);
+        let limit = request.limit.clamp(1, self.options.purge_batch);
+        let mut purged = Purged::default();
+        if let Some(cutoff) = request.dead_before {
+            self.purge_dead(commands, cutoff, limit, &mut purged)
+                .await?;
+        }
+        if let Some(cutoff) = request.completed_before.filter(|_| !purged.more) {
+            let events = self.old_events(commands, place, cutoff, limit).await?;
+            place = events
+                .get(limit - 1)
+                .and_then(|row| Some((row.stored_at?.as_micros(), row.position)));
+            self.purge_events(commands, events, cutoff, &mut purged)
+                .await?;
+            purged.more = place.is_some();
+        }
+        Ok((purged, place))
+    }
+
+    async fn purge_dead(
+        &self,
+        commands: &mut Commands<'_>,
+        cutoff: Timestamp,
+        limit: usize,
+        purged: &mut Purged,
+    ) -> Result<()> {
         let old = doc! { "$lt": cutoff.as_micros() };
         let query = self
             .server
@@ -61,28 +81,30 @@ impl Inner {
             if row.is_apart() {
                 deletes.push(filter);
             } else {
-                changes.push((
-                    filter,
-                    doc! { "$unset": { "h": 1, "x": 1, "v": 1, "err": 1 } },
-                ));
+                changes.push((filter, without_delivery()));
             }
         }
         purged.dead = (commands.update(changes).await? + commands.delete(deletes).await?) as u64;
         Ok(())
     }
 
-    async fn old_events(&self, cutoff: Timestamp, limit: usize) -> Result<Vec<Row>> {
-        let (at, position) = lock(&self.purged_to).unwrap_or((i64::MIN, i64::MIN));
+    async fn old_events(
+        &self,
+        commands: &mut Commands<'_>,
+        after: Place,
+        cutoff: Timestamp,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        let (at, position) = after.unwrap_or((i64::MIN, i64::MIN));
         let old = cutoff.before(SOON).as_micros();
         let filter = doc! { "at": { "$gte": at, "$lt": old }, "$nor": [{ "at": at, "n": { "$lte": position } }] };
         let query = self
             .server
             .query(filter)
             .first(limit, doc! { "at": 1, "n": 1 });
-        let fields = doc! { "at": 1, "n": 1, "hs": 1, "h": 1, "l": 1, "x": 1, "z": 1 };
+        let fields = doc! { "at": 1, "n": 1, "hs": 1, "g": 1, "h": 1, "l": 1, "x": 1, "z": 1 };
         rows(
-            self.server
-                .to(PURGING)
+            commands
                 .ask(vec![query.then(doc! { "$project": fields })])
                 .await?,
         )
@@ -90,13 +112,13 @@ impl Inner {
 
     async fn purge_events(
         &self,
+        commands: &mut Commands<'_>,
         mut events: Vec<Row>,
         cutoff: Timestamp,
         purged: &mut Purged,
     ) -> Result<()> {
         let stays = |row: &Row| row.is_unfinished() || row.completed_at >= Some(cutoff);
         events.retain(|event| !stays(event));
-        let mut commands = self.server.to(PURGING);
         let ids = events.iter().flat_map(deliveries_apart).collect();
         let mut apart = commands.states(ids).await?;
         let kept: HashSet<_> = apart
@@ -115,17 +137,17 @@ impl Inner {
         for ids in id_parts(apart.iter().map(|row| row.id.clone()).collect()) {
             deletes.push(doc! { "_id": { "$in": ids }, "z": { "$lt": cutoff.as_micros() } });
         }
-        let mut by_handlers = BTreeMap::<usize, Vec<Bson>>::new();
+        let mut by_handlers = BTreeMap::<_, Vec<Bson>>::new();
         for event in events {
             by_handlers
-                .entry(event.handlers.len())
+                .entry((event.handlers.len(), event.hand_overs))
                 .or_default()
                 .push(event.id);
         }
         let old = doc! { "$lt": cutoff.before(SOON).as_micros() };
-        for (count, ids) in by_handlers {
+        for ((count, hand_overs), ids) in by_handlers {
             deletes
-                .push(doc! { "_id": { "$in": ids }, "at": &old, "hs": { "$size": long(count) } });
+                .push(doc! { "_id": { "$in": ids }, "at": &old, "hs": { "$size": long(count) }, "g": hand_overs });
         }
         purged.events = commands.delete(deletes).await?.saturating_sub(apart.len()) as u64;
         Ok(())

@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use mongodb::bson::{Bson, Document, doc};
+use relaybus::registry::HandlerId;
+use relaybus::store::operate::{ErrorId, FAILURES_KEPT, Failure};
 use relaybus::store::{
     Completed, DeliveryId, Lease, LeaseState, RunPart, Settled, Settlement, StoreTransaction,
     Verdict,
@@ -20,7 +22,7 @@ use relaybus::{Result, clock::Timestamp};
 
 use super::connection::commands::{Commands, id_parts};
 use super::connection::transaction::{MongoTransaction, Tries, ended_early, is_open};
-use super::documents::{Row, due_field, fence, id_of, is_apart, is_stored_before};
+use super::documents::{Row, due_field, fence, id_of, is_apart, is_stored_before, long};
 use super::error::is_conflict;
 use super::inner::Inner;
 use super::lease::session::{Along, MongoSession};
@@ -122,9 +124,9 @@ impl Inner {
     fn completion(&self, due: &str, now: Timestamp) -> Document {
         let time = doc! { "z": now.as_micros() };
         if self.options.history {
-            doc! { "$set": time, "$unset": { "l": 1, "err": 1 }, "$rename": { due: "v" } }
+            doc! { "$set": time, "$unset": { "l": 1, "err": 1, "ff": 1, "fl": 1 }, "$rename": { due: "v" } }
         } else {
-            doc! { "$set": time, "$unset": { "l": 1, "err": 1, "h": 1, due: 1 } }
+            doc! { "$set": time, "$unset": { "l": 1, "err": 1, "ff": 1, "fl": 1, "h": 1, due: 1 } }
         }
     }
 
@@ -176,11 +178,10 @@ impl Inner {
             ..
         } in settlements
         {
-            let due = due_field(lease.key.as_ref());
-            changes.push((fence_of(lease), change(verdict, due, now)));
+            changes.push((fence_of(lease), change(verdict, lease, now)));
             changes.extend(
                 rest.iter()
-                    .map(|behind| (fence_of(behind), change(&Verdict::Release, due, now))),
+                    .map(|behind| (fence_of(behind), change(&Verdict::Release, behind, now))),
             );
         }
         let mut commands = self.server.to("settle deliveries").within(session.limit());
@@ -218,22 +219,34 @@ impl Inner {
     }
 }
 
-/// What a verdict does to a delivery whose due time is in the field `due`.
-pub(super) fn change(verdict: &Verdict, due: &str, now: Timestamp) -> Document {
+/// What a verdict does to the delivery of a lease.
+fn change(verdict: &Verdict, lease: &Lease, now: Timestamp) -> Document {
+    let due = due_field(lease.key.as_ref());
     let is_charged = matches!(
         verdict,
         Verdict::Reschedule { .. } | Verdict::Bury { charge: true, .. }
     );
     let counts = doc! { "c": 1_i64, "a": i64::from(is_charged) };
-    match verdict {
-        Verdict::Reschedule { due_at, error } | Verdict::Postpone { due_at, error } => {
-            doc! { "$inc": counts, "$set": { due: due_at.as_micros(), "y": true, "err": error } }
-        }
-        Verdict::Bury { error, .. } => doc! {
-            "$inc": counts, "$set": { "x": now.as_micros(), "err": error },
-            "$unset": { "l": 1, "y": 1 }, "$rename": { due: "v" },
-        },
-        Verdict::Release => doc! { "$inc": counts, "$unset": { "y": 1 } },
+    let (mut change, error) = match verdict {
+        Verdict::Reschedule { due_at, error } | Verdict::Postpone { due_at, error } => (
+            doc! { "$set": { due: due_at.as_micros(), "y": true, "err": error } },
+            error,
+        ),
+        Verdict::Bury { error, .. } => (burial(&lease.handler, due, error, now), error),
+        Verdict::Release => return doc! { "$inc": counts, "$unset": { "y": 1 } },
+    };
+    // Documents compare by their first field, so the least is the first failure.
+    let failure = doc! { "c": lease.token.claims, "m": Failure::line(now, error) };
+    let last = doc! { "$each": [&failure], "$slice": 1 - long(FAILURES_KEPT) };
+    change.extend(doc! { "$inc": counts, "$min": { "ff": failure }, "$push": { "fl": last } });
+    change
+}
+
+/// Makes a dead letter of a delivery whose due time is in the field `due`, and charges nothing.
+pub(super) fn burial(handler: &HandlerId, due: &str, error: &str, now: Timestamp) -> Document {
+    doc! {
+        "$set": { "x": now.as_micros(), "err": error, "e": ErrorId::of(handler, error).0 },
+        "$inc": { "c": 1_i64 }, "$unset": { "l": 1, "y": 1 }, "$rename": { due: "v" },
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! The indexes of the outbox are partial, so a delivery that has completed is in none. Each query
 //! of a claim implies the condition of exactly one of them, which leaves the planner no choice:
-//! queries that share a command cannot name their index.
+//! queries that share a command cannot name their index. Those that are for operators alone have
+//! only deliveries that failed. The position `n` lets a page begin among many of one time.
 
 use std::time::Duration;
 
@@ -22,6 +23,10 @@ const BUILD_LIMIT: Duration = Duration::from_secs(3_600);
 impl Inner {
     pub(super) async fn setup(&self) -> Result<()> {
         self.server.hello().await?;
+        let outdated = self.outdated_indexes().await?;
+        if !outdated.is_empty() {
+            self.add_error_ids().await?;
+        }
         for (collection, indexes) in self.layout() {
             // It creates the collection too, which transactions that did so would conflict about.
             let create = doc! { "createIndexes": collection, "indexes": indexes };
@@ -31,7 +36,7 @@ impl Inner {
                 .write(create)
                 .await?;
         }
-        Ok(())
+        self.drop_indexes(outdated).await
     }
 
     pub(super) async fn verify(&self) -> Result<()> {
@@ -76,35 +81,55 @@ impl Inner {
         }
     }
 
-    fn layout(&self) -> [(&str, Vec<Document>); 3] {
+    fn layout(&self) -> [(&str, Vec<Document>); 6] {
+        let failing = doc! {
+            "name": "failing", "key": { "h": 1, "d": 1, "n": 1 },
+            "partialFilterExpression": { "a": { "$gt": 0 }, "d": { "$exists": true } },
+        };
         let mut outbox = vec![
-            partial("due", &["h", "u", "l"], &["u"]),
-            partial("due_keyed", &["h", "d", "l"], &["d"]),
+            partial("next", &["h", "u", "l", "n"], &["u"]),
+            partial("next_keyed", &["h", "d", "l", "n"], &["d"]),
             partial("order", &["h", "k", "n", "l"], &["k", "l"]),
             partial("dead", &["x"], &["x"]),
             partial("age", &["at", "n"], &["at"]),
+            partial("errors", &["h", "e", "x", "n"], &["e"]),
+            partial("dead_order", &["h", "n", "e", "x"], &["e", "n"]),
+            failing,
         ];
         if self.options.history {
             outbox.push(partial("history", &["z", "h"], &["z", "h"]));
         }
-        let own = doc! { "name": "own", "key": { "own": 1 }, "unique": true };
         let idle =
             doc! { "name": "idle", "key": { "x": 1 }, "expireAfterSeconds": IDLE_KEY_SECONDS };
         [
             (self.server.outbox.name(), outbox),
-            (&self.server.sessions, vec![own]),
+            (&self.server.sessions, vec![unique("own", &["own"])]),
             (&self.server.keys, vec![idle]),
+            (
+                &self.server.pauses,
+                vec![unique("target", &["h", "tenant", "k"])],
+            ),
+            (&self.server.actions, vec![unique("plan", &["plan"])]),
+            (
+                &self.server.reports,
+                vec![unique("report", &["kind", "at", "name"])],
+            ),
         ]
     }
 }
 
 /// An index of the documents that have these fields.
 fn partial(name: &str, key: &[&str], having: &[&str]) -> Document {
-    let each = |fields: &[&str], value: Bson| -> Document {
-        fields
-            .iter()
-            .map(|&field| (field.to_owned(), value.clone()))
-            .collect()
-    };
     doc! { "name": name, "key": each(key, 1.into()), "partialFilterExpression": each(having, doc! { "$exists": true }.into()) }
+}
+
+fn unique(name: &str, key: &[&str]) -> Document {
+    doc! { "name": name, "key": each(key, 1.into()), "unique": true }
+}
+
+fn each(fields: &[&str], value: Bson) -> Document {
+    fields
+        .iter()
+        .map(|&field| (field.to_owned(), value.clone()))
+        .collect()
 }

@@ -5,12 +5,15 @@
 //!
 //! While there is no stream, commits of this store wake its dispatchers and the poll finds the
 //! rest. A stream that comes back wakes once, for what it has missed.
+//!
+//! An operator's step is heard as a [`bell`]. Listening for updates would make the server look into
+//! each completion.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use mongodb::bson::{Document, doc};
+use mongodb::bson::{Document, RawDocumentBuf, doc, oid::ObjectId, rawdoc};
 use mongodb::change_stream::ChangeStream;
 use mongodb::options::{ReadConcern, ReadPreference};
 use relaybus::store::{WakeUp, WatchGuard, Watchers};
@@ -25,6 +28,9 @@ use crate::background::{AbortOnDrop, instant, passed_since, pause, spawn, within
 const WAIT: Duration = Duration::from_secs(10);
 /// Pause before a new stream, doubled up to [`PATIENCE`].
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
+
+/// What a session hears when anything may have changed, the pauses too.
+pub(super) const ANYTHING: i64 = i64::MIN;
 
 type Listener = Mutex<Option<AbortOnDrop>>;
 
@@ -120,7 +126,7 @@ impl Wakeups {
         self.is_listening.store(true, Ordering::Relaxed);
         // Whoever still waits for it claims afterwards anyway.
         if opened.is_none_or(|opened| opened.send(()).is_err()) {
-            self.hear(i64::MIN);
+            self.hear(ANYTHING);
         }
         let mut last = None;
         while stream.is_alive() {
@@ -131,7 +137,7 @@ impl Wakeups {
                 continue;
             };
             let commit = change.get_timestamp("clusterTime").ok();
-            let due = change.get_i64("due").unwrap_or(i64::MIN);
+            let due = change.get_i64("due").unwrap_or(ANYTHING);
             // The changes of one commit come one by one.
             if last.is_none_or(|(before, least)| before != commit || due < least) {
                 last = Some((commit, due));
@@ -141,12 +147,18 @@ impl Wakeups {
         Ok(())
     }
 
-    fn hear(&self, due: i64) {
+    pub(super) fn hear(&self, due: i64) {
         for earliest in lock(&self.heard).iter().filter_map(Weak::upgrade) {
             earliest.fetch_min(due, Ordering::SeqCst);
         }
         self.watchers.wake();
     }
+}
+
+/// A document that streams take for a delivery without a due time. A transaction inserts and deletes
+/// it, so nobody else sees it.
+pub(super) fn bell(id: ObjectId) -> RawDocumentBuf {
+    rawdoc! { "_id": id, "l": 0 }
 }
 
 async fn open(server: &Server) -> Result<ChangeStream<Document>, DriverError> {

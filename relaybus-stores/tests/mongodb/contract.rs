@@ -35,6 +35,8 @@ impl Factory {
                 commits += 1;
                 (commits % 2 == 1).then_some(Fault::Unconfirmed)
             }
+            // Reports have no fence: a late one is mended by the next.
+            _ if command.get_str(name).ok() == Some("relaybus_reports") => None,
             "update" | "delete" if !is_in_transaction(command) => Some(Fault::Twice),
             _ => None,
         });

@@ -1,8 +1,6 @@
 //! What the hot paths cost: commands, documents written, and entries of indexes read.
 
-use futures_util::TryStreamExt;
 use futures_util::future::join_all;
-use mongodb::bson::{Document, doc};
 use relaybus::store::{
     AppendOutcome, ClaimRequest, Completed, EventStore, HandlerSlots, PurgeRequest,
     StoreTransaction, Turn, TurnRequest,
@@ -132,29 +130,10 @@ async fn an_idle_poll_is_one_command_a_takeover_four_and_a_purge_three() {
     assert_eq!(cost(&proxy), (3, 50));
 }
 
-/// What the server's profiler says that the queries of a sweep have examined: index entries or
-/// documents, whichever are more.
+/// A sweep, and what it has examined.
 async fn examined(worker: &mut Worker<MongoStore>) -> (Turn, i32) {
     let db = worker.store().db().clone();
-    let profile = db.collection::<Document>("system.profile");
-    profile.drop().await.unwrap();
-    db.run_command(doc! { "profile": 2 }).await.unwrap();
-    let turn = turn(worker, &[], true).await;
-    db.run_command(doc! { "profile": 0 }).await.unwrap();
-    let queries: Vec<Document> = profile
-        .find(doc! { "op": "command" })
-        .await
-        .unwrap()
-        .try_collect()
-        .await
-        .unwrap();
-    let sum = |name| {
-        queries
-            .iter()
-            .map(|query| query.get_i32(name).unwrap_or(0))
-            .sum::<i32>()
-    };
-    (turn, sum("keysExamined").max(sum("docsExamined")))
+    profiled(&db, turn(worker, &[], true)).await
 }
 
 /// `RELAYBUS_MONGODB_CROWD` makes it larger.

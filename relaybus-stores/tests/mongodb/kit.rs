@@ -3,9 +3,11 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use futures_util::TryStreamExt;
 use mongodb::bson::{Document, doc};
 use mongodb::options::{ClientOptions, ServerAddress};
-use mongodb::{Client, Collection};
+use mongodb::{Client, Collection, Database};
+use relaybus::store::operate::{Change, Step};
 use relaybus::store::{Completed, EventStore, RunPart, Turn};
 use relaybus::{Error, Result};
 use relaybus_servers::{mongodb::SERVICE, variable};
@@ -143,6 +145,42 @@ pub fn completions(turn: &Turn) -> Vec<Completed> {
         all.last_mut().unwrap().part = RunPart::Last;
     }
     all
+}
+
+/// The only step of a new action.
+pub fn step(change: Change) -> Step {
+    Step {
+        plan: format!("{:032x}", fastrand::u128(..)),
+        steps_before: 0,
+        body: "{}".to_owned(),
+        change,
+        is_last: true,
+        now: at(10),
+    }
+}
+
+/// What the server's profiler says that the queries of `work` have examined: index entries or
+/// documents, whichever are more.
+pub async fn profiled<T>(db: &Database, work: impl Future<Output = T>) -> (T, i32) {
+    let profile = db.collection::<Document>("system.profile");
+    profile.drop().await.unwrap();
+    db.run_command(doc! { "profile": 2 }).await.unwrap();
+    let answer = work.await;
+    db.run_command(doc! { "profile": 0 }).await.unwrap();
+    let queries: Vec<Document> = profile
+        .find(doc! { "op": { "$in": ["command", "query"] } })
+        .await
+        .unwrap()
+        .try_collect()
+        .await
+        .unwrap();
+    let sum = |name| {
+        queries
+            .iter()
+            .map(|query| query.get_i32(name).unwrap_or(0))
+            .sum::<i32>()
+    };
+    (answer, sum("keysExamined").max(sum("docsExamined")))
 }
 
 pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {

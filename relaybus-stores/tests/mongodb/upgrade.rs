@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::try_join_all;
 use mongodb::IndexModel;
 use mongodb::bson::{DateTime, Document, doc};
+use relaybus::store::operate::ErrorId;
 use relaybus::store::{DeliveryQuery, DeliveryStatus, EventQuery, EventStore};
 use relaybus::{DispatcherOptions, Envelope, Event, Handler, HandlerContext, RelayBus};
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
@@ -166,6 +167,9 @@ async fn envelopes_dead_letters_and_the_history_come_along() {
         dead.last_error.unwrap(),
         r#"{"name":"Error","message":"no"}"#
     );
+    let groups = store.operate().unwrap().dead_groups(None, 5, 5);
+    let kind = ErrorId::of(dead.id.handler(), r#"{"name":"Error","message":"no"}"#);
+    assert_eq!(groups.await.unwrap()[0].error_id, kind);
     bus.requeue(&[dead.id]).await.unwrap();
     bus.drain().await.unwrap();
     assert_eq!(*runs.lock().unwrap(), ["e 1"]);

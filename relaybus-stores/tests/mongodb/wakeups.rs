@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use relaybus::store::operate::{Change, Pause, PauseTarget};
 use relaybus::store::{ClaimRequest, EventStore, HandlerSlots, TurnRequest, WatchGuard};
 use relaybus_stores::MongoStore;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -94,4 +95,41 @@ async fn a_store_that_only_polls_opens_no_stream() {
     append(&store, fresh(1), at(0)).await;
     woken.try_recv().unwrap();
     assert_eq!(proxy.names(), ["insert"]);
+}
+
+#[tokio::test]
+async fn a_step_of_another_process_is_heard_without_a_sweep_and_leaves_no_document() {
+    let place = Place::new();
+    let (store, operator) = (place.store().await, place.store().await);
+    append(&*store, [event("a"), event("b").key("k")], at(0)).await;
+    let (_guard, mut woken) = watch(&store).await;
+    let mut worker = Worker::open(&store, &["h"], at(50)).await;
+    let slots = [HandlerSlots::new(handler("h"), 10)];
+    let request = TurnRequest::new(at(50)).claiming(ClaimRequest::new(&slots, 10, 1));
+    let target = PauseTarget {
+        handler: handler("h"),
+        key: None,
+    };
+    let (actor, reason) = Default::default();
+    let pause = Pause {
+        target: target.clone(),
+        since: at(0),
+        actor,
+        reason,
+    };
+    for (change, paused, runs) in [(Change::Pause(pause), 1, 0), (Change::Resume(target), 0, 2)] {
+        operator
+            .operate()
+            .unwrap()
+            .step(&step(change))
+            .await
+            .unwrap();
+        next(&mut woken).await;
+        let turn = worker.send(&request).await.unwrap();
+        assert_eq!(
+            (turn.paused.unwrap().len(), turn.runs.len()),
+            (paused, runs)
+        );
+    }
+    assert_eq!(count(&store, "relaybus_outbox").await, 2);
 }

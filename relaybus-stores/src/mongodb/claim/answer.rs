@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mongodb::bson::doc;
 use relaybus::event::{EventId, RawPayload};
-use relaybus::store::{Claimed, Run, Verdict};
+use relaybus::store::{Claimed, Run};
 use relaybus::{Envelope, Error, Result, clock::Timestamp, observe::ErrorInfo};
 
 use super::runs::Found;
@@ -14,7 +14,7 @@ use crate::mongodb::connection::commands::rows;
 use crate::mongodb::documents::{Row, due_field, event_id, fence};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::{HeldRun, MongoSession};
-use crate::mongodb::settle::change;
+use crate::mongodb::settle::burial;
 
 const BROKEN: &str = "the event of this delivery cannot be read, because another program deleted or changed it: publish it again";
 
@@ -92,22 +92,13 @@ impl Inner {
                     ends_key_at: rows.last().filter(|_| is_all).map(|row| row.position),
                 });
                 runs.push(run);
-            } else if let Some(row) = rows.into_iter().next() {
+            } else if let Some(row) = rows.into_iter().next()
+                && let Some(id) = row.handler
+            {
                 let error = ErrorInfo::of(&Error::store(BROKEN, None)).to_json();
-                let burial = change(
-                    &Verdict::Bury {
-                        error,
-                        charge: false,
-                    },
-                    due_field(row.key.as_ref()),
-                    now,
-                );
+                let burial = burial(&id, due_field(row.key.as_ref()), &error, now);
                 burials.push((fence(vec![row.id], row.claims), burial));
-                if let Some((handler, key)) = row
-                    .handler
-                    .and_then(|id| session.handlers.get_mut(&id))
-                    .zip(row.key)
-                {
+                if let Some((handler, key)) = session.handlers.get_mut(&id).zip(row.key) {
                     handler.search.go_on_with(key, row.due);
                 }
             }

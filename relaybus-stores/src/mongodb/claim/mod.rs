@@ -9,6 +9,7 @@
 
 mod answer;
 mod clock;
+pub(super) mod paused;
 mod runs;
 mod scan;
 pub(super) mod search;
@@ -23,6 +24,7 @@ use relaybus::{Error, Result};
 
 use super::inner::Inner;
 use super::lease::session::{Along, HeldRun, MongoSession};
+use super::wakeups::ANYTHING;
 use crate::background::{instant, passed_since};
 use clock::SMALL_STEP;
 use runs::Found;
@@ -51,12 +53,14 @@ impl Inner {
             .complete(session, request.completed, request.now)
             .await?;
         let mut wanted = Wanted::new(request, session.held());
+        let reads_pauses = !session.paused.is_current;
         let scanned = if sweeps {
             self.sweep(session, request, began, &wanted, &mut turn)
                 .await?
         } else {
             self.scan(session, &wanted, Vec::new()).await?
         };
+        turn.paused = reads_pauses.then(|| session.paused.targets.iter().cloned().collect());
         let found = self.find(session, &mut wanted, scanned, &mut turn).await?;
         let held;
         (turn.runs, held) = self.with_events(session, found, request.now).await?;
@@ -165,7 +169,7 @@ fn prepare(session: &mut MongoSession, request: &TurnRequest<'_>) -> bool {
     for handler in session.handlers.values_mut() {
         if was_cut_off || went_back {
             handler.search = Search::default();
-        } else if request.sweep {
+        } else if request.sweep || heard == ANYTHING {
             handler.search.sweep();
         }
         handler.search.go_back_to(heard);
@@ -173,7 +177,9 @@ fn prepare(session: &mut MongoSession, request: &TurnRequest<'_>) -> bool {
     for lease in request.finished {
         session.forget(lease, Along::Nothing);
     }
-    request.sweep || was_cut_off
+    let sweeps = request.sweep || was_cut_off;
+    session.paused.is_current &= !sweeps && heard != ANYTHING;
+    sweeps
 }
 
 fn hold(session: &mut MongoSession, mut run: HeldRun) {

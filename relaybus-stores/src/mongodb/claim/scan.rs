@@ -1,15 +1,17 @@
 //! The first read of a turn: due deliveries without a key, keys that have due deliveries, and for a
-//! sweep the other sessions. It is one command, so an idle worker sends no other.
+//! sweep the other sessions and the pauses. It is one command, so an idle worker sends no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use mongodb::bson::{Bson, Document, RawDocument, RawDocumentBuf, doc};
 use relaybus::event::OrderingKey;
 use relaybus::registry::HandlerId;
+use relaybus::store::operate::PauseTarget;
 use relaybus::{Result, clock::Timestamp};
 
-use super::search::Candidate;
+use super::paused::target_in;
+use super::search::{Candidate, Search};
 use super::wanted::Wanted;
 use crate::background::instant;
 use crate::mongodb::connection::commands::Query;
@@ -36,6 +38,7 @@ pub(super) struct Scanned {
     pub(super) server_time: Option<Timestamp>,
     /// When the newest event was stored, if that is in the future.
     pub(super) ahead: Option<Timestamp>,
+    paused: BTreeSet<PauseTarget>,
 }
 
 /// Handlers that share a query, and its limit.
@@ -43,6 +46,33 @@ type Group<'w> = (Vec<&'w HandlerId>, usize);
 
 impl Inner {
     pub(super) async fn scan(
+        &self,
+        session: &mut MongoSession,
+        wanted: &Wanted<'_>,
+        mut queries: Vec<Query<'_>>,
+    ) -> Result<Scanned> {
+        let reads_pauses = !std::mem::replace(&mut session.paused.is_current, true);
+        if reads_pauses {
+            let fields = doc! { "is": "pause", "h": 1, "k": 1 };
+            queries.push(Query {
+                collection: &self.server.pauses,
+                stages: vec![doc! { "$project": fields }],
+            });
+        }
+        let mut scanned = self.scan_once(session, wanted, queries).await?;
+        if reads_pauses && scanned.paused != session.paused.targets {
+            // What was read beside them was chosen by the pauses before.
+            session.paused.targets = std::mem::take(&mut scanned.paused);
+            for handler in session.handlers.values_mut() {
+                handler.search = Search::default();
+            }
+            let anew = self.scan_once(session, wanted, Vec::new()).await?;
+            (scanned.unkeyed, scanned.more) = (anew.unkeyed, anew.more);
+        }
+        Ok(scanned)
+    }
+
+    async fn scan_once(
         &self,
         session: &mut MongoSession,
         wanted: &Wanted<'_>,
@@ -71,6 +101,7 @@ impl Inner {
                 Some("ahead") => {
                     scanned.ahead = number_at(&document, "at").map(Timestamp::from_micros)
                 }
+                Some("pause") => scanned.paused.extend(target_in(&document)),
                 Some(_) => keys.push(document),
                 None => scanned
                     .unkeyed
@@ -191,6 +222,7 @@ fn groups<'w>(
             .handlers
             .get_mut(id)
             .filter(|handler| !handler.buckets.claimed().is_empty())
+            .filter(|_| !session.paused.covers(id, None))
         else {
             continue;
         };

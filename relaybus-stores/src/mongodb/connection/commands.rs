@@ -34,7 +34,12 @@ pub(crate) struct Query<'a> {
     pub(crate) stages: Vec<Document>,
 }
 
-impl Query<'_> {
+impl<'a> Query<'a> {
+    pub(crate) fn on(collection: &'a str, filter: Document) -> Self {
+        let stages = vec![doc! { "$match": filter }];
+        Self { collection, stages }
+    }
+
     pub(crate) fn first(self, limit: usize, order: Document) -> Self {
         self.then(doc! { "$sort": order })
             .then(doc! { "$limit": long(limit) })
@@ -43,6 +48,10 @@ impl Query<'_> {
     pub(crate) fn then(mut self, stage: Document) -> Self {
         self.stages.push(stage);
         self
+    }
+
+    fn command(self) -> Document {
+        doc! { "aggregate": self.collection, "pipeline": self.stages, "cursor": { "batchSize": i32::MAX } }
     }
 }
 
@@ -67,10 +76,7 @@ impl Server {
 
     /// The documents of the outbox that match.
     pub(crate) fn query(&self, filter: Document) -> Query<'_> {
-        Query {
-            collection: self.outbox.name(),
-            stages: vec![doc! { "$match": filter }],
-        }
+        Query::on(self.outbox.name(), filter)
     }
 }
 
@@ -203,26 +209,63 @@ impl<'a> Commands<'a> {
                     doc! { "$unionWith": { "coll": next.collection, "pipeline": next.stages } },
                 )
             });
-            if let Some(Query { collection, stages }) = joined {
-                let command = doc! { "aggregate": collection, "pipeline": stages, "cursor": { "batchSize": i32::MAX } };
-                found.extend(self.read(command).await?);
+            if let Some(joined) = joined {
+                found.extend(self.read(joined.command()).await?);
             }
         }
         Ok(found)
     }
 
-    async fn read(&mut self, mut command: Document) -> Result<Vec<RawDocumentBuf>> {
+    /// The answer to a query that more than one index could serve.
+    pub(crate) async fn ask_by(
+        &mut self,
+        index: &str,
+        query: Query<'_>,
+    ) -> Result<Vec<RawDocumentBuf>> {
+        let mut command = query.command();
+        command.insert("hint", index);
+        self.read(command).await
+    }
+
+    /// Counts up to `most` entries of an index of the outbox, several times as fast as a pipeline
+    /// does. A transaction cannot.
+    pub(crate) async fn count(&self, index: &str, filter: Document, most: u64) -> Result<u64> {
+        // The server takes 0 for no limit.
+        if most == 0 {
+            return Ok(0);
+        }
+        let limit = i64::try_from(most).unwrap_or(0);
+        let count = doc! { "count": self.server.outbox.name(), "query": filter, "hint": index, "limit": limit };
+        let sent = self
+            .server
+            .db
+            .run_command(self.as_read(count))
+            .into_future();
+        let answer = self.server.call(self.what, self.patience(), sent).await?;
+        let count = answer.get_i64("n").or(answer.get_i32("n").map(i64::from));
+        Ok(count.map_err(malformed)?.unsigned_abs())
+    }
+
+    async fn read(&mut self, command: Document) -> Result<Vec<RawDocumentBuf>> {
         let (server, patience) = (self.server, self.patience());
+        let all = all_of(
+            server,
+            self.as_read(command),
+            self.transaction.as_deref_mut(),
+        );
+        server.call(self.what, patience, all.boxed()).await
+    }
+
+    fn as_read(&self, mut command: Document) -> Document {
         if self.transaction.is_none() {
             let mut concern = doc! { "level": "majority" };
-            if let Some(time) = server.written() {
+            if let Some(time) = self.server.written() {
                 concern.insert("afterClusterTime", time);
             }
             command.insert("readConcern", concern);
             command.insert("maxTimeMS", self.millis());
         }
-        let all = all_of(server, command, self.transaction.as_deref_mut());
-        server.call(self.what, patience, all.boxed()).await
+        command
     }
 }
 

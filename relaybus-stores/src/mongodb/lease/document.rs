@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `t` | the number of its last command |
 //! | `x`, `ls`, `ck` | when its lease ends, how long that lasts, and by which clock |
+//! | `r` | when it was last renewed, by the server's clock; only for operators |
 //! | `hs`, `w` | its handlers, and those of which it wants more buckets |
 //! | `own` | its pairs of a handler and a bucket, under a unique index |
 //! | `f` | what may be running: groups of ids `i` under the claims `c`; with `r`, a run in its order |
@@ -74,11 +75,7 @@ impl Peer {
     /// What it lists and still holds. The list is as old as its last command: what has completed
     /// or was settled since is left out.
     pub(crate) async fn in_flight(&self, commands: &mut Commands<'_>) -> Result<Vec<InFlight>> {
-        let ids = self
-            .groups
-            .iter()
-            .flat_map(|group| group.ids.clone())
-            .collect();
+        let ids = self.listed().map(|(id, _)| id.clone()).collect();
         let rows = commands
             .states(ids)
             .await?
@@ -105,7 +102,14 @@ impl Peer {
         Ok(held)
     }
 
-    fn owns(&self, row: &Row) -> bool {
+    /// The ids that it lists, each with the claims under which it does.
+    pub(crate) fn listed(&self) -> impl Iterator<Item = (&Bson, i64)> {
+        self.groups
+            .iter()
+            .flat_map(|group| group.ids.iter().map(|id| (id, group.claims)))
+    }
+
+    pub(crate) fn owns(&self, row: &Row) -> bool {
         row.handler
             .as_ref()
             .zip(row.bucket)

@@ -7,7 +7,7 @@ use super::document::{Peer, pair};
 use super::session::MongoSession;
 use crate::lanes::Mask;
 use crate::lanes::sharing::Seen;
-use crate::mongodb::connection::commands::Query;
+use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::documents::BUCKETS;
 use crate::mongodb::error::{DUPLICATE, code_in};
 use crate::mongodb::inner::Inner;
@@ -20,6 +20,14 @@ impl Inner {
             collection: &self.server.sessions,
             stages: vec![doc! { "$project": fields }],
         }
+    }
+
+    /// Every session with what it has in flight.
+    pub(crate) async fn peers(&self, commands: &mut Commands<'_>) -> Result<Vec<Peer>> {
+        let all = commands
+            .ask(vec![Query::on(&self.server.sessions, doc! {})])
+            .await?;
+        Ok(all.iter().map(|session| Peer::read(session)).collect())
     }
 
     /// Decides what leaves and takes what is its due. Whether it has tried to take something.

@@ -15,9 +15,9 @@
 pub(super) mod document;
 mod lanes;
 pub(super) mod session;
-mod takeover;
+pub(super) mod takeover;
 
-use mongodb::bson::{Bson, doc};
+use mongodb::bson::{Bson, DateTime, doc};
 use relaybus::registry::HandlerId;
 use relaybus::store::SessionRequest;
 use relaybus::{Error, Result, clock::Timestamp};
@@ -34,10 +34,11 @@ impl Inner {
         let mut commands = self.server.to("open a session").within(session.limit());
         let others = commands.ask(vec![self.all_sessions()]).await?;
         let others: Vec<Peer> = others.iter().map(|other| Peer::read(other)).collect();
+        let opened = DateTime::from_millis(self.server.now().await?.as_millis());
         let document = doc! {
             "_id": &session.owner, "t": session.number, "own": session.pairs(),
             "x": session.ends.as_micros(), "ls": Timestamp::EPOCH.after(session.lease).as_micros(),
-            "ck": takeover::own_clock(),
+            "ck": takeover::own_clock(), "r": opened,
             "hs": request.handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
         };
         commands
@@ -66,10 +67,12 @@ impl Inner {
             fields.insert("w", wanted.map(|(id, _)| id.as_str()).collect::<Vec<_>>());
             fields.insert("own", [session.pairs(), taken].concat());
         }
-        let statement = doc! {
-            "q": { "_id": &session.owner, "t": { "$lt": session.number } },
-            "u": { "$set": fields, "$max": { "x": ends.as_micros() } },
-        };
+        let mut change = doc! { "$set": fields, "$max": { "x": ends.as_micros() } };
+        if ends > session.ends {
+            change.insert("$currentDate", doc! { "r": true });
+        }
+        let statement =
+            doc! { "q": { "_id": &session.owner, "t": { "$lt": session.number } }, "u": change };
         let mut commands = self.server.to("record a turn").within(session.limit());
         if commands
             .each("update", &self.server.sessions, vec![statement])

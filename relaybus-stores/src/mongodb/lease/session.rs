@@ -14,6 +14,7 @@ use relaybus::store::{AfterCrash, Lease, SessionRequest};
 use super::document::{epoch_of, pair};
 use crate::lanes::Mask;
 use crate::lanes::sharing::Owned;
+use crate::mongodb::claim::paused::Paused;
 use crate::mongodb::claim::search::Search;
 use crate::mongodb::documents::{BUCKETS, bucket_of, id_of};
 
@@ -32,6 +33,7 @@ pub struct MongoSession {
     /// It takes over nobody before this, in steady time.
     pub(crate) patient_until: Option<Timestamp>,
     pub(crate) handlers: BTreeMap<HandlerId, Handler>,
+    pub(crate) paused: Paused,
     /// Its document may say something else than it remembers.
     pub(crate) must_record: bool,
     /// Its last turn did not come to its end.
@@ -111,6 +113,7 @@ impl MongoSession {
                 .iter()
                 .map(|id| (id.clone(), Handler::default()))
                 .collect(),
+            paused: Paused::default(),
             must_record: false,
             was_cut_off: false,
             earliest_heard,

@@ -14,6 +14,7 @@ use relaybus::{Result, clock::Timestamp};
 use super::document::{InFlight, Peer};
 use super::session::MongoSession;
 use crate::machine::clock_name_or_own;
+use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::connection::lock;
 use crate::mongodb::connection::transaction::Tries;
 use crate::mongodb::documents::{due_field, fence};
@@ -23,7 +24,7 @@ use crate::mongodb::inner::Inner;
 /// Sessions that one sweep takes over: its own renewal waits meanwhile.
 const MOST_TAKEN: usize = 8;
 
-pub(super) fn own_clock() -> i64 {
+pub(crate) fn own_clock() -> i64 {
     stable_hash(clock_name_or_own()).cast_signed()
 }
 
@@ -93,6 +94,23 @@ impl Inner {
             .to("end a session")
             .within(by.limit())
             .inside(&mut transaction);
+        let was_there = self
+            .remove_session(&mut commands, which, &by.after_crash, taken_at)
+            .await?;
+        if was_there {
+            transaction.commit().await?;
+        }
+        Ok(was_there)
+    }
+
+    /// The same in the transaction of `commands`.
+    pub(crate) async fn remove_session(
+        &self,
+        commands: &mut Commands<'_>,
+        which: Document,
+        after_crash: &AfterCrash,
+        taken_at: Option<Timestamp>,
+    ) -> Result<bool> {
         let answer = commands
             .write(doc! { "findAndModify": &self.server.sessions, "query": which, "remove": true })
             .await?;
@@ -100,13 +118,12 @@ impl Inner {
             return Ok(false);
         };
         let ended = Peer::read(&RawDocumentBuf::try_from(document).map_err(malformed)?);
-        let held = ended.in_flight(&mut commands).await?;
+        let held = ended.in_flight(commands).await?;
         let changes = held
             .into_iter()
-            .map(|held| freed(held, &by.after_crash, taken_at))
+            .map(|held| freed(held, after_crash, taken_at))
             .collect();
         commands.update(changes).await?;
-        transaction.commit().await?;
         Ok(true)
     }
 }

@@ -4,6 +4,7 @@
 use mongodb::bson::{Document, RawBsonRef, RawDocument, doc};
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
+use relaybus::store::operate::ErrorId;
 use relaybus::{Error, Result};
 
 use super::json::text_of;
@@ -64,6 +65,10 @@ fn convert(old: Old<'_>, number: i64, options: &MongoOptions) -> Read<(EventId, 
         let mut document = doc! { "_id": apart_id(&id, &handler), "h": handler.as_str() };
         document.extend(shared.clone());
         document.extend(state(delivery, &id, key.as_ref())?);
+        if document.contains_key("x") {
+            let kind = ErrorId::of(&handler, document.get_str("err").unwrap_or_default());
+            document.insert("e", kind.0);
+        }
         stored_at = stored_at.or(delivery.has("createdAt", time)?);
         completed_at = completed_at.max(document.get_i64("z").ok());
         if options.history || !document.contains_key("z") {

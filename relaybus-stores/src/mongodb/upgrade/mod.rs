@@ -10,6 +10,7 @@
 //! - *A document is not as expected.* The upgrade stops there and names it. Nothing is left out.
 
 mod convert;
+mod first_layout;
 mod json;
 
 use std::time::Duration;

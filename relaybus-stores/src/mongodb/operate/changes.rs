@@ -1,0 +1,197 @@
+//! What steps do to deliveries that an operator has named. Each is read in the step's snapshot and then
+//! written by its `_id` alone: a change in between is a conflict. All answer with their hits.
+
+use std::collections::HashMap;
+
+use mongodb::bson::{Document, RawDocumentBuf, doc};
+use relaybus::event::EventId;
+use relaybus::registry::HandlerId;
+use relaybus::store::DeliveryId;
+use relaybus::store::operate::Delivery;
+use relaybus::{Result, clock::Timestamp};
+
+use crate::mongodb::admin::revival;
+use crate::mongodb::connection::commands::{Commands, id_parts};
+use crate::mongodb::documents::{
+    Row, apart_id, bucket_of, due_field, event_id, lane, without_delivery,
+};
+use crate::mongodb::error::malformed;
+use crate::mongodb::inner::Inner;
+use crate::mongodb::settle::burial;
+
+impl Inner {
+    pub(super) async fn revive(
+        &self,
+        commands: &mut Commands<'_>,
+        letters: &[(Delivery, Timestamp)],
+        now: Timestamp,
+    ) -> Result<usize> {
+        let named = letters.iter().map(|(letter, _)| letter).collect();
+        let mut changes = Vec::new();
+        for (row, (letter, due_at)) in self
+            .unchanged(commands, named)
+            .await?
+            .into_iter()
+            .zip(letters)
+        {
+            if let Some(row) = row.filter(|row| row.died_at.is_some()) {
+                changes.push((
+                    doc! { "_id": &row.id },
+                    revival(letter.id.event_id(), &row, *due_at, now),
+                ));
+            }
+        }
+        commands.update(changes).await
+    }
+
+    pub(super) async fn discard(
+        &self,
+        commands: &mut Commands<'_>,
+        letters: &[Delivery],
+    ) -> Result<usize> {
+        let found = self.unchanged(commands, letters.iter().collect()).await?;
+        let dead = found
+            .into_iter()
+            .flatten()
+            .filter(|row| row.died_at.is_some())
+            .collect();
+        remove(commands, dead).await
+    }
+
+    pub(super) async fn run_now(
+        &self,
+        commands: &mut Commands<'_>,
+        delivery: &Delivery,
+        now: Timestamp,
+    ) -> Result<usize> {
+        let Some(row) = self
+            .pending(commands, delivery)
+            .await?
+            .filter(|row| row.due > now.as_micros())
+        else {
+            return Ok(0);
+        };
+        let due = doc! { due_field(row.key.as_ref()): now.as_micros() };
+        let change = doc! { "$set": due, "$unset": { "y": 1 }, "$inc": { "c": 1_i64 } };
+        commands
+            .update(vec![(doc! { "_id": row.id }, change)])
+            .await
+    }
+
+    pub(super) async fn give_up(
+        &self,
+        commands: &mut Commands<'_>,
+        delivery: &Delivery,
+        error: &str,
+        now: Timestamp,
+    ) -> Result<usize> {
+        let Some(row) = self.pending(commands, delivery).await? else {
+            return Ok(0);
+        };
+        let change = burial(
+            delivery.id.handler(),
+            due_field(row.key.as_ref()),
+            error,
+            now,
+        );
+        commands
+            .update(vec![(doc! { "_id": row.id }, change)])
+            .await
+    }
+
+    pub(super) async fn deliver(
+        &self,
+        commands: &mut Commands<'_>,
+        id: &DeliveryId,
+        now: Timestamp,
+    ) -> Result<usize> {
+        let (event, handler) = (id.event_id(), id.handler());
+        let lacking = self
+            .server
+            .query(doc! { "_id": event_id(event), "hs": { "$ne": handler.as_str() } })
+            .then(doc! { "$project": { "n": 1, "t": 1, "k": 1, "ko": 1, "b": 1 } });
+        let Some(shared) = commands.ask(vec![lacking]).await?.pop() else {
+            return Ok(0);
+        };
+        let key = Row::read(&shared).map_err(malformed)?.key;
+        let bucket = i32::from(bucket_of(lane(event, key.as_ref())));
+        let pending = doc! { due_field(key.as_ref()): now.as_micros(), "l": bucket };
+        commands
+            .insert(&[copy_for(shared, event, handler, pending)?])
+            .await?;
+        let gain = doc! { "$push": { "hs": handler.as_str() } };
+        commands
+            .update(vec![(doc! { "_id": event_id(event) }, gain)])
+            .await
+    }
+
+    async fn pending(
+        &self,
+        commands: &mut Commands<'_>,
+        delivery: &Delivery,
+    ) -> Result<Option<Row>> {
+        let row = self
+            .unchanged(commands, vec![delivery])
+            .await?
+            .pop()
+            .flatten();
+        Ok(row.filter(|row| row.bucket.is_some()))
+    }
+
+    /// The document of each that is as it was read, and that no session holds.
+    async fn unchanged(
+        &self,
+        commands: &mut Commands<'_>,
+        deliveries: Vec<&Delivery>,
+    ) -> Result<Vec<Option<Row>>> {
+        let mut ids = Vec::new();
+        for Delivery { id, .. } in &deliveries {
+            ids.extend([
+                event_id(id.event_id()),
+                apart_id(id.event_id(), id.handler()),
+            ]);
+        }
+        let found = commands.states(ids).await?;
+        let holders = self.holders_of(commands, &found).await?;
+        // The position tells an id that was purged and stored anew.
+        let mut free: HashMap<_, _> = found
+            .into_iter()
+            .filter(|row| holders.of(row).is_none())
+            .filter_map(|row| Some(((row.delivery_id()?, row.position, row.claims), row)))
+            .collect();
+        Ok(deliveries
+            .iter()
+            .map(|one| free.remove(&(one.id.clone(), one.position, one.claims)))
+            .collect())
+    }
+}
+
+/// Deletes deliveries, and never an event.
+pub(super) async fn remove(commands: &mut Commands<'_>, rows: Vec<Row>) -> Result<usize> {
+    let filters = |rows: Vec<Row>| -> Vec<Document> {
+        let parts = id_parts(rows.into_iter().map(|row| row.id).collect());
+        parts
+            .into_iter()
+            .map(|ids| doc! { "_id": { "$in": ids } })
+            .collect()
+    };
+    let (apart, events) = rows.into_iter().partition(Row::is_apart);
+    let changes = filters(events)
+        .into_iter()
+        .map(|which| (which, without_delivery()))
+        .collect();
+    Ok(commands.update(changes).await? + commands.delete(filters(apart)).await?)
+}
+
+/// A delivery apart with the fields of `original`, and `changed` ones.
+pub(super) fn copy_for(
+    original: RawDocumentBuf,
+    event: &EventId,
+    handler: &HandlerId,
+    changed: Document,
+) -> Result<RawDocumentBuf> {
+    let mut copy = Document::try_from(original).map_err(malformed)?;
+    copy.extend(doc! { "_id": apart_id(event, handler), "h": handler.as_str() });
+    copy.extend(changed);
+    RawDocumentBuf::try_from(&copy).map_err(malformed)
+}

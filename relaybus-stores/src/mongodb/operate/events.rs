@@ -1,0 +1,82 @@
+//! Events: by their ids, by the beginning of an id, and from the last that was stored backwards.
+
+use mongodb::bson::{Document, doc};
+use relaybus::Result;
+use relaybus::event::EventId;
+use relaybus::store::operate::{EventSearch, Page, StoredEvent};
+
+use super::cursor::Stretch;
+use crate::ids::{uuid_bytes, uuid_text};
+use crate::mongodb::connection::commands::rows;
+use crate::mongodb::documents::{Row, event_id};
+use crate::mongodb::inner::Inner;
+
+/// So many of the last character are longer than any id.
+const LONGEST: usize = 257;
+
+impl Inner {
+    pub(super) async fn read_events(
+        &self,
+        search: EventSearch<'_>,
+        limit: usize,
+    ) -> Result<Page<StoredEvent>> {
+        let mut commands = self.looking();
+        let (mut found, next) = match search {
+            EventSearch::Ids(ids) => {
+                let ids = ids.iter().map(event_id).collect();
+                let found = commands
+                    .by_ids(self.server.outbox.name(), ids, doc! {})
+                    .await?;
+                (rows(found)?, None)
+            }
+            EventSearch::Prefix(prefix) => {
+                let first = |ids| {
+                    self.server
+                        .query(doc! { "_id": ids })
+                        .first(limit.max(1), doc! { "_id": 1 })
+                };
+                let queries = beginning_with(prefix).into_iter().map(first).collect();
+                (rows(commands.ask(queries).await?)?, None)
+            }
+            EventSearch::Newest(after) => {
+                let newest = Stretch {
+                    index: "age",
+                    filter: doc! { "at": { "$gte": i64::MIN } },
+                    order: &["at", "n"],
+                    direction: -1,
+                };
+                let page = self.page_of(vec![newest], &[], after, limit).await?;
+                (page.items, page.next)
+            }
+        };
+        let items = found
+            .iter_mut()
+            .filter_map(stored_event)
+            .take(limit)
+            .collect();
+        Ok(Page { items, next })
+    }
+}
+
+/// The ranges of such ids: one of texts, and maybe one of UUIDs.
+fn beginning_with(prefix: &str) -> Vec<Document> {
+    let end = prefix.to_owned() + &char::MAX.to_string().repeat(LONGEST);
+    let mut ranges = vec![doc! { "$gte": prefix, "$lt": end }];
+    let filled = |byte| {
+        let text = prefix.to_owned() + uuid_text(&[byte; 16]).get(prefix.len()..)?;
+        uuid_bytes(&text).map(|_| event_id(&EventId::stored(text)))
+    };
+    if let Some((first, last)) = filled(0).zip(filled(u8::MAX)) {
+        ranges.push(doc! { "$gte": first, "$lte": last });
+    }
+    ranges
+}
+
+/// Takes the event out of its document.
+pub(super) fn stored_event(row: &mut Row) -> Option<StoredEvent> {
+    Some(StoredEvent {
+        envelope: row.take_event()?,
+        stored_at: row.stored_at?,
+        handlers: std::mem::take(&mut row.handlers),
+    })
+}

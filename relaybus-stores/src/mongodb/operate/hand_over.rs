@@ -1,0 +1,122 @@
+//! Deliveries of one handler become those of another.
+//!
+//! One that lies in the document of its event changes its name there. One apart has its handler in its
+//! `_id`, so it is copied and deleted. The event counts its hand-overs: its list of handlers may be
+//! the same again after two, and a purge that has looked for the delivery in between must miss.
+
+use std::collections::HashSet;
+
+use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
+use relaybus::Result;
+use relaybus::registry::HandlerId;
+
+use super::changes::{copy_for, remove};
+use crate::mongodb::connection::commands::Commands;
+use crate::mongodb::documents::{Row, apart_id, event_id};
+use crate::mongodb::error::malformed;
+use crate::mongodb::inner::Inner;
+
+impl Inner {
+    pub(super) async fn hand_over(
+        &self,
+        commands: &mut Commands<'_>,
+        from: &HandlerId,
+        to: &HandlerId,
+        limit: usize,
+    ) -> Result<usize> {
+        // Each event has had `to` then, and all would be deleted.
+        if from == to {
+            return Ok(0);
+        }
+        let next = self.next_to_hand_over(commands, from, limit.max(1)).await?;
+        // A delivery whose event another program has deleted still has its `_id`.
+        let events = next.iter().filter_map(|(row, _)| row.event_id.as_ref());
+        let ids = events
+            .flat_map(|event| [event_id(event), apart_id(event, to)])
+            .collect();
+        let (mut had, mut changes) = (HashSet::new(), Vec::new());
+        for known in commands.states(ids).await? {
+            if !known.is_apart() {
+                changes.push((doc! { "_id": &known.id }, readdressed(&known, from, to)));
+            }
+            if known.is_apart() || known.handlers.contains(to) {
+                had.extend(known.event_id);
+            }
+        }
+        let (mut hits, mut copies, mut removed) = (0, Vec::new(), Vec::new());
+        for (row, document) in next {
+            let Some(event) = &row.event_id else {
+                continue;
+            };
+            hits += 1;
+            let moved = doc! { "h": to.as_str(), "c": row.claims.saturating_add(1) };
+            if had.contains(event) {
+                removed.push(row);
+            } else if row.is_apart() {
+                copies.push(copy_for(document, event, to, moved)?);
+                removed.push(row);
+            } else {
+                changes.push((doc! { "_id": row.id }, doc! { "$set": moved }));
+            }
+        }
+        commands.update(changes).await?;
+        remove(commands, removed).await?;
+        commands.insert(&copies).await?;
+        Ok(hits)
+    }
+
+    /// Of each key the earliest, and nothing that sessions hold or that shares a key with such.
+    async fn next_to_hand_over(
+        &self,
+        commands: &mut Commands<'_>,
+        from: &HandlerId,
+        limit: usize,
+    ) -> Result<Vec<(Row, RawDocumentBuf)>> {
+        let (mut ids, mut keys) = (Vec::new(), HashSet::new());
+        for row in self.held(commands, Some(from)).await? {
+            match row.key {
+                Some(key) => keys.extend([key]),
+                None => ids.push(row.id),
+            }
+        }
+        let keys: Vec<Bson> = keys.iter().map(|key| key.as_str().into()).collect();
+        let any = doc! { "$gte": i64::MIN };
+        let mut next = Vec::new();
+        for (index, mut filter, order) in [
+            (
+                "next",
+                doc! { "u": &any, "_id": { "$nin": ids } },
+                doc! { "u": 1 },
+            ),
+            (
+                "order",
+                doc! { "k": { "$gte": "", "$nin": &keys }, "l": &any },
+                doc! { "k": 1, "n": 1 },
+            ),
+            (
+                "dead_order",
+                doc! { "k": { "$nin": &keys }, "e": &any, "n": &any },
+                doc! { "n": 1 },
+            ),
+        ] {
+            filter.insert("h", from.as_str());
+            let first = self
+                .server
+                .query(filter)
+                .first(limit, order)
+                .then(doc! { "$unset": ["p", "hd"] });
+            for document in commands.ask_by(index, first).await? {
+                next.push((Row::read(&document).map_err(malformed)?, document));
+            }
+        }
+        next.sort_by_key(|(row, _)| row.position);
+        next.truncate(limit);
+        Ok(next)
+    }
+}
+
+fn readdressed(event: &Row, from: &HandlerId, to: &HandlerId) -> Document {
+    let others = event.handlers.iter().filter(|id| ![from, to].contains(id));
+    let handlers: Vec<&str> = others.chain([to]).map(HandlerId::as_str).collect();
+    doc! { "$set": { "hs": handlers }, "$inc": { "g": 1_i64 } }
+}

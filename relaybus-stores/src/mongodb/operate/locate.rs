@@ -1,0 +1,72 @@
+//! One event with its deliveries, and the place of a delivery in the order of its key.
+
+use mongodb::bson::doc;
+use relaybus::Result;
+use relaybus::event::EventId;
+use relaybus::store::operate::{Chain, Counting, Delivery, Located};
+
+use super::events::stored_event;
+use crate::mongodb::connection::commands::rows;
+use crate::mongodb::documents::{Row, apart_id, event_id};
+use crate::mongodb::inner::Inner;
+
+impl Inner {
+    pub(super) async fn read_located(&self, id: &EventId) -> Result<Option<Located>> {
+        let mut commands = self.looking();
+        let found = commands
+            .by_ids(self.server.outbox.name(), vec![event_id(id)], doc! {})
+            .await?;
+        let mut found = rows(found)?;
+        let Some(event) = found.first_mut().and_then(stored_event) else {
+            return Ok(None);
+        };
+        let apart = event
+            .handlers
+            .iter()
+            .map(|handler| apart_id(id, handler))
+            .collect();
+        found.extend(commands.states(apart).await?);
+        found.retain(Row::is_unfinished);
+        for row in &mut found {
+            row.stored_at = Some(event.stored_at);
+            event
+                .envelope
+                .event_type
+                .as_str()
+                .clone_into(&mut row.event_type);
+        }
+        let deliveries = self.deliveries(found).await?;
+        Ok(Some(Located { event, deliveries }))
+    }
+
+    pub(super) async fn read_chain(&self, delivery: &Delivery) -> Result<Option<Chain>> {
+        let (handler, Some(key)) = (delivery.id.handler(), &delivery.key) else {
+            return Ok(None);
+        };
+        let of_key = |side: &str, position: i64| {
+            doc! { "h": handler.as_str(), "k": key.as_str(), "n": { side: position }, "l": { "$gte": 0 } }
+        };
+        let mut commands = self.looking();
+        let mut first = self.held(&mut commands, Some(handler)).await?;
+        first.retain(|row| row.key == delivery.key);
+        first.sort_by_key(|row| row.position);
+        first.truncate(1);
+        if first.is_empty() {
+            let earliest = self
+                .server
+                .query(of_key("$gte", i64::MIN))
+                .first(1, doc! { "n": 1 });
+            first = rows(commands.ask_by("order", earliest).await?)?;
+        }
+        let Some(first) = self.deliveries(first).await?.pop() else {
+            return Ok(None);
+        };
+        let count = |side| self.count("order", of_key(side, delivery.position), Counting::Bounded);
+        let (ahead, behind) = (count("$lt").await?, count("$gt").await?);
+        Ok(Some(Chain {
+            first,
+            ahead,
+            behind,
+        }))
+    }
+}

@@ -1,0 +1,124 @@
+//! Pages of deliveries: which index has each listing, and what is told of a delivery.
+
+use std::collections::HashMap;
+
+use mongodb::bson::doc;
+use relaybus::event::EventType;
+use relaybus::store::DeliveryStatus;
+use relaybus::store::operate::{Delivery, Failure, Listing, Page};
+use relaybus::{Result, clock::Timestamp, observe::ErrorInfo};
+
+use super::cursor::Stretch;
+use super::dead::within;
+use super::sessions::Holders;
+use crate::mongodb::connection::commands::rows;
+use crate::mongodb::documents::{Row, event_id};
+use crate::mongodb::inner::Inner;
+
+impl Inner {
+    pub(super) async fn read_page(
+        &self,
+        listing: &Listing,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<Delivery>> {
+        let Page { items, next } = self
+            .page_of(stretches(listing), &["p", "hd"], after, limit)
+            .await?;
+        let items = self.deliveries(items).await?;
+        Ok(Page { items, next })
+    }
+
+    /// Adds what other documents know: who holds each, and when its event was stored.
+    pub(super) async fn deliveries(&self, found: Vec<Row>) -> Result<Vec<Delivery>> {
+        let mut commands = self.looking();
+        let holders = self.holders_of(&mut commands, &found).await?;
+        let apart = found.iter().filter(|row| row.stored_at.is_none());
+        let ids = apart
+            .filter_map(|row| row.event_id.as_ref().map(event_id))
+            .collect();
+        let events = commands
+            .by_ids(self.server.outbox.name(), ids, doc! { "at": 1 })
+            .await?;
+        let stored: HashMap<_, _> = rows(events)?
+            .into_iter()
+            .map(|row| (row.event_id, row.stored_at))
+            .collect();
+        let told = found.into_iter().filter_map(|mut row| {
+            row.stored_at = row.stored_at.or_else(|| *stored.get(&row.event_id)?);
+            delivery(row, &holders)
+        });
+        Ok(told.collect())
+    }
+}
+
+fn stretches(listing: &Listing) -> Vec<Stretch> {
+    let any = doc! { "$gte": i64::MIN };
+    let forwards = |index, filter, order: &'static [&'static str]| Stretch {
+        index,
+        filter,
+        order,
+        direction: 1,
+    };
+    match listing {
+        Listing::Unfinished(handler) => vec![
+            forwards(
+                "next",
+                doc! { "h": handler.as_str(), "u": &any },
+                &["u", "l", "n"],
+            ),
+            forwards(
+                "next_keyed",
+                doc! { "h": handler.as_str(), "d": any },
+                &["d", "l", "n"],
+            ),
+        ],
+        Listing::Key(handler, key) => {
+            let filter = doc! { "h": handler.as_str(), "k": key.as_str(), "l": any };
+            vec![forwards("order", filter, &["n"])]
+        }
+        Listing::Failing(handler) => {
+            let filter = doc! { "h": handler.as_str(), "d": any, "a": { "$gt": 0 } };
+            vec![forwards("failing", filter, &["d", "n"])]
+        }
+        Listing::Dead(range) => vec![Stretch {
+            direction: -1,
+            ..forwards("errors", within(range), &["e", "x", "n"])
+        }],
+        Listing::DeadInOrder(range) => {
+            let mut filter = within(range);
+            filter.insert("n", any);
+            vec![forwards("dead_order", filter, &["n"])]
+        }
+    }
+}
+
+fn delivery(row: Row, holders: &Holders) -> Option<Delivery> {
+    let (id, session) = (row.delivery_id()?, holders.of(&row));
+    let due_at = Timestamp::from_micros(row.due);
+    let mut delivery = Delivery::new(
+        id,
+        EventType::stored(row.event_type),
+        due_at,
+        row.stored_at.unwrap_or(due_at),
+    );
+    delivery.status = match (row.died_at, session) {
+        (Some(_), _) => DeliveryStatus::Dead,
+        (None, Some(_)) => DeliveryStatus::Processing,
+        (None, None) => DeliveryStatus::Pending,
+    };
+    delivery.key = row.key;
+    delivery.attempts = row.attempts;
+    delivery.died_at = row.died_at;
+    delivery.session = session.map(str::to_owned);
+    delivery.error = row.error.as_deref().and_then(ErrorInfo::from_json);
+    delivery.error_id = row.error_id;
+    delivery.failures = row
+        .failures
+        .values()
+        .filter_map(|line| Failure::from_line(line))
+        .collect();
+    delivery.position = row.position;
+    delivery.claims = row.claims;
+    Some(delivery)
+}

@@ -1,0 +1,59 @@
+//! The collection `pauses`: one document for a handler `h`, or for its key `k`. Its unique index has
+//! room for a `tenant`. `claim::paused` has what a session does with them.
+
+use mongodb::bson::{Document, doc};
+use relaybus::event::OrderingKey;
+use relaybus::store::operate::{Pause, PauseTarget};
+use relaybus::{Result, clock::Timestamp};
+
+use crate::mongodb::claim::paused::target_in;
+use crate::mongodb::connection::commands::{Commands, Query};
+use crate::mongodb::documents::number_at;
+use crate::mongodb::inner::Inner;
+
+impl Inner {
+    pub(super) async fn read_pauses(&self) -> Result<Vec<Pause>> {
+        let all = self
+            .looking()
+            .ask(vec![Query::on(&self.server.pauses, doc! {})])
+            .await?;
+        let pauses = all.iter().filter_map(|pause| {
+            let text = |name| pause.get_str(name).unwrap_or_default().to_owned();
+            Some(Pause {
+                target: target_in(pause)?,
+                since: Timestamp::from_micros(number_at(pause, "since").unwrap_or(0)),
+                actor: text("actor"),
+                reason: text("reason"),
+            })
+        });
+        Ok(pauses.collect())
+    }
+
+    pub(super) async fn pause(&self, commands: &mut Commands<'_>, pause: &Pause) -> Result<usize> {
+        let mut document = named(&pause.target);
+        let known = Query::on(&self.server.pauses, document.clone());
+        if !commands.ask(vec![known]).await?.is_empty() {
+            return Ok(0);
+        }
+        document.extend(doc! { "since": pause.since.as_micros(), "actor": &pause.actor, "reason": &pause.reason });
+        commands
+            .write(doc! { "insert": &self.server.pauses, "documents": [document] })
+            .await?;
+        Ok(1)
+    }
+
+    pub(super) async fn resume(
+        &self,
+        commands: &mut Commands<'_>,
+        target: &PauseTarget,
+    ) -> Result<usize> {
+        let statement = doc! { "q": named(target), "limit": 0 };
+        commands
+            .each("delete", &self.server.pauses, vec![statement])
+            .await
+    }
+}
+
+fn named(target: &PauseTarget) -> Document {
+    doc! { "h": target.handler.as_str(), "tenant": null, "k": target.key.as_ref().map(OrderingKey::as_str) }
+}

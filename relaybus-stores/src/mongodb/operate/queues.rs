@@ -1,0 +1,126 @@
+//! Counts of each handler. They jump from handler to handler, and read indexes alone.
+
+use std::collections::BTreeMap;
+
+use mongodb::bson::{Document, doc};
+use relaybus::registry::HandlerId;
+use relaybus::store::operate::{Count, Counting, Queue};
+use relaybus::{Result, clock::Timestamp};
+
+use crate::mongodb::admin::having;
+use crate::mongodb::connection::commands::rows;
+use crate::mongodb::inner::Inner;
+
+impl Inner {
+    pub(super) async fn read_queues(
+        &self,
+        counting: Counting,
+        now: Timestamp,
+    ) -> Result<Vec<Queue>> {
+        let mut held = BTreeMap::<_, Vec<i64>>::new();
+        for row in self.held(&mut self.looking(), None).await? {
+            held.entry(row.handler).or_default().push(row.due);
+        }
+        let mut queues = Vec::new();
+        for (handler, fields) in self.handlers_with(&["u", "d", "e"]).await? {
+            let held = held.remove(&Some(handler.clone())).unwrap_or_default();
+            queues.push(
+                self.queue(handler, &fields, &held, counting, now.as_micros())
+                    .await?,
+            );
+        }
+        Ok(queues)
+    }
+
+    /// The indexes also have what sessions hold, of which `held` are the due times.
+    async fn queue(
+        &self,
+        handler: HandlerId,
+        fields: &[String],
+        held: &[i64],
+        counting: Counting,
+        now: i64,
+    ) -> Result<Queue> {
+        let (mut commands, most) = self.counting(counting);
+        let those = |field: &str, side: &str, bound: i64| doc! { "h": handler.as_str(), field: { side: bound } };
+        let room = |found| most.saturating_add(held.len() as u64).saturating_sub(found);
+        let (mut due, mut later, mut dead, mut oldest) = (0, 0, 0, Vec::new());
+        for field in fields {
+            if field == "e" {
+                dead = commands
+                    .count("errors", those(field, "$gte", i64::MIN), most)
+                    .await?;
+                continue;
+            }
+            let index = if field == "u" { "next" } else { "next_keyed" };
+            due += commands
+                .count(index, those(field, "$lte", now), room(due))
+                .await?;
+            later += commands
+                .count(index, those(field, "$gt", now), room(later))
+                .await?;
+            let first = self
+                .server
+                .query(those(field, "$lte", now))
+                .first(held.len() + 1, doc! { field: 1 });
+            oldest.push(first.then(doc! { "$project": { "_id": 0, field: 1 } }));
+        }
+        let oldest = rows(commands.ask(oldest).await?)?;
+        let held_due = held.iter().filter(|&&due| due <= now).count() as u64;
+        let mut queue = Queue::new(handler);
+        queue.waiting = Count::up_to(due.saturating_sub(held_due), most);
+        queue.later = Count::up_to(later.saturating_sub(held.len() as u64 - held_due), most);
+        queue.dead = Count::up_to(dead, most);
+        queue.oldest_due_at = least_but(oldest.iter().map(|row| row.due), held);
+        Ok(queue)
+    }
+
+    /// The handlers that have deliveries with some of these fields, and with which.
+    pub(super) async fn handlers_with(
+        &self,
+        fields: &[&str],
+    ) -> Result<BTreeMap<HandlerId, Vec<String>>> {
+        let mut queries = Vec::new();
+        for &field in fields {
+            let jumps = self
+                .server
+                .query(having(field))
+                .then(doc! { "$sort": { "h": 1 } })
+                .then(doc! { "$group": { "_id": "$h" } });
+            queries.push(jumps.then(doc! { "$set": { "field": field } }));
+        }
+        let mut handlers = BTreeMap::<_, Vec<_>>::new();
+        for found in self.looking().ask(queries).await? {
+            if let (Ok(handler), Ok(field)) = (found.get_str("_id"), found.get_str("field")) {
+                handlers
+                    .entry(HandlerId::stored(handler.to_owned()))
+                    .or_default()
+                    .push(field.to_owned());
+            }
+        }
+        Ok(handlers)
+    }
+
+    pub(super) async fn count(
+        &self,
+        index: &str,
+        filter: Document,
+        counting: Counting,
+    ) -> Result<Count> {
+        let (commands, most) = self.counting(counting);
+        Ok(Count::up_to(
+            commands.count(index, filter, most).await?,
+            most,
+        ))
+    }
+}
+
+/// The least time that is left when each of `held` has taken away one of its own.
+fn least_but(times: impl Iterator<Item = i64>, held: &[i64]) -> Option<Timestamp> {
+    let mut left = BTreeMap::<i64, i64>::new();
+    times.for_each(|time| *left.entry(time).or_default() += 1);
+    held.iter()
+        .for_each(|&time| *left.entry(time).or_default() -= 1);
+    let (least, _) = left.into_iter().find(|&(_, count)| count > 0)?;
+    Some(Timestamp::from_micros(least))
+}

@@ -1,0 +1,78 @@
+//! The collection `reports`. Of two upserts that meet in its unique index, the server repeats one.
+
+use std::ops::Range;
+
+use mongodb::bson::{Document, doc};
+use relaybus::store::operate::{Existing, Report, ReportKind};
+use relaybus::{Result, clock::Timestamp};
+
+use crate::mongodb::connection::commands::Query;
+use crate::mongodb::documents::number_at;
+use crate::mongodb::inner::Inner;
+
+impl Inner {
+    pub(super) async fn write_reports(&self, reports: &[Report], existing: Existing) -> Result<()> {
+        let set = match existing {
+            Existing::Replace => "$set",
+            Existing::Keep => "$setOnInsert",
+        };
+        let mut statements = Vec::new();
+        for Report {
+            kind,
+            at,
+            name,
+            body,
+        } in reports
+        {
+            let which = doc! { "kind": *kind as i32, "at": at.as_micros(), "name": name };
+            statements.push(doc! { "q": which, "u": { set: { "body": body } }, "upsert": true });
+        }
+        let mut commands = self.server.to("write reports");
+        commands
+            .each("update", &self.server.reports, statements)
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn read_reports(
+        &self,
+        kind: ReportKind,
+        range: Range<Timestamp>,
+        limit: usize,
+    ) -> Result<Vec<Report>> {
+        let latest = Query::on(&self.server.reports, within(kind, range))
+            .first(limit.max(1), doc! { "at": -1 });
+        let found = self.looking().ask(vec![latest]).await?;
+        let reports = found.iter().take(limit).filter_map(|report| {
+            Some(Report {
+                kind,
+                at: Timestamp::from_micros(number_at(report, "at")?),
+                name: report.get_str("name").ok()?.to_owned(),
+                body: report.get_str("body").ok()?.to_owned(),
+            })
+        });
+        Ok(reports.collect())
+    }
+
+    pub(super) async fn remove_reports(
+        &self,
+        kind: ReportKind,
+        range: Range<Timestamp>,
+        name: Option<&str>,
+    ) -> Result<()> {
+        let mut which = within(kind, range);
+        if let Some(name) = name {
+            which.insert("name", name);
+        }
+        let statement = doc! { "q": which, "limit": 0 };
+        let mut commands = self.server.to("delete reports");
+        commands
+            .each("delete", &self.server.reports, vec![statement])
+            .await
+            .map(drop)
+    }
+}
+
+fn within(kind: ReportKind, range: Range<Timestamp>) -> Document {
+    doc! { "kind": kind as i32, "at": { "$gte": range.start.as_micros(), "$lt": range.end.as_micros() } }
+}

@@ -1,0 +1,103 @@
+//! The sessions, and what they hold: no delivery says that of itself.
+
+use std::collections::HashSet;
+
+use mongodb::bson::doc;
+use relaybus::registry::HandlerId;
+use relaybus::store::operate::Session;
+use relaybus::{Result, clock::Timestamp};
+
+use crate::mongodb::connection::commands::{Commands, Query};
+use crate::mongodb::documents::{Row, number_at};
+use crate::mongodb::inner::Inner;
+use crate::mongodb::lease::document::Peer;
+use crate::mongodb::lease::takeover::own_clock;
+
+/// Sessions with the ids and claims that they list.
+#[derive(Default)]
+pub(super) struct Holders(Vec<(Peer, HashSet<(String, i64)>)>);
+
+impl Holders {
+    /// The owner of the session that holds a delivery.
+    pub(super) fn of(&self, row: &Row) -> Option<&str> {
+        let (peer, listed) = self.0.iter().find(|(peer, _)| peer.owns(row))?;
+        listed
+            .contains(&(format!("{:?}", row.id), row.claims))
+            .then_some(&peer.lease.owner)
+    }
+}
+
+impl Inner {
+    pub(super) async fn read_sessions(
+        &self,
+        now: Timestamp,
+        steady: Timestamp,
+    ) -> Result<Vec<Session>> {
+        let fields =
+            doc! { "x": 1, "ls": 1, "ck": 1, "hs": 1, "millis": { "$subtract": ["$$NOW", "$r"] } };
+        let all = Query::on(&self.server.sessions, doc! {}).then(doc! { "$project": fields });
+        let mut sessions = Vec::new();
+        for document in self.looking().ask(vec![all]).await? {
+            let Peer {
+                lease, handlers, ..
+            } = Peer::read(&document);
+            let left = if lease.clock == own_clock() {
+                lease.ends.saturating_sub(steady.as_micros())
+            } else {
+                // Its clock cannot be read from here, so the time since its renewal counts.
+                let passed: i64 = number_at(&document, "millis").unwrap_or(0);
+                lease.lease.saturating_sub(passed.saturating_mul(1_000))
+            };
+            let expires_at = Timestamp::from_micros(now.as_micros().saturating_add(left));
+            sessions.push(Session {
+                owner: lease.owner,
+                handlers,
+                expires_at,
+            });
+        }
+        Ok(sessions)
+    }
+
+    /// Those who may hold some of these deliveries.
+    pub(super) async fn holders_of(
+        &self,
+        commands: &mut Commands<'_>,
+        rows: &[Row],
+    ) -> Result<Holders> {
+        let mut holders = Holders::default();
+        if rows.iter().all(|row| row.bucket.is_none()) {
+            return Ok(holders);
+        }
+        for peer in self.peers(commands).await? {
+            if rows.iter().any(|row| peer.owns(row)) {
+                let listed = peer
+                    .listed()
+                    .map(|(id, claims)| (format!("{id:?}"), claims))
+                    .collect();
+                holders.0.push((peer, listed));
+            }
+        }
+        Ok(holders)
+    }
+
+    /// All that sessions hold, of one handler or of any.
+    pub(super) async fn held(
+        &self,
+        commands: &mut Commands<'_>,
+        handler: Option<&HandlerId>,
+    ) -> Result<Vec<Row>> {
+        let mut held = Vec::new();
+        for peer in self.peers(commands).await? {
+            if handler.is_none_or(|handler| peer.handlers.contains(handler)) {
+                held.extend(
+                    peer.in_flight(commands)
+                        .await?
+                        .into_iter()
+                        .map(|one| one.row),
+                );
+            }
+        }
+        held.retain(|row| handler.is_none() || row.handler.as_ref() == handler);
+        Ok(held)
+    }
+}

@@ -1,0 +1,171 @@
+//! The transaction of a step, and the collection `actions`, whose `_id` is the number of a record.
+//!
+//! The record is read first and written last. A session's document changes with each of its turns, so
+//! a step that ends one has to reach it soon after its snapshot.
+
+use futures_util::FutureExt;
+use mongodb::bson::{RawDocument, doc, oid::ObjectId};
+use relaybus::Result;
+use relaybus::store::operate::{Change, Record, Step};
+use relaybus::store::{AfterCrash, StoreTransaction};
+
+use crate::mongodb::connection::commands::{Commands, Query};
+use crate::mongodb::connection::lock;
+use crate::mongodb::connection::server::PATIENCE;
+use crate::mongodb::connection::transaction::Tries;
+use crate::mongodb::documents::number_at;
+use crate::mongodb::error::{DUPLICATE, code_in, may_run_again};
+use crate::mongodb::inner::Inner;
+use crate::mongodb::purge::Place;
+use crate::mongodb::wakeups::{ANYTHING, bell};
+
+/// What a change has done.
+struct Done {
+    hits: u64,
+    has_more: bool,
+    purged_to: Option<Place>,
+}
+
+impl Inner {
+    pub(super) async fn make_step(&self, step: &Step) -> Result<Record> {
+        if step.steps_before == 0 {
+            // An insert would create a collection, without the index that lets a step happen once.
+            self.verify().await?;
+        }
+        let mut tries = Tries::within(PATIENCE);
+        loop {
+            match self.try_step(step).await {
+                Err(error)
+                    if (may_run_again(&error) || code_in(&error) == Some(DUPLICATE))
+                        && tries.again().await => {}
+                answer => return answer,
+            }
+        }
+    }
+
+    async fn try_step(&self, step: &Step) -> Result<Record> {
+        let mut transaction = self.begin_own(None).await?;
+        let mut commands = self
+            .server
+            .to("carry out an action")
+            .inside(&mut transaction);
+        let own = Query::on(&self.server.actions, doc! { "plan": &step.plan });
+        let mut record = record_in(&commands.ask(vec![own]).await?.pop().unwrap_or_default());
+        let mut done = None;
+        if !record.is_finished && record.steps == step.steps_before {
+            let done = done.insert(self.change(&mut commands, step).boxed().await?);
+            record.body.clone_from(&step.body);
+            record.steps = record.steps.saturating_add(1);
+            record.count = record.count.saturating_add(done.hits);
+            record.is_finished = step.is_last && !done.has_more;
+        }
+        if done.is_some() || record.number == 0 {
+            self.write_record(&mut commands, &step.plan, &mut record)
+                .await?;
+        }
+        let wakes = done.as_ref().is_some_and(|done| done.hits > 0)
+            && !matches!(step.change, Change::Discard(_) | Change::Purge(_));
+        if wakes {
+            let id = ObjectId::new();
+            commands.insert(&[bell(id)]).await?;
+            commands.delete(vec![doc! { "_id": id }]).await?;
+        }
+        // Also without a write: only the commit says that a majority has what was read.
+        transaction.commit().await?;
+        if let Some(place) = done.and_then(|done| done.purged_to) {
+            *lock(&self.purged_to) = place;
+        }
+        if wakes {
+            self.wakeups.hear(ANYTHING);
+        }
+        Ok(record)
+    }
+
+    async fn change(&self, commands: &mut Commands<'_>, step: &Step) -> Result<Done> {
+        let now = step.now;
+        let hits = match &step.change {
+            Change::Requeue(letters) => self.revive(commands, letters, now).await?,
+            Change::Discard(letters) => self.discard(commands, letters).await?,
+            Change::RunNow(delivery) => self.run_now(commands, delivery, now).await?,
+            Change::GiveUp(delivery, error) => self.give_up(commands, delivery, error, now).await?,
+            Change::Deliver(id) => self.deliver(commands, id, now).await?,
+            Change::Pause(pause) => self.pause(commands, pause).await?,
+            Change::Resume(target) => self.resume(commands, target).await?,
+            Change::HandOver { from, to, limit } => {
+                self.hand_over(commands, from, to, *limit).await?
+            }
+            Change::EndSession(owner) => {
+                let (which, at_once) = (doc! { "_id": owner }, AfterCrash::default());
+                self.remove_session(commands, which, &at_once, Some(now))
+                    .await?
+                    .into()
+            }
+            Change::Purge(request) => {
+                let (purged, place) = self.purge_by(commands, request).await?;
+                return Ok(Done {
+                    hits: purged.events + purged.dead,
+                    has_more: purged.more,
+                    purged_to: Some(place),
+                });
+            }
+        };
+        Ok(Done {
+            hits: hits as u64,
+            has_more: hits > 0 && matches!(step.change, Change::HandOver { .. }),
+            purged_to: None,
+        })
+    }
+
+    /// A new one gets its number here.
+    async fn write_record(
+        &self,
+        commands: &mut Commands<'_>,
+        plan: &str,
+        record: &mut Record,
+    ) -> Result<()> {
+        let mut document = doc! {
+            "plan": plan, "body": &record.body, "steps": i64::from(record.steps),
+            "count": record.count.cast_signed(), "finished": record.is_finished,
+        };
+        let command = if record.number == 0 {
+            let last = commands.ask(vec![self.last_records(None, 1)]).await?;
+            record.number = last.first().map_or(0, |last| record_in(last).number) + 1;
+            document.insert("_id", record.number.cast_signed());
+            doc! { "insert": &self.server.actions, "documents": [document] }
+        } else {
+            doc! { "update": &self.server.actions, "updates": [{ "q": { "plan": plan }, "u": document }] }
+        };
+        commands.write(command).await.map(drop)
+    }
+
+    pub(super) async fn read_records(
+        &self,
+        before: Option<u64>,
+        limit: usize,
+    ) -> Result<Vec<Record>> {
+        let found = self
+            .looking()
+            .ask(vec![self.last_records(before, limit.max(1))])
+            .await?;
+        Ok(found.iter().take(limit).map(|one| record_in(one)).collect())
+    }
+
+    fn last_records(&self, before: Option<u64>, limit: usize) -> Query<'_> {
+        let before = before
+            .and_then(|number| number.try_into().ok())
+            .unwrap_or(i64::MAX);
+        Query::on(&self.server.actions, doc! { "_id": { "$lt": before } })
+            .first(limit, doc! { "_id": -1 })
+    }
+}
+
+/// Of an empty document: an empty record with the number 0.
+fn record_in(document: &RawDocument) -> Record {
+    Record {
+        number: number_at(document, "_id").unwrap_or(0),
+        body: document.get_str("body").unwrap_or_default().to_owned(),
+        steps: number_at(document, "steps").unwrap_or(0),
+        count: number_at(document, "count").unwrap_or(0),
+        is_finished: document.get_bool("finished").unwrap_or(false),
+    }
+}

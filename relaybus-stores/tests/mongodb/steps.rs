@@ -1,0 +1,233 @@
+//! An operator's step against its rivals: each comes before every command of the step in turn.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mongodb::bson::doc;
+use relaybus::event::EventId;
+use relaybus::store::operate::{Change, Delivery, Step};
+use relaybus::store::{DeliveryId, EventStore, PurgeRequest, Settled};
+use relaybus_stores::MongoStore;
+use tokio::sync::oneshot;
+
+use crate::kit::*;
+use crate::proxy::{Fault, Proxy, is_in_transaction};
+
+/// A rival that is not done by then is taken to wait for the step, which goes on. Any order is lawful.
+const HEAD_START: Duration = Duration::from_millis(100);
+
+struct Scene {
+    /// That of the rival.
+    store: Arc<MongoStore>,
+    operator: Arc<MongoStore>,
+    proxy: Proxy,
+    /// The command before which the rival comes; none when it has come after the last.
+    nth: Option<usize>,
+    _place: Place,
+}
+
+impl Scene {
+    async fn new() -> Self {
+        let place = Place::new();
+        let (operator, proxy) = place.proxied().await;
+        Self {
+            store: place.store().await,
+            operator,
+            proxy,
+            nth: Some(0),
+            _place: place,
+        }
+    }
+
+    /// Begins anew with these events, unless the rival has been everywhere.
+    async fn next(&self, events: impl IntoIterator<Item = Draft>) -> bool {
+        for name in ["relaybus_outbox", "relaybus_sessions", "relaybus_actions"] {
+            collection(&self.store, name)
+                .delete_many(doc! {})
+                .await
+                .unwrap();
+        }
+        append(&*self.store, events, at(0)).await;
+        self.nth.is_some()
+    }
+
+    /// The count of the step's record, and the rival's answer.
+    async fn race<T>(&mut self, step: &Step, rival: impl Future<Output = T>) -> (u64, T) {
+        let ((go, may_go), (done, is_done)) =
+            (oneshot::channel(), std::sync::mpsc::channel::<()>());
+        let (nth, mut go, mut seen) = (self.nth.unwrap(), Some(go), 0);
+        self.proxy.harm(move |_, command| {
+            seen += usize::from(is_in_transaction(command));
+            go.take_if(|_| seen > nth)?.send(()).unwrap();
+            tokio::task::block_in_place(|| is_done.recv_timeout(HEAD_START).unwrap_err());
+            None
+        });
+        let operator = async {
+            let record = self.operator.operate().unwrap().step(step).await.unwrap();
+            self.proxy.heal();
+            record.count
+        };
+        let rival = async {
+            let _done = done;
+            self.nth = may_go.await.ok().map(|()| nth + 1);
+            rival.await
+        };
+        tokio::join!(operator, rival)
+    }
+
+    /// What is left of the event `a`, unless it is gone itself.
+    async fn left(&self) -> Option<Vec<Delivery>> {
+        let id = EventId::new("a").unwrap();
+        let located = self.store.operate().unwrap().locate(&id).await.unwrap();
+        Some(located?.deliveries)
+    }
+
+    async fn give_up(&self) -> Step {
+        let delivery = self.left().await.unwrap().remove(0);
+        step(Change::GiveUp(Box::new(delivery), "{}".to_owned()))
+    }
+}
+
+fn hand_over() -> Step {
+    let (from, to) = (handler("h"), handler("i"));
+    step(Change::HandOver { from, to, limit: 1 })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_a_step_and_an_attempt_exactly_one_counts() {
+    let mut scene = Scene::new().await;
+    while scene.next([event("a").key("k")]).await {
+        let mut worker = Worker::open(&scene.store, &["h"], at(1)).await;
+        let (hits, claimed) = scene
+            .race(&scene.give_up().await, worker.claim(1, at(1)))
+            .await;
+        let completed =
+            !claimed.is_empty() && worker.complete(&claimed[0], at(2)).await == Settled::Applied;
+        assert_eq!(hits + u64::from(completed), 1);
+        assert_eq!(scene.left().await.unwrap().len() as u64, hits);
+    }
+    for handlers in [&["h"][..], &["first", "h"]] {
+        scene.nth = Some(0);
+        while scene.next([event("a").to(handlers)]).await {
+            let mut worker = Worker::open(&scene.store, &["h"], at(1)).await;
+            let attempt = async {
+                let claimed = worker.claim(1, at(1)).await.pop()?;
+                Some(worker.complete(&claimed, at(2)).await)
+            };
+            let (hits, settled) = scene.race(&hand_over(), attempt).await;
+            assert_eq!(hits + u64::from(settled == Some(Settled::Applied)), 1);
+            let mut heir = Worker::open(&scene.store, &["i"], at(3)).await;
+            assert_eq!(heir.claim(5, at(3)).await.len() as u64, hits);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ended_session_is_charged_once_beside_its_verdict_and_a_takeover() {
+    let mut scene = Scene::new().await;
+    for is_takeover in [false, true] {
+        scene.nth = Some(0);
+        while scene.next([event("a")]).await {
+            let mut worker = Worker::open(&scene.store, &["h"], at(1)).await;
+            let mut stranger = Worker::open(&scene.store, &[], after_the_lease()).await;
+            let lease = worker.claim_event("a", at(1)).await.lease;
+            let owner = scene.left().await.unwrap().remove(0).session.unwrap();
+            let rival = async {
+                if is_takeover {
+                    stranger.turn(&[], 1, 1, after_the_lease()).await.unwrap();
+                } else {
+                    worker.settle(&lease, again(at(900)), at(2)).await;
+                }
+            };
+            let (hits, ()) = scene.race(&step(Change::EndSession(owner)), rival).await;
+            assert_eq!(hits + stranger.taken_over() as u64, 1);
+            assert_eq!(scene.left().await.unwrap()[0].attempts, 1);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_purge_takes_nothing_that_a_step_has_made_pending() {
+    let mut scene = Scene::new().await;
+    let (store, mut purge) = (Arc::clone(&scene.store), PurgeRequest::new(10));
+    (purge.dead_before, purge.completed_before) = (Some(at(86_400)), Some(at(86_400)));
+    for is_requeue in [false, true] {
+        scene.nth = Some(0);
+        while scene.next([event("a")]).await {
+            store
+                .operate()
+                .unwrap()
+                .step(&scene.give_up().await)
+                .await
+                .unwrap();
+            let dead = scene.left().await.unwrap().remove(0);
+            let change = if is_requeue {
+                Change::Requeue(vec![(dead, at(10))])
+            } else {
+                Change::Deliver(DeliveryId::new(handler("i"), dead.id.event_id().clone()))
+            };
+            let (hits, purged) = scene.race(&step(change), store.purge(&purge)).await;
+            assert_eq!(hits + purged.unwrap().events, 1);
+            assert_eq!(scene.left().await.unwrap_or_default().len() as u64, hits);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hand_over_beside_a_publish_of_its_id_and_key_keeps_the_order_and_doubles_nothing() {
+    let mut scene = Scene::new().await;
+    let store = Arc::clone(&scene.store);
+    while scene.next([event("a").key("k")]).await {
+        let both = ["b", "a"].map(|id| event(id).key("k").to(&["i"]));
+        assert_eq!(
+            scene
+                .race(&hand_over(), append(&*store, both, at(1)))
+                .await
+                .0,
+            1
+        );
+        let mut worker = Worker::open(&store, &["h", "i"], at(10)).await;
+        assert_eq!(ids(&worker.drain(at(10)).await), ["a", "b"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_same_step_twice_at_once_happens_once_and_another_gets_its_own_number() {
+    let mut scene = Scene::new().await;
+    let store = Arc::clone(&scene.store);
+    let admin = store.operate().unwrap();
+    while scene.next(fresh(3)).await {
+        let (same, other) = (hand_over(), step(Change::Discard(Vec::new())));
+        let rivals = async { tokio::try_join!(admin.step(&same), admin.step(&other)).unwrap() };
+        let (hits, (same, other)) = scene.race(&same, rivals).await;
+        assert_eq!((hits, same.count, same.number + other.number), (1, 1, 3));
+        let backlog = store.backlog().await.unwrap();
+        assert_eq!((backlog[0].unfinished, backlog[1].unfinished), (2, 1));
+    }
+}
+
+#[tokio::test]
+async fn the_late_delete_of_a_purge_misses_an_event_whose_handlers_are_as_many_again() {
+    const TOOK_TOO_LONG: i32 = 50;
+    let scene = Scene::new().await;
+    scene.next([event("a").to(&["i"])]).await;
+    Worker::open(&scene.store, &["i"], at(1))
+        .await
+        .drain(at(1))
+        .await;
+    let mut purge = PurgeRequest::new(10);
+    purge.completed_before = Some(at(86_400));
+    scene.proxy.harm_next("delete", Fault::Held(TOOK_TOO_LONG));
+    scene.operator.purge(&purge).await.unwrap_err();
+
+    append(&*scene.store, [event("a")], at(2)).await;
+    scene
+        .store
+        .operate()
+        .unwrap()
+        .step(&hand_over())
+        .await
+        .unwrap();
+    scene.proxy.deliver().await;
+    assert!(scene.left().await.is_some());
+}
