@@ -15,6 +15,7 @@ mod figures;
 mod memory;
 #[cfg(feature = "mongodb")]
 mod mongodb;
+mod pages;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod processes;
@@ -34,7 +35,7 @@ fn main() -> Result<(), relaybus::BoxError> {
     }
     let smoke = arguments.iter().any(|argument| argument == "--smoke");
     let scale = |count: usize| if smoke { count / 100 } else { count };
-    let groups: [(&str, &dyn Fn() -> Outcome); 9] = [
+    let groups: [(&str, &dyn Fn() -> Outcome); 10] = [
         ("memory-200", &|| {
             memory::deliveries(scale(1_000_000), None, 200)
         }),
@@ -49,6 +50,7 @@ fn main() -> Result<(), relaybus::BoxError> {
         ("sqlite-backlog", &|| {
             sqlite::backlog(scale(1_000_000).max(10_000))
         }),
+        ("sqlite-pages", &|| pages::on_sqlite(smoke)),
         ("sqlite-processes", &|| {
             processes::fairness(Duration::from_millis(if smoke { 200 } else { 5_000 }))
         }),
@@ -80,6 +82,10 @@ fn main() -> Result<(), relaybus::BoxError> {
     #[cfg(feature = "mongodb")]
     for (group, sides) in mongodb::GROUPS.iter().filter(|(name, _)| is_wanted(name)) {
         print(group, mongodb::compare(sides, smoke))?;
+    }
+    #[cfg(feature = "mongodb")]
+    if is_wanted("mongodb-pages") && !(smoke && wanted.is_empty()) {
+        print("mongodb-pages", mongodb::pages(smoke))?;
     }
     #[cfg(feature = "postgres")]
     for group in postgres::GROUPS.iter().filter(|group| is_wanted(group)) {

@@ -94,13 +94,9 @@ impl Side {
 
 /// Events a second of each side, and its ratio to the first.
 pub(crate) fn compare(sides: &[Side], smoke: bool) -> Outcome {
-    let url = std::env::var(SERVER)
-        .map_err(|_| format!("`{SERVER}` is not set: run `cargo xtask bench mongodb`"))?;
     let (rounds, size) = if smoke { (1, 1) } else { (5, 20) };
     runtime()?.block_on(async {
-        let mut options = ClientOptions::parse(url).await?;
-        options.write_concern = Some(WriteConcern::majority());
-        let database = Client::with_options(options)?.database(DATABASE);
+        let database = database().await?;
         let mut efforts = vec![Vec::new(); sides.len()];
         for _ in 0..rounds {
             for (side, efforts) in sides.iter().zip(&mut efforts) {
@@ -279,4 +275,23 @@ async fn book(
         Ok(())
     })
     .await
+}
+
+/// The pages of the dashboard.
+pub(crate) fn pages(smoke: bool) -> Outcome {
+    runtime()?.block_on(async {
+        let bench = Bench::fresh(database().await?).await?;
+        crate::pages::fill(&bench.store, smoke).await?;
+        let figures = crate::pages::measure(bench.store).await?;
+        bench.database.drop().await?;
+        Ok(figures)
+    })
+}
+
+async fn database() -> Result<Database, BoxError> {
+    let url = std::env::var(SERVER)
+        .map_err(|_| format!("`{SERVER}` is not set: run `cargo xtask bench mongodb`"))?;
+    let mut options = ClientOptions::parse(url).await?;
+    options.write_concern = Some(WriteConcern::majority());
+    Ok(Client::with_options(options)?.database(DATABASE))
 }

@@ -44,6 +44,7 @@
 //! | begin | [first steps](docs::start), [publishing](docs::publishing), [handlers](docs::handlers) |
 //! | test a service | [testing](docs::testing) |
 //! | go live | [production](docs::production), [options](docs::options), [SQLite](docs::sqlite), [PostgreSQL](docs::postgres), [MongoDB](docs::mongodb) |
+//! | are on call | [an evening on call](docs::on_call), [operations](docs::operations), [program](docs::program), [dashboard](docs::dashboard), [telemetry](docs::telemetry) |
 //! | share events between services | [catalogs](docs::catalogs), [brokers](docs::brokers), [Kafka](docs::kafka), [RabbitMQ](docs::rabbitmq) |
 //! | want to know how it works | [guarantees](docs::guarantees), [inside](docs::inside) |
 //!

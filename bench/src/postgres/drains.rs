@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use super::cost::Cost;
 use super::server::Server;
+use super::watching::Watching;
 
 /// What an event says, as long as on the other sides of a comparison.
 const NOTE: &str = "a hundred and sixty bytes of payload, as the other sides of the comparison have it, give or take a few that name the fields of this text";
@@ -41,6 +42,7 @@ pub(crate) struct Drain {
     pub(crate) publish: usize,
     /// They are published while others are handled.
     pub(crate) works: bool,
+    pub(crate) watching: Watching,
 }
 
 impl Drain {
@@ -52,6 +54,7 @@ impl Drain {
             options,
             publish: 1_000,
             works: false,
+watching: Watching::Figures,
         }
     }
 
@@ -141,7 +144,7 @@ impl Drain {
             std::future::ready(())
         });
         let builder = RelayBus::builder(store).handler(handler.order(self.order));
-        Ok(builder.dispatcher(self.options.clone()).build()?)
+        Ok(self.watching.of(builder).dispatcher(self.options.clone()).build()?)
     }
 
     async fn run(&self, bus: &RelayBus<PostgresStore>, done: &Done) -> Result<(), BoxError> {
@@ -149,9 +152,12 @@ impl Drain {
         if self.works {
             self.publish_all(bus, done).await?;
         }
-        tokio::time::timeout(PATIENCE, done.all.notified())
-            .await
-            .map_err(|_| format!("not drained: {self:?}"))?;
+        tokio::select! {
+            all = tokio::time::timeout(PATIENCE, done.all.notified()) => {
+                all.map_err(|_| format!("not drained: {self:?}"))?;
+            }
+            failed = self.watching.look(bus.admin()) => failed?,
+        }
         // It returns when all completions are written.
         bus.stop().await?;
         Ok(())

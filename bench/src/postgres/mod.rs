@@ -14,6 +14,8 @@ mod plot;
 mod publish;
 mod report;
 mod server;
+mod watched;
+mod watching;
 mod workers;
 
 use relaybus::BoxError;
@@ -31,6 +33,8 @@ pub(crate) const GROUPS: &[&str] = &[
     "postgres-claims",
     "postgres-latency",
     "postgres-workers",
+    "postgres-watched",
+    "postgres-pages",
     "postgres-peers",
     #[cfg(feature = "kafka")]
     "kafka",
@@ -40,7 +44,8 @@ pub(crate) const GROUPS: &[&str] = &[
 
 /// Those that take seconds even when they measure nothing: they wait for processes, or
 /// fill large tables.
-const SLOW: [&str; 4] = [
+const SLOW: [&str; 5] = [
+    "postgres-pages",
     "postgres-claims",
     "postgres-latency",
     "postgres-workers",
@@ -97,6 +102,8 @@ async fn group_of(
         "postgres-claims" => claims::run(server, rounds.min(3), percent).await,
         "postgres-latency" => latency::run(server, rounds.min(3), percent).await,
         "postgres-workers" => workers::run(server, rounds.min(3), percent).await,
+        "postgres-watched" => watched::cost(server, (rounds * rounds).min(24), percent).await,
+        "postgres-pages" => watched::pages(server, percent).await,
         "postgres-peers" => peers::run(server, machine, rounds.min(2), percent).await,
         #[cfg(feature = "kafka")]
         "kafka" => brokers::run(brokers::kafka::Kafka::connect()?, server, rounds, percent).await,
