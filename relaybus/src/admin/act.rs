@@ -118,6 +118,10 @@ impl Admin {
 
     /// The next change; `progress` becomes what it is once that is made.
     async fn next_change(&self, progress: &mut Progress) -> Result<Change> {
+        // Who agreed to a plan with nothing to do has seen no warning about what there is by now.
+        if progress.planned == 0 && !matches!(progress.action, Action::Purge { .. }) {
+            return Ok(NOTHING);
+        }
         Ok(match progress.action.clone() {
             Action::Requeue {
                 selection, spread, ..

@@ -9,7 +9,7 @@ use crate::clock::Timestamp;
 use crate::duration::seconds;
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::operate::{DeadRange, Delivery, ErrorId, PauseTarget};
+use crate::store::operate::{DeadRange, Delivery, ErrorId, PauseTarget, StoredEvent};
 use crate::store::{DeliveryId, DeliveryStatus};
 
 /// Something that an operator does.
@@ -272,6 +272,15 @@ impl DeadLetters {
                 .event_type
                 .as_ref()
                 .is_none_or(|name| *name == delivery.event_type)
+    }
+
+    /// Whether a dead letter of this event may have been among them, as far as the event tells.
+    pub(super) fn may_have_had(&self, stored: &StoredEvent) -> bool {
+        let event = &stored.envelope;
+        self.until.is_none_or(|until| stored.stored_at <= until)
+            && (self.key.is_none() || self.key == event.key)
+            && self.event.iter().all(|id| *id == event.id)
+            && self.event_type.iter().all(|name| *name == event.event_type)
     }
 
     fn command(&self, name: &str) -> Command {

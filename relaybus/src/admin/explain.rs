@@ -105,11 +105,7 @@ impl Admin {
         actions.retain(|record| {
             let concerns_it = match &record.action {
                 Action::Discard { selection } if is_addressed => {
-                    selection.handler == *id.handler()
-                        && selection
-                            .event
-                            .as_ref()
-                            .is_none_or(|event| event == id.event_id())
+                    selection.handler == *id.handler() && selection.may_have_had(event)
                 }
                 Action::HandOver { from, to } if !is_addressed => {
                     from == id.handler() && event.handlers.contains(to)

@@ -118,8 +118,11 @@ impl Admin {
             reports::read::<VersionMark>(self.store()?, ReportKind::Version, since, MAX_PAGE)
                 .await?;
         let mut marks: Vec<_> = marks.into_iter().rev().map(|(_, mark)| mark).collect();
-        marks
-            .dedup_by(|one, before| one.service == before.service && one.version == before.version);
+        let mut running = BTreeMap::new();
+        marks.retain(|mark| {
+            let before = running.insert(mark.service.clone(), mark.version.clone());
+            before.as_ref() != Some(&mark.version)
+        });
         Ok(marks)
     }
 }

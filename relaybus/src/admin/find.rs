@@ -131,10 +131,10 @@ impl Admin {
             || event.event_type == text
             || *event.correlation_id == *text
             || event.causation_id.as_deref() == Some(text);
-        if !is_named
-            && !event.payload.as_str().contains(text)
-            && !event.headers.as_json().contains(text)
-        {
+        let quoted = serde_json::Value::from(text).to_string();
+        let has_it =
+            |json: &str| json.contains(text) || json.contains(&quoted[1..quoted.len() - 1]);
+        if !is_named && !has_it(event.payload.as_str()) && !has_it(event.headers.as_json()) {
             return None;
         }
         let view = self.view_of(stored);
@@ -142,11 +142,11 @@ impl Admin {
             .payload
             .iter()
             .chain(view.headers.values())
-            .any(|shown| shown.contains(text));
+            .any(|shown| has_it(shown));
         (is_named || is_seen || view.trace_id.as_deref() == Some(text)).then_some(view)
     }
 
-    /// Reads `<handler>#<event id>`, where the event's part may be shortened to eight characters or more.
+    /// Reads `<handler>#<event id>`, where a UUID may be shortened to eight characters or more.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` when it has another form, or fits several events, which it names. The store's.
@@ -156,8 +156,11 @@ impl Admin {
     pub async fn resolve(&self, text: &str) -> Result<DeliveryId> {
         let id: DeliveryId = text.parse()?;
         let mut events = self.named(id.event_id().as_str()).await?;
+        let are_all = events.len() < ENOUGH;
+        // `invoice-12` is an id of its own, and no short form of `invoice-123`.
+        events.retain(|event| event.envelope.id == *id.event_id() || is_uuid(&event.envelope.id));
         let is_addressed = |event: &StoredEvent| event.handlers.contains(id.handler());
-        if events.len() < ENOUGH && events.iter().any(is_addressed) {
+        if are_all && events.iter().any(is_addressed) {
             events.retain(is_addressed);
         }
         match events.as_slice() {
@@ -179,4 +182,8 @@ impl Admin {
             }
         }
     }
+}
+
+fn is_uuid(id: &EventId) -> bool {
+    id.as_str().split('-').map(str::len).eq([8, 4, 4, 4, 12])
 }

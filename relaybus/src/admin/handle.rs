@@ -54,7 +54,8 @@ impl Admin {
     }
 
     /// Hides these fields of payloads and headers at any depth, beside `password`, `secret`, `token`,
-    /// `authorization` and `card`. A name also hides those that have it as a word: `accessToken`.
+    /// `authorization` and `card`. A name also hides those that have it as a word (`cardNumber`) or,
+    /// from five letters on, at the end of one (`accesstoken`).
     ///
     /// Their values are taken out of the event's errors too, and no search finds them. Ids and
     /// ordering keys are never hidden.

@@ -10,6 +10,11 @@ use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
 use crate::store::operate::{Count, Delivery, Listing, Page, Pause};
 
+/// Failing deliveries of a handler that an overview reads.
+const COMPARED: usize = 100;
+/// Those of them whose followers it counts.
+const WORST: usize = 10;
+
 /// A key whose first delivery has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -36,12 +41,28 @@ impl Admin {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Page<HeldKey>> {
-        let mut failing = self
+        let failing = self
             .across(handler, after, limit, Listing::Failing, |_| true)
             .await?;
-        self.redact(&mut failing.items).await?;
+        Ok(Page {
+            items: self.held_by(failing.items).await?,
+            next: failing.next,
+        })
+    }
+
+    /// Some held keys of a handler: those that have failed most often, which are seldom the next due.
+    pub(super) async fn worst_keys(&self, handler: &HandlerId) -> Result<Vec<HeldKey>> {
+        let listing = Listing::Failing(handler.clone());
+        let mut failing = self.store()?.page(&listing, None, COMPARED).await?.items;
+        failing.sort_by_key(|first| (Reverse(first.attempts), first.stored_at));
+        failing.truncate(WORST);
+        self.held_by(failing).await
+    }
+
+    async fn held_by(&self, mut failing: Vec<Delivery>) -> Result<Vec<HeldKey>> {
+        self.redact(&mut failing).await?;
         let mut items = Vec::new();
-        for first in failing.items {
+        for first in failing {
             if let Some(chain) = self.store()?.chain(&first).await?
                 && chain.first.id == first.id
                 && let Some(key) = first.key.clone()
@@ -54,10 +75,7 @@ impl Admin {
             }
         }
         items.sort_by_key(|held| Reverse(held.behind.number()));
-        Ok(Page {
-            items,
-            next: failing.next,
-        })
+        Ok(items)
     }
 
     /// Everything that is paused, by handler and key.

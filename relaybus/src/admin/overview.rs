@@ -15,9 +15,6 @@ use crate::error::Result;
 use crate::reports::HOUR;
 use crate::store::operate::{Count, Queue};
 
-/// Failing keys of each handler that are looked at.
-const KEYS: usize = 10;
-
 /// How a store and its workers are.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -160,7 +157,7 @@ impl Admin {
         for (handler, queue) in queues {
             let mut held_keys = Vec::new();
             if !queue.waiting.is_zero() {
-                held_keys = self.held_keys(Some(&handler), None, KEYS).await?.items;
+                held_keys = self.worst_keys(&handler).await?;
             }
             views.push(scene.view_of(queue, held_keys));
         }

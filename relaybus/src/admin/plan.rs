@@ -228,7 +228,12 @@ impl Admin {
                 ));
                 self.warn_of_standstill(plan, handler).await?;
             }
-            (_, true) => plan.notes.push("what has waited runs again".into()),
+            (_, true) => {
+                plan.notes.push("what has waited runs again".into());
+                if target.key.is_some() {
+                    self.warn_of_standstill(plan, handler).await?;
+                }
+            }
             (_, false) => plan.has_nothing_to_do("It is not paused"),
         }
         Ok(())
@@ -290,7 +295,26 @@ impl Admin {
             plan.warnings
                 .push("A session still holds some: these and their keys stay".into());
         }
+        self.warn_of_paused_keys(plan, from, to).await?;
         self.warn_of_standstill(plan, to).await
+    }
+
+    /// A pause stays with its handler, so what it has held back would run.
+    async fn warn_of_paused_keys(
+        &self,
+        plan: &mut Plan,
+        from: &HandlerId,
+        to: &HandlerId,
+    ) -> Result {
+        let pauses = self.pauses().await?;
+        let targets = || pauses.iter().map(|pause| &pause.target);
+        let lost = targets()
+            .filter(|target| target.handler == *from)
+            .filter_map(|target| target.key.as_ref())
+            .filter(|key| !targets().any(|target| target.covers(to, Some(key))));
+        let warning = |key| format!("The key {key} is paused in {from} and not in {to}");
+        plan.warnings.extend(lost.map(warning));
+        Ok(())
     }
 
     async fn plan_end(&self, plan: &mut Plan, owner: &str) -> Result {

@@ -11,6 +11,10 @@ pub const HIDDEN: &str = "[hidden]";
 
 /// Shorter values are in every sentence by chance, and marking them there would give them away.
 const SHORTEST_SECRET: usize = 3;
+/// A word of a value that is so long is a secret by itself: what follows `Bearer`.
+const LONG_WORD: usize = 12;
+/// A name that is so long ends no other word by chance, as `card` does `discard`.
+const LONG_NAME: usize = 5;
 
 /// The names of hidden fields, in lower case and without separators.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +49,10 @@ impl Redaction {
                 let text = text_of(value);
                 secrets.insert(value.trim_matches('"').to_owned());
                 secrets.insert(format!("{text:?}").trim_matches('"').to_owned());
+                let in_url = percent_encoded(&text);
+                secrets.extend([in_url.replace("%20", "+"), in_url]);
+                let words = text.split(' ').filter(|word| word.len() >= LONG_WORD);
+                secrets.extend(words.map(str::to_owned));
                 secrets.insert(text);
             });
         }
@@ -93,7 +101,7 @@ impl Redaction {
             letters.match_indices(name.as_str()).any(|(start, _)| {
                 let end = start + name.len();
                 let is_plural = letters[end..].starts_with('s') && is_edge(end + 1);
-                is_edge(start) && (is_edge(end) || is_plural)
+                (is_edge(start) || name.len() >= LONG_NAME) && (is_edge(end) || is_plural)
             })
         })
     }
@@ -112,6 +120,19 @@ fn words_of(name: &str) -> (String, Vec<usize>) {
     }
     edges.push(letters.len());
     (letters, edges)
+}
+
+/// As the errors of HTTP clients show it, in the address that they asked for.
+fn percent_encoded(text: &str) -> String {
+    let mut encoded = String::new();
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._*".contains(&byte) {
+            encoded.push(byte.into());
+        } else {
+            encoded += &format!("%{byte:02X}");
+        }
+    }
+    encoded
 }
 
 fn token_length(json: &str) -> usize {

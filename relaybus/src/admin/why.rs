@@ -19,7 +19,8 @@ pub enum Why {
     Unknown,
     /// The event was stored for other handlers.
     NotAddressed,
-    /// It was handled, unless an action took it away.
+    /// It was handled, unless an action took it away, or the retention of dead letters did, which
+    /// leaves no record.
     Done {
         /// Those of the last hundred actions that may have.
         actions: Vec<ActionRecord>,

@@ -23,8 +23,8 @@ impl ErrorId {
     #[must_use]
     pub fn of(handler: &HandlerId, error: &str) -> Self {
         let (name, pattern) = match ErrorInfo::from_json(error) {
-            Some(error) => (error.name, pattern_of(&error.message)),
-            None => (String::new(), pattern_of(error)),
+            Some(error) => (error.name, constant_of(&error.message)),
+            None => (String::new(), constant_of(error)),
         };
         let hash = fnv1a(&format!("{handler}#{name}#{pattern}"));
         Self((hash ^ (hash >> 32)) as i32)
@@ -55,16 +55,40 @@ impl FromStr for ErrorId {
 
 serde_as_text!(ErrorId);
 
+/// What is the same in all messages of a kind. Neither the sort of a part that varies counts nor its
+/// punctuation: an id may be all digits by chance, and a list has any length.
+fn constant_of(message: &str) -> String {
+    let mut pattern = whole_pattern(message);
+    for kind in ["<number>", "<id>", "<text>", "<url>", "<address>"] {
+        pattern = pattern.replace(kind, "\n");
+    }
+    let parts = pattern
+        .lines()
+        .map(|part| part.trim_matches(|c: char| !c.is_alphanumeric()));
+    let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
+    parts.join(" ").chars().take(PATTERN_LENGTH).collect()
+}
+
 /// The first line of a message, with each part that varies replaced by its kind: `<number>`, `<id>`,
 /// `<text>`, `<url>` or `<address>`.
 pub(crate) fn pattern_of(message: &str) -> String {
+    whole_pattern(message)
+        .chars()
+        .take(PATTERN_LENGTH)
+        .collect()
+}
+
+fn whole_pattern(message: &str) -> String {
     let mut rest = message.trim_start().lines().next().unwrap_or_default();
     let mut pattern = String::new();
     let mut word_before = "";
     while let Some(first) = rest.chars().next() {
         let (length, shown) = if let Some(length) = quoted(rest, &pattern) {
+            word_before = rest[..length].trim_matches('"');
             (length, "<text>")
-        } else if first.is_alphanumeric() {
+        } else if let Some(length) = path(rest, &pattern) {
+            (length, "<address>")
+        } else if is_of_a_word(first) {
             let word = word_at(rest);
             let kind = kind_of(word).filter(|_| !is_status(word_before, word, &rest[word.len()..]));
             word_before = word;
@@ -78,20 +102,24 @@ pub(crate) fn pattern_of(message: &str) -> String {
         pattern.push_str(shown);
         rest = &rest[length..];
     }
-    pattern.chars().take(PATTERN_LENGTH).collect()
+    pattern
 }
 
 /// The length of the quotation that `text` begins with. Backticks are around names, which tell kinds
 /// apart, and an apostrophe follows a letter.
 fn quoted(text: &str, before: &str) -> Option<usize> {
-    let quote = text.chars().next().filter(|c| matches!(c, '"' | '\''))?;
-    if before.ends_with(char::is_alphanumeric) {
-        return None;
-    }
+    let quote = match text.chars().next()? {
+        '"' => '"',
+        '\'' if !before.ends_with(is_of_a_word) => '\'',
+        '“' => '”',
+        '»' => '«',
+        '«' => '»',
+        _ => return None,
+    };
     let mut characters = text.char_indices().skip(1);
     while let Some((place, character)) = characters.next() {
         if character == quote {
-            return Some(place + 1);
+            return Some(place + quote.len_utf8());
         }
         if character == '\\' {
             characters.next();
@@ -101,14 +129,31 @@ fn quoted(text: &str, before: &str) -> Option<usize> {
     Some(text.len())
 }
 
+/// The length of the absolute path that `text` begins with.
+fn path(text: &str, before: &str) -> Option<usize> {
+    if !text.starts_with('/') || !before.ends_with([' ', '`']) {
+        return None;
+    }
+    let path = text.split([' ', '`', ')', ':', ',']).next()?;
+    (path.len() > 1).then_some(path.len())
+}
+
+/// Scripts of East Asia have no spaces: a number in them would make an id of the whole sentence.
+fn is_of_a_word(character: char) -> bool {
+    character.is_alphanumeric() && character < '\u{2e80}'
+}
+
 fn word_at(text: &str) -> &str {
     let until = |ends: fn(char) -> bool| &text[..text.find(ends).unwrap_or(text.len())];
-    let word = until(|c| !c.is_alphanumeric() && !"-_.:@+".contains(c));
+    let word = until(|c| !is_of_a_word(c) && !"-_.:@+".contains(c));
     if word.ends_with(':') && text[word.len()..].starts_with("//") {
         return until(|c| c.is_whitespace() || ")\"'`>".contains(c))
             .trim_end_matches([':', ',', '.']);
     }
-    word.trim_end_matches(|c: char| !c.is_alphanumeric())
+    match word.split_once(':') {
+        Some((label, _)) if tells_a_status(label) => label,
+        _ => word.trim_end_matches(|c: char| !c.is_alphanumeric()),
+    }
 }
 
 fn kind_of(word: &str) -> Option<&'static str> {
@@ -127,7 +172,7 @@ fn kind_of(word: &str) -> Option<&'static str> {
         || word.parse::<std::net::IpAddr>().is_ok()
     {
         Some("<address>")
-    } else if is_hexadecimal && word.len() >= 16 {
+    } else if is_hexadecimal && word.len() >= 16 || is_prefixed_id(word) {
         Some("<id>")
     } else if !word.contains(|c: char| c.is_ascii_digit()) || is_name(word) {
         None
@@ -136,6 +181,15 @@ fn kind_of(word: &str) -> Option<&'static str> {
     } else {
         Some("<id>")
     }
+}
+
+/// Random letters behind a prefix, which need not have a digit among them: `cus_QzXkLmPwRtYbVc`.
+fn is_prefixed_id(word: &str) -> bool {
+    word.rsplit_once('_').is_some_and(|(prefix, rest)| {
+        prefix.starts_with(char::is_lowercase)
+            && rest.len() >= 12
+            && rest.contains(char::is_uppercase)
+    })
 }
 
 /// Words with digits that do not vary: `order.placed.v1`, `u64`.
@@ -149,6 +203,17 @@ fn is_name(word: &str) -> bool {
 
 /// Whether a number is a status of HTTP: 503 and 404 want different remedies.
 fn is_status(before: &str, word: &str, behind: &str) -> bool {
+    let mut phrase = behind.strip_prefix(' ').unwrap_or_default().chars();
+    let initial = phrase.next().filter(|c| c.is_alphabetic());
+    let has_phrase =
+        initial.is_some_and(char::is_uppercase) && phrase.next().is_some_and(char::is_lowercase);
+    // `failed with 503`, and not `with 503 items`.
+    let ends_a_clause = before == "with" && initial.is_none();
+    matches!(word.parse::<u16>(), Ok(400..600))
+        && (has_phrase || ends_a_clause || tells_a_status(before))
+}
+
+fn tells_a_status(word: &str) -> bool {
     const TELLING: [&str; 7] = [
         "answered",
         "returned",
@@ -158,12 +223,6 @@ fn is_status(before: &str, word: &str, behind: &str) -> bool {
         "http",
         "error",
     ];
-    let mut phrase = behind.strip_prefix(' ').unwrap_or_default().chars();
-    let has_phrase = phrase.next().is_some_and(char::is_uppercase)
-        && phrase.next().is_some_and(char::is_lowercase);
-    matches!(word.parse::<u16>(), Ok(400..600))
-        && (has_phrase
-            || TELLING
-                .iter()
-                .any(|telling| before.eq_ignore_ascii_case(telling)))
+    let word = word.to_ascii_lowercase();
+    TELLING.iter().any(|telling| word.ends_with(telling))
 }

@@ -1,0 +1,201 @@
+//! Pauses, hand-overs and purges, what is refused, and the commands of actions.
+
+use relaybus::DispatcherOptions;
+use relaybus::admin::{Action, Count, Why};
+use relaybus::event::EventType;
+use relaybus::registry::Order;
+
+use super::shop::{Shop, dead_of, hand_over, id, maria, says, started, target};
+use crate::kit::{ms, pass, secs};
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_stops_a_run_in_its_middle() {
+    for (order, text, slots) in [
+        (Order::Strict, None, 1),
+        (Order::Strict, Some("k"), 8),
+        (Order::Replay, None, 8),
+        (Order::Replay, Some("k"), 1),
+    ] {
+        let shop = Shop::new();
+        shop.publish_many("h#k:", 12, "takes 3").await;
+        let bus = shop
+            .bus()
+            .dispatcher(DispatcherOptions::default().concurrency(slots));
+        let _worker = started(bus.handler(shop.handler("h").order(order))).await;
+        shop.handled.until(1).await;
+        pass(ms(500)).await;
+        shop.act(Action::Pause(target("h", text))).await;
+        shop.publish("h#z:other", "").await;
+        pass(secs(60)).await;
+        let ran = &["k:0000", "k:0001", "z:other"][..2 + usize::from(text.is_some())];
+        let mut handled = shop.handled.all();
+        handled.sort();
+        assert_eq!(handled, ran, "{order:?} in {slots} slots");
+        let next = shop.explain("h#k:0002").await;
+        assert!(matches!(next.why, Why::Paused(_)), "{:?}", next.why);
+        assert_eq!(next.delivery.unwrap().attempts, 0);
+        shop.act(Action::Resume(target("h", text))).await;
+        pass(secs(60)).await;
+        assert_eq!(shop.handled.count(), 13);
+        assert!(
+            shop.handled
+                .all()
+                .iter()
+                .filter(|id| id.starts_with('k'))
+                .is_sorted()
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plan_that_had_nothing_to_do_does_nothing_later() {
+    let shop = Shop::new();
+    let plan = shop
+        .plan(Action::GiveUp {
+            delivery: id("h#k:0000"),
+        })
+        .await;
+    assert_eq!(plan.count, Some(Count::Exact(0)));
+    shop.publish_many("h#k:", 2, "").await;
+    assert_eq!(shop.confirm(&plan).await.outcome, "Nothing changed");
+    assert!(shop.dead().await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_worker_did_since_the_plan_stands() {
+    let shop = Shop::new();
+    shop.publish("h#e", "takes 5").await;
+    let plan = shop
+        .plan(Action::GiveUp {
+            delivery: id("h#e"),
+        })
+        .await;
+    let _worker = shop.worker("h").await;
+    assert_eq!(shop.confirm(&plan).await.outcome, "Nothing changed");
+    shop.handled.until(1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hand_over_goes_in_order_and_can_be_taken_back() {
+    let shop = Shop::new();
+    shop.publish_many("old#k:", 600, "").await;
+    let plan = shop.plan(hand_over("old", "typo")).await;
+    assert_eq!(plan.summary, "600 deliveries of old, to typo");
+    says(&plan.warnings, "No worker runs typo");
+    assert_eq!(shop.confirm(&plan).await.outcome, "600 handed over");
+    assert_eq!(shop.act(hand_over("typo", "old")).await.count, 600);
+    shop.drain("old").await;
+    assert!(shop.handled.count() == 600 && shop.handled.all().is_sorted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hand_over_warns_of_what_is_lost() {
+    let shop = Shop::new();
+    shop.publish("old#both", "").await;
+    shop.publish("new#both", "").await;
+    shop.publish_with("old#k:odd", "{}", |event| {
+        event.envelope.event_type = EventType::from_static("odd.v1")
+    })
+    .await;
+    shop.act(Action::Pause(target("old", Some("k")))).await;
+    let _worker = shop.worker("new").await;
+    let warnings = shop.plan(hand_over("old", "new")).await.warnings;
+    says(&warnings, "new has had 1 of the first 2 already");
+    says(&warnings, "new does not take odd.v1");
+    says(&warnings, "The key k is paused in old and not in new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resume_tells_when_another_pause_remains() {
+    let shop = Shop::new();
+    for text in [None, Some("k")] {
+        shop.act(Action::Pause(target("h", text))).await;
+    }
+    says(
+        &shop.plan(Action::Pause(target("h", None))).await.warnings,
+        "paused already",
+    );
+    says(
+        &shop
+            .plan(Action::Resume(target("h", Some("j"))))
+            .await
+            .warnings,
+        "not paused",
+    );
+    says(
+        &shop
+            .plan(Action::Resume(target("h", Some("k"))))
+            .await
+            .warnings,
+        "h is paused",
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_does_harm_is_refused_when_planned_and_when_done() {
+    let shop = Shop::new();
+    shop.publish("h#e", "fails no").await;
+    let old = shop.plan(hand_over("h", "i")).await;
+    let _worker = shop.worker("h").await;
+    let endless = Action::requeue(dead_of("h")).spread(std::time::Duration::MAX);
+    for action in [
+        hand_over("h", "i"),
+        hand_over("i", "i"),
+        endless,
+        Action::Purge {
+            completed: None,
+            dead: None,
+        },
+    ] {
+        let refused = shop.admin.plan(action.clone()).await.unwrap_err();
+        assert_eq!(refused.code(), "RELAYBUS_CONFIGURATION");
+        let mut forged = old.clone();
+        forged.action = action;
+        shop.admin.act(forged, &maria(), "").await.unwrap_err();
+    }
+    assert_eq!(shop.admin.actions(None, 5).await.unwrap(), []);
+    shop.act(Action::Pause(target("h", None))).await;
+    let mut renamed = old.clone();
+    renamed.id = "'".repeat(32);
+    shop.admin.act(renamed, &maria(), "").await.unwrap_err();
+    assert_eq!(shop.confirm(&old).await.count, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_purge_goes_by_the_time_of_its_plan() {
+    let shop = Shop::new();
+    shop.publish_many("h#old", 600, "").await;
+    shop.publish("h#dead", "dies no").await;
+    shop.drain("h").await;
+    pass(secs(100)).await;
+    shop.publish("h#young", "").await;
+    shop.drain("h").await;
+    let plan = shop
+        .plan(Action::Purge {
+            completed: Some(secs(50)),
+            dead: Some(std::time::Duration::MAX),
+        })
+        .await;
+    pass(secs(100)).await;
+    assert_eq!(shop.confirm(&plan).await.outcome, "600 purged");
+    assert_eq!(shop.dead().await, ["dead"]);
+}
+
+#[test]
+fn commands_are_safe_to_paste() {
+    let of_key = |text| Action::Pause(target("h", Some(text))).command();
+    assert_eq!(of_key("--yes"), "relaybus pause h --key=--yes");
+    assert_eq!(
+        of_key("it's $(x)"),
+        r"relaybus pause h --key 'it'\''s $(x)'"
+    );
+    assert_eq!(
+        of_key("a\n'\u{202e}"),
+        r"relaybus pause h --key $'a\012\047\342\200\256'"
+    );
+    let requeue = Action::requeue(dead_of("h")).first(10).spread(secs(90));
+    assert_eq!(
+        requeue.command(),
+        "relaybus dead requeue h --first 10 --spread 1m30s"
+    );
+}

@@ -1,0 +1,49 @@
+//! Which messages are one kind of error: those of a paragraph of `error_ids.txt`, and no others.
+
+use std::collections::HashMap;
+
+use relaybus::admin::ErrorId;
+
+use super::shop::handler;
+
+fn kind(of: &str, name: &str, message: &str) -> ErrorId {
+    ErrorId::of(
+        &handler(of),
+        &serde_json::json!({ "name": name, "message": message }).to_string(),
+    )
+}
+
+#[test]
+fn messages_fall_together_by_their_cause() {
+    let (mut firsts, mut wrong) = (HashMap::new(), Vec::new());
+    for group in include_str!("error_ids.txt").split("\n\n") {
+        let first = group.lines().next().unwrap();
+        let id = kind("h", "Error", first);
+        let apart = group.lines().filter(|line| kind("h", "Error", line) != id);
+        wrong.extend(apart.map(|line| format!("apart: {first} | {line}")));
+        wrong.extend(
+            firsts
+                .insert(id, first)
+                .map(|other| format!("together: {first} | {other}")),
+        );
+        assert_eq!(id.to_string().parse::<ErrorId>().unwrap(), id);
+    }
+    assert!(wrong.is_empty() && firsts.len() > 50, "{wrong:#?}");
+}
+
+#[test]
+fn handler_and_name_count_and_further_lines_do_not() {
+    let id = kind("h", "Error", "no");
+    assert_ne!(kind("i", "Error", "no"), id);
+    assert_ne!(kind("h", "TimeoutError", "no"), id);
+    assert_eq!(kind("h", "Error", "no\nstack backtrace:"), id);
+}
+
+#[test]
+fn a_message_may_be_cut_anywhere() {
+    let text = "é'ü' “ä\\“ /ö/µ status:5µs a://😀 订1单 x_Ü \"\\é";
+    for (place, _) in text.char_indices() {
+        let (front, back) = text.split_at(place);
+        assert_ne!(kind("h", "Error", front), kind("i", "Error", back));
+    }
+}

@@ -1,0 +1,190 @@
+//! Every reason why a delivery is where it is, and that its remedy helps.
+
+use relaybus::admin::{Action, Count, Why};
+use relaybus::clock::Clock;
+
+use super::shop::{Shop, dead_of, id, key, says, started, target};
+use crate::kit::{Fault, Probe, builder, crash_with_everything, pass, secs};
+
+/// Expects the sentence, and carries out the first remedy.
+async fn remedy(shop: &Shop, delivery: &str, words: &str) {
+    let mut found = shop.explain(delivery).await;
+    says(&found.sentence, words);
+    assert_eq!(shop.act(found.remedies.remove(0)).await.count, 1);
+    pass(secs(3)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn remedies_lead_a_delivery_to_its_end() {
+    let shop = Shop::new();
+    assert_eq!(shop.explain("search.reindex#e").await.why, Why::Unknown);
+    shop.publish("other#e", "fails index is locked").await;
+    let _worker = shop.worker("search.index").await;
+    shop.act(Action::Pause(target("search.index", None))).await;
+    assert_eq!(
+        shop.explain("other#e").await.why,
+        Why::NoWorker { similar: None }
+    );
+    remedy(&shop, "search.reindex#e", "stored for other handlers").await;
+    remedy(&shop, "search.reindex#e", "may be called search.index now").await;
+    says(
+        &shop.explain("search.reindex#e").await.sentence,
+        "by action 3",
+    );
+    remedy(
+        &shop,
+        "search.index#e",
+        "paused by maria at 00:00:01: on call",
+    )
+    .await;
+    remedy(&shop, "search.index#e", "failed 1 of 5 times").await;
+    let mut found = shop.explain("search.index#e").await;
+    assert_eq!(found.delivery.unwrap().failures.len(), 2);
+    assert_eq!(found.others[0].id, id("other#e"));
+    shop.act(found.remedies.remove(1)).await;
+    says(
+        &shop.admin.errors(None, 0..1).await.unwrap().kinds[0].pattern,
+        "index is locked",
+    );
+    shop.mend();
+    remedy(
+        &shop,
+        "search.index#e",
+        "gave up at 00:00:13 after 2 attempts",
+    )
+    .await;
+    assert_eq!(
+        shop.explain("search.index#e").await.why,
+        Why::Done {
+            actions: Vec::new()
+        }
+    );
+    assert_eq!(shop.handled.all(), ["e"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_has_the_reason_and_the_remedies_of_the_first() {
+    let shop = Shop::new();
+    shop.publish("h#k:first", "fails locked").await;
+    shop.publish_many("h#k:", 4, "").await;
+    let _worker = shop.worker("h").await;
+    let (of_first, mut found) = (
+        shop.explain("h#k:first").await,
+        shop.explain("h#k:0001").await,
+    );
+    let (first, because) = (Box::new(of_first.delivery.unwrap()), Box::new(of_first.why));
+    assert_eq!(
+        found.why,
+        Why::Behind {
+            first,
+            because,
+            ahead: Count::Exact(2),
+            behind: Count::Exact(2)
+        }
+    );
+    assert_eq!(found.remedies, of_first.remedies);
+    let plan = shop.plan(found.remedies.remove(1)).await;
+    says(
+        &plan.warnings,
+        "4 later events of its key will run without it",
+    );
+    shop.confirm(&plan).await;
+    shop.handled.until(4).await;
+    assert_eq!(shop.dead().await, ["k:first"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_handler_is_busy_until_its_session_is_ended() {
+    let shop = Shop::new();
+    shop.publish_many("h#e", 5, "takes 900").await;
+    let _worker = started(shop.bus().handler(shop.handler("h").concurrency(2))).await;
+    pass(secs(70)).await;
+    assert_eq!(
+        shop.explain("h#e0004").await.why,
+        Why::Busy {
+            slots: 2,
+            ahead: Count::Exact(2)
+        }
+    );
+    let mut found = shop.explain("h#e0000").await;
+    says(
+        &shop.plan(found.remedies.remove(0)).await.warnings,
+        "Its lease stands",
+    );
+    shop.mend();
+    remedy(&shop, "h#e0000", "since 00:00:00").await;
+    pass(secs(60)).await;
+    assert_eq!(shop.handled.count(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_has_died_is_noticed_with_its_lease() {
+    let shop = Shop::new();
+    shop.publish("h#held", "").await;
+    crash_with_everything(&shop.store, shop.clock.now(), "h").await;
+    shop.publish("h#due", "").await;
+    shop.publish_with("h#later", "{}", |event| {
+        event.due_at = event.due_at.after(secs(90))
+    })
+    .await;
+    assert_eq!(
+        shop.explain("h#due").await.why,
+        Why::Next { is_late: false }
+    );
+    says(
+        &shop.explain("h#held").await.sentence,
+        "Attempt 1 runs on doomed, leased until 00:00:30",
+    );
+    says(
+        &shop.explain("h#later").await.sentence,
+        "due at 00:01:30, in 1 min 30 s",
+    );
+    pass(secs(30)).await;
+    assert_eq!(
+        shop.explain("h#due").await.why,
+        Why::NoWorker { similar: None }
+    );
+    remedy(&shop, "h#held", "doomed is gone").await;
+    assert_eq!(shop.explain("h#held").await.delivery.unwrap().attempts, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_free_worker_does_not_take_is_late() {
+    let shop = Shop::new();
+    let probe = Probe::new(shop.store.clone());
+    let bus = builder(probe.clone())
+        .handler(shop.handler("h"))
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    pass(secs(1)).await;
+    probe.always("turn", Fault::Hang);
+    shop.publish("h#e", "").await;
+    assert_eq!(shop.explain("h#e").await.why, Why::Next { is_late: false });
+    pass(secs(5)).await;
+    assert_eq!(shop.explain("h#e").await.why, Why::Next { is_late: true });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_discard_is_named_only_where_it_may_have_hit() {
+    let shop = Shop::new();
+    shop.publish("h#k:dead", "dies no").await;
+    shop.publish("h#j:done", "").await;
+    shop.drain("h").await;
+    let mut selection = dead_of("h");
+    selection.key = Some(key("k"));
+    let plan = shop.plan(Action::Discard { selection }).await;
+    pass(secs(1)).await;
+    shop.publish("h#k:younger", "").await;
+    shop.drain("h").await;
+    let actions = vec![shop.confirm(&plan).await];
+    assert_eq!(shop.explain("h#k:dead").await.why, Why::Done { actions });
+    for done in ["h#j:done", "h#k:younger"] {
+        assert_eq!(
+            shop.explain(done).await.why,
+            Why::Done {
+                actions: Vec::new()
+            }
+        );
+    }
+}

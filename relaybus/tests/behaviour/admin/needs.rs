@@ -1,0 +1,159 @@
+//! What wants a person, and what does not.
+
+use relaybus::admin::{Action, Count, NeedKind};
+use relaybus::clock::Timestamp;
+
+use super::shop::{Shop, id, says, started, target};
+use crate::kit::{pass, secs};
+
+async fn kinds(shop: &Shop) -> Vec<NeedKind> {
+    shop.needs().await.iter().map(|need| need.kind).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn delays_and_a_few_retries_need_nobody() {
+    let shop = Shop::new();
+    assert_eq!(shop.needs().await, []);
+    let _worker = shop.worker("h").await;
+    shop.publish_many("h#fine", 20, "").await;
+    shop.publish_many("h#retry", 12, "fails no").await;
+    shop.publish("h#k:alone", "fails no").await;
+    shop.publish_with("h#later", "{}", |event| event.due_at = Timestamp::MAX)
+        .await;
+    for _ in 0..20 {
+        pass(secs(20)).await;
+        assert_eq!(shop.needs().await, []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn needs_come_worst_first_and_their_remedies_end_them() {
+    let shop = Shop::new();
+    shop.act(Action::Pause(target("daily", None))).await;
+    let names = ["billing", "crm", "daily", "search.index"];
+    let _worker = started(
+        names
+            .iter()
+            .fold(shop.bus().version("2.14.0"), |bus, name| {
+                bus.handler(shop.handler(name))
+            }),
+    )
+    .await;
+    pass(secs(120)).await;
+    shop.publish_many("billing#b", 3, "dies tax service answered 503")
+        .await;
+    shop.publish_many("crm#k:", 4, "fails locked").await;
+    shop.publish_many("search.reindex#s", 2, "").await;
+    shop.publish("daily#d", "").await;
+    pass(secs(430)).await;
+    let overview = shop.admin.overview().await.unwrap();
+    let totals = &overview.totals;
+    assert_eq!(
+        [totals.waiting, totals.later, totals.dead],
+        [6, 1, 3].map(Count::Exact)
+    );
+    let states: Vec<_> = overview
+        .handlers
+        .iter()
+        .map(|one| one.state.as_str())
+        .collect();
+    assert_eq!(
+        states,
+        ["key held", "no worker", "paused", "running", "running"]
+    );
+    let right = [
+        (
+            "relaybus dead billing",
+            "answered 503”. It began 2 min after 2.14.0 started. None for 7 min",
+        ),
+        (
+            "relaybus hand-over search.reindex search.index",
+            "2 deliveries wait, the oldest 7 min",
+        ),
+        (
+            "relaybus explain crm#k:0000",
+            "3 events wait behind one that failed 1 of 5 times",
+        ),
+        (
+            "relaybus resume daily",
+            "By maria at 00:00:00: “on call”. 1 delivery waits",
+        ),
+    ];
+    assert_eq!(overview.needs.len(), right.len(), "{:?}", overview.needs);
+    shop.mend();
+    for (need, (command, detail)) in overview.needs.into_iter().zip(right) {
+        assert_eq!(need.command, command);
+        says(&need.detail, detail);
+        shop.act(need.remedy.unwrap()).await;
+    }
+    shop.handled.until(10).await;
+    assert_eq!(shop.needs().await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_is_failing_while_most_attempts_fail() {
+    let shop = Shop::new();
+    let _worker = shop.worker("h").await;
+    shop.publish_many("h#e", 12, "fails down").await;
+    pass(secs(15)).await;
+    assert_eq!(kinds(&shop).await, [NeedKind::Failing]);
+    assert_eq!(
+        shop.needs().await[0].remedy,
+        Some(Action::Pause(target("h", None)))
+    );
+    shop.publish_many("h#fine", 12, "").await;
+    pass(secs(15)).await;
+    assert_eq!(kinds(&shop).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_attempt_that_hangs_and_its_backlog_are_told_after_five_minutes() {
+    let shop = Shop::new();
+    shop.publish_many("h#e", 3, "takes 400").await;
+    let _worker = started(shop.bus().handler(shop.handler("h").concurrency(1))).await;
+    pass(secs(290)).await;
+    assert_eq!(kinds(&shop).await, []);
+    pass(secs(20)).await;
+    assert_eq!(kinds(&shop).await, [NeedKind::Overdue, NeedKind::Behind]);
+    assert_eq!(shop.needs().await[0].delivery, Some(id("h#e0000")));
+    shop.mend();
+    pass(secs(110)).await;
+    assert_eq!(kinds(&shop).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_held_key_is_found_among_failures_that_hold_nobody_up() {
+    let shop = Shop::new();
+    for n in 0..40 {
+        shop.publish(&format!("h#k{n}:0"), "fails no").await;
+    }
+    shop.drain("h").await;
+    // The key that has failed most often is not among the next due.
+    let last = shop.list(|_| {}).await.remove(0);
+    while shop.list(|_| {}).await[..10].contains(&last) {
+        shop.act(Action::RunNow {
+            delivery: id(&format!("h#{last}")),
+        })
+        .await;
+        shop.drain("h").await;
+    }
+    pass(secs(5)).await;
+    shop.publish(&format!("h#{last}1"), "").await;
+    let _worker = shop.worker("h").await;
+    pass(secs(310)).await;
+    assert_eq!(kinds(&shop).await, [NeedKind::HeldUp]);
+    assert_eq!(
+        shop.needs().await[0].delivery,
+        Some(id(&format!("h#{last}")))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_had_the_event_too_is_no_successor() {
+    let shop = Shop::new();
+    shop.publish("mail.confirm#e", "").await;
+    shop.publish("mail.confirmed#e", "").await;
+    let _worker = shop.worker("mail.confirmed").await;
+    assert_eq!(kinds(&shop).await, [NeedKind::NoWorker]);
+    assert_eq!(shop.needs().await[0].remedy, None);
+}

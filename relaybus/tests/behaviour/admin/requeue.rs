@@ -1,0 +1,223 @@
+//! Actions on many dead letters: what they select, their pace and order, and doing them twice or in parts.
+
+use relaybus::MemoryStore;
+use relaybus::admin::{Action, Actor, Admin, Count, DeadLetters, NeedKind};
+use relaybus::clock::Timestamp;
+use relaybus::event::EventType;
+use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
+use relaybus::store::EventStore;
+
+use super::shop::{Shop, dead_of, id, key, maria, says};
+use crate::kit::{ms, pass, secs, start_time};
+
+/// Takes a second to tell that it has no clock: so there is one before each step of an action.
+struct Slow(MemoryStore);
+
+impl EventStore for Slow {
+    type Family = Memory;
+    type Transaction = MemoryTransaction;
+    type Session = MemorySession;
+
+    async fn server_time(&self) -> relaybus::Result<Option<Timestamp>> {
+        pass(secs(1)).await;
+        Ok(None)
+    }
+
+    relaybus::store::forward_store!(0, except server_time);
+}
+
+fn slow(shop: &Shop) -> Admin {
+    Admin::over(Slow(shop.store.clone())).clock(shop.clock)
+}
+
+async fn due_at(shop: &Shop, delivery: &str) -> Timestamp {
+    shop.explain(delivery).await.delivery.unwrap().due_at
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_selection_has_only_what_was_dead_when_it_was_planned() {
+    let shop = Shop::new();
+    shop.publish_many("h#d", 3, "dies no").await;
+    shop.drain("h").await;
+    let selection = dead_of("h").until(Timestamp::MAX);
+    let plan = shop.plan(Action::Discard { selection }).await;
+    assert_eq!(plan.count, Some(Count::Exact(3)));
+    assert_eq!(shop.admin.actions(None, 5).await.unwrap(), []);
+    pass(secs(1)).await;
+    shop.act(Action::requeue(DeadLetters::one(&id("h#d0000"))))
+        .await;
+    shop.publish("h#unseen", "dies no").await;
+    shop.drain("h").await;
+    assert_eq!(shop.confirm(&plan).await.outcome, "2 discarded");
+    assert_eq!(shop.dead().await, ["d0000", "unseen"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_part_of_a_selection_narrows_it() {
+    let shop = Shop::new();
+    shop.publish_many("h#crowd", 600, "dies crowd").await;
+    shop.drain("h").await;
+    pass(secs(5)).await;
+    shop.publish_many("h#k:", 2, "dies rare").await;
+    shop.publish("h#j:0", "dies rare").await;
+    shop.publish_with("h#odd", "{}", |event| {
+        event.envelope.event_type = EventType::from_static("odd.v1")
+    })
+    .await;
+    shop.drain("h").await;
+    let rare = shop
+        .explain("h#j:0")
+        .await
+        .delivery
+        .unwrap()
+        .error_id
+        .unwrap();
+    let [mut of_key, mut of_type, mut young] = ["h"; 3].map(dead_of);
+    of_key.key = Some(key("k"));
+    of_type.event_type = Some(EventType::from_static("odd.v1"));
+    young.since = Some(start_time().after(secs(5)));
+    let other_kind = DeadLetters::one(&id("h#odd")).error(rare);
+    for (selection, count) in [
+        (of_key, 2),
+        (of_type, 1),
+        (young, 4),
+        (dead_of("h").error(rare), 3),
+        (other_kind, 0),
+        (dead_of("i"), 0),
+    ] {
+        let plan = shop.plan(Action::requeue(selection)).await;
+        assert_eq!(plan.count, Some(Count::Exact(count)), "{plan:?}");
+        assert_eq!(shop.confirm(&plan).await.count, count, "{plan:?}");
+        shop.drain("h").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_are_tried_once_however_often_the_plan_is_sent() {
+    let shop = Shop::new();
+    shop.publish_many("h#k:", 30, "dies no").await;
+    shop.drain("h").await;
+    let plan = shop.plan(Action::requeue(dead_of("h")).first(10)).await;
+    assert_eq!(plan.summary, "The first 10 of 30 dead letters of h");
+    says(&plan.warnings, "No worker runs h");
+    let done = shop.confirm(&plan).await;
+    assert_eq!(shop.confirm(&plan).await, done);
+    assert_eq!(shop.dead().await[0], "k:0010");
+    assert_eq!(shop.admin.trial(&done).await.unwrap().waiting, 10);
+    shop.drain("h").await;
+    assert_eq!(shop.admin.trial(&done).await.unwrap().dead, 10);
+    assert_eq!(
+        shop.act(Action::requeue(dead_of("h")).first(0))
+            .await
+            .outcome,
+        "Nothing changed"
+    );
+    shop.mend();
+    assert_eq!(
+        shop.act(Action::requeue(dead_of("h")).first(u64::MAX))
+            .await
+            .count,
+        30
+    );
+    shop.drain("h").await;
+    assert_eq!(shop.admin.trial(&done).await.unwrap().handled, 10);
+    assert!(shop.handled.all().is_sorted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spread_keeps_its_pace_and_the_order_of_a_key() {
+    let shop = Shop::new();
+    shop.publish_many("h#k:", 600, "dies no").await;
+    shop.drain("h").await;
+    shop.mend();
+    let _worker = shop.worker("h").await;
+    let plan = shop
+        .plan(Action::requeue(dead_of("h")).spread(secs(60)))
+        .await;
+    says(&plan.notes, "10 a second for 1 min");
+    says(
+        &shop.confirm(&plan).await.outcome,
+        "600 requeued, the last is due at 00:01:0",
+    );
+    shop.publish("h#k:newer", "").await;
+    pass(secs(30)).await;
+    assert!(
+        (280..=301).contains(&shop.handled.count()),
+        "{}",
+        shop.handled.count()
+    );
+    shop.handled.until(601).await;
+    assert!(shop.handled.all().is_sorted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_action_is_continued_by_anybody_at_its_pace() {
+    let shop = Shop::new();
+    shop.publish_many("h#d", 1_100, "dies no").await;
+    shop.drain("h").await;
+    let plan = shop
+        .plan(Action::requeue(dead_of("h")).spread(secs(110)))
+        .await;
+    let (admin, actor) = (slow(&shop), maria());
+    tokio::select! {
+        done = admin.act(plan, &actor, "back") => panic!("{done:?}"),
+        () = pass(ms(2_500)) => {}
+    }
+    let interrupted = async || {
+        shop.needs()
+            .await
+            .into_iter()
+            .find(|need| need.kind == NeedKind::Interrupted)
+    };
+    assert_eq!(interrupted().await, None, "it may still be at work");
+    pass(secs(600)).await;
+    let need = interrupted().await.unwrap();
+    assert_eq!(
+        (&*need.detail, &*need.command),
+        ("500 requeued so far.", "relaybus actions continue 1")
+    );
+    // These die again, behind the end of the selection.
+    shop.drain("h").await;
+
+    let done = shop
+        .admin
+        .continue_action(1, &Actor::new("jonas"))
+        .await
+        .unwrap();
+    assert_eq!((done.count, done.is_finished), (1_100, true));
+    says(
+        &done,
+        r#""actor":"maria","continuedBy":"jonas","reason":"back""#,
+    );
+    assert_eq!(due_at(&shop, "h#d0500").await, done.updated_at);
+    assert_eq!(
+        due_at(&shop, "h#d1099").await,
+        done.updated_at.after(ms(59_900))
+    );
+    assert_eq!(shop.admin.continue_action(1, &actor).await.unwrap(), done);
+    assert_eq!(interrupted().await, None);
+    for number in [0, 2, u64::MAX] {
+        shop.admin
+            .continue_action(number, &actor)
+            .await
+            .unwrap_err();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_who_carry_out_one_plan_at_once_do_it_once() {
+    let shop = Shop::new();
+    shop.publish_many("h#d", 1_105, "dies no").await;
+    shop.drain("h").await;
+    let plan = shop.plan(Action::requeue(dead_of("h")).first(1_100)).await;
+    let act = async |name| {
+        slow(&shop)
+            .act(plan.clone(), &Actor::new(name), "")
+            .await
+            .unwrap()
+    };
+    let (one, other) = tokio::join!(act("maria"), act("jonas"));
+    assert_eq!((one.count, &one), (1_100, &other));
+    assert_eq!(shop.admin.actions(None, 5).await.unwrap(), [one]);
+    assert_eq!(shop.dead().await.len(), 5);
+}
