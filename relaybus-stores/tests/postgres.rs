@@ -29,6 +29,8 @@ mod contract;
 mod crashes;
 #[path = "postgres/culprits.rs"]
 mod culprits;
+#[path = "postgres/desk.rs"]
+mod desk;
 #[path = "postgres/endings.rs"]
 mod endings;
 #[path = "postgres/handles.rs"]
@@ -45,6 +47,8 @@ mod many_keys;
 mod merged;
 #[path = "postgres/numbers.rs"]
 mod numbers;
+#[path = "postgres/operators.rs"]
+mod operators;
 #[path = "postgres/passed.rs"]
 mod passed;
 #[path = "postgres/plans.rs"]
@@ -55,6 +59,8 @@ mod protocol;
 mod proxy;
 #[path = "postgres/publishing.rs"]
 mod publishing;
+#[path = "postgres/questions.rs"]
+mod questions;
 #[path = "postgres/retention.rs"]
 mod retention;
 #[path = "postgres/scale.rs"]

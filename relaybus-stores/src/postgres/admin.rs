@@ -153,33 +153,23 @@ impl Inner {
         }
         let mut unfinished = HashSet::new();
         if requeued.len() < wanted.len() {
-            for row in self
-                .ask(
-                    REQUEUEING,
-                    &self.sql.unfinished,
-                    Binds::default().bind("events", events.as_slice()),
-                )
-                .await?
-            {
-                let event: Vec<u8> = row.try_get_unchecked(0).map_err(failed)?;
-                unfinished.insert((event, row.try_get_unchecked::<i16, _>(1).map_err(failed)?));
-            }
+            let left = self.deliveries_of(&events).await?;
+            unfinished.extend(left.into_iter().map(|delivery| delivery.id));
         }
         if !requeued.is_empty() {
             self.wakeups.published();
         }
         let mut answered = HashSet::new();
-        let answers =
-            wanted
-                .iter()
-                .enumerate()
-                .map(|(place, one)| match requeued.contains(&place) {
-                    // Named twice in one call, it is requeued once.
-                    true if answered.insert(one.clone()) => Requeued::Requeued,
-                    true => Requeued::NotDead,
-                    false if unfinished.contains(one) => Requeued::NotDead,
-                    false => Requeued::Unknown,
-                });
+        let answers = ids
+            .iter()
+            .enumerate()
+            .map(|(place, one)| match requeued.contains(&place) {
+                // Named twice in one call, it is requeued once.
+                true if answered.insert(one) => Requeued::Requeued,
+                true => Requeued::NotDead,
+                false if unfinished.contains(one) => Requeued::NotDead,
+                false => Requeued::Unknown,
+            });
         Ok(answers.collect())
     }
 

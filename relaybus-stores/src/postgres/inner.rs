@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use relaybus::Result;
 use relaybus::store::Share;
 use sqlx::PgPool;
+use tokio::sync::Semaphore;
 
 use super::append::contended_keys::HeldKeys;
 use super::append::own_locks::OwnLocks;
@@ -17,7 +18,7 @@ use super::connection::read_only::replace;
 use super::connection::shares::Shares;
 use super::error::address_of;
 use super::handler_numbers::Remembered;
-use super::options::PostgresStoreBuilder;
+use super::options::{PostgresStoreBuilder, WORK_CONNECTIONS};
 use super::sql::{Names, Sql, texts};
 use super::wakeups::Wakeups;
 use crate::lanes::ended_sessions::Sightings;
@@ -33,6 +34,10 @@ pub(super) struct Inner {
     pub(super) login: Login,
     /// For the store's own statements that belong to no session.
     pub(super) work_pool: PgPool,
+    /// The part of that pool which operators' questions may use.
+    pub(super) questions: Arc<Semaphore>,
+    /// Steps of actions that may have a connection at once.
+    pub(super) steps: Arc<Semaphore>,
     pub(super) publishing: Arc<Publishing>,
     pub(super) held_keys: HeldKeys,
     pub(super) own_locks: Arc<OwnLocks>,
@@ -66,6 +71,8 @@ impl Inner {
         Ok(Self {
             _replacing: spawn(replacing),
             work_pool,
+            questions: Arc::new(Semaphore::new(WORK_CONNECTIONS as usize / 2)),
+            steps: Arc::new(Semaphore::new(2)),
             lock_class: names.lock_class(),
             address: address_of(&login.options()),
             publishing: Publishing::new(login.clone(), Arc::clone(&way)),

@@ -33,6 +33,7 @@
 //! - `claim`: the turn, with lost answers and late statements;
 //! - `lease`: sessions, how lanes are shared, who is dead, takeover;
 //! - `connection`: transactions, poolers, servers that fail over;
+//! - `operate`: operators' actions beside workers and publishers;
 //! - `settle`, `purge`, `setup`, `wakeups`, `handler_numbers`: each its own.
 
 mod admin;
@@ -46,6 +47,7 @@ mod event_columns;
 mod handler_numbers;
 mod inner;
 mod lease;
+mod operate;
 mod options;
 mod purge;
 mod schema;
@@ -56,6 +58,7 @@ mod wakeups;
 
 use std::sync::Arc;
 
+use relaybus::store::operate::AdminStore;
 use relaybus::store::{
     AppendBatch, Appended, Capabilities, Completed, DeliveryId, DeliveryPage, DeliveryQuery,
     EventPage, EventQuery, HandlerBacklog, IsolationLevel, Lease, LeaseState, PurgeRequest, Purged,
@@ -299,6 +302,10 @@ impl EventStore for PostgresStore {
 
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
         Ok(Some(wakeups::watch(&self.inner.wakeups, wake).await))
+    }
+
+    fn operate(&self) -> Option<&dyn AdminStore> {
+        Some(&*self.inner)
     }
 
     fn share(&self) -> Option<&Share> {

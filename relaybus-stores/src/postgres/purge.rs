@@ -15,6 +15,7 @@ use sqlx::Row;
 
 use super::args::{Binds, Time, query};
 use super::background::to_its_end;
+use super::connection::session_connection::SessionConnection;
 use super::error::store_error;
 use super::inner::Inner;
 use crate::statements::Statement;
@@ -32,7 +33,37 @@ impl Inner {
         if let Some(before) = request.completed_before {
             self.purge_events(before, limit, &mut purged).await?;
         }
+        self.name_errors().await?;
         Ok(purged)
+    }
+
+    /// One batch of each kind in a transaction that is open: how many dead letters and events went,
+    /// and whether there may be more.
+    pub(super) async fn purge_in(
+        &self,
+        connection: &mut SessionConnection,
+        request: &PurgeRequest,
+        slack: f64,
+    ) -> sqlx::Result<(usize, bool)> {
+        let rows = request.limit.max(1).min(self.builder.purge_batch);
+        let limit = i64::try_from(rows).unwrap_or(i64::MAX);
+        let mut dead = 0;
+        if let Some(before) = request.dead_before.map(Time::from) {
+            let binds = Binds::default().bind("before", before).bind("limit", limit);
+            dead = connection.rows(&self.sql.purge_dead, binds).await?.len();
+        }
+        let Some(before) = request.completed_before.map(Time::from) else {
+            return Ok((dead, dead == rows));
+        };
+        let past = |binds: Binds| binds.bind("before", before).bind("slack", slack);
+        let binds = past(Binds::default()).bind("limit", limit);
+        let found = connection.rows(&self.sql.purge_candidates, binds).await?;
+        let ids: sqlx::Result<Vec<Vec<u8>>> = found.iter().map(|row| row.try_get(0)).collect();
+        let binds = past(Binds::default().bind("ids", ids?));
+        let deleted = connection.rows(&self.sql.purge_delete, binds).await?;
+        let events: i64 = deleted.first().map_or(Ok(0), |row| row.try_get(0))?;
+        let hits = dead + usize::try_from(events).unwrap_or(0);
+        Ok((hits, dead == rows || found.len() == rows))
     }
 
     /// Deletes the rows of keys that no transaction holds.
@@ -100,7 +131,7 @@ impl Inner {
         Ok(())
     }
 
-    async fn slack_seconds(&self) -> Result<f64> {
+    pub(super) async fn slack_seconds(&self) -> Result<f64> {
         for row in self
             .ask(PURGING, &self.sql.settings, Binds::default())
             .await?

@@ -20,6 +20,7 @@ pub(super) const STEPS: &[&str] = &[
      ALTER TABLE {sessions} ADD COLUMN IF NOT EXISTS life bigint, ADD COLUMN IF NOT EXISTS clock integer, \
      ADD COLUMN IF NOT EXISTS ahead bigint NOT NULL DEFAULT 0, ADD COLUMN IF NOT EXISTS lease integer; \
      CREATE UNLOGGED TABLE IF NOT EXISTS {busy_keys} (slot integer PRIMARY KEY, owner xid8 NOT NULL)",
+    include_str!("sql/version_3.sql").trim_ascii_end(),
 ];
 /// The version that `sql/schema.sql` makes.
 pub(super) const FIRST_VERSION: i64 = 1;

@@ -17,6 +17,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use relaybus::store::operate::{ErrorId, Failure};
 use relaybus::store::{Completed, Lease, Settled, Settlement, Verdict};
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
@@ -47,6 +48,7 @@ struct Ending {
     dead: bool,
     due: Option<Time>,
     error: Option<String>,
+    error_id: Option<i32>,
     /// The session holds it under this lease, not under a newer one.
     held: bool,
 }
@@ -65,6 +67,7 @@ impl Ending {
             }
             Verdict::Release => (0, false, None, None),
         };
+        let buried_with = error.as_deref().filter(|_| dead);
         Self {
             id: lease.position,
             tid,
@@ -72,6 +75,7 @@ impl Ending {
             charge,
             dead,
             due,
+            error_id: buried_with.map(|error| ErrorId::of(&lease.handler, error).0),
             error,
             held,
         }
@@ -81,6 +85,10 @@ impl Ending {
     fn is_release(&self) -> bool {
         !self.dead && self.due.is_none()
     }
+}
+
+fn column<'e, T>(endings: &[&'e Ending], of: impl Fn(&'e Ending) -> T) -> Vec<T> {
+    endings.iter().copied().map(of).collect()
 }
 
 impl Inner {
@@ -190,48 +198,21 @@ impl Inner {
         endings.sort_by_key(|ending| ending.id);
         let turn = session.next_turn();
         let running = session.running(ended);
+        let failure = |one: &Ending| Some(Failure::line(now, one.error.as_deref()?));
         let binds = Binds::default()
             .bind("owner", session.owner.as_str())
             .bind("turn", turn)
             .bind("running", running)
             .bind("now", Time::from(now))
-            .bind(
-                "at",
-                endings.iter().map(|ending| ending.tid).collect::<Vec<_>>(),
-            )
-            .bind(
-                "ids",
-                endings.iter().map(|ending| ending.id).collect::<Vec<_>>(),
-            )
-            .bind(
-                "claims",
-                endings
-                    .iter()
-                    .map(|ending| ending.claims)
-                    .collect::<Vec<_>>(),
-            )
-            .bind(
-                "charges",
-                endings
-                    .iter()
-                    .map(|ending| ending.charge)
-                    .collect::<Vec<_>>(),
-            )
-            .bind(
-                "dead",
-                endings.iter().map(|ending| ending.dead).collect::<Vec<_>>(),
-            )
-            .bind(
-                "due",
-                endings.iter().map(|ending| ending.due).collect::<Vec<_>>(),
-            )
-            .bind(
-                "errors",
-                endings
-                    .iter()
-                    .map(|ending| ending.error.as_deref())
-                    .collect::<Vec<_>>(),
-            );
+            .bind("at", column(&endings, |one| one.tid))
+            .bind("ids", column(&endings, |one| one.id))
+            .bind("claims", column(&endings, |one| one.claims))
+            .bind("charges", column(&endings, |one| one.charge))
+            .bind("dead", column(&endings, |one| one.dead))
+            .bind("due", column(&endings, |one| one.due))
+            .bind("errors", column(&endings, |one| one.error.as_deref()))
+            .bind("error_ids", column(&endings, |one| one.error_id))
+            .bind("failures", column(&endings, failure));
         session.dirty = true;
         let rows = session
             .connection

@@ -86,7 +86,11 @@ impl Inner {
             .execute(&mut *tx)
             .await
             .map_err(failed)?;
-        tx.commit().await.map_err(failed)
+        tx.commit().await.map_err(failed)?;
+        if found.is_some() {
+            self.name_errors().await?;
+        }
+        Ok(())
     }
 
     /// Checks that the tables are there and of this version.

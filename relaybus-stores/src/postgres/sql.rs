@@ -3,6 +3,8 @@
 //!
 //! Tables are named with their schema and quoted in every text, so that no `search_path` matters.
 
+use relaybus::store::operate::FAILURES_KEPT;
+
 use crate::statements::{Texts, statements};
 
 /// Opens a transaction on a connection whose settings may be anybody's.
@@ -20,7 +22,7 @@ pub(super) struct Names {
 }
 
 /// Suffixes of tables by the word the texts use.
-const TABLES: [(&str, &str); 9] = [
+const TABLES: [(&str, &str); 12] = [
     ("meta", "meta"),
     ("handlers", "handlers"),
     ("events", "events"),
@@ -30,16 +32,23 @@ const TABLES: [(&str, &str); 9] = [
     ("sessions", "sessions"),
     ("numbers", "numbers"),
     ("busy_keys", "busy_keys"),
+    ("pauses", "pauses"),
+    ("actions", "actions"),
+    ("reports", "reports"),
 ];
 
 /// Suffixes of indexes; an index has no schema of its own.
-const INDEXES: [(&str, &str); 7] = [
+const INDEXES: [(&str, &str); 11] = [
     ("events_created", "events_created"),
     ("due_unkeyed", "deliveries_due_unkeyed"),
     ("due_keyed", "deliveries_due_keyed"),
     ("keys", "deliveries_keys"),
     ("dead_ended", "deliveries_dead_ended"),
     ("dead_listed", "deliveries_dead_listed"),
+    ("dead_kinds", "deliveries_dead_kinds"),
+    ("dead_order", "deliveries_dead_order"),
+    ("moved", "deliveries_moved"),
+    ("failing", "deliveries_failing"),
     ("completed_listed", "completed_listed"),
 ];
 
@@ -89,13 +98,15 @@ impl Names {
     }
 }
 
-const FILES: [&str; 6] = [
+const FILES: [&str; 8] = [
     include_str!("sql/append.sql"),
     include_str!("sql/turn.sql"),
     include_str!("sql/settle.sql"),
     include_str!("sql/session.sql"),
     include_str!("sql/admin.sql"),
     include_str!("sql/purge.sql"),
+    include_str!("sql/questions.sql"),
+    include_str!("sql/step.sql"),
 ];
 
 statements! {
@@ -156,7 +167,6 @@ statements! {
         list_dead;
         events_listed;
         requeue;
-        unfinished;
         statistics;
         backlog;
         purge_candidates;
@@ -168,6 +178,41 @@ statements! {
         table_there;
         settings;
         clock;
+        queues;
+        page_unfinished;
+        page_failing;
+        page_key;
+        page_dead;
+        page_dead_in_order;
+        chain;
+        dead_groups;
+        count_dead;
+        event_keys;
+        deliveries_of;
+        events_by_id;
+        events_between;
+        events_before;
+        open_sessions;
+        all_pauses;
+        records;
+        put_reports;
+        replace_reports = put_reports + replace;
+        read_reports;
+        delete_reports;
+        open_record;
+        lock_record;
+        write_record;
+        requeue_dead;
+        discard_dead;
+        name_errors;
+        unnamed_errors;
+        run_now;
+        give_up;
+        pause;
+        resume;
+        lock_session;
+        lock_handed;
+        hand_over;
     }
 }
 
@@ -176,6 +221,7 @@ pub(super) fn texts(names: &Names, history: bool) -> Texts {
     let parts = if history { vec!["history"] } else { Vec::new() };
     Texts::new(&FILES, parts, |word| match word {
         "most_key_locks" => MOST_KEY_LOCKS.to_string(),
+        "failures_kept" => FAILURES_KEPT.to_string(),
         table => names.fill(&format!("{{{table}}}")),
     })
 }

@@ -221,7 +221,7 @@ async fn stores_share_a_schema_by_their_prefixes() {
 }
 
 /// The version of the tables.
-const VERSION: i64 = 2;
+const VERSION: i64 = 3;
 
 /// Two versions after this one, as later releases will have them.
 const STEPS: [&str; 2] = [

@@ -54,7 +54,8 @@ impl Inner {
             let (key, at, lane) = first_of_key(row).map_err(failed)?;
             last = Some(key);
             let is_ours = u8::try_from(lane).is_ok_and(|lane| own.lanes.claimed().has(lane));
-            if is_ours && at <= Time::from(now) {
+            let is_paused = session.paused.contains(&(ask.handler, Some(key)));
+            if is_ours && !is_paused && at <= Time::from(now) {
                 keys.push(GoesOn {
                     handler: ask.handler,
                     key,

@@ -37,6 +37,7 @@ mod statement;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use relaybus::store::operate::ErrorId;
 use relaybus::store::{ClaimRequest, Completed, Run, RunPart, Settled, Turn, TurnRequest};
 use relaybus::{Error, Result, clock::Timestamp, observe::ErrorInfo};
 
@@ -243,6 +244,7 @@ impl Inner {
             turn.look_again = None;
         }
         turn.store_time = session.told.take();
+        turn.paused = session.untold_pauses.take();
         Ok(turn)
     }
 
@@ -282,13 +284,10 @@ impl Inner {
         broken: &[(Tid, i64)],
         now: Timestamp,
     ) -> Result<()> {
-        let error = ErrorInfo::of(&Error::store(BROKEN, None)).to_json();
         let (at, ids): (Vec<Tid>, Vec<i64>) = broken.iter().copied().unzip();
-        let binds = Binds::default()
+        let binds = burial_binds(session, BROKEN, now)
             .bind("at", at)
-            .bind("ids", ids)
-            .bind("now", Time::from(now))
-            .bind("error", error.as_str());
+            .bind("ids", ids);
         let buried = session.connection.rows(&self.sql.bury_broken, binds).await;
         buried.map(drop).map_err(|error| store_error(TURN, error))
     }
@@ -296,13 +295,7 @@ impl Inner {
     /// Buries deliveries whose event somebody deleted: nobody can run them, and each claim would
     /// find them first.
     async fn bury_gone(&self, session: &mut PostgresSession, now: Timestamp) -> Result<()> {
-        let error = ErrorInfo::of(&Error::store(GONE, None)).to_json();
-        let handlers: Vec<i16> = session.handlers.iter().map(|own| own.id).collect();
-        let binds = Binds::default()
-            .bind("owner", session.owner.as_str())
-            .bind("handlers", handlers)
-            .bind("now", Time::from(now))
-            .bind("error", error.as_str());
+        let binds = burial_binds(session, GONE, now).bind("owner", session.owner.as_str());
         session
             .connection
             .rows(&self.sql.bury_gone, binds)
@@ -345,11 +338,25 @@ impl Inner {
     }
 }
 
+/// What buries deliveries of a session that nobody can run.
+fn burial_binds(session: &PostgresSession, why: &'static str, now: Timestamp) -> Binds {
+    let error = ErrorInfo::of(&Error::store(why, None)).to_json();
+    let all = session.handlers.iter();
+    let kinds = all.map(|own| (own.id, ErrorId::of(&own.name, &error).0));
+    let (handlers, error_ids): (Vec<i16>, Vec<i32>) = kinds.unzip();
+    Binds::default()
+        .bind("handlers", handlers)
+        .bind("error_ids", error_ids)
+        .bind("now", Time::from(now))
+        .bind("error", error)
+}
+
 /// What a claim looks at.
 fn ask(session: &mut PostgresSession, claim: &ClaimRequest<'_>, request: &TurnRequest<'_>) -> Asks {
     let free = claim.handlers.iter().filter_map(|slots| {
         let handler = session.place_of(&slots.handler)?;
-        Some(Free {
+        let is_paused = session.paused.contains(&(handler, None));
+        (!is_paused).then(|| Free {
             handler,
             slots: slots.limit.min(claim.limit),
             lanes: session.handlers[handler].lanes.claimed().count(),

@@ -242,6 +242,7 @@ fn claim_binds(
         .keys()
         .copied()
         .filter(|run| !free.contains(run))
+        .chain(session.paused_keys())
         .collect();
     let (goes_on, keyed_limit, asks) = (&asks.goes_on, asks.keyed_limit(), &asks.handlers);
     let (unkeyed_rows, unkeyed_ats, unkeyed_ids) = part(asks, |ask| ask.unkeyed);

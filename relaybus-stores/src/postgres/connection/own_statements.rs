@@ -92,7 +92,7 @@ impl Inner {
         ended.await.ok_or(None)?.map_err(Some)
     }
 
-    fn failed(&self, what: &str, error: Option<sqlx::Error>) -> Error {
+    pub(crate) fn failed(&self, what: &str, error: Option<sqlx::Error>) -> Error {
         let Some(error) = error else {
             return Error::store(format!("the runtime ended, could not {what}"), None);
         };

@@ -112,6 +112,11 @@ impl SessionConnection {
     /// Runs a text without binds: the ends of transactions.
     pub(crate) async fn run(&mut self, text: &'static str) -> Result<(), sqlx::Error> {
         self.in_transaction = text.starts_with("BEGIN");
+        self.set(text).await
+    }
+
+    /// Runs a text without binds that leaves the transaction as it is: its settings.
+    pub(crate) async fn set(&mut self, text: &'static str) -> Result<(), sqlx::Error> {
         let mut connection = self.take().await?;
         self.sent += 1;
         let answer = within(self.limit(), sqlx::raw_sql(text).execute(&mut connection))
@@ -124,6 +129,13 @@ impl SessionConnection {
     pub(crate) fn hang_up(&mut self) {
         self.in_transaction = false;
         self.connection = None;
+    }
+
+    /// Closes it with a goodbye, so that the server logs no lost client.
+    pub(crate) async fn close(self) {
+        if let Some(connection) = self.connection {
+            let _ = within(PATIENCE, sqlx::Connection::close(connection)).await;
+        }
     }
 
     async fn take(&mut self) -> Result<PgConnection, sqlx::Error> {

@@ -92,9 +92,8 @@ impl Inner {
             .rows(&self.sql.shares, binds)
             .await
             .map_err(failed)?;
-        if rows.is_empty() {
-            return Err(Error::SessionLost);
-        }
+        let first = rows.first().ok_or(Error::SessionLost)?;
+        self.learn_pauses(session, first).await.map_err(failed)?;
         let (mut seen, mut silent, mut others, mut open_for) =
             (Vec::new(), Vec::new(), Vec::new(), None);
         for row in &rows {

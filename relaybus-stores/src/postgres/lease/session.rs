@@ -8,6 +8,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use relaybus::store::operate::PauseTarget;
 use relaybus::store::{AfterCrash, Lease};
 use relaybus::{clock::Timestamp, registry::HandlerId};
 
@@ -91,6 +92,10 @@ pub struct PostgresSession {
     pub(crate) next_dead: usize,
     /// What the server's clock showed at the last look.
     pub(crate) told: Option<Timestamp>,
+    /// What it does not claim: the place of a handler, and one of its keys or all of it.
+    pub(crate) paused: HashSet<(usize, Option<i64>)>,
+    /// The pauses of the last look, until a turn has told them.
+    pub(crate) untold_pauses: Option<Vec<PauseTarget>>,
 }
 
 impl PostgresSession {
@@ -134,6 +139,8 @@ impl PostgresSession {
             no_takeover: None,
             next_dead: 0,
             told: None,
+            paused: HashSet::new(),
+            untold_pauses: None,
         }
     }
 
@@ -179,6 +186,12 @@ impl PostgresSession {
 
     pub(crate) fn handler(&self, id: i16) -> Option<&Own> {
         self.place_of_number(id).map(|place| &self.handlers[place])
+    }
+
+    /// The keys that are paused, with the numbers of their handlers.
+    pub(crate) fn paused_keys(&self) -> impl Iterator<Item = (i16, i64)> {
+        let paused = self.paused.iter();
+        paused.filter_map(|&(place, key)| Some((self.handlers[place].id, key?)))
     }
 
     /// What it holds under this lease, if it does.

@@ -113,7 +113,7 @@ impl<'a> Freeing<'a> {
         Self { crash: None, now }
     }
 
-    fn crashed(waits: &'a AfterCrash, now: Timestamp) -> Self {
+    pub(crate) fn crashed(waits: &'a AfterCrash, now: Timestamp) -> Self {
         Self {
             crash: Some(waits),
             now,

@@ -37,17 +37,16 @@ FROM {events} e WHERE e.id > :after AND (:type::text IS NULL OR e.type = :type) 
 WITH w AS MATERIALIZED (
   SELECT * FROM unnest(:events::bytea[], :handlers::smallint[]) WITH ORDINALITY AS t(event_id, handler, ord)
 ), d AS MATERIALIZED (
-  SELECT d.ctid AS tid, d.id, w.ord FROM {deliveries} d JOIN w ON w.event_id = d.event_id AND w.handler = d.handler
-  WHERE d.dead ORDER BY d.id FOR UPDATE OF d
+  -- In one order for all. The cast keeps the planner from the indexes of all dead letters.
+  SELECT x.tid FROM (SELECT * FROM w ORDER BY event_id, handler) o CROSS JOIN LATERAL (
+    SELECT d.ctid AS tid FROM {deliveries} d
+    WHERE d.event_id = o.event_id AND d.updated_at IS NOT NULL AND d.handler = o.handler AND d.dead::int = 1 FOR UPDATE) x
 ), u AS (
   UPDATE {deliveries} t SET dead = false, attempts = 0, claims = t.claims + 1,
-    available_at = least(:now::timestamptz, clock_timestamp()), updated_at = NULL
-  FROM d WHERE t.ctid = d.tid AND t.dead RETURNING t.event_id, t.handler
+    available_at = least(:now::timestamptz, clock_timestamp()), error_id = NULL
+  WHERE t.ctid = ANY(ARRAY(SELECT tid FROM d)) RETURNING t.event_id, t.handler
 )
 SELECT w.ord FROM w JOIN u ON u.event_id = w.event_id AND u.handler = w.handler
-
--- name: unfinished
-SELECT event_id, handler FROM {deliveries} WHERE event_id = ANY(:events::bytea[])
 
 -- name: statistics
 WITH held AS MATERIALIZED (SELECT unnest(in_flight) AS id FROM {sessions})

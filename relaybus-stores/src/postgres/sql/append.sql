@@ -3,6 +3,7 @@
 --
 -- Texts with the part `fresh` are for new ids: nothing can be there already. The others leave alone what is there.
 -- `now` is the time of storing, null where the server's clock tells it; then `due` says how long after the epoch.
+-- A delivery without a key that may be due at another time than that gets `updated_at`, by which `operate/locate.rs` finds it.
 -- `key_locks` tells how many keys the transaction has: 0 few, 1 the server counts them, 2 many. `append/key_locks.rs` has the whole
 -- protocol of keys. Its steps are MATERIALIZED: the planner must neither leave out a lock whose row nobody reads nor run it later.
 
@@ -15,8 +16,9 @@ WITH e AS (
     :headers::json, :payload::json, :key){^fresh}
   ON CONFLICT (id) DO NOTHING RETURNING id{/fresh}
 )
-INSERT INTO {deliveries} (id, available_at, lane, handler, event_id, size)
-SELECT nextval({numbers_literal}), {>available_at}, :lane, h, {#fresh}:id{/fresh}{^fresh}id{/fresh}, {>size}
+INSERT INTO {deliveries} (id, available_at, lane, handler, event_id, size, updated_at)
+SELECT nextval({numbers_literal}), {>available_at}, :lane, h, {#fresh}:id{/fresh}{^fresh}id{/fresh}, {>size},
+  CASE WHEN :due::timestamptz <> coalesce(:now::timestamptz, 'epoch') THEN statement_timestamp() END
 FROM {#fresh}unnest(:handlers::smallint[]) AS h{/fresh}{^fresh}(SELECT id, unnest(:handlers::smallint[]) AS h FROM e) e{/fresh}
 
 -- name: append_one_keyed
@@ -64,8 +66,10 @@ WITH {#keyed}{^many}{>lock_few_keys}{/many}{#many}{>lock_many_keys}{/many}, s AS
   -- Two batches with the same ids wait for each other in one order.
   ORDER BY id ON CONFLICT (id) DO NOTHING RETURNING id{/fresh}
 ){^fresh}, d AS ({/fresh}
-INSERT INTO {deliveries} (id, available_at, lane, handler, event_id, size{#keyed}, sequence, key{/keyed})
-SELECT nextval({numbers_literal}), {>available_at_by_column}, lane, handler, id, nullif(size, 0){#keyed}, nullif(sequence, 0), key{/keyed}
+INSERT INTO {deliveries} (id, available_at, lane, handler, event_id, size{#keyed}, sequence, key{/keyed}, updated_at)
+SELECT nextval({numbers_literal}), {>available_at_by_column}, lane, handler, id, nullif(size, 0){#keyed}, nullif(sequence, 0), key{/keyed},
+  CASE WHEN {#keyed}key IS NULL AND {/keyed}(coalesce(due, :due::timestamptz) <> coalesce(:now::timestamptz, 'epoch')
+    OR cardinality(:stored::timestamptz[]) > 0) THEN statement_timestamp() END
 FROM ({^fresh}
   SELECT n.* FROM ({/fresh}
   SELECT unnest(:event_ids::bytea[]) AS id, unnest(:lanes::smallint[]) AS lane, unnest(:due_times::timestamptz[]) AS due,
@@ -151,8 +155,9 @@ WITH n AS MATERIALIZED (
   WHERE e.id = x.id AND NOT e.handlers && x.added
   RETURNING e.id, nullif(greatest(octet_length(e.payload::text) + coalesce(octet_length(e.headers::text), 0), 4096), 4096) AS size
 ), i AS (
-  INSERT INTO {deliveries} (id, available_at, sequence, key, lane, handler, event_id, size)
-  SELECT nextval({numbers_literal}), {>available_at_by_column}, sequence, number, lane, handler, id, size
+  INSERT INTO {deliveries} (id, available_at, sequence, key, lane, handler, event_id, size, updated_at)
+  SELECT nextval({numbers_literal}), {>available_at_by_column}, sequence, number, lane, handler, id, size,
+    CASE WHEN number IS NULL THEN statement_timestamp() END
   FROM (SELECT n.*, u.size FROM n JOIN u ON u.id = n.id ORDER BY n.ord) x
 )
 SELECT id FROM u

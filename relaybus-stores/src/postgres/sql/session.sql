@@ -82,7 +82,7 @@ SELECT h.id, h.owners, h.epoch, me.no,
   (SELECT count(*) FROM others s WHERE s.lives AND s.wants AND NOT s.silent AND h.id = ANY(s.handlers)) AS wanting,
   clock_timestamp() AS told,
   h.name, o.age AS open_age, o.hidden AS open_hidden, ARRAY(SELECT s.life FROM others s WHERE s.silent) AS silent,
-  x.owners AS others, x.ends, x.leases, x.clocks
+  x.owners AS others, x.ends, x.leases, x.clocks, EXISTS (SELECT 1 FROM {pauses}) AS has_pauses
 FROM {sessions} me LEFT JOIN {handlers} h ON h.id = ANY(me.handlers) 
 CROSS JOIN (
   -- How long the oldest open transaction has been open that may have written, or waits to. Those of other users are not told, nor when a prepared one began.
@@ -158,7 +158,8 @@ SELECT * FROM a UNION ALL SELECT * FROM b
 -- name: free_held
 -- binds: at ids charges due now
 UPDATE {deliveries} d SET claims = d.claims + 1, attempts = d.attempts + t.charge,
-  available_at = coalesce(t.due, least(d.available_at, :now::timestamptz))
+  available_at = coalesce(t.due, least(d.available_at, :now::timestamptz)),
+  updated_at = CASE WHEN t.due IS NULL AND d.available_at <= :now::timestamptz THEN d.updated_at ELSE :now::timestamptz END
 FROM unnest(:at::tid[], :ids::bigint[], :charges::int[], :due::timestamptz[]) AS t(at, id, charge, due)
 WHERE d.ctid = t.at AND d.id = t.id
 

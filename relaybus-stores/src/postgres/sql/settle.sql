@@ -2,16 +2,18 @@
 
 -- name: settle
 -- Ends attempts that did not complete, and rewrites what the session runs in the same statement.
--- binds: owner turn running now at ids claims charges dead due errors
+-- binds: owner turn running now at ids claims charges dead due errors error_ids failures
 WITH me AS MATERIALIZED (
   UPDATE {sessions} SET turn = :turn, in_flight = :running::bigint[] WHERE owner = :owner AND turn < :turn RETURNING 1
 ), s AS MATERIALIZED (
-  SELECT * FROM unnest(:at::tid[], :ids::bigint[], :claims::int[], :charges::int[], :dead::boolean[], :due::timestamptz[], :errors::text[])
-    AS t(at, id, claims, charge, dead, due, error)
+  SELECT * FROM unnest(:at::tid[], :ids::bigint[], :claims::int[], :charges::int[], :dead::boolean[], :due::timestamptz[], :errors::text[],
+    :error_ids::int[], :failures::text[]) AS t(at, id, claims, charge, dead, due, error, error_id, failure)
 ), u AS (
   UPDATE {deliveries} d SET claims = d.claims + 1, attempts = d.attempts + s.charge, dead = s.dead,
     available_at = coalesce(s.due, least(d.available_at, :now::timestamptz)), last_error = coalesce(s.error::json, d.last_error),
-    updated_at = CASE WHEN s.error IS NULL THEN d.updated_at ELSE :now::timestamptz END
+    updated_at = CASE WHEN s.error IS NULL AND d.available_at <= :now::timestamptz THEN d.updated_at ELSE :now::timestamptz END,
+    error_id = s.error_id, failures = CASE WHEN s.failure IS NULL THEN d.failures
+      WHEN cardinality(d.failures) >= {failures_kept} THEN d.failures[1:1] || d.failures[3:] || s.failure ELSE d.failures || s.failure END
   FROM s WHERE EXISTS (SELECT 1 FROM me) AND d.ctid = s.at AND d.id = s.id AND d.claims = s.claims AND NOT d.dead
   RETURNING d.id
 )
@@ -67,15 +69,19 @@ SELECT d.id, d.claims, d.dead FROM {deliveries} d WHERE NOT d.dead AND d.key IS 
 UNION ALL SELECT d.id, d.claims, d.dead FROM {deliveries} d WHERE NOT d.dead AND d.key IS NOT NULL AND d.handler = ANY(:handlers::smallint[]) AND d.id = ANY(:ids::bigint[])
 UNION ALL SELECT d.id, d.claims, d.dead FROM {deliveries} d WHERE d.dead AND d.id = ANY(:ids::bigint[])
 
+-- name: buried
+dead = true, claims = t.claims + 1, updated_at = :now::timestamptz, last_error = :error::json,
+  error_id = (:error_ids::int[])[array_position(:handlers::smallint[], t.handler)]
+
 -- name: bury_broken
 -- Buries what a turn has claimed and nobody can read.
--- binds: at ids now error
-UPDATE {deliveries} t SET dead = true, claims = t.claims + 1, updated_at = :now::timestamptz, last_error = :error::json
+-- binds: handlers error_ids now error at ids
+UPDATE {deliveries} t SET {>buried}
 WHERE t.ctid = ANY(:at::tid[]) AND t.id = ANY(:ids::bigint[]) AND NOT t.dead
 
 -- name: bury_gone
 -- Buries what the session's row lists and no event explains.
--- binds: owner handlers now error
+-- binds: handlers error_ids now error owner
 WITH mine AS MATERIALIZED (SELECT unnest(in_flight) AS id FROM {sessions} WHERE owner = :owner),
 a AS MATERIALIZED (
   SELECT d.ctid AS tid FROM {deliveries} d
@@ -88,7 +94,7 @@ a AS MATERIALIZED (
     AND d.id IN (SELECT id FROM mine) AND NOT EXISTS (SELECT 1 FROM {events} e WHERE e.id = d.event_id)
   FOR UPDATE SKIP LOCKED
 )
-UPDATE {deliveries} t SET dead = true, claims = t.claims + 1, updated_at = :now, last_error = :error::json
+UPDATE {deliveries} t SET {>buried}
 FROM (SELECT tid FROM a UNION ALL SELECT tid FROM b) x WHERE t.ctid = x.tid AND NOT t.dead
 
 -- name: bring_forward
@@ -103,7 +109,7 @@ WITH late AS MATERIALIZED (
     SELECT d.ctid AS tid FROM {deliveries} d WHERE d.handler = h.hid AND NOT d.dead AND d.key IS NOT NULL
       AND {>is_to_be_brought_forward}) x
 ), u AS (
-  UPDATE {deliveries} t SET available_at = :now::timestamptz FROM late
+  UPDATE {deliveries} t SET available_at = :now::timestamptz, updated_at = :now::timestamptz FROM late
   WHERE t.ctid = late.tid AND NOT t.dead AND t.available_at > :now::timestamptz RETURNING 1
 )
 SELECT count(*) AS moved FROM u

@@ -45,7 +45,7 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
 
 -- name: turn
 -- Everything. `on_handlers`, `on_keys` and `on_after` are keys that go on behind a sequence, `busy_*`
--- those that are in hand. The `unkeyed_*` and `keyed_*` say how many rows to read behind which cursor.
+-- those that are in hand or paused. The `unkeyed_*` and `keyed_*` say how many rows to read behind which cursor.
 -- `bytes` is what the events may have together; the last one may have more.
 -- binds: owner now turn running done_at done_ids done_claims expiry always late run_length
 -- binds: run_budget busy_handlers busy_keys on_handlers on_keys on_after limit handlers slots
@@ -89,7 +89,10 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
         AND d.id NOT IN (SELECT id FROM own)
       ORDER BY d.sequence LIMIT least(:run_length::int, 1 + :run_budget::int / (SELECT greatest(1, count(*))::int FROM heads))) x
     WINDOW w AS (ORDER BY x.sequence)) r
-  WHERE r.due AND (r.pos = 1 OR r.clean)
+  -- One with claims may have been requeued or handed over together with earlier ones, which lie before `after`.
+  WHERE r.due AND (r.clean OR r.pos = 1 AND (h.after < 0 OR r.id = (
+    SELECT d.id FROM {deliveries} d
+    WHERE d.handler = h.handler AND d.key = h.key AND NOT d.dead AND d.id <> ALL(:done_ids::bigint[]) ORDER BY d.sequence LIMIT 1)))
 ), firsts AS MATERIALIZED (
   SELECT handler, key, row_number() OVER (PARTITION BY handler ORDER BY after DESC, at NULLS FIRST) AS n FROM runs WHERE pos = 1
 ), chosen AS MATERIALIZED (

@@ -1,0 +1,55 @@
+//! Dead letters by their kind of error. Who asks for all kinds pays a look into the index for each.
+
+use relaybus::store::operate::{Count, Counting, DeadGroup, DeadRange, ErrorId};
+use relaybus::{Result, registry::HandlerId};
+use sqlx::Row;
+
+use super::question::Question;
+use super::rows;
+use crate::postgres::args::{Binds, Time};
+use crate::postgres::inner::Inner;
+
+const COUNTING: &str = "count dead letters";
+
+pub(super) async fn groups(
+    store: &Inner,
+    handler: Option<&HandlerId>,
+    counted: u64,
+    limit: usize,
+) -> Result<Vec<DeadGroup>> {
+    let binds = Binds::default()
+        .bind("handler", handler.map(HandlerId::as_str))
+        .bind("first_kind", i32::MIN)
+        .bind("last_kind", i32::MAX)
+        // The first one tells when the kind began.
+        .bind("counted", rows::bigint(counted.max(1)))
+        .bind("limit", rows::bigint(limit));
+    let groups = Question::new(COUNTING, &store.sql.dead_groups, binds).ask(store, |row| {
+        Ok(DeadGroup {
+            handler: rows::handler(row, "name")?,
+            error_id: ErrorId(row.try_get("kind")?),
+            count: rows::count(row, "letters", counted)?,
+            first_at: rows::time(row, "first_at")?,
+            last_at: rows::time(row, "last_at")?,
+        })
+    });
+    groups.await
+}
+
+pub(super) async fn count(store: &Inner, range: &DeadRange, counting: Counting) -> Result<Count> {
+    let counted = rows::counted(counting);
+    let binds = range_binds(range, i32::MIN).bind("counted", rows::bigint(counted));
+    let question = Question::new(COUNTING, &store.sql.count_dead, binds).reading(counting);
+    let counts = question.ask(store, |row| rows::count(row, "letters", counted));
+    Ok(counts.await?.pop().unwrap_or_default())
+}
+
+/// The binds of a range. One of all kinds begins at `first_kind`.
+pub(super) fn range_binds(range: &DeadRange, first_kind: i32) -> Binds {
+    Binds::default()
+        .bind("handler", range.handler.as_str())
+        .bind("first_kind", range.error_id.map_or(first_kind, |id| id.0))
+        .bind("last_kind", range.error_id.map_or(i32::MAX, |id| id.0))
+        .bind("from", Time::from(*range.died.start()))
+        .bind("to", Time::from(*range.died.end()))
+}

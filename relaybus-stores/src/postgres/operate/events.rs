@@ -1,0 +1,100 @@
+//! Events by their ids, which rise with time where a bus made them.
+
+use relaybus::Result;
+use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent};
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+
+use super::question::Question;
+use super::rows;
+use crate::ids::uuid_bytes;
+use crate::postgres::args::{Binds, encode_id};
+use crate::postgres::event_columns::envelope;
+use crate::postgres::inner::Inner;
+
+/// Behind every stored id.
+const END: [u8; 17] = [0xff; 17];
+
+pub(super) async fn search(
+    store: &Inner,
+    search: EventSearch<'_>,
+    limit: usize,
+) -> Result<Page<StoredEvent>> {
+    let (statement, binds) = match search {
+        EventSearch::Ids(ids) => {
+            let ids: Vec<_> = ids.iter().map(|id| encode_id(id.as_str())).collect();
+            (&store.sql.events_by_id, Binds::default().bind("ids", ids))
+        }
+        EventSearch::Prefix(prefix) => (&store.sql.events_between, ranges_of(prefix)),
+        EventSearch::Newest(after) => {
+            let before = match after {
+                Some(text) => id_at(text).ok_or_else(|| rows::not_a_place(text))?,
+                None => END.to_vec(),
+            };
+            (
+                &store.sql.events_before,
+                Binds::default().bind("before", before),
+            )
+        }
+    };
+    let limit = limit.max(1);
+    let binds = binds.bind("limit", rows::bigint(limit.saturating_add(1)));
+    let found = Question::new("read events", statement, binds)
+        .ask(store, read)
+        .await?;
+    let goes_on = matches!(search, EventSearch::Newest(_)) && found.len() > limit;
+    let last = found.get(limit - 1).filter(|_| goes_on);
+    Ok(Page {
+        next: last.map(|(id, _)| place_of(id)),
+        items: found
+            .into_iter()
+            .take(limit)
+            .filter_map(|row| row.1)
+            .collect(),
+    })
+}
+
+/// The stored id, and the event unless another program wrote what cannot be read.
+fn read(row: &PgRow) -> sqlx::Result<(Vec<u8>, Option<StoredEvent>)> {
+    let handlers = rows::handlers(row)?;
+    let event = envelope(row, 0).map(|(envelope, stored_at)| StoredEvent {
+        envelope,
+        stored_at,
+        handlers,
+    });
+    Ok((row.try_get("id")?, event.ok()))
+}
+
+/// Where ids that begin so lie, in each of the three forms in which ids are stored.
+fn ranges_of(prefix: &str) -> Binds {
+    let filled = |rest: &str| uuid_bytes(&format!("{prefix}{}", rest.get(prefix.len()..)?));
+    let first = filled("00000000-0000-0000-0000-000000000000");
+    let uuids = first.zip(filled("ffffffff-ffff-ffff-ffff-ffffffffffff"));
+    let uuids = uuids.map(|(first, last)| (first.to_vec(), last.to_vec(), true));
+    let texts = |zeros: &[u8]| {
+        let first = [zeros, prefix.as_bytes()].concat();
+        let last = [&first[..], &[0xff]].concat();
+        (first, last, false)
+    };
+    let padded = (!prefix.is_empty()).then(|| texts(&[0, 0]));
+    // No id has this character, and it would be taken for the padding.
+    let plain = (!prefix.starts_with('\0')).then(|| texts(&[0]));
+    let (firsts, lasts, uuids): (Vec<_>, Vec<_>, Vec<_>) =
+        [uuids, plain, padded].into_iter().flatten().collect();
+    Binds::default()
+        .bind("firsts", firsts)
+        .bind("lasts", lasts)
+        .bind("uuids", uuids)
+        .bind("counted", rows::bigint(COUNTED))
+}
+
+fn place_of(id: &[u8]) -> String {
+    let digits: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("e_{digits}")
+}
+
+fn id_at(place: &str) -> Option<Vec<u8>> {
+    let digits = place.strip_prefix("e_")?;
+    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+    (0..digits.len()).step_by(2).map(byte).collect()
+}

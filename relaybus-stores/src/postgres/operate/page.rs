@@ -1,0 +1,99 @@
+//! Pages of deliveries: each goes on in its index behind the last row of the page before.
+
+use relaybus::store::operate::{Counting, Delivery, Listing, Page};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use sqlx::Row;
+
+use super::dead::range_binds;
+use super::question::Question;
+use super::rows;
+use crate::postgres::args::{Binds, Time, key_number};
+use crate::postgres::inner::Inner;
+use crate::postgres::sql::Sql;
+use crate::statements::Statement;
+
+pub(super) async fn read(
+    store: &Inner,
+    listing: &Listing,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Page<Delivery>> {
+    let after = after.map(|text| Place::parse(text).ok_or_else(|| rows::not_a_place(text)));
+    let (statement, binds) = statement(&store.sql, listing, after.transpose()?);
+    let limit = limit.max(1);
+    let binds = binds.bind("limit", rows::bigint(limit.saturating_add(1)));
+    let mut question = Question::new("list deliveries", statement, binds);
+    if matches!(listing, Listing::DeadInOrder(_)) {
+        question = question.reading(Counting::Exact);
+    }
+    let found = question.ask(store, |row| {
+        Ok((rows::delivery(row)?, row.try_get("sequence")?))
+    });
+    let found: Vec<(Delivery, i64)> = found.await?;
+    let last = found.get(limit - 1).filter(|_| found.len() > limit);
+    Ok(Page {
+        next: last.map(|(delivery, sequence)| Place::text(delivery, *sequence)),
+        items: found.into_iter().take(limit).map(|row| row.0).collect(),
+    })
+}
+
+fn statement<'s>(sql: &'s Sql, listing: &Listing, after: Option<Place>) -> (&'s Statement, Binds) {
+    let place = after.unwrap_or(Place::START);
+    let of = |handler: &HandlerId| Binds::default().bind("handler", handler.as_str());
+    let behind =
+        |binds: Binds, (at, id): (Timestamp, i64)| binds.bind("at", Time::from(at)).bind("id", id);
+    let last = (place.at, place.id);
+    match listing {
+        Listing::Unfinished(handler) => (&sql.page_unfinished, behind(of(handler), last)),
+        Listing::Failing(handler) => (&sql.page_failing, behind(of(handler), last)),
+        Listing::Key(handler, key) => {
+            let binds = of(handler).bind("key", key_number(key.as_str()));
+            (&sql.page_key, binds.bind("sequence", place.sequence))
+        }
+        Listing::Dead(range) => {
+            let end = (*range.died.end(), i64::MAX);
+            let last = after.map_or(end, |_| last.min(end));
+            (&sql.page_dead, behind(range_binds(range, place.kind), last))
+        }
+        Listing::DeadInOrder(range) => {
+            let binds = range_binds(range, i32::MIN).bind("sequence", place.sequence);
+            (&sql.page_dead_in_order, binds.bind("id", place.id))
+        }
+    }
+}
+
+/// Where a delivery is in each index.
+#[derive(Clone, Copy)]
+struct Place {
+    kind: i32,
+    /// When it died, or else when it is due.
+    at: Timestamp,
+    sequence: i64,
+    id: i64,
+}
+
+impl Place {
+    const START: Self = Self {
+        kind: i32::MIN,
+        at: Timestamp::from_micros(i64::MIN),
+        sequence: i64::MIN,
+        id: i64::MIN,
+    };
+
+    fn text(delivery: &Delivery, sequence: i64) -> String {
+        let kind = delivery.error_id.map_or(0, |id| id.0);
+        let at = delivery.died_at.unwrap_or(delivery.due_at).as_micros();
+        format!("{kind}_{at}_{sequence}_{}", delivery.position)
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.splitn(4, '_');
+        let mut next = || parts.next()?.parse::<i64>().ok();
+        Some(Self {
+            kind: next()?.try_into().ok()?,
+            at: Timestamp::from_micros(next()?),
+            sequence: next()?,
+            id: next()?,
+        })
+    }
+}

@@ -1,0 +1,82 @@
+//! Pauses: a row for a handler or one of its keys. Each look at the lanes tells whether there are
+//! any; only then does a session read them.
+
+use std::collections::HashSet;
+
+use relaybus::Result;
+use relaybus::store::operate::{Pause, PauseTarget};
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+
+use super::question::Question;
+use super::rows;
+use crate::postgres::args::{Binds, Time, key_number};
+use crate::postgres::inner::Inner;
+use crate::postgres::lease::session::PostgresSession;
+
+pub(super) async fn list(store: &Inner) -> Result<Vec<Pause>> {
+    let question = Question::new("list pauses", &store.sql.all_pauses, Binds::default());
+    let pauses = question.ask(store, |row| {
+        Ok(Pause {
+            target: target(row)?,
+            since: rows::time(row, "since")?,
+            actor: row.try_get("actor")?,
+            reason: row.try_get("reason")?,
+        })
+    });
+    pauses.await
+}
+
+fn target(row: &PgRow) -> sqlx::Result<PauseTarget> {
+    Ok(PauseTarget {
+        handler: rows::handler(row, "handler")?,
+        key: rows::key(row)?,
+    })
+}
+
+pub(super) fn pause_binds(pause: &Pause) -> Binds {
+    target_binds(&pause.target)
+        .bind("since", Time::from(pause.since))
+        .bind("actor", rows::storable(&pause.actor))
+        .bind("reason", rows::storable(&pause.reason))
+}
+
+pub(super) fn target_binds(target: &PauseTarget) -> Binds {
+    let key = target.key.as_ref().map(|key| key.as_str());
+    Binds::default()
+        .bind("handler", target.handler.as_str())
+        .bind("key", key.map_or(0, key_number))
+        .bind("name", key)
+}
+
+impl Inner {
+    /// Lets a session know what is paused; `shares` is a row of that statement.
+    pub(crate) async fn learn_pauses(
+        &self,
+        session: &mut PostgresSession,
+        shares: &PgRow,
+    ) -> sqlx::Result<()> {
+        let mut targets: Vec<PauseTarget> = Vec::new();
+        if shares.try_get("has_pauses")? {
+            let rows = session
+                .connection
+                .rows(&self.sql.all_pauses, Binds::default());
+            targets = rows
+                .await?
+                .iter()
+                .map(target)
+                .collect::<sqlx::Result<_>>()?;
+        }
+        let own = targets.iter().filter_map(|target| {
+            let key = target.key.as_ref().map(|key| key_number(key.as_str()));
+            Some((session.place_of(&target.handler)?, key))
+        });
+        let paused: HashSet<_> = own.collect();
+        for (resumed, _) in session.paused.difference(&paused) {
+            // What has waited lies behind the cursors.
+            session.search.begin_anew(*resumed);
+        }
+        (session.paused, session.untold_pauses) = (paused, Some(targets));
+        Ok(())
+    }
+}

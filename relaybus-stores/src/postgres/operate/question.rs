@@ -1,0 +1,117 @@
+//! How an operator's question is sent: in a transaction with a time limit, on one of a few
+//! connections.
+//!
+//! Questions get half of the pool that workers look things up through, and nothing of the others.
+//! They are not prepared: a plan that was made for empty tables would be kept.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use relaybus::store::operate::Counting;
+use relaybus::{Error, Result};
+use sqlx::AssertSqlSafe;
+use sqlx::postgres::PgRow;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::postgres::args::{Binds, query};
+use crate::postgres::background::{PATIENCE, timed_out, to_its_end, within};
+use crate::postgres::error::store_error;
+use crate::postgres::inner::Inner;
+use crate::postgres::sql::BEGIN;
+use crate::statements::Statement;
+
+/// The time limit of a statement that reads a page,
+pub(super) const SHORT: Duration = Duration::from_secs(10);
+/// and of one that may read everything.
+pub(super) const LONG: Duration = Duration::from_secs(300);
+
+/// Leaves the planner nothing but the indexes that a text is written for.
+pub(super) const BY_INDEXES: &str = "SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL jit = off; \
+    SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; \
+    SET LOCAL enable_incremental_sort = off; SET LOCAL enable_hashjoin = off; \
+    SET LOCAL enable_mergejoin = off; SET LOCAL max_parallel_workers_per_gather = 0";
+
+/// A statement of an operator.
+pub(super) struct Question<'a> {
+    /// What it does, for messages.
+    what: &'static str,
+    statement: &'a Statement,
+    binds: Binds,
+    limit: Duration,
+}
+
+impl<'a> Question<'a> {
+    pub(super) fn new(what: &'static str, statement: &'a Statement, binds: Binds) -> Self {
+        Self {
+            what,
+            statement,
+            binds,
+            limit: SHORT,
+        }
+    }
+
+    /// Gives it the time to read that far.
+    pub(super) fn reading(self, counting: Counting) -> Self {
+        let limit = match counting {
+            Counting::Bounded => SHORT,
+            Counting::Exact => LONG,
+        };
+        Self { limit, ..self }
+    }
+
+    /// What `read` makes of each row of the answer.
+    pub(super) async fn ask<T>(
+        self,
+        store: &Inner,
+        read: impl Fn(&PgRow) -> sqlx::Result<T>,
+    ) -> Result<Vec<T>> {
+        let what = self.what;
+        let rows = self.rows(store).await?;
+        let read: sqlx::Result<Vec<T>> = rows.iter().map(read).collect();
+        read.map_err(|error| store_error(what, error))
+    }
+
+    async fn rows(self, store: &Inner) -> Result<Vec<PgRow>> {
+        let pool = store.work().await?.clone();
+        let seat = seat(&store.questions, self.what).await?;
+        let millis = self.limit.as_millis();
+        let begin = format!(
+            "{BEGIN}; SET LOCAL statement_timeout = {millis}; \
+             SET LOCAL idle_in_transaction_session_timeout = {millis}; {BY_INDEXES}"
+        );
+        let query = query(self.statement, self.binds).persistent(false);
+        let patience = self.limit + PATIENCE;
+        let ended = to_its_end(async move {
+            // Kept while the server works, also when nobody waits for the answer any more.
+            let _seat = seat;
+            let mut connection = pool.acquire().await?;
+            let asked = async {
+                sqlx::raw_sql(AssertSqlSafe(begin))
+                    .execute(&mut *connection)
+                    .await?;
+                let rows = query.fetch_all(&mut *connection).await?;
+                sqlx::raw_sql("COMMIT").execute(&mut *connection).await?;
+                Ok(rows)
+            };
+            let answer = within(patience, asked).await.unwrap_or_else(timed_out);
+            if answer.is_err() {
+                // What is open ends with the connection.
+                drop(connection.detach());
+            }
+            answer
+        });
+        let answer = ended.await.ok_or_else(|| store.failed(self.what, None))?;
+        answer.map_err(|error| store.failed(self.what, Some(error)))
+    }
+}
+
+/// Waits until one of the few that may be at the server at once is through.
+pub(super) async fn seat(seats: &Arc<Semaphore>, what: &str) -> Result<OwnedSemaphorePermit> {
+    match within(SHORT, Arc::clone(seats).acquire_owned()).await {
+        Some(Ok(seat)) => Ok(seat),
+        _ => Err(Error::store_retryable(
+            format!("could not {what}, because earlier calls of operators still run: try again"),
+            "their connections are in use",
+        )),
+    }
+}

@@ -1,0 +1,28 @@
+//! The deliveries of each handler, counted along the indexes of the claim.
+
+use relaybus::store::operate::{Counting, Queue};
+use relaybus::{Result, clock::Timestamp};
+use sqlx::Row;
+
+use super::question::Question;
+use super::rows;
+use crate::postgres::args::{Binds, Time};
+use crate::postgres::inner::Inner;
+
+pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> Result<Vec<Queue>> {
+    let counted = rows::counted(counting);
+    let binds = Binds::default()
+        .bind("now", Time::from(now))
+        .bind("counted", rows::bigint(counted));
+    let question = Question::new("count deliveries", &store.sql.queues, binds);
+    let queues = question.reading(counting).ask(store, |row| {
+        let mut queue = Queue::new(rows::handler(row, "name")?);
+        queue.waiting = rows::count(row, "waiting", counted)?;
+        queue.later = rows::count(row, "later", counted)?;
+        queue.dead = rows::count(row, "dead", counted)?;
+        let oldest: Option<Time> = row.try_get_unchecked("oldest")?;
+        queue.oldest_due_at = oldest.map(Timestamp::from);
+        Ok((row.try_get("unfinished")? || !queue.dead.is_zero()).then_some(queue))
+    });
+    Ok(queues.await?.into_iter().flatten().collect())
+}

@@ -1,0 +1,93 @@
+//! Columns and binds that several questions and changes have.
+
+use relaybus::event::{EventId, EventType, OrderingKey};
+use relaybus::store::operate::{COUNTED, Count, Counting, Delivery, ErrorId, Failure};
+use relaybus::store::{DeliveryId, DeliveryStatus};
+use relaybus::{Error, clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+
+use crate::postgres::args::{Time, decode_id};
+
+/// A row of the text `shown`.
+pub(super) fn delivery(row: &PgRow) -> sqlx::Result<Delivery> {
+    let event: &[u8] = row.try_get("event_id")?;
+    // What another program wrote is shown as it is.
+    let event = decode_id(event).unwrap_or_else(|| format!("{event:02x?}"));
+    let mut delivery = Delivery::new(
+        DeliveryId::new(handler(row, "handler")?, EventId::stored(event)),
+        EventType::stored(row.try_get::<String, _>("type")?),
+        time(row, "available_at")?,
+        time(row, "created_at")?,
+    );
+    delivery.key = key(row)?;
+    delivery.position = row.try_get("id")?;
+    delivery.claims = row.try_get::<i32, _>("claims")?.into();
+    delivery.attempts = u32::try_from(row.try_get::<i32, _>("attempts")?).unwrap_or(0);
+    delivery.session = row.try_get("session")?;
+    let error: Option<&str> = row.try_get_unchecked("last_error")?;
+    delivery.error = error.and_then(ErrorInfo::from_json);
+    let lines: Option<Vec<String>> = row.try_get("failures")?;
+    let lines = lines.iter().flatten();
+    delivery.failures = lines.filter_map(|line| Failure::from_line(line)).collect();
+    if row.try_get("dead")? {
+        delivery.status = DeliveryStatus::Dead;
+        delivery.died_at = Some(time(row, "updated_at")?);
+        delivery.error_id = Some(ErrorId(row.try_get("error_id")?));
+    } else if delivery.session.is_some() {
+        delivery.status = DeliveryStatus::Processing;
+    }
+    Ok(delivery)
+}
+
+pub(super) fn time(row: &PgRow, column: &str) -> sqlx::Result<Timestamp> {
+    row.try_get_unchecked::<Time, _>(column)
+        .map(Timestamp::from)
+}
+
+pub(super) fn key(row: &PgRow) -> sqlx::Result<Option<OrderingKey>> {
+    let key: Option<String> = row.try_get("key")?;
+    Ok(key.map(OrderingKey::stored))
+}
+
+pub(super) fn handler(row: &PgRow, column: &str) -> sqlx::Result<HandlerId> {
+    row.try_get::<String, _>(column).map(HandlerId::stored)
+}
+
+pub(super) fn handlers(row: &PgRow) -> sqlx::Result<Vec<HandlerId>> {
+    let names: Vec<String> = row.try_get("handlers")?;
+    Ok(names.into_iter().map(HandlerId::stored).collect())
+}
+
+pub(super) fn number(row: &PgRow, column: &str) -> sqlx::Result<u64> {
+    row.try_get(column).map(i64::unsigned_abs)
+}
+
+/// A count that went no further than `counted`.
+pub(super) fn count(row: &PgRow, column: &str, counted: u64) -> sqlx::Result<Count> {
+    Ok(Count::up_to(number(row, column)?, counted))
+}
+
+/// How far a count goes.
+pub(super) fn counted(counting: Counting) -> u64 {
+    match counting {
+        Counting::Bounded => COUNTED,
+        Counting::Exact => u64::MAX,
+    }
+}
+
+pub(super) fn bigint(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}
+
+/// What somebody typed, without the one character that the server takes in no text.
+pub(super) fn storable(text: &str) -> String {
+    text.replace('\0', "\u{fffd}")
+}
+
+pub(super) fn not_a_place(text: &str) -> Error {
+    let shown: String = text.escape_debug().take(80).collect();
+    Error::configuration(format!(
+        "`{shown}` is not a place in this list: give the `next` of the page before, or nothing"
+    ))
+}

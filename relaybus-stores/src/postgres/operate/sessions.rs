@@ -1,0 +1,52 @@
+//! The sessions that are open, and ending one by a takeover.
+
+use relaybus::store::AfterCrash;
+use relaybus::store::operate::Session;
+use relaybus::{Result, clock::Timestamp};
+use sqlx::Row;
+
+use super::question::Question;
+use super::rows;
+use crate::postgres::args::{Binds, clock_number};
+use crate::postgres::connection::session_connection::SessionConnection;
+use crate::postgres::inner::Inner;
+use crate::postgres::lease::takeover::{Freeing, Locked};
+
+pub(super) async fn list(store: &Inner, now: Timestamp, steady: Timestamp) -> Result<Vec<Session>> {
+    let ahead = now.as_micros().saturating_sub(steady.as_micros());
+    let question = Question::new("list sessions", &store.sql.open_sessions, Binds::default());
+    let sessions = question.ask(store, |row| {
+        let mut ends = rows::time(row, "lease_expires_at")?.as_micros();
+        // The column is by the server's clock as it was at the opening. Whether that was set since
+        // is known only where the lease is measured by the clock of this machine.
+        if row.try_get::<Option<i32>, _>("clock")? == Some(clock_number()) {
+            ends = ends.saturating_add(ahead.saturating_sub(row.try_get("ahead")?));
+        }
+        Ok(Session {
+            owner: row.try_get("owner")?,
+            handlers: rows::handlers(row)?,
+            expires_at: Timestamp::from_micros(ends),
+        })
+    });
+    sessions.await
+}
+
+/// How many were ended; `None` while a delivery of it is being completed. An operator knows no
+/// handler's waits, so what it held is due as before.
+pub(super) async fn end(
+    store: &Inner,
+    connection: &mut SessionConnection,
+    owner: &str,
+    now: Timestamp,
+) -> sqlx::Result<Option<usize>> {
+    // A takeover looks for many ids among all that are due.
+    connection.set("SET LOCAL enable_hashjoin = on").await?;
+    let binds = Binds::default().bind("owner", rows::storable(owner));
+    let Some(row) = connection.rows(&store.sql.lock_session, binds).await?.pop() else {
+        return Ok(Some(0));
+    };
+    let (session, waits) = (Locked::read(&row)?, AfterCrash::default());
+    let freeing = Freeing::crashed(&waits, now);
+    let is_free = store.free(connection, &session, &freeing).await?;
+    Ok(is_free.then_some(1))
+}

@@ -1,0 +1,193 @@
+-- The questions of `operate`. They are planned without sorts and with no join but the nested loop: so each ORDER BY names an index,
+-- and rows stay in its order. BETWEEN stands for `=` where that would make the order vanish.
+-- `version_3.sql` tells of `dead > false`.
+
+-- name: handler_number
+(SELECT id FROM {handlers} WHERE name = :handler::text)
+
+-- name: is_not_held
+d.id NOT IN (SELECT unnest(in_flight) FROM {sessions})
+
+-- name: shown
+-- The deliveries `found`, as operators see them.
+live AS MATERIALIZED (SELECT owner, in_flight FROM {sessions})
+SELECT d.id, d.event_id, d.attempts, d.claims, d.available_at, d.dead, d.updated_at, d.last_error, d.failures,
+  coalesce(d.error_id, 0) AS error_id, coalesce(d.sequence, d.id) AS sequence,
+  (SELECT h.name FROM {handlers} h WHERE h.id = d.handler) AS handler,
+  (SELECT s.owner FROM live s WHERE NOT d.dead AND d.id = ANY(s.in_flight) LIMIT 1) AS session,
+  coalesce(e.created_at, d.available_at) AS created_at, coalesce(e.type, 'deleted') AS type,
+  CASE WHEN d.key IS NOT NULL THEN e.key END AS key
+FROM found d LEFT JOIN LATERAL (SELECT f.created_at, f.type, f.key FROM {events} f WHERE f.id = d.event_id OFFSET 0) e ON true
+
+-- name: pending_times
+SELECT d.available_at FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND {>is_not_held}
+
+-- name: queues
+-- binds: now counted
+SELECT h.name, w.waiting, w.oldest,
+  (SELECT count(*) FROM (
+    ({>pending_times} AND d.key IS NULL AND d.available_at > :now::timestamptz ORDER BY 1) UNION ALL
+    ({>pending_times} AND d.key IS NOT NULL AND d.available_at > :now ORDER BY 1) LIMIT :counted::bigint) x) AS later,
+  (SELECT count(*) FROM (
+    SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND d.dead > false ORDER BY coalesce(d.error_id, 0) LIMIT :counted) x) AS dead,
+  w.waiting > 0 OR EXISTS (
+    (SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.key IS NULL ORDER BY d.available_at DESC LIMIT 1) UNION ALL
+    (SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.key IS NOT NULL ORDER BY d.available_at DESC LIMIT 1)) AS unfinished
+FROM {handlers} h CROSS JOIN LATERAL (
+  SELECT count(*) AS waiting, min(x.available_at) AS oldest FROM (
+    ({>pending_times} AND d.key IS NULL AND d.available_at <= :now ORDER BY 1) UNION ALL
+    ({>pending_times} AND d.key IS NOT NULL AND d.available_at <= :now ORDER BY 1) ORDER BY 1 LIMIT :counted) x) w
+
+-- name: next_due
+d.handler = {>handler_number} AND (d.available_at, d.id) > (:at::timestamptz, :id::bigint) ORDER BY d.available_at, d.id LIMIT :limit
+
+-- name: page_unfinished
+-- binds: handler at id limit
+WITH found AS (
+  (SELECT d.* FROM {deliveries} d WHERE NOT d.dead AND d.key IS NULL AND {>next_due}) UNION ALL
+  (SELECT d.* FROM {deliveries} d WHERE NOT d.dead AND d.key IS NOT NULL AND {>next_due}) ORDER BY available_at, id LIMIT :limit
+), {>shown}
+
+-- name: page_failing
+-- binds: handler at id limit
+WITH found AS (
+  SELECT d.* FROM {deliveries} d WHERE d.attempts > 0 AND d.dead < true AND d.key IS NOT NULL AND {>next_due}
+), {>shown}
+
+-- name: of_the_key
+FROM {deliveries} d WHERE d.handler = {>handler_number} AND d.key = :key::bigint AND NOT d.dead
+
+-- name: page_key
+-- binds: handler key sequence limit
+WITH found AS (SELECT d.* {>of_the_key} AND d.sequence > :sequence ORDER BY d.sequence LIMIT :limit), {>shown}
+
+-- name: chain
+-- binds: handler key event counted
+WITH own AS (SELECT sequence FROM {events} WHERE id = :event)
+SELECT f.*,
+  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence < (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x) AS ahead,
+  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence > (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x) AS behind
+FROM (
+  WITH found AS (
+    SELECT d.* FROM (SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT :counted) d WHERE NOT ({>is_not_held})
+    UNION ALL (SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT 1) LIMIT 1
+  ), {>shown}) f
+
+-- name: kinds
+-- The kinds of the dead letters of handler `h`, by jumping from each to the next, and only as far as they are read.
+WITH RECURSIVE kinds(kind) AS (
+  (SELECT coalesce(d.error_id, 0) FROM {deliveries} d
+   WHERE d.handler = h.id AND d.dead > false AND coalesce(d.error_id, 0) BETWEEN :first_kind::int AND :last_kind::int ORDER BY 1 LIMIT 1)
+  UNION ALL
+  SELECT x.* FROM kinds k CROSS JOIN LATERAL (
+    SELECT coalesce(d.error_id, 0) FROM {deliveries} d
+    WHERE d.handler = h.id AND d.dead > false AND coalesce(d.error_id, 0) > k.kind ORDER BY 1 LIMIT 1) x
+  WHERE k.kind < :last_kind
+) SELECT kind FROM kinds
+
+-- name: of_the_kind
+FROM {deliveries} d WHERE d.handler = h.id AND d.dead > false AND coalesce(d.error_id, 0) = k.kind
+
+-- name: dead_groups
+-- binds: handler first_kind last_kind counted limit
+SELECT h.name, k.kind, c.letters, c.first_at, (SELECT d.updated_at {>of_the_kind} ORDER BY 1 DESC LIMIT 1) AS last_at
+FROM {handlers} h CROSS JOIN LATERAL ({>kinds}) k CROSS JOIN LATERAL (
+  SELECT count(*) AS letters, min(x.updated_at) AS first_at FROM (SELECT d.updated_at {>of_the_kind} ORDER BY 1 LIMIT :counted) x) c
+WHERE :handler::text IS NULL OR h.name = :handler LIMIT :limit
+
+-- name: count_dead
+-- binds: handler first_kind last_kind from to counted
+SELECT count(*) AS letters FROM (
+  SELECT 1 FROM {handlers} h CROSS JOIN LATERAL ({>kinds}) k
+  CROSS JOIN LATERAL (SELECT 1 {>of_the_kind} AND d.updated_at BETWEEN :from AND :to ORDER BY d.updated_at) x
+  WHERE h.name = :handler LIMIT :counted) y
+
+-- name: page_dead
+-- The first kind goes on behind `at` and `id`.
+-- binds: handler first_kind last_kind from to at id limit
+WITH found AS (
+  SELECT x.* FROM {handlers} h CROSS JOIN LATERAL ({>kinds}) k CROSS JOIN LATERAL (
+    SELECT d.* {>of_the_kind} AND d.updated_at >= :from AND (d.updated_at, d.id) < (
+      CASE k.kind WHEN :first_kind THEN :at::timestamptz ELSE :to::timestamptz END,
+      CASE k.kind WHEN :first_kind THEN :id::bigint ELSE 9223372036854775807 END)
+    ORDER BY d.updated_at DESC, d.id DESC) x
+  WHERE h.name = :handler LIMIT :limit
+), {>shown}
+
+-- name: page_dead_in_order
+-- Not by their own numbers: a delivery that was added to its event later has a higher one than those behind it.
+-- binds: handler first_kind last_kind from to sequence id limit
+WITH found AS (
+  SELECT d.* FROM {deliveries} d
+  WHERE d.handler = {>handler_number} AND d.dead > false AND (coalesce(d.sequence, d.id), d.id) > (:sequence::bigint, :id::bigint)
+    AND coalesce(d.error_id, 0) BETWEEN :first_kind AND :last_kind AND d.updated_at BETWEEN :from AND :to
+  ORDER BY coalesce(d.sequence, d.id), d.id LIMIT :limit
+), {>shown}
+
+-- name: event_keys
+SELECT w.id, (SELECT e.key FROM {events} e WHERE e.id = w.id) AS key FROM unnest(:events::bytea[]) AS w(id)
+
+-- name: deliveries_of
+-- The three places of `operate/locate.rs`.
+-- binds: events keys
+WITH moved AS MATERIALIZED (
+  SELECT x.* FROM unnest(:events::bytea[]) AS w(id)
+  CROSS JOIN LATERAL (SELECT d.* FROM {deliveries} d WHERE d.event_id = w.id AND d.updated_at IS NOT NULL OFFSET 0) x
+), others AS MATERIALIZED (
+  SELECT w.id, w.key, e.* FROM unnest(:events::bytea[], :keys::bigint[]) AS w(id, key)
+  CROSS JOIN LATERAL (SELECT f.created_at, f.sequence, unnest(f.handlers) AS handler FROM {events} f WHERE f.id = w.id) e
+  WHERE (w.id, e.handler) NOT IN (SELECT event_id, handler FROM moved)
+), found AS (
+  SELECT * FROM moved
+  UNION ALL SELECT x.* FROM others o CROSS JOIN LATERAL (
+    SELECT d.* FROM {deliveries} d
+    WHERE d.handler = o.handler AND NOT d.dead AND d.key = o.key AND d.sequence BETWEEN o.sequence AND o.sequence ORDER BY d.sequence LIMIT 1) x
+  WHERE o.sequence IS NOT NULL
+  UNION ALL SELECT x.* FROM others o CROSS JOIN LATERAL (
+    SELECT d.* FROM {deliveries} d
+    WHERE d.handler = o.handler AND NOT d.dead AND d.key IS NULL AND d.available_at = o.created_at AND d.event_id = o.id ORDER BY d.id LIMIT 1) x
+  WHERE o.sequence IS NULL
+), {>shown}
+
+-- name: stored_event
+SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation_id, e.causation_id, e.headers, e.payload,
+  ARRAY(SELECT h.name FROM unnest(e.handlers) AS n(id) CROSS JOIN LATERAL (SELECT name FROM {handlers} WHERE id = n.id OFFSET 0) h) AS handlers
+
+-- name: events_by_id
+{>stored_event} FROM {events} e WHERE e.id = ANY(:ids::bytea[]) LIMIT :limit
+
+-- name: events_between
+-- Backwards: the ids that are no UUIDs lie among the lowest that are.
+-- binds: firsts lasts uuids counted limit
+{>stored_event} FROM unnest(:firsts::bytea[], :lasts::bytea[], :uuids::boolean[]) AS r(first, last, uuid)
+CROSS JOIN LATERAL (SELECT * FROM {events} f WHERE f.id BETWEEN r.first AND r.last ORDER BY f.id DESC LIMIT :counted) e
+WHERE (length(e.id) = 16) = r.uuid LIMIT :limit
+
+-- name: events_before
+{>stored_event} FROM {events} e WHERE e.id < :before ORDER BY e.id DESC LIMIT :limit
+
+-- name: open_sessions
+SELECT s.owner, s.lease_expires_at, s.ahead, s.clock, ARRAY(SELECT h.name FROM {handlers} h WHERE h.id = ANY(s.handlers)) AS handlers
+FROM {sessions} s
+
+-- name: all_pauses
+SELECT h.name AS handler, p.name AS key, p.since, p.actor, p.reason FROM {pauses} p JOIN {handlers} h ON h.id = p.handler
+
+-- name: records
+SELECT number, body, steps, hits, finished FROM {actions} WHERE number < :before ORDER BY number DESC LIMIT :limit
+
+-- name: put_reports
+-- In one order, so that two who write the same ones do not wait for each other in a circle.
+-- binds: kinds times names bodies
+INSERT INTO {reports} (kind, at, name, body)
+SELECT DISTINCT ON (kind, at, name) kind, at, name, body
+FROM unnest(:kinds::smallint[], :times::timestamptz[], :names::text[], :bodies::text[]) WITH ORDINALITY AS r(kind, at, name, body, place)
+WHERE (SELECT set_config('synchronous_commit', 'off', true) || set_config('lock_timeout', '5s', true)) IS NOT NULL
+ORDER BY kind, at, name, place{#replace} DESC{/replace}
+ON CONFLICT (kind, at, name) DO {#replace}UPDATE SET body = EXCLUDED.body{/replace}{^replace}NOTHING{/replace}
+
+-- name: read_reports
+SELECT at, name, body FROM {reports} WHERE kind = :kind AND at >= :from AND at < :to ORDER BY at DESC, name DESC LIMIT :limit
+
+-- name: delete_reports
+DELETE FROM {reports} WHERE kind = :kind AND at >= :from AND at < :to AND (:name::text IS NULL OR name = :name)

@@ -1,0 +1,103 @@
+-- The steps of operators' actions, planned as `questions.sql` says. A change answers with a row for each hit.
+
+-- name: open_record
+-- A conflict uses up a number: so it looks first.
+INSERT INTO {actions} (plan) SELECT :plan::text WHERE NOT EXISTS (SELECT 1 FROM {actions} WHERE plan = :plan) ON CONFLICT (plan) DO NOTHING
+
+-- name: lock_record
+SELECT number, body, steps, hits, finished FROM {actions} WHERE plan = :plan FOR UPDATE
+
+-- name: write_record
+-- binds: plan body hits finished
+UPDATE {actions} SET body = :body, steps = steps + 1, hits = hits + :hits, finished = :finished WHERE plan = :plan
+RETURNING number, body, steps, hits, finished
+
+-- name: dead_as_read
+-- Who changes `found` compares the claims once more: that is what the server asks again after it has waited for a row.
+WITH found AS MATERIALIZED (
+  SELECT d.*, w.place FROM unnest(:ids::bigint[], :claims::int[]) WITH ORDINALITY AS w(id, claims, place)
+  CROSS JOIN LATERAL (SELECT x.ctid AS tid, x.claims FROM {deliveries} x WHERE x.dead AND x.id BETWEEN w.id AND w.id ORDER BY x.id LIMIT 1) d
+  WHERE d.claims = w.claims
+)
+
+-- name: requeue_dead
+{>dead_as_read}
+UPDATE {deliveries} t SET dead = false, attempts = 0, claims = t.claims + 1, error_id = NULL, available_at = (:due::timestamptz[])[f.place]
+FROM found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING 1
+
+-- name: discard_dead
+{>dead_as_read}
+DELETE FROM {deliveries} t USING found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING 1
+
+-- name: name_errors
+{>dead_as_read}
+UPDATE {deliveries} t SET error_id = (:error_ids::int[])[f.place] FROM found f
+WHERE t.ctid = f.tid AND t.claims = f.claims AND t.error_id IS NULL RETURNING 1
+
+-- name: unnamed_errors
+SELECT h.name, x.* FROM {handlers} h CROSS JOIN LATERAL (
+  SELECT d.id, d.claims, coalesce(d.last_error::text, '') AS error FROM {deliveries} d
+  WHERE d.handler = h.id AND d.dead > false AND coalesce(d.error_id, 0) = 0 ORDER BY d.updated_at, d.id LIMIT :limit) x
+LIMIT :limit
+
+-- name: at_its_place
+SELECT d.ctid FROM {deliveries} d
+WHERE d.handler = {>handler_number} AND d.available_at = :due_at AND d.id BETWEEN :id AND :id AND NOT d.dead AND {>is_not_held}
+
+-- name: pending_as_read
+t.ctid = (({>at_its_place} AND d.key IS NULL ORDER BY d.id) UNION ALL ({>at_its_place} AND d.key IS NOT NULL ORDER BY d.id) LIMIT 1)
+  AND t.claims = :claims
+
+-- name: run_now
+-- binds: handler due_at id claims now
+UPDATE {deliveries} t SET available_at = :now, updated_at = :now, claims = t.claims + 1
+WHERE {>pending_as_read} AND t.available_at > :now RETURNING 1
+
+-- name: give_up
+-- binds: handler due_at id claims now error error_id
+UPDATE {deliveries} t SET dead = true, updated_at = :now, claims = t.claims + 1, last_error = :error::json, error_id = :error_id
+WHERE {>pending_as_read} RETURNING 1
+
+-- name: pause
+INSERT INTO {pauses} (handler, key, name, since, actor, reason) VALUES ({>handler_number}, :key, :name, :since, :actor, :reason)
+ON CONFLICT (handler, tenant, key) DO NOTHING RETURNING 1
+
+-- name: resume
+DELETE FROM {pauses} WHERE handler = {>handler_number} AND tenant = 0 AND key = :key AND name IS NOT DISTINCT FROM :name::text RETURNING 1
+
+-- name: lock_session
+SELECT owner, no, in_flight, scan_to FROM {sessions} WHERE owner = :owner FOR UPDATE
+
+-- name: lock_handed
+-- What is handed over next. It skips nothing that is locked, which may be the first of its key. To know the keys that are held it
+-- walks over what is due, as a takeover does, but only while a session of that handler holds anything.
+-- binds: from limit
+WITH held_keys AS MATERIALIZED (
+  SELECT d.key FROM {deliveries} d WHERE d.handler = :from::smallint AND NOT d.dead AND d.key IS NOT NULL AND NOT ({>is_not_held})
+    AND d.available_at <= (SELECT max(scan_to) FROM {sessions} WHERE :from = ANY(handlers) AND cardinality(in_flight) > 0)
+  ORDER BY d.available_at
+), letters AS (
+  SELECT d.ctid AS tid, d.event_id FROM {deliveries} d
+  WHERE d.handler = :from AND d.dead > false AND (d.key IS NULL OR d.key <> ALL(ARRAY(SELECT DISTINCT key FROM held_keys)))
+  ORDER BY coalesce(d.sequence, d.id) FOR UPDATE
+), keyed AS (
+  SELECT d.ctid AS tid, d.event_id FROM {deliveries} d
+  WHERE d.handler = :from AND NOT d.dead AND d.key IS NOT NULL AND d.key <> ALL(ARRAY(SELECT DISTINCT key FROM held_keys))
+  ORDER BY d.key, d.sequence FOR UPDATE
+), unkeyed AS (
+  SELECT d.ctid AS tid, d.event_id FROM {deliveries} d
+  WHERE d.handler = :from AND NOT d.dead AND d.key IS NULL AND {>is_not_held} ORDER BY d.available_at, d.id FOR UPDATE
+)
+SELECT * FROM letters UNION ALL SELECT * FROM keyed UNION ALL SELECT * FROM unkeyed LIMIT :limit
+
+-- name: hand_over
+-- The deliveries and their events are locked.
+-- binds: at events from to
+WITH had AS MATERIALIZED (
+  SELECT id FROM {events} WHERE id = ANY(:events::bytea[]) AND :to::smallint = ANY(handlers)
+), remembered AS (
+  UPDATE {events} SET handlers = array_remove(array_remove(handlers, :from::smallint), :to) || :to WHERE id = ANY(:events)
+), twice AS (
+  DELETE FROM {deliveries} WHERE ctid = ANY(:at::tid[]) AND event_id = ANY(ARRAY(SELECT id FROM had))
+)
+UPDATE {deliveries} SET handler = :to, claims = claims + 1 WHERE ctid = ANY(:at) AND event_id <> ALL(ARRAY(SELECT id FROM had))

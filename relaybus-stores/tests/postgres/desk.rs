@@ -1,0 +1,143 @@
+//! What the tests of operators' questions and steps share.
+
+use std::time::Duration;
+
+use relaybus::store::operate::{AdminStore, Change, DeadRange, Delivery, Record, Step};
+use relaybus::store::{AppendBatch, EventStore, Settlement, Verdict};
+use relaybus::{clock::Timestamp, event::EventId};
+use relaybus_stores::PostgresStore;
+use sqlx::{AssertSqlSafe, PgConnection};
+use tokio::task::JoinHandle;
+
+use crate::kit::{Schema, Worker, at, connect, event, handler, options};
+
+pub const ERROR: &str = r#"{"name":"Error","message":"it failed"}"#;
+
+/// A store whose connections have the name of its schema.
+pub struct Desk {
+    pub store: PostgresStore,
+    pub schema: Schema,
+}
+
+impl Desk {
+    pub async fn new() -> Self {
+        let schema = Schema::new();
+        let store = open(&schema);
+        store.setup().await.unwrap();
+        Self { store, schema }
+    }
+
+    pub fn admin(&self) -> &dyn AdminStore {
+        self.store.operate().unwrap()
+    }
+
+    /// Runs a text in which `@` begins the name of a table. What it leaves open stays so while the
+    /// connection is kept.
+    pub async fn run(&self, text: &str) -> PgConnection {
+        let text = text.replace('@', &format!("{}.relaybus_", self.schema.name));
+        let mut connection = connect().await;
+        sqlx::raw_sql(AssertSqlSafe(text))
+            .execute(&mut connection)
+            .await
+            .unwrap();
+        connection
+    }
+
+    /// Waits until so many connections of the store are as `condition` says.
+    pub async fn until(&self, wanted: i64, condition: &str) {
+        let name = &self.schema.name;
+        let text = format!(
+            "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{name}' AND {condition}"
+        );
+        let mut watch = connect().await;
+        for _ in 0..6_000 {
+            let count = sqlx::query_scalar::<_, i64>(AssertSqlSafe(text.clone()));
+            if count.fetch_one(&mut watch).await.unwrap() == wanted {
+                return;
+            }
+            // sleep: the server tells nobody what its connections do.
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        panic!("never {wanted} connections with {condition}");
+    }
+
+    pub async fn blocked(&self, wanted: i64) {
+        self.until(wanted, "wait_event_type = 'Lock'").await;
+    }
+
+    pub async fn publish(&self, id: &str, key: Option<&str>, to: &str) {
+        let batch = AppendBatch::new(vec![event(id, key, &[to], at(0))], at(0));
+        self.store.append_alone(&batch).await.unwrap();
+    }
+
+    /// Makes a dead letter of `h`.
+    pub async fn dead(&self, id: &str) -> Delivery {
+        self.publish(id, None, "h").await;
+        let mut worker = Worker::new(&self.store, &["h"], at(0)).await;
+        let lease = worker.claim(1, at(0)).await.remove(0).lease;
+        let verdict = Verdict::Bury {
+            error: ERROR.to_owned(),
+            charge: true,
+        };
+        worker.settle(Settlement::new(lease, verdict), at(0)).await;
+        worker.close(at(0)).await;
+        self.only(id).await
+    }
+
+    /// The one delivery of an event.
+    pub async fn only(&self, id: &str) -> Delivery {
+        let located = self.admin().locate(&EventId::new(id).unwrap()).await;
+        let mut deliveries = located.unwrap().unwrap().deliveries;
+        assert_eq!(deliveries.len(), 1, "{id}: {deliveries:?}");
+        deliveries.remove(0)
+    }
+
+    pub fn start(&self, step: Step) -> JoinHandle<Record> {
+        let store = self.store.clone();
+        tokio::spawn(async move { store.operate().unwrap().step(&step).await.unwrap() })
+    }
+
+    /// The hits of an action of one step.
+    pub async fn act(&self, change: Change) -> u64 {
+        self.start(step(change)).await.unwrap().count
+    }
+}
+
+pub fn open(schema: &Schema) -> PostgresStore {
+    let builder = PostgresStore::with_options(options().application_name(&schema.name));
+    builder.schema(&schema.name).build().unwrap()
+}
+
+pub fn step(change: Change) -> Step {
+    Step {
+        plan: format!("{:032x}", fastrand::u128(..)),
+        steps_before: 0,
+        body: "{}".to_owned(),
+        change,
+        is_last: true,
+        now: at(1),
+    }
+}
+
+pub fn hand_over(from: &str, to: &str, limit: usize) -> Change {
+    Change::HandOver {
+        from: handler(from),
+        to: handler(to),
+        limit,
+    }
+}
+
+pub fn all_dead() -> DeadRange {
+    DeadRange {
+        handler: handler("h"),
+        error_id: None,
+        died: Timestamp::EPOCH..=Timestamp::MAX,
+    }
+}
+
+pub async fn commit(mut connection: PgConnection) {
+    sqlx::raw_sql("COMMIT")
+        .execute(&mut connection)
+        .await
+        .unwrap();
+}

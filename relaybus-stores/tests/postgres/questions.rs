@@ -1,0 +1,247 @@
+//! Operators' questions and steps read a page and what they count, as the server counts it: beside
+//! 1,000 deliveries and beside a crowd, whether it knows the tables or not. `RELAYBUS_CROWD` is the
+//! size of the crowd.
+
+use std::time::Instant;
+
+use relaybus::event::{EventId, OrderingKey};
+use relaybus::store::operate::{
+    Change, Counting, DeadRange, ErrorId, EventSearch, Listing, ReportKind,
+};
+use relaybus::store::{DeliveryId, EventStore, Requeued, stable_hash};
+
+use crate::desk::{Desk, ERROR, all_dead, hand_over, open};
+use crate::kit::{at, connect, handler};
+
+const PAGE: usize = 20;
+
+/// The fifths of the crowd.
+#[derive(Clone, Copy)]
+enum Part {
+    Due,
+    DelayedToOneTime,
+    OfOneKey,
+    DeadOfManyKinds,
+    DeadOfOneKindAndTime,
+}
+
+struct Crowd {
+    desk: Desk,
+    fifth: u64,
+    /// How often all was asked: steps take other rows each time.
+    round: u64,
+    /// Rows and pages that were read so far.
+    read: (i64, i64),
+    since: Instant,
+    too_much: Vec<String>,
+}
+
+impl Crowd {
+    async fn new(size: u64) -> Self {
+        let desk = Desk::new().await;
+        let (fifth, key) = (size / 5, stable_hash("hot").cast_signed());
+        let all = format!(
+            "FROM (SELECT g, g / {fifth} AS part, decode('01890000000070008000' || lpad(to_hex(g), 12, '0'), 'hex') AS id,
+               timestamptz '2025-12-31Z' + g * interval '1 ms' AS at FROM generate_series(0, {size} - 1) g) x"
+        );
+        for table in ["deliveries", "events", "reports", "actions"] {
+            desk.run(&format!(
+                "ALTER TABLE @{table} SET UNLOGGED, SET (autovacuum_enabled = off)"
+            ))
+            .await;
+        }
+        desk.run(&format!(
+            "DROP INDEX @events_created; SELECT setval('@numbers', {size});
+             INSERT INTO @handlers VALUES (1, 'h', decode(repeat('00', 256), 'hex'));
+             INSERT INTO @events (id, created_at, sequence, key, handlers, type, source, payload)
+               SELECT id, at, CASE part WHEN 2 THEN g END, CASE part WHEN 2 THEN 'hot' END, '{{1}}', 't', 's', '1' {all};
+             INSERT INTO @deliveries (id, event_id, handler, lane, available_at, sequence, key, updated_at, attempts, dead, error_id)
+               SELECT g, id, 1, 0, CASE part WHEN 1 THEN '2026-06-01Z' ELSE at END, CASE part WHEN 2 THEN g END,
+                 CASE part WHEN 2 THEN {key} END, CASE WHEN part = 4 THEN '2026-01-01Z' WHEN part % 2 = 1 THEN at END,
+                 (g >= 3 * {fifth} - 100)::int, part > 2, CASE part WHEN 3 THEN 1 + g % 1000 WHEN 4 THEN 5000 END {all};
+             INSERT INTO @reports SELECT at, 6, '', '1' {all} LIMIT 5000;
+             INSERT INTO @actions (plan) SELECT g {all} LIMIT 5000;
+             SET application_name = '{}'", desk.schema.name
+        )).await;
+        Self {
+            desk,
+            fifth,
+            round: 0,
+            read: (0, 0),
+            since: Instant::now(),
+            too_much: Vec::new(),
+        }
+    }
+
+    /// An event in the middle of a part.
+    fn id(&self, part: Part) -> String {
+        let number = part as u64 * self.fifth + self.fifth / 2 + self.round;
+        format!("01890000-0000-7000-8000-{number:012x}")
+    }
+
+    /// Rows and pages since the last call. A connection reports what it read when it ends.
+    async fn reading(&mut self) -> (i64, i64) {
+        const READ: &str = "SELECT sum(pg_stat_get_tuples_returned(oid))::bigint, sum(pg_stat_get_blocks_fetched(oid))::bigint
+            FROM pg_class WHERE relnamespace = $1::regnamespace AND relname !~ 'handlers'";
+        self.desk.store.close().await.unwrap();
+        self.desk.until(0, "true").await;
+        let read = sqlx::query_as(READ).bind(&self.desk.schema.name);
+        let read = read.fetch_one(&mut connect().await).await.unwrap();
+        let before = std::mem::replace(&mut self.read, read);
+        self.desk.store = open(&self.desk.schema);
+        self.desk.store.server_time().await.unwrap();
+        self.since = Instant::now();
+        (read.0 - before.0, read.1 - before.1)
+    }
+
+    async fn took(&mut self, what: &str, most_rows: i64, most_pages: i64) {
+        let time = self.since.elapsed();
+        let (rows, pages) = self.reading().await;
+        let line = format!(
+            "{what}, beside {}: {rows} rows, {pages} pages, {time:.0?}",
+            self.fifth * 5
+        );
+        println!("{line}");
+        if rows == 0 || rows > most_rows || pages > most_pages {
+            self.too_much.push(line);
+        }
+    }
+
+    async fn ask_all(&mut self) {
+        self.reading().await;
+        self.pages().await;
+        self.counts().await;
+        self.look_ups().await;
+        self.steps().await;
+        self.round += 1;
+    }
+
+    async fn pages(&mut self) {
+        let hot = OrderingKey::new("hot").unwrap();
+        // Places in the middle of those of one time, and of the key.
+        let middle = |part: Part, kind: i32, second: i64| {
+            let number = part as u64 * self.fifth + self.fifth / 2;
+            format!("{kind}_{}_{number}_{number}", at(second).as_micros())
+        };
+        let dead = middle(Part::DeadOfOneKindAndTime, 5_000, 0);
+        for (what, listing, place) in [
+            (
+                "unfinished",
+                Listing::Unfinished(handler("h")),
+                middle(Part::DelayedToOneTime, 0, 151 * 86_400),
+            ),
+            (
+                "key",
+                Listing::Key(handler("h"), hot),
+                middle(Part::OfOneKey, 0, 0),
+            ),
+            (
+                "failing",
+                Listing::Failing(handler("h")),
+                middle(Part::Due, 0, -86_400),
+            ),
+            ("dead", Listing::Dead(all_dead()), dead.clone()),
+            ("dead in order", Listing::DeadInOrder(all_dead()), dead),
+        ] {
+            for after in [None, Some(&*place)] {
+                let page = self.desk.admin().page(&listing, after, PAGE).await;
+                assert_eq!(page.unwrap().items.len(), PAGE, "{what}");
+            }
+            self.took(what, 150, 350).await;
+        }
+    }
+
+    async fn counts(&mut self) {
+        self.desk
+            .admin()
+            .queues(Counting::Bounded, at(0))
+            .await
+            .unwrap();
+        self.took("queues", 30_200, 11_000).await;
+        let groups = self.desk.admin().dead_groups(None, 20, 1_000).await;
+        assert!(groups.unwrap().len() > 150);
+        self.took("groups", 22_200, 33_000).await;
+        let one_kind = DeadRange {
+            error_id: Some(ErrorId(5_000)),
+            ..all_dead()
+        };
+        let lately = DeadRange {
+            died: at(0)..=at(1),
+            ..all_dead()
+        };
+        for range in [all_dead(), one_kind, lately] {
+            let count = self
+                .desk
+                .admin()
+                .count_dead(&range, Counting::Bounded)
+                .await;
+            assert!(count.unwrap().number() > 150);
+        }
+        self.took("three counts", 32_200, 24_000).await;
+        let follower = self.desk.only(&self.id(Part::OfOneKey)).await;
+        self.desk.admin().chain(&follower).await.unwrap().unwrap();
+        self.took("chain", 30_100, 1_000).await;
+    }
+
+    async fn look_ups(&mut self) {
+        for part in [
+            Part::Due,
+            Part::DelayedToOneTime,
+            Part::OfOneKey,
+            Part::DeadOfOneKindAndTime,
+        ] {
+            self.desk.only(&self.id(part)).await;
+        }
+        self.took("four are located", 30, 120).await;
+        let admin = self.desk.admin();
+        for search in [EventSearch::Prefix("01890"), EventSearch::Newest(None)] {
+            assert_eq!(admin.events(search, PAGE).await.unwrap().items.len(), PAGE);
+        }
+        assert_eq!(admin.records(Some(500), PAGE).await.unwrap().len(), PAGE);
+        let reports = admin.reports(ReportKind::Minute, at(-86_400)..at(0), PAGE);
+        assert_eq!(reports.await.unwrap().len(), PAGE);
+        self.took("events, records, reports", 100, 60).await;
+    }
+
+    async fn steps(&mut self) {
+        let desk = &self.desk;
+        let name =
+            |to: &str, part| DeliveryId::new(handler(to), EventId::new(self.id(part)).unwrap());
+        let only = async |part| desk.only(&self.id(part)).await;
+        for change in [
+            Change::Requeue(vec![(only(Part::DeadOfManyKinds).await, at(1))]),
+            Change::Discard(vec![only(Part::DeadOfOneKindAndTime).await]),
+            Change::RunNow(Box::new(only(Part::DelayedToOneTime).await)),
+            Change::GiveUp(Box::new(only(Part::OfOneKey).await), ERROR.to_owned()),
+            Change::Deliver(name("late", Part::Due)),
+            hand_over("h", "heir", 1),
+        ] {
+            assert_eq!(desk.act(change).await, 1);
+        }
+        let ids = [name("h", Part::OfOneKey), name("h", Part::Due)];
+        self.took("six steps", 100, 700).await;
+        let answers = self.desk.store.requeue(&ids, at(1)).await.unwrap();
+        assert_eq!(answers, [Requeued::Requeued, Requeued::NotDead]);
+        self.took("requeue", 2_100, 150).await;
+    }
+}
+
+#[tokio::test]
+async fn no_question_reads_more_beside_a_crowd() {
+    let size = std::env::var("RELAYBUS_CROWD").map_or(150_000, |size| size.parse().unwrap());
+    let mut few = Crowd::new(1_000).await;
+    few.ask_all().await;
+    let mut many = Crowd::new(size).await;
+    many.ask_all().await;
+    let mut cleaning = many.desk.run("VACUUM ANALYZE @deliveries, @events").await;
+    // Under this name its end is waited for, with which it reports what it has read.
+    let rename = sqlx::query("SELECT set_config('application_name', $1, false)");
+    rename
+        .bind(&many.desk.schema.name)
+        .execute(&mut cleaning)
+        .await
+        .unwrap();
+    drop(cleaning);
+    many.ask_all().await;
+    assert_eq!([few.too_much, many.too_much].concat(), [""; 0]);
+}
