@@ -20,6 +20,8 @@ mod clones;
 mod contract;
 #[path = "shared/crashes.rs"]
 mod crashes;
+#[path = "sqlite/crowd.rs"]
+mod crowd;
 #[path = "sqlite/culprits.rs"]
 mod culprits;
 #[path = "sqlite/data.rs"]
@@ -30,6 +32,8 @@ mod faults;
 mod files;
 #[path = "sqlite/kit.rs"]
 mod kit;
+#[path = "sqlite/operators.rs"]
+mod operators;
 #[path = "sqlite/peers.rs"]
 mod peers;
 #[path = "sqlite/plans.rs"]
@@ -38,3 +42,5 @@ mod plans;
 mod processes;
 #[path = "sqlite/steps.rs"]
 mod steps;
+#[path = "sqlite/upgrade.rs"]
+mod upgrade;

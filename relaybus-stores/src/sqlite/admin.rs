@@ -187,7 +187,7 @@ impl Inner {
     }
 }
 
-fn event(row: &SqliteRow) -> std::result::Result<Envelope<RawPayload>, sqlx::Error> {
+pub(super) fn event(row: &SqliteRow) -> std::result::Result<Envelope<RawPayload>, sqlx::Error> {
     let id = |column: usize| -> std::result::Result<Option<String>, sqlx::Error> {
         let bytes: Option<&[u8]> = row.try_get_unchecked(column)?;
         let foreign = || sqlx::Error::Decode("an id of an event is not one of this store".into());

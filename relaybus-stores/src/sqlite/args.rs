@@ -1,5 +1,7 @@
 //! The binds of one call.
 
+use std::fmt::{self, Write};
+
 use sqlx::sqlite::SqliteArguments;
 use sqlx::{Arguments, Encode, Sqlite, Type};
 
@@ -50,26 +52,45 @@ impl Binds {
     }
 }
 
+/// A size or a limit as SQLite takes it.
+pub(super) fn integer(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}
+
 /// The JSON text of a list of names.
 pub(super) fn json_list<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    json_array(names.map(JsonText))
+}
+
+/// The JSON text of a list of values that print as JSON.
+pub(super) fn json_array(values: impl Iterator<Item = impl fmt::Display>) -> String {
     let mut text = String::from("[");
-    for name in names {
+    for value in values {
         if text.len() > 1 {
             text.push(',');
         }
-        text.push('"');
-        for character in name.chars() {
-            match character {
-                '"' => text.push_str("\\\""),
-                '\\' => text.push_str("\\\\"),
-                // Handler ids have no control characters; `#` and these never get here.
-                other => text.push(other),
-            }
-        }
-        text.push('"');
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{value}");
     }
     text.push(']');
     text
+}
+
+/// Prints a text as JSON.
+pub(super) struct JsonText<'a>(pub(super) &'a str);
+
+impl fmt::Display for JsonText<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_char('"')?;
+        for character in self.0.chars() {
+            match character {
+                '"' | '\\' => write!(f, "\\{character}")?,
+                ..' ' => write!(f, "\\u{:04x}", u32::from(character))?,
+                other => f.write_char(other)?,
+            }
+        }
+        f.write_char('"')
+    }
 }
 
 #[cfg(test)]
@@ -79,8 +100,8 @@ mod tests {
     #[test]
     fn lists_are_json() {
         assert_eq!(
-            json_list(["a", "b\"c", "d\\e"].into_iter()),
-            r#"["a","b\"c","d\\e"]"#
+            json_list(["a\n", "b\"c", "d\\e"].into_iter()),
+            r#"["a\u000a","b\"c","d\\e"]"#
         );
         assert_eq!(json_list(std::iter::empty()), "[]");
     }

@@ -32,7 +32,9 @@ pub(super) struct Inner {
     pub(super) reader_options: SqliteConnectOptions,
     /// For the store's own reads.
     pub(super) readers: SqlitePool,
-    /// For those of the application.
+    /// For the questions of operators, so that no worker waits behind one.
+    pub(super) operators: SqlitePool,
+    /// For the reads of the application.
     pub(super) lent_readers: SqlitePool,
     pub(super) transactions: SqlitePool,
     pub(super) watchers: Watchers,

@@ -23,8 +23,8 @@
 //!
 //! They are told where they are stopped: `clock` (clocks that are set), `claim` (lost answers,
 //! completions that meet nothing), `lease` (takeover, and which lease rules the single writer makes
-//! trivial), `lease/sign` (who is dead), `settle`, `purge`, `append`, and in `connection`
-//! `transaction`, `fair_lock` and `writer`.
+//! trivial), `lease/sign` (who is dead), `settle`, `purge`, `append`, `operate` (operators beside
+//! workers), and in `connection` `transaction`, `fair_lock` and `writer`.
 //!
 //! # How it does the operations of a store
 //!
@@ -38,6 +38,7 @@
 //! | `complete_in` | the same in the handler's transaction, after a look whether it is still open |
 //! | `inspect` | takes the write lock, which waits for a commit on its way, then reads |
 //! | `watch` | the folder's change events for the log, then a look whether others stored something |
+//! | `operate` | questions on connections of their own, without a lock; a step is one transaction |
 //! | `server_time` | none: one machine |
 //!
 //! # Limits
@@ -79,6 +80,7 @@ mod error;
 mod foreign_commits;
 mod inner;
 mod lease;
+mod operate;
 mod options;
 mod purge;
 mod same_file;
@@ -86,12 +88,14 @@ mod settle;
 mod setup;
 mod sql;
 mod tables;
+mod upgrade;
 mod wakeups;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use relaybus::store::operate::AdminStore;
 use relaybus::store::{
     AppendBatch, Appended, Capabilities, Completed, Database, DeliveryId, DeliveryPage,
     DeliveryQuery, EventPage, EventQuery, HandlerBacklog, IsolationLevel, Lease, LeaseState,
@@ -212,6 +216,13 @@ impl SqliteStore {
             .collect()
     }
 
+    /// The connections of operators' questions and of their steps, for the test of what they cost.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn operators_pools(&self) -> [&sqlx::SqlitePool; 2] {
+        [&self.inner.operators, &self.inner.transactions]
+    }
+
     /// A setting of the connection that the store writes through, for tests.
     #[doc(hidden)]
     pub async fn writer_pragma(&self, name: &'static str) -> Result<i64> {
@@ -248,6 +259,7 @@ impl SqliteStore {
                 database.clone(),
             ),
             readers: pool::readers(reader_options.clone()),
+            operators: pool::readers(reader_options.clone()),
             lent_readers: pool::lent_readers(reader_options.clone(), state),
             transactions: pool::transactions(options, state),
             can_watch: wakeups::can_watch(&path),
@@ -464,6 +476,10 @@ impl EventStore for SqliteStore {
         Ok(Some(wakeups::watch(watchers, path, wake, others)))
     }
 
+    fn operate(&self) -> Option<&dyn AdminStore> {
+        Some(&*self.inner)
+    }
+
     fn share(&self) -> Option<&Share> {
         Some(&self.inner.share)
     }
@@ -473,6 +489,7 @@ impl EventStore for SqliteStore {
         self.inner.transactions.close().await;
         self.inner.readers.close().await;
         self.inner.lent_readers.close().await;
+        self.inner.operators.close().await;
         Ok(())
     }
 
@@ -482,5 +499,6 @@ impl EventStore for SqliteStore {
         drop(self.inner.transactions.close());
         drop(self.inner.readers.close());
         drop(self.inner.lent_readers.close());
+        drop(self.inner.operators.close());
     }
 }

@@ -22,20 +22,31 @@ use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
 use super::args::Binds;
-use super::connection::call::{Call, Outcome, rows};
+use super::connection::call::{Call, Outcome, changes, rows};
 use super::inner::Inner;
-use crate::statements::Statement;
 
 /// Completions within this time of their event are not recorded.
 const SLACK: Duration = Duration::from_secs(60);
 /// Rows that one call deletes.
 const ROWS_A_CALL: usize = 128;
+/// Most rows of an operator's step, which is one transaction.
+const ROWS_A_STEP: usize = 500;
 /// Most rows of one purge call.
 const MAX_ROWS: usize = 10_000;
 
 /// The latest creation of an event whose completion now is late.
 pub(super) fn latest_creation(now: Timestamp) -> i64 {
     now.before(SLACK).as_micros()
+}
+
+/// Deletes that were chosen outside the lock. Each checks again what it was chosen for.
+#[derive(Debug, Default)]
+pub(super) struct Deletes {
+    /// The first statement of each deletes one dead letter or event.
+    pub(super) calls: Vec<Call>,
+    pub(super) more: bool,
+    /// Where the next purge goes on once these are committed.
+    cursor: Option<i64>,
 }
 
 impl Inner {
@@ -46,18 +57,57 @@ impl Inner {
             return Ok(purged);
         }
         if let Some(before) = request.dead_before {
-            self.purge_dead(before, limit, &mut purged).await?;
+            let deletes = self.old_dead(before, limit).await?;
+            purged.more = deletes.more;
+            for outcomes in self.delete(deletes).await? {
+                purged.dead += changes(&outcomes, 0);
+            }
         }
         let left = limit - usize::try_from(purged.dead).unwrap_or(limit).min(limit);
         match request.completed_before {
-            Some(before) if left > 0 => self.purge_events(before, left, &mut purged).await?,
+            Some(before) if left > 0 => {
+                let deletes = self.old_events(before, left).await?;
+                purged.more |= deletes.more;
+                for outcomes in self.delete(deletes).await? {
+                    purged.events += changes(&outcomes, 0);
+                    purged.records += changes(&outcomes, 2);
+                }
+            }
             Some(_) => purged.more = true,
             None => {}
         }
         Ok(purged)
     }
 
-    async fn purge_dead(&self, before: Timestamp, limit: usize, purged: &mut Purged) -> Result<()> {
+    /// What one step of an operator's purge deletes: dead letters while there are any, then events.
+    /// Only when the former are gone can it be read which events they have let go.
+    pub(super) async fn deletes_of_step(&self, request: &PurgeRequest) -> Result<Deletes> {
+        let limit = request.limit.min(ROWS_A_STEP);
+        let mut deletes = Deletes::default();
+        if limit == 0 {
+            return Ok(deletes);
+        }
+        if let Some(before) = request.dead_before {
+            deletes = self.old_dead(before, limit).await?;
+        }
+        match request.completed_before {
+            Some(before) if deletes.calls.is_empty() => self.old_events(before, limit).await,
+            Some(_) => Ok(Deletes {
+                more: true,
+                ..deletes
+            }),
+            None => Ok(deletes),
+        }
+    }
+
+    /// The deletes were committed.
+    pub(super) fn go_on_behind(&self, deletes: &Deletes) {
+        if let Some(cursor) = deletes.cursor {
+            self.purge_cursor.store(cursor, Ordering::Relaxed);
+        }
+    }
+
+    async fn old_dead(&self, before: Timestamp, limit: usize) -> Result<Deletes> {
         let most = i64::try_from(limit).unwrap_or(i64::MAX);
         let outcomes = self
             .read(
@@ -68,30 +118,24 @@ impl Inner {
             )
             .await?;
         let rows = rows(&outcomes);
-        let mut deletes = Vec::with_capacity(rows.len());
+        let mut calls = Vec::with_capacity(rows.len());
         for row in rows {
             let (seq, handler): (i64, String) =
                 (self.column(row.try_get(0))?, self.column(row.try_get(1))?);
-            deletes.push(
-                Binds::default()
-                    .with("seq", seq)
-                    .with("handler", handler)
-                    .with("before", before.as_micros()),
-            );
+            let binds = Binds::default()
+                .with("seq", seq)
+                .with("handler", handler)
+                .with("before", before.as_micros());
+            calls.push(Call::new(&self.sql.fixed.purge_dead, binds));
         }
-        purged.more |= rows.len() >= limit;
-        for outcomes in self.delete(&self.sql.fixed.purge_dead, deletes).await? {
-            purged.dead += outcomes.first().map_or(0, |outcome| outcome.changes);
-        }
-        Ok(())
+        Ok(Deletes {
+            calls,
+            more: rows.len() >= limit,
+            cursor: None,
+        })
     }
 
-    async fn purge_events(
-        &self,
-        before: Timestamp,
-        limit: usize,
-        purged: &mut Purged,
-    ) -> Result<()> {
+    async fn old_events(&self, before: Timestamp, limit: usize) -> Result<Deletes> {
         let after = self.purge_cursor.load(Ordering::Relaxed);
         let slack = i64::try_from(SLACK.as_micros()).unwrap_or(i64::MAX);
         let binds = Binds::default()
@@ -114,30 +158,27 @@ impl Inner {
         else {
             // The end: the next call begins again. Events before the cursor were seen
             // in this round.
-            self.purge_cursor.store(0, Ordering::Relaxed);
-            return Ok(());
+            return Ok(Deletes {
+                cursor: Some(0),
+                ..Deletes::default()
+            });
         };
-        let ended = range.len() < limit;
+        let mut calls = Vec::new();
+        let more = range.len() >= limit;
         if range.iter().any(|event| event.2) {
             let busy = self.busy(first, last).await?;
-            let deletes = range
-                .iter()
-                .filter(|(seq, _, old)| *old && !busy.contains(seq))
-                .map(|(seq, handlers, _)| {
-                    Binds::default()
-                        .with("seq", *seq)
-                        .with("handlers", handlers.as_str())
-                })
-                .collect();
-            for outcomes in self.delete(&self.sql.fixed.purge_event, deletes).await? {
-                purged.events += outcomes.first().map_or(0, |outcome| outcome.changes);
-                purged.records += outcomes.get(2).map_or(0, |outcome| outcome.changes);
+            for (seq, handlers, old) in range {
+                if old && !busy.contains(&seq) {
+                    let binds = Binds::default().with("seq", seq).with("handlers", handlers);
+                    calls.push(Call::new(&self.sql.fixed.purge_event, binds));
+                }
             }
         }
-        self.purge_cursor
-            .store(if ended { 0 } else { last }, Ordering::Relaxed);
-        purged.more |= !ended;
-        Ok(())
+        Ok(Deletes {
+            calls,
+            more,
+            cursor: Some(if more { last } else { 0 }),
+        })
     }
 
     async fn busy(&self, first: i64, last: i64) -> Result<HashSet<i64>> {
@@ -151,15 +192,15 @@ impl Inner {
         rows.iter().map(|row| self.column(row.try_get(0))).collect()
     }
 
-    /// Runs a delete for each set of binds, in transactions of [`ROWS_A_CALL`].
-    async fn delete(&self, statement: &Statement, rows: Vec<Binds>) -> Result<Vec<Vec<Outcome>>> {
-        let mut answers = Vec::with_capacity(rows.len());
-        let mut rows = rows.into_iter().peekable();
-        while rows.peek().is_some() {
-            let some = rows.by_ref().take(ROWS_A_CALL);
-            let deletes: Vec<Call> = some.map(|binds| Call::new(statement, binds)).collect();
-            answers.extend(self.write_together("purge", deletes).await?);
+    /// Runs deletes in transactions of [`ROWS_A_CALL`].
+    async fn delete(&self, mut deletes: Deletes) -> Result<Vec<Vec<Outcome>>> {
+        let mut answers = Vec::with_capacity(deletes.calls.len());
+        let mut calls = std::mem::take(&mut deletes.calls).into_iter().peekable();
+        while calls.peek().is_some() {
+            let some: Vec<Call> = calls.by_ref().take(ROWS_A_CALL).collect();
+            answers.extend(self.write_together("purge", some).await?);
         }
+        self.go_on_behind(&deletes);
         Ok(answers)
     }
 }

@@ -11,8 +11,9 @@
 //! Order: after a keyed head was let go, an earlier delivery of its key that came while it was
 //! held goes first.
 
+use relaybus::store::operate::{ErrorId, Failure};
 use relaybus::store::{Completed, Settled, Settlement, Verdict};
-use relaybus::{Error, Result, clock::Timestamp, observe::ErrorInfo};
+use relaybus::{Error, Result, clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
 
 use super::args::Binds;
 use super::claim::answer::Broken;
@@ -128,6 +129,7 @@ impl Inner {
             .with("free_at", due_at.map(Timestamp::as_micros))
             .with("charge", charge)
             .with("error", error)
+            .with("failure", error.map(|error| Failure::line(now, error)))
             .with("now", now.as_micros());
         self.end("reschedule", row, binds, frame)
     }
@@ -140,10 +142,13 @@ impl Inner {
         now: Timestamp,
         frame: Frame,
     ) -> Call {
+        let kind = ErrorId::of(&HandlerId::stored(row.handler.to_owned()), error);
         let binds = row
             .binds()
             .with("charge", charge)
             .with("error", error)
+            .with("error_id", kind.0)
+            .with("failure", Failure::line(now, error))
             .with("now", now.as_micros());
         self.end("bury", row, binds, frame)
     }

@@ -12,7 +12,7 @@
 //! Under the names of our tables there must be our tables (`tables`).
 //!
 //! Setup is one transaction of `IF NOT EXISTS` statements: any number of processes may run it at
-//! once. Tables of the version before are upgraded in it, whatever they hold.
+//! once. Tables of earlier versions are upgraded in it, whatever they hold.
 
 use std::path::Path;
 
@@ -27,13 +27,29 @@ use super::inner::Inner;
 use super::options::{self, SqliteStoreBuilder};
 use super::sql::Sql;
 use super::tables::{Missing, Objects, compare, expected, found};
+use super::upgrade::{upgrade, upgrade_from};
 
 /// Marks a file that this store created: `RBus`.
 const APPLICATION_ID: i64 = 0x5242_7573;
 /// Version of the tables, kept in `meta`.
-const SCHEMA_VERSION: &str = "2";
-/// The version before, which setup brings to this one in place.
-const EARLIER_VERSION: &str = "1";
+const SCHEMA_VERSION: &str = "3";
+
+impl SqliteStoreBuilder {
+    /// The SQL that makes the tables in a file that has none of them, for migrations of your own.
+    /// Tables of an earlier version are upgraded only by `setup`.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` when the table prefix is not valid.
+    pub fn schema_sql(&self) -> Result<String> {
+        self.check()?;
+        let sql = Sql::new(&self.prefix, self.history);
+        Ok(format!(
+            "{}\n\nINSERT OR IGNORE INTO {}meta (name, value) VALUES ('schema_version', '{SCHEMA_VERSION}');\n",
+            sql.setup.schema.text(),
+            self.prefix
+        ))
+    }
+}
 
 /// Refuses a file that is not ours to write to.
 pub(super) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Result<()> {
@@ -73,11 +89,13 @@ pub(super) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Resu
             path.display()
         )));
     }
-    if version.as_deref() == Some(EARLIER_VERSION) {
+    if let Some(version) = &version
+        && upgrade_from(sql, version).is_some()
+    {
         return match missing {
             Missing::Allowed => Ok(()),
             Missing::Refused => Err(Error::configuration(format!(
-                "the tables in `{}` have version `{EARLIER_VERSION}`, this program works with `{SCHEMA_VERSION}`: call `setup`, or leave it to `start`",
+                "the tables in `{}` have version `{version}`, this program works with `{SCHEMA_VERSION}`: call `setup`, or leave it to `start`",
                 path.display()
             ))),
         };
@@ -166,8 +184,8 @@ impl Inner {
         if mine {
             texts.push(format!("PRAGMA application_id = {APPLICATION_ID};"));
         }
-        if version_of(connection, &self.sql).await.as_deref() == Some(EARLIER_VERSION) {
-            texts.push(setup.upgrade.text().to_owned());
+        if let Some(version) = version_of(connection, &self.sql).await {
+            upgrade(connection, &self.sql, &version).await?;
         }
         texts.push(setup.schema.text().to_owned());
         for text in texts {

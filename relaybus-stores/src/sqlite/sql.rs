@@ -10,15 +10,17 @@ use smallvec::SmallVec;
 
 use crate::statements::{Statement, Texts, statements};
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 12] = [
     include_str!("sql/admin.sql"),
     include_str!("sql/append.sql"),
     include_str!("sql/clock.sql"),
     include_str!("sql/lease.sql"),
     include_str!("sql/purge.sql"),
+    include_str!("sql/questions.sql"),
     include_str!("sql/schema.sql"),
     include_str!("sql/settle.sql"),
     include_str!("sql/setup.sql"),
+    include_str!("sql/step.sql"),
     include_str!("sql/turn.sql"),
     include_str!("sql/wakeups.sql"),
 ];
@@ -36,6 +38,7 @@ statements! {
         events;
         fence_session;
         is_alive;
+        is_alive_first = is_alive + first;
         large;
         late;
         locate;
@@ -44,6 +47,7 @@ statements! {
         look_at_others;
         open_session;
         orphans;
+        paused;
         purge_busy;
         purge_candidates;
         purge_dead;
@@ -64,11 +68,55 @@ statements! {
     /// Those that make the tables, and look at files and connections.
     Setup {
         connection_state;
+        old_errors;
         own_tables;
         schema;
+        set_error_ids;
         set_version;
-        upgrade;
+        upgrade_from_1 = upgrade + first;
+        upgrade_from_2 = upgrade;
         version;
+    }
+}
+
+statements! {
+    /// Those of operators.
+    Operate {
+        chain;
+        count_dead;
+        count_heads;
+        dead_groups;
+        dead_groups_of_handler = dead_groups + of_handler;
+        dead_kinds;
+        delete_reports;
+        deliver;
+        discard;
+        end_session;
+        events_between;
+        events_by_id;
+        events_newest;
+        give_up = give_up + keys;
+        hand_over_dead = hand_over + dead;
+        hand_over_followers = hand_over + followers;
+        hand_over_heads = hand_over + heads;
+        locate_event;
+        page_dead;
+        page_dead_in_order;
+        page_failing;
+        page_key;
+        page_unfinished;
+        pause;
+        pauses;
+        put_reports;
+        queues;
+        record_step;
+        records;
+        reports;
+        requeue_dead;
+        resume;
+        run_now;
+        sessions;
+        take_record;
     }
 }
 
@@ -117,7 +165,7 @@ type Shape = (&'static str, SmallVec<[Part; 8]>);
 type Example = (&'static str, &'static str, &'static [Part]);
 
 /// One of each statement whose text depends on what it is for.
-const EXAMPLES: [Example; 15] = [
+const EXAMPLES: [Example; 16] = [
     (
         "append",
         "append",
@@ -162,6 +210,11 @@ const EXAMPLES: [Example; 15] = [
             ("handlers", 4),
         ],
     ),
+    (
+        "claim_paused",
+        "turn",
+        &[("claim", 1), ("paused_keys", 1), ("handlers", 4)],
+    ),
     ("complete_in", "complete_in", &[("watched", 1), ("done", 1)]),
     ("reschedule", "reschedule", &[("begin", 1), ("commit", 1)]),
     (
@@ -184,6 +237,7 @@ const EXAMPLES: [Example; 15] = [
 #[derive(Debug)]
 pub(super) struct Sql {
     pub(super) fixed: Fixed,
+    pub(super) operate: Operate,
     pub(super) setup: Setup,
     texts: Texts,
     shaped: Mutex<HashMap<Shape, Statement>>,
@@ -198,6 +252,7 @@ impl Sql {
         let texts = texts.with_plain_parameters();
         Self {
             fixed: Fixed::new(&texts),
+            operate: Operate::new(&texts),
             setup: Setup::new(&texts),
             texts,
             shaped: Mutex::default(),
@@ -224,7 +279,7 @@ impl Sql {
 
     /// One of each statement of the store's work, by name.
     pub(super) fn examples(&self) -> Vec<(String, Statement)> {
-        let fixed = self.fixed.all().into_iter();
+        let fixed = self.fixed.all().into_iter().chain(self.operate.all());
         let mut all: Vec<(String, Statement)> = fixed
             .map(|(name, statement)| (name.to_owned(), statement.clone()))
             .collect();

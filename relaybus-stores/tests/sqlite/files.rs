@@ -199,7 +199,7 @@ async fn tables_of_another_version_are_named_so() {
     let fixture = Fixture::new().await;
     let mut connection = raw(fixture.store.path()).await;
     connection
-        .execute("UPDATE relaybus_meta SET value = '3' WHERE name = 'schema_version'")
+        .execute("UPDATE relaybus_meta SET value = '4' WHERE name = 'schema_version'")
         .await
         .unwrap();
     connection
@@ -211,54 +211,8 @@ async fn tables_of_another_version_are_named_so() {
         .expect_err("a later version")
         .to_string();
     assert!(
-        error.contains("have version `3`") && error.contains("upgrade the program"),
+        error.contains("have version `4`") && error.contains("upgrade the program"),
         "{error}"
-    );
-    connection.close().await.unwrap();
-}
-
-/// What makes tables of version 1 of those of version 2: what is not in them any more
-/// had another text.
-const VERSION_1: &str = "DROP VIEW relaybus_new_events; DROP VIEW relaybus_known_events; ALTER TABLE relaybus_events DROP COLUMN unordered; \
-    CREATE VIEW relaybus_new_events AS SELECT 1 AS old; CREATE VIEW relaybus_known_events AS SELECT 1 AS old; \
-    UPDATE relaybus_meta SET value = '1' WHERE name = 'schema_version'";
-
-#[tokio::test]
-async fn older_tables_are_upgraded_in_place_by_many_at_once() {
-    let fixture = Fixture::new().await;
-    let path = fixture.store.path().to_owned();
-    fixture
-        .store
-        .append_alone(&fresh(1, 2, |_| Some("k".to_owned()), at(0)))
-        .await
-        .unwrap();
-    let mut connection = raw(&path).await;
-    connection.execute(VERSION_1).await.unwrap();
-    let error = SqliteStore::open(&path)
-        .await
-        .unwrap()
-        .verify()
-        .await
-        .expect_err("not upgraded")
-        .to_string();
-    assert!(
-        error.contains("version `1`") && error.contains("call `setup`"),
-        "{error}"
-    );
-    let setups = (0..6).map(|_| async {
-        let store = SqliteStore::open(&path).await.unwrap();
-        store.setup().await.unwrap();
-        store
-    });
-    let stores = futures_util::future::join_all(setups).await;
-    stores[0]
-        .append_alone(&fresh(3, 1, |_| Some("k".to_owned()), at(0)))
-        .await
-        .unwrap();
-    assert_eq!(
-        stores[1].statistics(at(1)).await.unwrap().pending,
-        3,
-        "and what was in them"
     );
     connection.close().await.unwrap();
 }

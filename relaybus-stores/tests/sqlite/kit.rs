@@ -2,8 +2,10 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use relaybus::store::operate::{Change, DeadRange, Delivery, Step};
 use relaybus::store::{
     AppendBatch, Appended, ClaimRequest, Claimed, Completed, HandlerSlots, NewEvent, Run, RunPart,
     SessionRequest, Turn, TurnRequest,
@@ -175,3 +177,52 @@ pub(crate) fn completions(runs: &[Run], seen: &mut Vec<String>) -> Vec<Completed
 pub(crate) fn claimed(runs: &[Run]) -> Vec<&Claimed> {
     runs.iter().flat_map(|run| &run.deliveries).collect()
 }
+
+/// The only step of a new action.
+pub(crate) fn step(change: Change) -> Step {
+    static PLANS: AtomicU64 = AtomicU64::new(0);
+    Step {
+        plan: format!("{:032x}", PLANS.fetch_add(1, Ordering::Relaxed)),
+        steps_before: 0,
+        body: "{}".to_owned(),
+        change,
+        is_last: true,
+        now: at(0),
+    }
+}
+
+/// Makes a change. The rows that it hit.
+pub(crate) async fn act(store: &SqliteStore, change: Change) -> u64 {
+    let step = step(change);
+    store.operate().unwrap().step(&step).await.unwrap().count
+}
+
+/// The one delivery that is left of an event.
+pub(crate) async fn delivery_of(store: &SqliteStore, number: u64) -> Delivery {
+    let located = store.operate().unwrap().locate(&fresh_id(number)).await;
+    let mut deliveries = located.unwrap().unwrap().deliveries;
+    assert_eq!(deliveries.len(), 1, "of event {number}");
+    deliveries.remove(0)
+}
+
+/// All dead letters of handler `h`.
+pub(crate) fn all_dead() -> DeadRange {
+    DeadRange {
+        handler: handler("h"),
+        error_id: None,
+        died: Timestamp::EPOCH..=Timestamp::MAX,
+    }
+}
+
+/// Runs statements on a file, which is made if it is missing.
+pub(crate) async fn execute(path: &Path, text: String) {
+    use sqlx::{ConnectOptions, Connection, Executor};
+    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(path);
+    let mut connection = options.create_if_missing(true).connect().await.unwrap();
+    let text = sqlx::raw_sql(sqlx::AssertSqlSafe(text));
+    connection.execute(text).await.unwrap();
+    connection.close().await.unwrap();
+}
+
+/// SQL for the stored form of [`fresh_id`] of a column `x`.
+pub(crate) const ID_OF_X: &str = "unhex(printf('01890000000070008000%012x', x))";

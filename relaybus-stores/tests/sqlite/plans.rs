@@ -54,6 +54,14 @@ const WALKS: [(&str, &str); 17] = [
     ("list_processing_of_handler", "as `list_of_handler`"),
 ];
 
+/// Texts that begin at a handler's first row and end at a limit: `crowd.rs` counts their steps.
+const CUT_SHORT: [&str; 4] = [
+    "queues",
+    "count_heads",
+    "hand_over_heads",
+    "hand_over_followers",
+];
+
 async fn plan(connection: &mut SqliteConnection, statement: &str) -> Vec<String> {
     let rows = sqlx::query(AssertSqlSafe(format!("EXPLAIN QUERY PLAN {statement}")))
         .fetch_all(connection)
@@ -101,7 +109,8 @@ async fn no_statement_walks_over_a_table_unless_it_says_so() {
                 });
                 let whole = step.contains("search")
                     && step.ends_with("(handler=?)")
-                    && !step.contains("dead");
+                    && !step.contains("dead")
+                    && !CUT_SHORT.contains(&name.as_str());
                 if scans || whole || step.contains("automatic") {
                     walked.push(name.clone());
                     assert!(
@@ -154,7 +163,7 @@ async fn claims_do_not_sort_what_is_due() {
     }
     assert_eq!(
         (claims, ranges),
-        (3, 6),
+        (4, 8),
         "what is handed out and what is marked"
     );
     fixture.store.close().await.unwrap();

@@ -22,6 +22,7 @@
 //!   were still its own.
 
 pub(super) mod answer;
+pub(super) mod paused;
 mod runs;
 pub(super) mod statement;
 
@@ -31,6 +32,7 @@ use relaybus::store::{ClaimRequest, Completed, HandlerSlots, Settled, Turn, Turn
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
+use super::args::Binds;
 use super::connection::call::{rows, run};
 use super::error::is_missed;
 use super::inner::Inner;
@@ -38,6 +40,7 @@ use super::lease::held::held_key;
 use super::lease::locate::gone_or_lost;
 use super::lease::session::SqliteSession;
 use crate::background::instant;
+use paused::Paused;
 use statement::Wanted;
 
 /// Handlers that one transaction reads; more take turns.
@@ -56,6 +59,7 @@ impl Inner {
         if session.unanswered {
             self.free_unknown(session, request.now).await?;
         }
+        let looks_at_pauses = request.sweep || session.paused.is_none();
         let mut taken_over = 0;
         if request.sweep {
             self.check_file()?;
@@ -68,8 +72,12 @@ impl Inner {
             claim.limit.min(MAX_RUNS).min(session.fitting(claim.bytes))
         });
         let mut settles = !request.completed.is_empty() || request.renew.is_some();
+        if settles && session.paused.is_none() {
+            let seen = self.read(&self.sql.fixed.paused, Binds::default()).await?;
+            session.paused = Some(self.column(Paused::read(&seen))?);
+        }
         // More handlers than a text has room for are read group by group.
-        for (index, handlers) in groups.into_iter().enumerate() {
+        for (index, mut handlers) in groups.into_iter().enumerate() {
             let left = limit - turn.runs.len();
             if index > 0 && (turn.more || left == 0) {
                 turn.more = true;
@@ -78,6 +86,8 @@ impl Inner {
             if !settles && !self.is_due(session, request.now, &handlers).await? {
                 continue;
             }
+            // A first turn knows the pauses only now.
+            handlers.retain(|slots| session.may_claim(slots));
             let wanted = match &request.claim {
                 Some(claim) if !handlers.is_empty() => {
                     Some(Wanted::new(claim, handlers, left, session))
@@ -93,6 +103,9 @@ impl Inner {
                 .await?;
         }
         turn.taken_over = taken_over;
+        if looks_at_pauses {
+            turn.paused = session.paused.as_ref().map(Paused::targets);
+        }
         self.hold(&turn.runs);
         session.unanswered = false;
         Ok(turn)
@@ -105,7 +118,7 @@ impl Inner {
         now: Timestamp,
         handlers: &[&HandlerSlots],
     ) -> Result<bool> {
-        let call = statement::probe(self, session.id, now, handlers);
+        let call = statement::probe(self, session, now, handlers);
         self.counters.reads.fetch_add(1, Ordering::Relaxed);
         let outcomes = match run(self.session_connection(session).await?, call).await {
             Ok(outcomes) => outcomes,
@@ -114,6 +127,9 @@ impl Inner {
                 return Err(self.error("look what is due", error));
             }
         };
+        if session.paused.is_none() {
+            session.paused = Some(self.column(Paused::read(&outcomes))?);
+        }
         let (alive, due) = match rows(&outcomes).first() {
             Some(row) => self.column(
                 row.try_get(0)
@@ -216,6 +232,11 @@ impl Inner {
 }
 
 impl SqliteSession {
+    fn may_claim(&self, slots: &HandlerSlots) -> bool {
+        let paused = self.paused.as_ref();
+        slots.limit > 0 && !paused.is_some_and(|paused| paused.has_handler(&slots.handler))
+    }
+
     /// How many events like those of the last claim have so many bytes: what is claimed beyond them
     /// would only be given back.
     fn fitting(&self, bytes: usize) -> usize {
@@ -231,7 +252,7 @@ impl SqliteSession {
             Some(claim) if claim.limit > 0 => claim
                 .handlers
                 .iter()
-                .filter(|slots| slots.limit > 0)
+                .filter(|slots| self.may_claim(slots))
                 .collect(),
             _ => Vec::new(),
         };

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use relaybus::store::{ClaimRequest, Completed, HandlerSlots, RunPart, TurnRequest};
 use relaybus::{clock::Timestamp, registry::HandlerId};
 
-use crate::sqlite::args::Binds;
+use super::paused::KeyList;
+use crate::sqlite::args::{Binds, integer};
 use crate::sqlite::connection::call::Call;
 use crate::sqlite::inner::Inner;
 use crate::sqlite::lease::held::held_key;
@@ -43,6 +44,7 @@ pub(crate) struct Wanted<'a> {
     pub(crate) bytes: usize,
     /// Whether followers are read along.
     pub(crate) followers: bool,
+    paused_keys: Vec<KeyList>,
 }
 
 impl<'a> Wanted<'a> {
@@ -54,6 +56,7 @@ impl<'a> Wanted<'a> {
     ) -> Self {
         let followers = claim.run_length > 1 && session.keyed;
         let mut wanted = Self {
+            paused_keys: paused_keys(session, &handlers),
             handlers,
             limit,
             run_length: claim.run_length,
@@ -114,9 +117,9 @@ impl<'a> Wanted<'a> {
         }
         let limited = self.limited();
         for place in 0..room {
-            let slots = self.handlers.get(place);
-            binds.push("handlers.id", slots.map(|slots| slots.handler.as_str()));
+            bind_handler(binds, &self.handlers, &self.paused_keys, place);
             if limited {
+                let slots = self.handlers.get(place);
                 let limit = slots.map_or(0, |slots| integer(slots.limit.min(self.limit)));
                 binds.push("handlers.limit", limit);
             }
@@ -136,6 +139,7 @@ pub(crate) fn turn(
     let handlers = wanted.map_or(0, |wanted| room(wanted.handlers.len()));
     let limited = wanted.is_some_and(Wanted::limited);
     let followers = wanted.is_some_and(|wanted| wanted.followers);
+    let has_paused_keys = wanted.is_some_and(|wanted| !wanted.paused_keys.is_empty());
     let statement = inner.sql.shaped(
         "turn",
         &[
@@ -145,6 +149,7 @@ pub(crate) fn turn(
             ("claim", usize::from(wanted.is_some())),
             ("with_followers", usize::from(followers)),
             ("limited", usize::from(limited)),
+            ("paused_keys", usize::from(has_paused_keys)),
             ("handlers", handlers),
         ],
     );
@@ -167,21 +172,49 @@ pub(crate) fn turn(
 /// The call that looks whether one of the handlers has something due.
 pub(crate) fn probe(
     inner: &Inner,
-    session: i64,
+    session: &SqliteSession,
     now: Timestamp,
     handlers: &[&HandlerSlots],
 ) -> Call {
-    let binds = Binds::default().with("session", session);
+    let binds = Binds::default().with("session", session.id);
+    let is_first = session.paused.is_none();
     if handlers.is_empty() {
-        return Call::new(&inner.sql.fixed.is_alive, binds);
+        let sql = &inner.sql.fixed;
+        return Call::new(
+            if is_first {
+                &sql.is_alive_first
+            } else {
+                &sql.is_alive
+            },
+            binds,
+        );
     }
     let room = room(handlers.len());
+    let paused = paused_keys(session, handlers);
     let mut binds = binds.with("now", now.as_micros());
-    for slots in handlers {
-        binds.push("handlers.id", slots.handler.as_str());
+    for place in 0..room {
+        bind_handler(&mut binds, handlers, &paused, place);
     }
-    binds.fill(room - handlers.len());
-    Call::new(&inner.sql.shaped("probe", &[("handlers", room)]), binds)
+    let parts = [
+        ("first", usize::from(is_first)),
+        ("paused_keys", usize::from(!paused.is_empty())),
+        ("handlers", room),
+    ];
+    Call::new(&inner.sql.shaped("probe", &parts), binds)
+}
+
+fn paused_keys(session: &SqliteSession, handlers: &[&HandlerSlots]) -> Vec<KeyList> {
+    let paused = session.paused.as_ref();
+    paused.map_or_else(Vec::new, |paused| paused.keys_of(handlers))
+}
+
+/// The handler at a place of a text, with its paused keys where the text asks for them.
+fn bind_handler(binds: &mut Binds, handlers: &[&HandlerSlots], paused: &[KeyList], place: usize) {
+    let slots = handlers.get(place);
+    binds.push("handlers.id", slots.map(|slots| slots.handler.as_str()));
+    if !paused.is_empty() {
+        binds.push("handlers.paused", paused.get(place).cloned().flatten());
+    }
 }
 
 /// Seven binds a completion; see the view `completions` in `schema.sql`.
@@ -236,10 +269,6 @@ fn room(items: usize) -> usize {
         _ if power >= 8 && power / 4 * 3 >= items => power / 4 * 3,
         _ => power,
     }
-}
-
-fn integer(number: usize) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

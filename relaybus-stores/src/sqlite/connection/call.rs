@@ -39,6 +39,16 @@ pub(crate) fn rows(outcomes: &[Outcome]) -> &[SqliteRow] {
     outcomes.first().map_or(&[], |outcome| &outcome.rows)
 }
 
+/// The rows that a statement of a call changed, by its place in the text.
+pub(crate) fn changes(outcomes: &[Outcome], statement: usize) -> u64 {
+    outcomes.get(statement).map_or(0, |outcome| outcome.changes)
+}
+
+/// The rows of the last statement of a call.
+pub(crate) fn last_rows(outcomes: &[Outcome]) -> &[SqliteRow] {
+    outcomes.last().map_or(&[], |outcome| &outcome.rows)
+}
+
 /// The first row that any statement of a call returned.
 pub(crate) fn first_row(outcomes: &[Outcome]) -> Option<&SqliteRow> {
     outcomes.iter().flat_map(|outcome| &outcome.rows).next()

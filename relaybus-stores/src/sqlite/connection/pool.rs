@@ -15,8 +15,8 @@ use crate::sqlite::error::is_plain;
 use crate::sqlite::options::CONNECTION_WAIT;
 use crate::statements::Statement;
 
-/// Connections that read, for the store and as many for the application, beside those
-/// of the sessions.
+/// Connections that read, for the store and as many each for operators and for the application,
+/// beside those of the sessions.
 const READERS: u32 = 4;
 /// Connections for transactions. Only one can write; the others wait for it.
 const TRANSACTIONS: u32 = 8;

@@ -107,11 +107,7 @@ impl Inner {
             .iter()
             .filter_map(|row| Some((row.handler.as_str(), row.key.as_deref()?)))
             .collect();
-        calls.extend(
-            keyed
-                .chunks(ROWS_A_CALL)
-                .map(|keys| self.reorder_call(keys)),
-        );
+        calls.extend(self.reorder_calls(&keyed));
         calls.push(match why {
             Freeing::Unstarted => Call::new(&sql.commit, Binds::default()),
             Freeing::Closed(session) | Freeing::Died(session) => {
@@ -141,6 +137,13 @@ impl Inner {
         binds.fill((room - rows.len()) * BINDS_A_ROW);
         let own = ("own", usize::from(why == Freeing::Unstarted));
         Call::new(&self.sql.shaped("free", &[own, ("rows", room)]), binds)
+    }
+
+    /// The calls that make the first pending delivery of each handler and key its head.
+    pub(crate) fn reorder_calls(&self, keys: &[(&str, &str)]) -> Vec<Call> {
+        keys.chunks(ROWS_A_CALL)
+            .map(|keys| self.reorder_call(keys))
+            .collect()
     }
 
     fn reorder_call(&self, keys: &[(&str, &str)]) -> Call {

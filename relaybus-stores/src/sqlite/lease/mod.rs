@@ -84,7 +84,11 @@ impl Inner {
             .with("clock", clock)
             .with("ended", ended)
             .with("owner", owner.as_str())
-            .with("expires_at", expires_at);
+            .with("expires_at", expires_at)
+            .with(
+                "handlers",
+                json_list(request.handlers.iter().map(|id| id.as_str())),
+            );
         let id = match (self.insert_session(binds).await, sign) {
             (Ok(id), Some(sign)) => {
                 self.signs.keep(id, sign);
@@ -109,6 +113,7 @@ impl Inner {
             usual_bytes: 0,
             clock: Seen::new(request.now),
             after_crash,
+            paused: None,
         })
     }
 

@@ -5,6 +5,7 @@ use relaybus::{Error, Result};
 use sqlx::ConnectOptions;
 use sqlx::sqlite::SqliteConnection;
 
+use crate::sqlite::claim::paused::Paused;
 use crate::sqlite::clock::Seen;
 use crate::sqlite::inner::Inner;
 
@@ -28,6 +29,8 @@ pub struct SqliteSession {
     pub(crate) clock: Seen,
     /// How long what it takes over waits.
     pub(crate) after_crash: AfterCrash,
+    /// What it does not claim; none before its first turn has looked.
+    pub(crate) paused: Option<Paused>,
 }
 
 impl Inner {

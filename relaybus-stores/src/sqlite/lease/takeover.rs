@@ -10,6 +10,7 @@ use sqlx::sqlite::SqliteRow;
 use super::free::{Freeing, HeldRow};
 use super::session::SqliteSession;
 use crate::sqlite::args::Binds;
+use crate::sqlite::claim::paused::Paused;
 use crate::sqlite::connection::call::rows;
 use crate::sqlite::inner::Inner;
 
@@ -55,6 +56,7 @@ impl Inner {
                 .with("session", session.id);
             let seen = self.read(&self.sql.fixed.look_around, binds).await?;
             if look == 0 {
+                session.paused = Some(self.column(Paused::read(&seen))?);
                 let newest = seen.get(1).and_then(|outcome| outcome.rows.first());
                 let newest: Option<i64> =
                     newest.map(|row| self.column(row.try_get(0))).transpose()?;
@@ -112,12 +114,15 @@ impl Inner {
         for row in others {
             let owner: String = row.try_get(1)?;
             let has_expired: bool = row.try_get(2)?;
-            if !living.contains(&owner) && (has_expired || self.signs.is_dead(&owner)) {
+            let is_fenced: bool = row.try_get(3)?;
+            // An operator may have ended one whose dispatcher lives.
+            if is_fenced || !living.contains(&owner) && (has_expired || self.signs.is_dead(&owner))
+            {
                 return Ok(Some(Dead {
                     id: row.try_get(0)?,
                     owner,
                     limit: if has_expired { limit } else { i64::MAX },
-                    is_fenced: row.try_get(3)?,
+                    is_fenced,
                 }));
             }
         }

@@ -20,8 +20,8 @@ GROUP BY handler ORDER BY handler;
 -- binds: id handler now
 SELECT e.seq, CASE WHEN e.unordered IS NULL THEN e.key END, EXISTS (SELECT 1 FROM {dead} d WHERE d.seq = e.seq AND d.handler = :handler)
 FROM {events} e WHERE e.id = :id;
-INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error)
-SELECT d.handler, :now, d.seq, d.claims, 0, d.key, d.last_error
+INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures)
+SELECT d.handler, :now, d.seq, d.claims, 0, d.key, d.last_error, d.failures
 FROM {events} e CROSS JOIN {dead} d ON d.seq = e.seq AND d.handler = :handler WHERE e.id = :id;
 DELETE FROM {dead} WHERE seq = (SELECT seq FROM {events} WHERE id = :id) AND handler = :handler;
 {>handed_back}

@@ -11,7 +11,7 @@ SELECT EXISTS (SELECT 1 FROM {ready} r WHERE r.due_at > :now AND r.session IS NU
 
 -- name: bring_forward
 BEGIN IMMEDIATE;
-UPDATE {ready} SET due_at = :now WHERE due_at > :now AND session IS NULL
+UPDATE {ready} SET due_at = :now, moved = 1 WHERE due_at > :now AND session IS NULL
   AND (due_at <= :was_due OR (:retries AND claims > 0) OR due_at <= (SELECT e.created_at FROM {events} e WHERE e.seq = {ready}.seq));
 UPDATE {waiting} SET due_at = :now WHERE due_at > :now
   AND (due_at <= :was_due OR (:retries AND claims > 0) OR due_at <= (SELECT e.created_at FROM {events} e WHERE e.seq = {waiting}.seq))

@@ -20,13 +20,15 @@ BEGIN IMMEDIATE;
 UPDATE {sessions} SET expires_at = min(expires_at, 0) WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name = 'clock' AND value = :clock)
   AND owner IN (SELECT value FROM json_each(:ended));
 INSERT INTO {meta} (name, value) VALUES ('clock', :clock) ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE value <> excluded.value;
-INSERT INTO {sessions} (owner, expires_at) VALUES (:owner, :expires_at) RETURNING id;
+INSERT INTO {sessions} (owner, expires_at, handlers) VALUES (:owner, :expires_at, :handlers) RETURNING id;
 COMMIT;
 
 -- name: look_around
--- The other sessions, whether they have expired, and whether somebody is ending them; and when the newest event was stored.
+-- The other sessions, whether they have expired, and whether somebody is ending them; when the newest event was stored;
+-- and what is paused.
 SELECT id, owner, expires_at < :limit, expires_at < 0 FROM {sessions} WHERE id <> :session ORDER BY expires_at;
 SELECT created_at FROM {events} ORDER BY seq DESC LIMIT 1;
+{>paused}
 
 -- name: fence_session
 -- From now on it neither claims nor renews.

@@ -16,12 +16,30 @@ SELECT value FROM {meta} WHERE name = 'schema_version';
 INSERT INTO {meta} (name, value) VALUES ('schema_version', :version) ON CONFLICT (name) DO UPDATE SET value = excluded.value;
 
 -- name: upgrade
--- From version 1, before the schema is made: views go with their triggers, and are made anew. Processes of the version before
--- may go on publishing, for they name the columns they know. Their workers must have stopped: they measure leases by another
--- clock.
+-- From version 2 or, with the part `first`, 1; before the schema is made: views go with their triggers, and are made anew.
+-- Processes of those versions may go on publishing, for they name the columns they know. Their workers must have stopped: they
+-- know no pauses and no kinds of errors, and those of version 1 measure leases by another clock.
 DROP VIEW {new_events};
 DROP VIEW {known_events};
-ALTER TABLE {events} ADD COLUMN unordered INTEGER;
+DROP VIEW {place};
+DROP VIEW {completions};
+{#first}ALTER TABLE {events} ADD COLUMN unordered INTEGER;
+{/first}ALTER TABLE {events} ADD COLUMN due_at INTEGER;
+ALTER TABLE {ready} ADD COLUMN failures TEXT;
+ALTER TABLE {ready} ADD COLUMN moved INTEGER;
+ALTER TABLE {waiting} ADD COLUMN failures TEXT;
+ALTER TABLE {dead} ADD COLUMN failures TEXT;
+ALTER TABLE {dead} ADD COLUMN error_id INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE {sessions} ADD COLUMN handlers TEXT;
+UPDATE {ready} SET moved = 1
+WHERE key IS NULL AND claims = 0 AND due_at <> (SELECT created_at FROM {events} e WHERE e.seq = {ready}.seq);
+
+-- name: old_errors
+SELECT seq, handler, coalesce(last_error, '') FROM {dead} WHERE (seq, handler) > (:seq, :handler) ORDER BY seq, handler LIMIT 1000;
+
+-- name: set_error_ids
+-- `rows` is a JSON list of `[seq, handler, error id]`.
+UPDATE {dead} SET error_id = j.value ->> 2 FROM json_each(:rows) j WHERE seq = j.value ->> 0 AND handler = j.value ->> 1;
 
 -- name: connection_state
 -- What a statement can change on a connection and a rollback does not undo.

@@ -16,11 +16,21 @@ EXISTS (SELECT 1 FROM {sessions} WHERE id = :session AND expires_at >= 0)
 
 -- name: is_alive
 SELECT {>alive}, 0;
+{#first}{>paused}{/first}
 
 -- name: probe
--- Whether the session lives, and whether one of the handlers has something due. Takes no lock.
+-- Whether the session lives, and whether one of the handlers has something due. Takes no lock. The `first` of a session also
+-- reads what is paused.
 -- binds: session now handlers
-SELECT {>alive}, EXISTS ({#handlers " UNION ALL "}SELECT 1 FROM {ready} WHERE handler = :handlers.id AND due_at <= :now AND session IS NULL{/handlers});
+SELECT {>alive}, EXISTS ({#handlers " UNION ALL "}SELECT 1 FROM {ready} WHERE handler = :handlers.id AND due_at <= :now AND session IS NULL{>unpaused}{/handlers});
+{#first}{>paused}{/first}
+
+-- name: paused
+SELECT handler, key FROM {pauses};
+
+-- name: unpaused
+-- Only while a key of these handlers is paused. A claim then passes over its head, one row.
+{#paused_keys} AND (key IS NULL OR key NOT IN (SELECT value FROM json_each(:handlers.paused))){/paused_keys}
 
 -- name: turn
 -- Its one row: whether the session lives, the heads, and the followers. The completions come first among the binds, so that they
@@ -58,7 +68,7 @@ COMMIT;
 -- name: candidates
 -- The due rows of the handlers, oldest first.
 {#handlers " UNION ALL "}{#limited}SELECT * FROM ({/limited}SELECT handler, due_at, seq, claims, attempts, key FROM {ready}
- WHERE handler = :handlers.id AND due_at <= :now AND session IS NULL{#limited} ORDER BY due_at, seq LIMIT :handlers.limit + 0){/limited}{/handlers}
+ WHERE handler = :handlers.id AND due_at <= :now AND session IS NULL{>unpaused}{#limited} ORDER BY due_at, seq LIMIT :handlers.limit + 0){/limited}{/handlers}
  ORDER BY due_at, seq LIMIT :limit + 0
 
 -- name: packed

@@ -1,0 +1,89 @@
+//! Events by their ids, by the beginning of an id, and from the newest back.
+
+use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent};
+use relaybus::{Result, event::EventId};
+use sqlx::Row;
+use sqlx::sqlite::SqliteRow;
+
+use super::cursor::{Cursor, hex, page_of, rows_for};
+use super::rows::stored_event;
+use crate::ids::uuid_bytes;
+use crate::sqlite::args::{Binds, encode_id, integer, json_array};
+use crate::sqlite::inner::Inner;
+
+/// The name of the list in its cursors.
+const NEWEST: &str = "e";
+
+pub(super) async fn events(
+    store: &Inner,
+    search: EventSearch<'_>,
+    limit: usize,
+) -> Result<Page<StoredEvent>> {
+    let items = match search {
+        EventSearch::Ids(ids) => by_id(store, ids, limit).await?,
+        EventSearch::Prefix(prefix) => by_prefix(store, prefix, limit).await?,
+        EventSearch::Newest(after) => return newest(store, after, limit).await,
+    };
+    Ok(Page { items, next: None })
+}
+
+async fn by_id(store: &Inner, ids: &[EventId], limit: usize) -> Result<Vec<StoredEvent>> {
+    let quoted = |id: &EventId| format!("\"{}\"", hex(&encode_id(id.as_str())));
+    let binds = Binds::default()
+        .with("ids", json_array(ids.iter().map(quoted)))
+        .with("limit", integer(limit));
+    store
+        .ask(&store.sql.operate.events_by_id, binds, stored_event)
+        .await
+}
+
+async fn by_prefix(store: &Inner, prefix: &str, limit: usize) -> Result<Vec<StoredEvent>> {
+    let statement = &store.sql.operate.events_between;
+    let mut events = Vec::new();
+    for (low, high, uuids) in ranges_of(prefix) {
+        let binds = Binds::default()
+            .with("low", low)
+            .with("high", high)
+            .with("most", integer(limit).max(integer(COUNTED)))
+            .with("uuids", uuids)
+            .with("limit", integer(limit - events.len()));
+        events.extend(store.ask(statement, binds, stored_event).await?);
+    }
+    events.retain(|event| event.envelope.id.as_str().starts_with(prefix));
+    Ok(events)
+}
+
+/// Between which bytes the ids with a beginning are stored (`ids.rs`), and whether those are UUIDs.
+fn ranges_of(prefix: &str) -> Vec<(Vec<u8>, Vec<u8>, bool)> {
+    let filled = |rest: &str| uuid_bytes(&format!("{prefix}{}", rest.get(prefix.len()..)?));
+    let low = filled("00000000-0000-0000-0000-000000000000");
+    let uuids = low.zip(filled("ffffffff-ffff-ffff-ffff-ffffffffffff"));
+    let mut ranges = Vec::from_iter(uuids.map(|(low, high)| (low.to_vec(), high.to_vec(), true)));
+    let texts = |zeros: &[u8]| {
+        let low = [zeros, prefix.as_bytes()].concat();
+        // No text has this byte.
+        let high = [&low[..], &[0xff]].concat();
+        (low, high, false)
+    };
+    ranges.push(texts(&[0]));
+    if !prefix.is_empty() {
+        ranges.push(texts(&[0, 0]));
+    }
+    ranges
+}
+
+async fn newest(store: &Inner, after: Option<&str>, limit: usize) -> Result<Page<StoredEvent>> {
+    let before = Cursor::read(NEWEST, after)?.map_or(i64::MAX, |after| after.seq);
+    let binds = Binds::default()
+        .with("seq", before)
+        .with("limit", rows_for(limit));
+    let read = |row: &SqliteRow| {
+        let cursor = Cursor {
+            seq: row.try_get("seq")?,
+            ..Cursor::default()
+        };
+        Ok((stored_event(row)?, cursor))
+    };
+    let rows = store.ask(&store.sql.operate.events_newest, binds, read);
+    Ok(page_of(NEWEST, rows.await?, limit))
+}

@@ -1,0 +1,52 @@
+//! Giving the deliveries of one handler to another, inside the transaction of a step.
+//!
+//! Free heads are chosen first, and followers only with the room that all of those leave: so a key
+//! goes from its earliest on. Dead letters come last.
+
+use relaybus::registry::HandlerId;
+use sqlx::Row;
+use sqlx::sqlite::SqliteConnection;
+
+use crate::sqlite::args::{Binds, integer};
+use crate::sqlite::connection::call::{Call, changes, first_row, last_rows, run};
+use crate::sqlite::inner::Inner;
+
+/// The place of the statement of `hand_over` that hits every row.
+const DELETE: usize = 2;
+
+/// Hands over up to `limit` deliveries. How many.
+pub(super) async fn hand_over(
+    store: &Inner,
+    connection: &mut SqliteConnection,
+    from: &HandlerId,
+    to: &HandlerId,
+    limit: u64,
+) -> sqlx::Result<u64> {
+    // Every event has had `to` then, and all would be deleted.
+    if from == to {
+        return Ok(0);
+    }
+    let sql = &store.sql.operate;
+    let up_to = |limit: u64| {
+        Binds::default()
+            .with("from", from.as_str())
+            .with("limit", integer(limit))
+    };
+    let call = |statement, limit| Call::new(statement, up_to(limit).with("to", to.as_str()));
+    let counted = run(connection, Call::new(&sql.count_heads, up_to(limit))).await?;
+    let heads: u64 = first_row(&counted).map_or(Ok(0), |row| row.try_get(0))?;
+    // Followers are found by their heads, so they leave before them.
+    let followers = run(connection, call(&sql.hand_over_followers, limit - heads)).await?;
+    let moved = run(connection, call(&sql.hand_over_heads, heads)).await?;
+    let mut headless = Vec::new();
+    for row in last_rows(&moved) {
+        let key: Option<&str> = row.try_get(0)?;
+        headless.extend(key.map(|key| (from.as_str(), key)));
+    }
+    for promotion in store.reorder_calls(&headless) {
+        run(connection, promotion).await?;
+    }
+    let pending = heads + changes(&followers, DELETE);
+    let dead = run(connection, call(&sql.hand_over_dead, limit - pending)).await?;
+    Ok(pending + changes(&dead, DELETE))
+}

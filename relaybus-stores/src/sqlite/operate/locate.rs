@@ -1,0 +1,49 @@
+//! The deliveries of one event, and where one of them stands in its key.
+//!
+//! No index leads from an event to all its deliveries: every publish would have to write it. One with
+//! a key is found by that. One without is at its event's due time, or else in the index `ready_moved`:
+//! so whoever gives it another time raises its `claims` or sets `moved`.
+
+use relaybus::store::operate::{COUNTED, Chain, Count, Delivery, Located};
+use relaybus::{Result, event::EventId};
+use sqlx::Row;
+use sqlx::sqlite::SqliteRow;
+
+use super::rows::{delivery, stored_event};
+use crate::sqlite::args::{Binds, encode_id, integer};
+use crate::sqlite::connection::call::{last_rows, rows};
+use crate::sqlite::inner::Inner;
+
+pub(super) async fn locate(store: &Inner, event: &EventId) -> Result<Option<Located>> {
+    let binds = Binds::default().with("id", encode_id(event.as_str()));
+    let outcomes = store
+        .answers(&store.sql.operate.locate_event, binds)
+        .await?;
+    let Some(event) = rows(&outcomes).first() else {
+        return Ok(None);
+    };
+    Ok(Some(Located {
+        event: store.column(stored_event(event))?,
+        deliveries: store.column(last_rows(&outcomes).iter().map(delivery).collect())?,
+    }))
+}
+
+pub(super) async fn chain(store: &Inner, of: &Delivery) -> Result<Option<Chain>> {
+    let Some(key) = &of.key else {
+        return Ok(None);
+    };
+    let binds = Binds::default()
+        .with("handler", of.id.handler().as_str())
+        .with("key", key.as_str())
+        .with("seq", of.position)
+        .with("most", integer(COUNTED));
+    let read = |row: &SqliteRow| {
+        Ok(Chain {
+            first: delivery(row)?,
+            ahead: Count::up_to(row.try_get("ahead")?, COUNTED),
+            behind: Count::up_to(row.try_get("behind")?, COUNTED),
+        })
+    };
+    let mut chains = store.ask(&store.sql.operate.chain, binds, read).await?;
+    Ok(chains.pop())
+}

@@ -1,0 +1,110 @@
+//! Pages of deliveries, each read along an index from where the page before ended.
+
+use relaybus::store::operate::{COUNTED, DeadRange, Delivery, Listing, Page};
+use relaybus::{Result, registry::HandlerId};
+use sqlx::Row;
+use sqlx::sqlite::SqliteRow;
+
+use super::cursor::{Cursor, page_of, rows_for};
+use super::dead::range_binds;
+use super::rows::delivery;
+use crate::sqlite::args::{Binds, integer};
+use crate::sqlite::inner::Inner;
+
+pub(super) async fn page(
+    store: &Inner,
+    listing: &Listing,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Page<Delivery>> {
+    let list = match listing {
+        Listing::Unfinished(_) => "u",
+        Listing::Key(..) => "k",
+        Listing::Failing(_) => "f",
+        Listing::Dead(_) => "d",
+        Listing::DeadInOrder(_) => "o",
+    };
+    let after = Cursor::read(list, after)?;
+    let (due_at, key, seq) = match &after {
+        Some(after) => (after.at, after.key.as_str(), after.seq),
+        None => (i64::MIN, "", i64::MIN),
+    };
+    let sql = &store.sql.operate;
+    let of = |handler: &HandlerId| Binds::default().with("handler", handler.as_str());
+    let (statement, binds) = match listing {
+        Listing::Unfinished(handler) => (
+            &sql.page_unfinished,
+            of(handler).with("due_at", due_at).with("key", key),
+        ),
+        Listing::Key(handler, key) => (&sql.page_key, of(handler).with("key", key.as_str())),
+        Listing::Failing(handler) => (&sql.page_failing, of(handler).with("due_at", due_at)),
+        Listing::DeadInOrder(range) => (&sql.page_dead_in_order, range_binds(range, i32::MIN)),
+        Listing::Dead(range) => return kind_by_kind(store, list, range, after, limit).await,
+    };
+    let binds = binds.with("seq", seq).with("limit", rows_for(limit));
+    let rows = store.ask(statement, binds, with_cursor).await?;
+    Ok(page_of(list, rows, limit))
+}
+
+/// One statement a kind: one for all would pass over whatever died outside of the range.
+async fn kind_by_kind(
+    store: &Inner,
+    list: &str,
+    range: &DeadRange,
+    after: Option<Cursor>,
+    limit: usize,
+) -> Result<Page<Delivery>> {
+    let sql = &store.sql.operate;
+    // The first may have nothing left, and the last tells whether more follows.
+    let wanted = limit.saturating_add(2);
+    let binds = range_binds(range, after.as_ref().map_or(i32::MIN, |after| after.kind))
+        .with("most", integer(COUNTED))
+        .with("limit", integer(wanted));
+    let read = |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?));
+    let kinds: Vec<(i32, bool)> = store.ask(&sql.dead_kinds, binds, read).await?;
+    let end = (range.died.end().as_micros(), i64::MAX);
+    let mut rows = Vec::new();
+    for &(kind, _) in &kinds {
+        let begun = after.as_ref().filter(|after| after.kind == kind);
+        let (died_at, seq) = begun.map_or(end, |after| end.min((after.at, after.seq)));
+        let binds = Binds::default()
+            .with("handler", range.handler.as_str())
+            .with("error_id", kind)
+            .with("since", range.died.start().as_micros())
+            .with("died_at", died_at)
+            .with("seq", seq)
+            .with("limit", rows_for(limit - rows.len()));
+        rows.extend(store.ask(&sql.page_dead, binds, with_cursor).await?);
+        if rows.len() > limit {
+            return Ok(page_of(list, rows, limit));
+        }
+    }
+    let mut page = page_of(list, rows, limit);
+    if let Some(&(kind, is_cut)) = kinds.last()
+        && (is_cut || kinds.len() == wanted)
+    {
+        let behind_kind = Cursor {
+            kind,
+            at: i64::MIN,
+            ..Cursor::default()
+        };
+        page.next = Some(behind_kind.text(list));
+    }
+    Ok(page)
+}
+
+fn with_cursor(row: &SqliteRow) -> sqlx::Result<(Delivery, Cursor)> {
+    let delivery = delivery(row)?;
+    let follows: bool = row.try_get("follows")?;
+    let cursor = Cursor {
+        kind: delivery.error_id.map_or(0, |kind| kind.0),
+        at: delivery.died_at.unwrap_or(delivery.due_at).as_micros(),
+        seq: delivery.position,
+        key: if follows {
+            row.try_get("key")?
+        } else {
+            String::new()
+        },
+    };
+    Ok((delivery, cursor))
+}

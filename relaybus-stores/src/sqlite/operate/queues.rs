@@ -1,0 +1,43 @@
+//! The deliveries of each handler, counted.
+
+use relaybus::store::operate::{Count, Counting, Queue};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use sqlx::Row;
+use sqlx::sqlite::SqliteRow;
+
+use super::rows::most;
+use crate::sqlite::args::{Binds, integer};
+use crate::sqlite::inner::Inner;
+
+pub(super) async fn queues(
+    store: &Inner,
+    counting: Counting,
+    now: Timestamp,
+) -> Result<Vec<Queue>> {
+    let most = most(counting);
+    let binds = Binds::default()
+        .with("now", now.as_micros())
+        .with("most", integer(most));
+    let read = |row: &SqliteRow| queue(row, most, now);
+    store.ask(&store.sql.operate.queues, binds, read).await
+}
+
+fn queue(row: &SqliteRow, most: u64, now: Timestamp) -> sqlx::Result<Queue> {
+    let count = |name: &str| row.try_get(name).map(|found| Count::up_to(found, most));
+    let followers: u64 = row.try_get("followers")?;
+    let later: u64 = row.try_get("later_followers")?;
+    // Those that were not read may be due or not.
+    let of_followers = if followers < most {
+        Count::Exact
+    } else {
+        Count::AtLeast
+    };
+    let mut queue = Queue::new(HandlerId::stored(row.try_get("handler")?));
+    queue.waiting = count("due")? + of_followers(followers - later);
+    queue.later = count("later")? + of_followers(later);
+    queue.dead = count("dead")?;
+    let oldest: [Option<i64>; 2] = [row.try_get("oldest")?, row.try_get("oldest_follower")?];
+    let oldest = oldest.into_iter().flatten().min();
+    queue.oldest_due_at = oldest.map(Timestamp::from_micros).filter(|at| *at <= now);
+    Ok(queue)
+}

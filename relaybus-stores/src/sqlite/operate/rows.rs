@@ -1,0 +1,99 @@
+//! Sending an operator's question, and reading the rows that several of them share.
+
+use relaybus::event::{EventId, EventType, OrderingKey};
+use relaybus::store::operate::{COUNTED, Counting, Delivery, ErrorId, Failure, StoredEvent};
+use relaybus::store::{DeliveryId, DeliveryStatus};
+use relaybus::{Result, clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
+use sqlx::Row;
+use sqlx::sqlite::SqliteRow;
+
+use crate::sqlite::admin::event;
+use crate::sqlite::args::{Binds, decode_id};
+use crate::sqlite::connection::call::{Call, Outcome, rows, run};
+use crate::sqlite::inner::Inner;
+use crate::statements::Statement;
+
+impl Inner {
+    /// The rows of a question of one statement, each as `read` makes it.
+    pub(super) async fn ask<T>(
+        &self,
+        statement: &Statement,
+        binds: Binds,
+        read: impl Fn(&SqliteRow) -> sqlx::Result<T>,
+    ) -> Result<Vec<T>> {
+        let outcomes = self.answers(statement, binds).await?;
+        self.column(rows(&outcomes).iter().map(read).collect())
+    }
+
+    /// What each statement of a question answers.
+    pub(super) async fn answers(
+        &self,
+        statement: &Statement,
+        binds: Binds,
+    ) -> Result<Vec<Outcome>> {
+        self.recheck_file()?;
+        let call = Call::new(statement, binds);
+        let read = async { run(&mut *self.operators.acquire().await?, call).await };
+        read.await.map_err(|error| self.error("read", error))
+    }
+}
+
+/// Most entries that a count reads.
+pub(super) fn most(counting: Counting) -> u64 {
+    match counting {
+        Counting::Bounded => COUNTED,
+        Counting::Exact => u64::MAX,
+    }
+}
+
+/// Reads `delivery` of `questions.sql`.
+pub(super) fn delivery(row: &SqliteRow) -> sqlx::Result<Delivery> {
+    let text = |name: &str| row.try_get::<Option<&str>, _>(name);
+    let number = |name: &str| row.try_get::<Option<i64>, _>(name);
+    let event_id = decode_id(row.try_get("id")?)
+        .ok_or_else(|| sqlx::Error::Decode("the id of an event is not one of this store".into()))?;
+    let handler = HandlerId::stored(row.try_get("handler")?);
+    let mut delivery = Delivery::new(
+        DeliveryId::new(handler, EventId::stored(event_id)),
+        EventType::stored(row.try_get::<String, _>("type")?),
+        Timestamp::from_micros(row.try_get("due_at")?),
+        Timestamp::from_micros(row.try_get("created_at")?),
+    );
+    delivery.key = text("key")?.map(|key| OrderingKey::stored(key.to_owned()));
+    delivery.died_at = number("died_at")?.map(Timestamp::from_micros);
+    if delivery.died_at.is_some() {
+        delivery.status = DeliveryStatus::Dead;
+    } else if number("session")?.is_some() {
+        delivery.status = DeliveryStatus::Processing;
+    }
+    delivery.attempts = row.try_get("attempts")?;
+    delivery.session = text("owner")?.map(owner);
+    delivery.error = text("last_error")?.and_then(ErrorInfo::from_json);
+    delivery.error_id = row.try_get::<Option<i32>, _>("error_id")?.map(ErrorId);
+    let failures = text("failures")?.unwrap_or_default().lines();
+    delivery.failures = failures.filter_map(Failure::from_line).collect();
+    delivery.position = row.try_get("seq")?;
+    delivery.claims = row.try_get("claims")?;
+    Ok(delivery)
+}
+
+/// A session's name as it was given: one without a sign of life is stored with a space behind it.
+pub(super) fn owner(stored: &str) -> String {
+    stored.strip_suffix(' ').unwrap_or(stored).to_owned()
+}
+
+/// Reads `event` of `questions.sql`.
+pub(super) fn stored_event(row: &SqliteRow) -> sqlx::Result<StoredEvent> {
+    Ok(StoredEvent {
+        envelope: event(row)?,
+        stored_at: Timestamp::from_micros(row.try_get("created_at")?),
+        handlers: handlers(row)?,
+    })
+}
+
+/// The column `handlers`, one a line: their ids have no control characters.
+pub(super) fn handlers(row: &SqliteRow) -> sqlx::Result<Vec<HandlerId>> {
+    let list: Option<&str> = row.try_get("handlers")?;
+    let ids = list.unwrap_or_default().lines();
+    Ok(ids.map(|id| HandlerId::stored(id.to_owned())).collect())
+}

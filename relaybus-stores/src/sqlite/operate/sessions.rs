@@ -1,0 +1,36 @@
+//! The sessions, with their leases told by the wall clock.
+
+use relaybus::store::operate::Session;
+use relaybus::{Result, clock::Timestamp};
+use sqlx::Row;
+use sqlx::sqlite::SqliteRow;
+
+use super::rows::{handlers, owner};
+use crate::sqlite::args::Binds;
+use crate::sqlite::inner::Inner;
+
+pub(super) async fn sessions(
+    store: &Inner,
+    now: Timestamp,
+    steady: Timestamp,
+) -> Result<Vec<Session>> {
+    let binds = Binds::default().with("clock", crate::machine::clock_name().unwrap_or_default());
+    let session = |row: &SqliteRow| {
+        let name: &str = row.try_get("owner")?;
+        let expires_at: i64 = row.try_get("expires_at")?;
+        let left = expires_at.saturating_sub(steady.as_micros());
+        // As a worker would judge: a lease ends with its process, and with its clock.
+        let has_ended = if row.try_get("same_clock")? {
+            store.signs.is_dead(name)
+        } else {
+            !store.signs.is_alive(name)
+        };
+        let left = if has_ended { left.min(-1) } else { left };
+        Ok(Session {
+            owner: owner(name),
+            handlers: handlers(row)?,
+            expires_at: Timestamp::from_micros(now.as_micros().saturating_add(left)),
+        })
+    };
+    store.ask(&store.sql.operate.sessions, binds, session).await
+}

@@ -1,0 +1,162 @@
+//! One transaction of an action: take its record, make the change, count it.
+
+use relaybus::store::operate::{Change, Delivery, ErrorId, Record, Step};
+use relaybus::store::{StoreTransaction, TransactionOptions};
+use relaybus::{Result, clock::Timestamp};
+use sqlx::Row;
+use sqlx::sqlite::{SqliteConnection, SqliteRow};
+
+use super::hand_over::hand_over;
+use super::pauses::{pause_binds, target_binds};
+use crate::sqlite::args::{Binds, JsonText, encode_id, integer, json_array};
+use crate::sqlite::connection::call::{Call, changes, first_row, run};
+use crate::sqlite::inner::Inner;
+use crate::sqlite::purge::Deletes;
+
+/// What a change did.
+struct Changed {
+    hits: u64,
+    has_more: bool,
+}
+
+pub(super) async fn step(store: &Inner, step: &Step) -> Result<Record> {
+    store.recheck_file()?;
+    let sql = &store.sql.operate;
+    let failed = |error| store.error("carry out an action", error);
+    // Choosing them reads all that is unfinished, so it comes before the lock.
+    let mut deletes = match &step.change {
+        Change::Purge(request) => store.deletes_of_step(request).await?,
+        _ => Deletes::default(),
+    };
+    let mut transaction = store.begin(&TransactionOptions::default()).await?;
+    let plan = Binds::default().with("plan", step.plan.as_str());
+    let before = record_of(&mut transaction, Call::new(&sql.take_record, plan));
+    let before = before.await.map_err(failed)?;
+    if before.is_finished || before.steps != step.steps_before {
+        transaction.rollback().await?;
+        return Ok(before);
+    }
+    let changed = change(store, &mut transaction, step, &mut deletes);
+    let changed = changed.await.map_err(failed)?;
+    let binds = Binds::default()
+        .with("hits", integer(changed.hits))
+        .with("finished", step.is_last && !changed.has_more)
+        .with("body", step.body.as_str())
+        .with("plan", step.plan.as_str());
+    let after = record_of(&mut transaction, Call::new(&sql.record_step, binds));
+    let after = after.await.map_err(failed)?;
+    transaction.commit().await?;
+    store.go_on_behind(&deletes);
+    store.watchers.wake();
+    Ok(after)
+}
+
+async fn change(
+    store: &Inner,
+    connection: &mut SqliteConnection,
+    step: &Step,
+    deletes: &mut Deletes,
+) -> sqlx::Result<Changed> {
+    let (sql, now) = (&store.sql.operate, step.now);
+    // A text, and the places of those of its statements whose rows are the hits.
+    let (statement, binds, telling) = match &step.change {
+        Change::Requeue(dead) => {
+            let rows = dead.iter().map(|(dead, due_at)| (dead, *due_at));
+            (&sql.requeue_dead, dead_binds(rows), 1..2)
+        }
+        Change::Discard(dead) => {
+            let rows = dead.iter().map(|dead| (dead, now));
+            (&sql.discard, dead_binds(rows), 0..1)
+        }
+        Change::RunNow(delivery) => (&sql.run_now, pending_binds(delivery, now), 0..2),
+        Change::GiveUp(delivery, error) => {
+            let binds = pending_binds(delivery, now)
+                .with("error", error.as_str())
+                .with("error_id", ErrorId::of(delivery.id.handler(), error).0)
+                .with("keys.handler", delivery.id.handler().as_str())
+                .with("keys.key", delivery.key.as_ref().map(|key| key.as_str()));
+            (&sql.give_up, binds, 0..1)
+        }
+        Change::Deliver(id) => {
+            let binds = Binds::default()
+                .with("to", id.handler().as_str())
+                .with("now", now.as_micros())
+                .with("id", encode_id(id.event_id().as_str()));
+            (&sql.deliver, binds, 1..2)
+        }
+        Change::Pause(pause) => (&sql.pause, pause_binds(pause), 0..1),
+        Change::Resume(target) => (&sql.resume, target_binds(target), 0..1),
+        Change::EndSession(owner) => {
+            let binds = Binds::default().with("owner", owner.as_str());
+            (&sql.end_session, binds, 0..1)
+        }
+        Change::HandOver { from, to, limit } => {
+            let hits = hand_over(store, connection, from, to, *limit as u64).await?;
+            return Ok(Changed {
+                hits,
+                has_more: hits > 0,
+            });
+        }
+        Change::Purge(_) => return purge(connection, deletes).await,
+    };
+    let outcomes = run(connection, Call::new(statement, binds)).await?;
+    Ok(Changed {
+        hits: telling.map(|place| changes(&outcomes, place)).sum(),
+        has_more: false,
+    })
+}
+
+fn dead_binds<'d>(rows: impl Iterator<Item = (&'d Delivery, Timestamp)>) -> Binds {
+    let rows = rows.map(|(dead, due_at)| {
+        let (seq, handler) = (dead.position, JsonText(dead.id.handler().as_str()));
+        format!("[{seq},{handler},{},{}]", dead.claims, due_at.as_micros())
+    });
+    Binds::default().with("rows", json_array(rows))
+}
+
+fn pending_binds(delivery: &Delivery, now: Timestamp) -> Binds {
+    Binds::default()
+        .with("handler", delivery.id.handler().as_str())
+        .with("due_at", delivery.due_at.as_micros())
+        .with("seq", delivery.position)
+        .with("claims", delivery.claims)
+        .with("key", delivery.key.as_ref().map(|key| key.as_str()))
+        .with("now", now.as_micros())
+}
+
+async fn purge(connection: &mut SqliteConnection, deletes: &mut Deletes) -> sqlx::Result<Changed> {
+    let mut hits = 0;
+    for call in std::mem::take(&mut deletes.calls) {
+        hits += changes(&run(connection, call).await?, 0);
+    }
+    Ok(Changed {
+        hits,
+        has_more: deletes.more,
+    })
+}
+
+pub(super) async fn records(
+    store: &Inner,
+    before: Option<u64>,
+    limit: usize,
+) -> Result<Vec<Record>> {
+    let binds = Binds::default()
+        .with("before", before.map_or(i64::MAX, integer))
+        .with("limit", integer(limit));
+    store.ask(&store.sql.operate.records, binds, record).await
+}
+
+async fn record_of(connection: &mut SqliteConnection, call: Call) -> sqlx::Result<Record> {
+    let outcomes = run(connection, call).await?;
+    record(first_row(&outcomes).ok_or(sqlx::Error::RowNotFound)?)
+}
+
+fn record(row: &SqliteRow) -> sqlx::Result<Record> {
+    Ok(Record {
+        number: row.try_get(0)?,
+        body: row.try_get(1)?,
+        steps: row.try_get(2)?,
+        count: row.try_get(3)?,
+        is_finished: row.try_get(4)?,
+    })
+}

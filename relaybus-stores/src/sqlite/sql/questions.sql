@@ -1,0 +1,184 @@
+-- What operators ask (`operate/`). Whatever must fit together is one statement, and so of one moment.
+--
+-- Plan hazards: a page is cut before it is joined and sorted. Handlers and kinds of errors are found by jumping from one to the
+-- next, one column at a time: with `(handler, error_id) > (?, ?)` SQLite walks over every row between. Partial indexes are named,
+-- because the primary key begins with the same columns and looks as good.
+
+-- name: from_ready
+SELECT d.handler, d.seq, d.key, d.due_at, d.claims, d.attempts, d.session, d.last_error, d.failures, NULL AS died_at,
+  NULL AS error_id, 0 AS follows FROM
+
+-- name: from_waiting
+SELECT d.handler, d.seq, d.key, d.due_at, d.claims, d.attempts, NULL AS session, d.last_error, d.failures, NULL AS died_at,
+  NULL AS error_id, 1 AS follows FROM
+
+-- name: from_dead
+SELECT d.handler, d.seq, d.key, d.due_at, d.claims, d.attempts, NULL AS session, d.last_error, d.failures, d.died_at,
+  d.error_id, 0 AS follows FROM
+
+-- name: delivery
+-- One of those rows, `l`, with its event `e`, as `operate/rows.rs` reads it.
+l.handler, l.seq, l.key, l.due_at, l.claims, l.attempts, l.session, l.last_error, l.died_at, l.error_id, l.follows,
+  (SELECT group_concat(value, char(10)) FROM json_each(l.failures)) AS failures,
+  (SELECT owner FROM {sessions} WHERE id = l.session) AS owner, e.id, e.type, e.created_at
+
+-- name: with_event
+l CROSS JOIN {events} e ON e.seq = l.seq
+
+-- name: page_unfinished
+-- The heads behind `due_at` and `seq`, then the followers behind `key` and `seq`.
+-- binds: handler due_at key seq limit
+SELECT {>delivery} FROM (
+  SELECT * FROM ({>from_ready} {ready} d WHERE :key = '' AND handler = :handler AND (due_at, seq) > (:due_at, :seq)
+    ORDER BY due_at, seq LIMIT :limit + 0)
+  UNION ALL SELECT * FROM ({>from_waiting} {waiting} d WHERE handler = :handler AND (key, seq) > (:key, :seq)
+    ORDER BY key, seq LIMIT :limit + 0)) {>with_event}
+ORDER BY l.follows, CASE WHEN l.follows THEN l.key ELSE l.due_at END, l.seq LIMIT :limit + 0;
+
+-- name: page_key
+SELECT {>delivery} FROM (
+  {>from_ready} {ready} d INDEXED BY {ready_key} WHERE handler = :handler AND key = :key AND seq > :seq
+  UNION ALL SELECT * FROM ({>from_waiting} {waiting} d WHERE handler = :handler AND key = :key AND seq > :seq
+    ORDER BY seq LIMIT :limit + 0)) {>with_event}
+ORDER BY l.seq LIMIT :limit + 0;
+
+-- name: page_failing
+SELECT {>delivery} FROM ({>from_ready} {ready} d INDEXED BY {ready_failing}
+  WHERE handler = :handler AND (due_at, seq) > (:due_at, :seq) AND attempts > 0 AND key IS NOT NULL
+  ORDER BY due_at, seq LIMIT :limit + 0) {>with_event}
+ORDER BY l.due_at, l.seq;
+
+-- name: page_dead
+-- Of one kind.
+SELECT {>delivery} FROM ({>from_dead} {dead} d INDEXED BY {dead_kind}
+  WHERE handler = :handler AND error_id = :error_id AND died_at >= :since AND (died_at, seq) < (:died_at, :seq)
+  ORDER BY died_at DESC, seq DESC LIMIT :limit + 0) {>with_event}
+ORDER BY l.died_at DESC, l.seq DESC;
+
+-- name: page_dead_in_order
+-- All pages together pass once over the dead letters. By an index, which `+` forbids, each page would sort the whole range.
+SELECT {>delivery} FROM ({>from_dead} {dead} d
+  WHERE +handler = :handler AND +error_id BETWEEN :first_kind AND :last_kind AND +died_at BETWEEN :since AND :until AND seq > :seq
+  ORDER BY seq LIMIT :limit + 0) {>with_event}
+ORDER BY l.seq;
+
+-- name: kinds
+-- The kinds of a handler's dead letters, rising and numbered up to `most`; a null follows the last.
+WITH RECURSIVE kinds (error_id, place) AS (
+  SELECT (SELECT min(error_id) FROM {dead} WHERE handler = :handler AND error_id BETWEEN :first_kind AND :last_kind), 1
+  UNION ALL SELECT (SELECT min(error_id) FROM {dead} WHERE handler = :handler AND error_id > k.error_id AND error_id <= :last_kind),
+    place + 1 FROM kinds k WHERE k.error_id IS NOT NULL AND place < :most)
+
+-- name: of_kind
+{dead} d INDEXED BY {dead_kind} WHERE d.handler = :handler AND d.error_id = k.error_id AND d.died_at BETWEEN :since AND :until
+
+-- name: dead_kinds
+-- Those with a dead letter in the range, and the one at which looking ended.
+-- binds: handler first_kind last_kind since until most limit
+{>kinds}
+SELECT error_id, place = :most FROM kinds k
+WHERE error_id IS NOT NULL AND (place = :most OR EXISTS (SELECT 1 FROM {>of_kind})) LIMIT :limit + 0;
+
+-- name: count_dead
+-- Dead letters, and kinds that were looked at.
+-- binds: handler first_kind last_kind since until most
+{>kinds}
+SELECT count(*), (SELECT count(error_id) FROM kinds) FROM (SELECT 1 FROM kinds k CROSS JOIN {>of_kind} LIMIT :most + 0);
+
+-- name: bereaved
+-- The handlers with dead letters; a null follows the last.
+bereaved (handler) AS (SELECT (SELECT min(handler) FROM {dead})
+  UNION ALL SELECT (SELECT min(handler) FROM {dead} WHERE handler > b.handler) FROM bereaved b WHERE b.handler IS NOT NULL)
+
+-- name: dead_groups
+-- binds: most limit handler
+WITH RECURSIVE {^of_handler}{>bereaved}{/of_handler}{#of_handler}bereaved (handler) AS (SELECT :handler){/of_handler},
+kinds (handler, error_id) AS (
+  SELECT handler, (SELECT min(error_id) FROM {dead} WHERE handler = b.handler) FROM bereaved b
+  UNION ALL SELECT handler, (SELECT min(error_id) FROM {dead} WHERE handler = k.handler AND error_id > k.error_id)
+    FROM kinds k WHERE k.error_id IS NOT NULL)
+SELECT handler, error_id, (SELECT count(*) FROM (SELECT 1 FROM {>of_group} LIMIT :most + 0)),
+  (SELECT min(died_at) FROM {>of_group}), (SELECT max(died_at) FROM {>of_group})
+FROM kinds k WHERE error_id IS NOT NULL LIMIT :limit + 0;
+
+-- name: of_group
+{dead} INDEXED BY {dead_kind} WHERE handler = k.handler AND error_id = k.error_id
+
+-- name: queues
+-- Whoever has followers has a head. Followers have no index by time, which every publish would have to write: the first `most`
+-- are read once, and told apart.
+WITH RECURSIVE {>bereaved},
+busy (handler) AS (SELECT (SELECT min(handler) FROM {ready})
+  UNION ALL SELECT (SELECT min(handler) FROM {ready} WHERE handler > b.handler) FROM busy b WHERE b.handler IS NOT NULL),
+counted AS MATERIALIZED (SELECT handler,
+  (SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = h.handler AND due_at <= :now AND session IS NULL LIMIT :most + 0)) AS due,
+  (SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = h.handler AND due_at > :now AND session IS NULL LIMIT :most + 0)) AS later,
+  (SELECT count(*) FROM (SELECT 1 FROM {dead} WHERE handler = h.handler LIMIT :most + 0)) AS dead,
+  (SELECT due_at FROM {ready} WHERE handler = h.handler AND due_at <= :now AND session IS NULL ORDER BY due_at LIMIT 1) AS oldest,
+  (SELECT json_array(count(*), count(*) FILTER (WHERE due_at > :now), min(due_at))
+    FROM (SELECT due_at FROM {waiting} WHERE handler = h.handler LIMIT :most + 0)) AS behind
+  FROM (SELECT handler FROM busy UNION SELECT handler FROM bereaved) h WHERE handler IS NOT NULL)
+SELECT handler, due, later, dead, oldest, behind ->> 0 AS followers, behind ->> 1 AS later_followers, behind ->> 2 AS oldest_follower
+FROM counted;
+
+-- name: chain
+-- binds: handler key seq most
+SELECT {>delivery},
+  (l.seq < :seq) + (SELECT count(*) FROM (
+    SELECT 1 FROM {waiting} WHERE handler = :handler AND key = :key AND seq < :seq LIMIT :most + 0)) AS ahead,
+  (l.seq > :seq) + (SELECT count(*) FROM (
+    SELECT 1 FROM {waiting} WHERE handler = :handler AND key = :key AND seq > :seq LIMIT :most + 0)) AS behind
+FROM ({>from_ready} {ready} d INDEXED BY {ready_key} WHERE handler = :handler AND key = :key) {>with_event};
+
+-- name: locate_event
+-- An event, and its deliveries: where they were put at first, moved from there, head of their key, follower, or dead.
+SELECT {>event} FROM {events} e WHERE e.id = :id;
+WITH sought AS MATERIALIZED (SELECT h.value AS handler, e.seq, e.key, coalesce(e.due_at, e.created_at) AS due_at
+  FROM {events} e CROSS JOIN json_each(e.handlers) h WHERE e.id = :id)
+SELECT {>delivery} FROM (
+  {>from_ready} sought s CROSS JOIN {ready} d WHERE d.handler = s.handler AND d.due_at = s.due_at AND d.seq = s.seq
+  UNION {>from_ready} sought s CROSS JOIN {ready} d INDEXED BY {ready_moved}
+    WHERE d.seq = s.seq AND d.handler = s.handler AND (d.claims > 0 OR d.moved = 1) AND d.key IS NULL
+  UNION {>from_ready} sought s CROSS JOIN {ready} d INDEXED BY {ready_key} WHERE d.handler = s.handler AND d.key = s.key AND d.seq = s.seq
+  UNION {>from_waiting} sought s CROSS JOIN {waiting} d WHERE d.handler = s.handler AND d.key = s.key AND d.seq = s.seq
+  UNION {>from_dead} sought s CROSS JOIN {dead} d WHERE d.seq = s.seq AND d.handler = s.handler) {>with_event};
+
+-- name: event
+e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation, e.causation, e.headers, e.payload, e.seq,
+  (SELECT group_concat(value, char(10)) FROM json_each(e.handlers)) AS handlers
+
+-- name: events_by_id
+SELECT {>event} FROM {events} e WHERE e.id IN (SELECT unhex(value) FROM json_each(:ids)) LIMIT :limit + 0;
+
+-- name: events_between
+-- UUIDs, or the other ids. From above, because all of the others lie below the UUIDs that a bus makes.
+SELECT {>event} FROM (SELECT seq, id FROM {events} WHERE id BETWEEN :low AND :high ORDER BY id DESC LIMIT :most + 0) {>with_event}
+WHERE (length(l.id) = 16) = :uuids LIMIT :limit + 0;
+
+-- name: events_newest
+SELECT {>event} FROM {events} e WHERE e.seq < :seq ORDER BY e.seq DESC LIMIT :limit + 0;
+
+-- name: sessions
+SELECT owner, expires_at, (SELECT group_concat(value, char(10)) FROM json_each(handlers)) AS handlers,
+  EXISTS (SELECT 1 FROM {meta} WHERE name = 'clock' AND value = :clock) AS same_clock
+FROM {sessions} WHERE expires_at >= 0;
+
+-- name: pauses
+SELECT handler, key, since, actor, reason FROM {pauses} ORDER BY handler, tenant, key;
+
+-- name: records
+SELECT {>record} FROM {actions} WHERE number < :before ORDER BY number DESC LIMIT :limit + 0;
+
+-- name: record
+number, body, steps, count, finished
+
+-- name: reports
+SELECT at, name, body FROM {reports} WHERE kind = :kind AND at >= :since AND at < :until ORDER BY at DESC LIMIT :limit + 0;
+
+-- name: put_reports
+-- `rows` is a JSON list of `[kind, at, name, body]`.
+INSERT INTO {reports} (kind, at, name, body) SELECT value ->> 0, value ->> 1, value ->> 2, value ->> 3 FROM json_each(:rows) WHERE true
+ON CONFLICT (kind, at, name) DO UPDATE SET body = excluded.body WHERE :replace;
+
+-- name: delete_reports
+DELETE FROM {reports} WHERE kind = :kind AND at >= :since AND at < :until AND (:name IS NULL OR name = :name);

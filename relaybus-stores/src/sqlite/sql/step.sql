@@ -1,0 +1,90 @@
+-- The steps of operators' actions (`operate/step.rs`). All of it runs under the only write lock, so a selection that is read
+-- twice is the same twice. Many rows are few statements, so that workers wait for SQLite alone and not for the way to it and back.
+
+-- name: take_record
+INSERT INTO {actions} (plan) VALUES (:plan) ON CONFLICT DO NOTHING;
+SELECT {>record} FROM {actions} WHERE plan = :plan;
+
+-- name: record_step
+UPDATE {actions} SET steps = steps + 1, count = count + :hits, finished = :finished, body = :body WHERE plan = :plan RETURNING {>record};
+{>handed_back}
+
+-- name: requeue_dead
+-- `rows` is a JSON list of `[seq, handler, claims, due_at]`. One that is named twice is requeued once.
+INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures)
+SELECT d.handler, min(j.value ->> 3), d.seq, d.claims + 1, 0, d.key, d.last_error, d.failures FROM {>as_read} GROUP BY d.seq, d.handler;
+{>discard}
+
+-- name: discard
+DELETE FROM {dead} WHERE (seq, handler) IN (SELECT d.seq, d.handler FROM {>as_read});
+
+-- name: as_read
+json_each(:rows) j CROSS JOIN {dead} d ON d.seq = j.value ->> 0 AND d.handler = j.value ->> 1 AND d.claims = j.value ->> 2
+
+-- name: run_now
+-- binds: handler due_at seq claims key now
+UPDATE {ready} SET due_at = :now, claims = claims + 1 WHERE {>free_head} AND due_at > :now;
+UPDATE {waiting} SET due_at = :now, claims = claims + 1 WHERE {>follower} AND due_at > :now;
+
+-- name: free_head
+handler = :handler AND due_at = :due_at AND seq = :seq AND claims = :claims AND session IS NULL
+
+-- name: follower
+handler = :handler AND key = :key AND seq = :seq AND claims = :claims
+
+-- name: give_up
+-- binds: handler due_at seq claims key now error error_id keys
+INSERT INTO {dead} (seq, handler, key, due_at, claims, attempts, died_at, last_error, error_id, failures)
+SELECT seq, handler, key, due_at, claims + 1, attempts, :now, :error, :error_id, failures FROM {ready} WHERE {>free_head}
+UNION ALL SELECT seq, handler, key, due_at, claims + 1, attempts, :now, :error, :error_id, failures FROM {waiting}
+  WHERE {>follower} AND {>in_no_run};
+DELETE FROM {ready} WHERE {>free_head};
+DELETE FROM {waiting} WHERE {>follower} AND {>in_no_run};
+{#keys}{>put_in_order}{/keys}
+
+-- name: in_no_run
+-- A run marks only its head. What was claimed before runs alone.
+(claims > 0 OR NOT EXISTS (SELECT 1 FROM {ready} r
+    WHERE r.handler = :handler AND r.key = :key AND r.session IS NOT NULL AND r.claims = 0))
+
+-- name: deliver
+INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, moved)
+SELECT :to, :now, seq, 0, 0, CASE WHEN unordered IS NULL THEN key END, 1 FROM {events} WHERE id = :id AND {>never_had};
+UPDATE {events} SET handlers = json_insert(handlers, '$[#]', :to) WHERE id = :id AND {>never_had};
+
+-- name: never_had
+NOT EXISTS (SELECT 1 FROM json_each(handlers) WHERE value = :to)
+
+-- name: pause
+INSERT INTO {pauses} (handler, key, since, actor, reason) VALUES (:handler, :key, :since, :actor, :reason) ON CONFLICT DO NOTHING;
+
+-- name: resume
+DELETE FROM {pauses} WHERE handler = :handler AND tenant = '' AND key = :key;
+
+-- name: end_session
+-- The first step of a takeover. A session without a sign of life has a space behind its name.
+UPDATE {sessions} SET expires_at = -1 WHERE owner IN (:owner, :owner || ' ') AND expires_at >= 0;
+
+-- name: count_heads
+SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = :from AND session IS NULL LIMIT :limit + 0);
+
+-- name: hand_over
+-- Of `heads`, `followers` or `dead` letters. The last statement hits them all.
+-- binds: from limit to
+{^dead}INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures, moved)
+SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failures, l.due_at <> coalesce(e.due_at, e.created_at)
+{/dead}{#dead}INSERT INTO {dead} (handler, due_at, seq, claims, attempts, key, last_error, failures, died_at, error_id)
+SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failures, l.died_at, l.error_id
+{/dead}FROM ({>handed}) {>with_event} WHERE {>never_had};
+UPDATE {events} SET handlers = json_insert(handlers, '$[#]', :to) WHERE seq IN (SELECT seq FROM ({>handed})) AND {>never_had};
+{#heads}DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT handler, due_at, seq FROM ({>handed})) RETURNING key;{/heads}
+{#followers}DELETE FROM {waiting} WHERE (handler, key, seq) IN (SELECT handler, key, seq FROM ({>handed}));{/followers}
+{#dead}DELETE FROM {dead} WHERE (seq, handler) IN (SELECT seq, handler FROM ({>handed}));{/dead}
+
+-- name: handed
+{#heads}SELECT * FROM {ready} WHERE handler = :from AND session IS NULL ORDER BY due_at, seq{/heads}
+{#followers}SELECT w.* FROM {ready} r CROSS JOIN {waiting} w ON w.handler = r.handler AND w.key = r.key
+  WHERE r.handler = :from AND r.session IS NULL ORDER BY r.due_at, r.seq, w.seq{/followers}
+{#dead}SELECT * FROM {dead} d INDEXED BY {dead_kind} WHERE handler = :from
+  AND NOT EXISTS (SELECT 1 FROM {ready} r WHERE r.handler = d.handler AND r.key = d.key AND r.session IS NOT NULL)
+  ORDER BY error_id, died_at, seq{/dead} LIMIT :limit + 0

@@ -1,0 +1,100 @@
+//! Tables that this store did not make: those of earlier versions, of a migration, and none at all.
+
+use std::path::Path;
+
+use relaybus::store::EventStore;
+use relaybus::store::operate::{Count, Counting, ErrorId};
+use relaybus_stores::SqliteStore;
+
+use crate::kit::{ID_OF_X, Worker, at, delivery_of, execute, fresh, handler, open};
+
+/// What makes tables of version 1 of those of version 2: what is not in them any more
+/// had another text.
+const VERSION_1: &str = "DROP VIEW relaybus_new_events; DROP VIEW relaybus_known_events; ALTER TABLE relaybus_events DROP COLUMN unordered; \
+    CREATE VIEW relaybus_new_events AS SELECT 1 AS old; CREATE VIEW relaybus_known_events AS SELECT 1 AS old; \
+    UPDATE relaybus_meta SET value = '1' WHERE name = 'schema_version'";
+
+/// A plain, a delayed and a retried delivery, two of a key, and 2,500 dead letters.
+async fn make_version_2(path: &Path) {
+    let tables = include_str!("version_2.sql");
+    let text = format!(
+        "PRAGMA journal_mode = WAL; {tables}
+        WITH RECURSIVE n (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n WHERE x < 2505)
+        INSERT INTO relaybus_new_events (id, created_at, type, key, payload, headers, handlers, due_at)
+        SELECT {ID_OF_X}, 1, 't', iif(x IN (4, 5), 'k', NULL), '1', '{{}}', '[\"h\"]', iif(x = 2, 20, 1) FROM n;
+        UPDATE relaybus_ready SET due_at = 30, claims = 1, attempts = 1 WHERE seq = 3;
+        INSERT INTO relaybus_dead SELECT seq, handler, key, due_at, 1, 1, 9, 'no order ' || seq FROM relaybus_ready WHERE seq > 5;
+        DELETE FROM relaybus_ready WHERE seq > 5;
+        INSERT INTO relaybus_sessions (owner, expires_at) VALUES ('old', 9000000000000000000)"
+    );
+    execute(path, text).await;
+}
+
+#[tokio::test]
+async fn older_tables_are_upgraded_in_place_by_many_at_once() {
+    for version in [1, 2] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("bus.db");
+        make_version_2(&path).await;
+        if version == 1 {
+            execute(&path, VERSION_1.to_owned()).await;
+        }
+        let error = open(&path).await.verify().await.unwrap_err().to_string();
+        assert!(
+            error.contains(&format!("version `{version}`")) && error.contains("call `setup`"),
+            "{error}"
+        );
+        let setups = (0..6).map(|_| async {
+            let store = open(&path).await;
+            store.setup().await.unwrap();
+            store
+        });
+        let store = &futures_util::future::join_all(setups).await[0];
+        for (number, due_at) in (1..).zip([1, 20, 30, 1, 1, 1]) {
+            assert_eq!(delivery_of(store, number).await.due_at.as_micros(), due_at);
+        }
+        let admin = store.operate().unwrap();
+        let groups = admin.dead_groups(None, 10_000, 10).await.unwrap();
+        let groups = Vec::from_iter(groups.iter().map(|group| (group.error_id, group.count)));
+        assert_eq!(
+            groups,
+            [(
+                ErrorId::of(&handler("h"), "no order 1"),
+                Count::Exact(2_500)
+            )]
+        );
+        let sessions = admin.sessions(at(0), at(0)).await.unwrap();
+        assert!(sessions[0].expires_at < at(0), "it ended with its clock");
+        let batch = fresh(3_000, 1, |_| Some("k".to_owned()), at(0));
+        store.append_alone(&batch).await.unwrap();
+        let mut worker = Worker::new(store, at(0)).await;
+        assert_eq!(worker.drain(10, at(0)).await.len(), 6);
+    }
+}
+
+#[tokio::test]
+async fn the_printed_schema_does_in_place_of_setup() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("bus.db");
+    let builder = SqliteStore::builder(&path).table_prefix("shop_");
+    execute(&path, builder.schema_sql().unwrap()).await;
+    let store = builder.build().await.unwrap();
+    store.verify().await.unwrap();
+    store
+        .append_alone(&fresh(1, 1, |_| None, at(0)))
+        .await
+        .unwrap();
+    assert_eq!(delivery_of(&store, 1).await.due_at, at(0));
+}
+
+#[tokio::test]
+async fn looking_at_a_missing_file_leaves_nothing_behind() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(&folder.path().join("typo.db")).await;
+    let asked = store.operate().unwrap().queues(Counting::Bounded, at(0));
+    for error in [store.verify().await.unwrap_err(), asked.await.unwrap_err()] {
+        assert!(error.to_string().contains("does not exist"), "{error}");
+    }
+    store.close().await.unwrap();
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+}
