@@ -97,10 +97,11 @@ pub trait Tracer: Send + Sync + 'static {
     /// headers that the caller passed win.
     fn publish(&self, event_types: &[EventType]) -> Box<dyn TraceSpan>;
 
-    /// A route sends an event. The span's headers go on the wire in place of the stored ones.
+    /// A route sends an event to a messaging system, such as `kafka`. The span's headers go on the
+    /// wire in place of the stored ones.
     fn send(
         &self,
-        transport: &str,
+        system: &str,
         destination: &str,
         event: &Envelope<RawPayload>,
     ) -> Box<dyn TraceSpan>;

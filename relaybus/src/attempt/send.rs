@@ -155,7 +155,11 @@ impl Sending<'_> {
             event.to_mut().event_type = name.clone();
         }
         if let Some(tracer) = &self.engine.tracer {
-            let span = tracer.send(self.route.transport.name(), &self.route.destination, &event);
+            let span = tracer.send(
+                self.route.transport.system(),
+                &self.route.destination,
+                &event,
+            );
             let context = span.headers();
             if !context.is_empty()
                 && let Ok(headers) = stored.headers.with(context)

@@ -63,10 +63,10 @@ impl Tracer for Spans {
         self.open(format!("publish {}", types.join(",")))
     }
 
-    fn send(&self, transport: &str, destination: &str, event: &Envelope) -> Box<dyn TraceSpan> {
+    fn send(&self, system: &str, destination: &str, event: &Envelope) -> Box<dyn TraceSpan> {
         let parent = event.headers.get("traceparent").unwrap_or("none");
         self.open(format!(
-            "send {transport} {destination} from {}",
+            "send {system} {destination} from {}",
             &parent[parent.len().saturating_sub(5)..]
         ))
     }
@@ -143,10 +143,10 @@ async fn the_publish_span_is_stored_and_the_send_span_goes_on_the_wire() {
         [
             "open publish order.placed.v1",
             "finish publish order.placed.v1 ok",
-            "open send kafka orders from 01-01",
-            "finish send kafka orders from 01-01 RELAYBUS_LIFECYCLE",
-            "open send kafka orders from 01-01",
-            "finish send kafka orders from 01-01 ok",
+            "open send broker-system orders from 01-01",
+            "finish send broker-system orders from 01-01 RELAYBUS_LIFECYCLE",
+            "open send broker-system orders from 01-01",
+            "finish send broker-system orders from 01-01 ok",
         ],
         "the stored event keeps the publish span's context"
     );
