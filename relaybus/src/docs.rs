@@ -11,7 +11,7 @@ macro_rules! page {
         #[doc = "[production]: crate::docs::production\n[options]: crate::docs::options"]
         #[doc = "[guarantees]: crate::docs::guarantees\n[catalogs]: crate::docs::catalogs"]
         #[doc = "[rabbitmq]: crate::docs::rabbitmq"]
-        #[doc = "[kafka]: crate::docs::kafka"]
+        #[doc = "[kafka]: crate::docs::kafka\n[telemetry]: crate::docs::telemetry"]
         #[doc = "[mongodb]: crate::docs::mongodb\n[mongodb-upgrade]: crate::docs::mongodb_upgrade"]
         #[doc = "[brokers]: crate::docs::brokers\n[inside]: crate::docs::inside"]
         #[doc = "[sqlite]: crate::docs::sqlite\n[postgres]: crate::docs::postgres\n"]
@@ -25,6 +25,7 @@ page!(publishing, include_str!("../docs/publishing.md"));
 page!(handlers, include_str!("../docs/handlers.md"));
 page!(testing, include_str!("../docs/testing.md"));
 page!(production, include_str!("../docs/production.md"));
+page!(telemetry, include_str!("../docs/telemetry.md"));
 page!(options, include_str!("../docs/options.md"));
 page!(sqlite, include_str!("../docs/stores/sqlite.md"));
 page!(postgres, include_str!("../docs/stores/postgres.md"));

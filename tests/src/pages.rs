@@ -14,6 +14,7 @@ page!(Publishing, include_str!("../../docs/publishing.md"));
 page!(Handlers, include_str!("../../docs/handlers.md"));
 page!(Testing, include_str!("../../docs/testing.md"));
 page!(Production, include_str!("../../docs/production.md"));
+page!(Telemetry, include_str!("../../docs/telemetry.md"));
 page!(Options, include_str!("../../docs/options.md"));
 page!(Guarantees, include_str!("../../docs/guarantees.md"));
 page!(Catalogs, include_str!("../../docs/catalogs.md"));

@@ -17,6 +17,8 @@ mod check;
 mod events;
 mod handlers;
 mod import;
+#[cfg(feature = "metrics")]
+mod metrics;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 mod options;
@@ -75,6 +77,8 @@ async fn run(options: &Options) -> Result<bool> {
         workers::work(&bus).await?;
         return Ok(true);
     }
+    #[cfg(feature = "metrics")]
+    metrics::serve(options.metrics.as_deref()).await?;
     let file = File::read(options.file.as_deref())?;
     let (bus, tables) = open(&options.store, options.workers == 0).await?;
     let _alone = workers::be_the_only_one(&options.store).await?;
@@ -108,8 +112,10 @@ async fn run(options: &Options) -> Result<bool> {
     if let Some(helper) = helper {
         helper.stop().await?;
     }
-    bus.stop().await?;
     report.print(options.json)?;
+    #[cfg(feature = "metrics")]
+    metrics::stay().await?;
+    bus.stop().await?;
     Ok(report.problems.is_empty())
 }
 
@@ -169,7 +175,10 @@ fn build<S: EventStore>(
         // retries are found soon.
         .lease("5s")
         .poll_interval("50ms");
-    let bus = RelayBus::builder(store)
+    let builder = RelayBus::builder(store);
+    #[cfg(feature = "metrics")]
+    let builder = metrics::watched(builder);
+    let bus = builder
         .source("quickstart")
         .discover_handlers()
         .provide(tables.clone())

@@ -15,6 +15,7 @@ Usage: cargo run -p quickstart [-- OPTIONS]
   --times N      import the file N times [default: 1]
   --workers N    run the handlers in N processes of their own [default: 0, in this process]
   --json         print the report as one JSON object, on the last line
+  --metrics ADDR in a build with `--features metrics`: serve those of this process to Prometheus, until Ctrl-C
   --help         print this";
 
 /// What was asked for.
@@ -22,6 +23,7 @@ Usage: cargo run -p quickstart [-- OPTIONS]
 pub struct Options {
     pub file: Option<PathBuf>,
     pub store: String,
+    pub metrics: Option<String>,
     pub times: usize,
     pub workers: usize,
     pub json: bool,
@@ -36,6 +38,7 @@ impl Options {
         let mut options = Self {
             file: None,
             store: "sqlite://quickstart.db".to_owned(),
+            metrics: None,
             times: 1,
             workers: 0,
             json: false,
@@ -51,6 +54,7 @@ impl Options {
             match argument.as_str() {
                 "--file" => options.file = Some(value()?.into()),
                 "--store" => options.store = value()?,
+                "--metrics" if cfg!(feature = "metrics") => options.metrics = Some(value()?),
                 "--times" => options.times = number(&argument, &value()?, 1)?,
                 "--workers" => options.workers = number(&argument, &value()?, 0)?,
                 "--json" => options.json = true,

@@ -19,6 +19,9 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
+#[cfg(all(feature = "metrics", unix))]
+#[path = "quickstart/metrics.rs"]
+mod metrics;
 #[cfg(all(feature = "mongodb", unix))]
 #[path = "quickstart/mongodb.rs"]
 mod mongodb;

@@ -9,6 +9,7 @@
 
 mod certificates;
 pub mod cluster;
+mod collector;
 pub mod kafka;
 mod machine;
 pub mod mongodb;
@@ -16,12 +17,14 @@ pub mod pgbouncer;
 pub mod postgres;
 mod process;
 pub mod programs;
+pub mod prometheus;
 mod proxy;
 pub mod rabbitmq;
 mod service;
 pub mod tools;
 
 pub use certificates::Certificates;
+pub use collector::Collector;
 pub use kafka::Kafka;
 pub use machine::{Folder, free_port, is_root, listens, run, variable};
 pub use process::Process;

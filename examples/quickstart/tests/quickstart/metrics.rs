@@ -1,0 +1,114 @@
+//! `--metrics`: a real Prometheus scrapes the running quickstart, and answers the queries of the
+//! dashboard and the rules that `relaybus-otel` ships.
+
+use std::path::Path;
+
+use axum::{Router, routing::get};
+use opentelemetry_prometheus::ResourceSelector;
+use opentelemetry_sdk::{Resource, metrics::SdkMeterProvider};
+use prometheus::{Registry, TextEncoder};
+use relaybus_otel::Telemetry;
+use relaybus_servers::{Process, free_port, prometheus::Prometheus};
+use serde_json::Value;
+use tokio::runtime::Runtime;
+
+use super::Folder;
+
+#[path = "../../../../relaybus-otel/tests/telemetry/bad_day.rs"]
+mod bad_day;
+
+const SHIPPED: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../relaybus-otel/dashboards"
+);
+/// The quickstart has no broker and its store does not fail: a second service fills these panels.
+const OF_A_BAD_DAY: [&str; 5] = [
+    "Failures by stage",
+    "Lost leases",
+    "Sends by destination",
+    "Received",
+    "Invalid messages",
+];
+
+#[test]
+fn prometheus_answers_every_query_of_the_dashboard() {
+    let (folder, runtime) = (Folder::new("metrics"), Runtime::new().unwrap());
+    let (meters, second) = runtime.block_on(second_service());
+    let telemetry = Telemetry::global().meter_provider(&meters);
+    bad_day::live_through(&telemetry);
+    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let rules = Path::new(SHIPPED).join("relaybus.rules.yml");
+    let mut prometheus = Prometheus::start(&[&address, &second], &rules).unwrap();
+    let mut has_data = |query: &str| prometheus.wait_for(query).unwrap();
+
+    // A rate needs work between two scrapes.
+    has_data("relaybus_lease_lost_total");
+    bad_day::live_through(&telemetry);
+    let quickstart = folder.quickstart(&["--metrics", &address, "--times", "200"]);
+    let _running = Process::start(quickstart, &folder.0).unwrap();
+
+    let queries = queries();
+    assert_eq!(queries.len(), 28);
+    for query in queries {
+        // Neither holds for NaN. A backlog may well be empty.
+        let test = if query.starts_with("max") { ">=" } else { ">" };
+        has_data(&format!("({query}) {test} 0"));
+    }
+    has_data(
+        r#"ALERTS{alertname="RelayBusDeadLetters", service_name="quickstart", messaging_consumer_group_name="archive", error_type="RELAYBUS_NON_RETRYABLE"}"#,
+    );
+    has_data(r#"ALERTS{alertname="RelayBusLeaseLost", service_name="second"}"#);
+    // The tests of the rules make their series up: these are the real names.
+    let rules = std::fs::read_to_string(rules).unwrap();
+    let words = rules.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+    words
+        .filter(|word| word.starts_with("relaybus_") || *word == "target_info")
+        .for_each(has_data);
+}
+
+/// Those of panels and marks, with the variables filled in as Grafana does.
+fn queries() -> Vec<String> {
+    let text = std::fs::read(Path::new(SHIPPED).join("relaybus.json")).unwrap();
+    let dashboard: Value = serde_json::from_slice(&text).unwrap();
+    let filled = |target: &Value, service| {
+        let query = target["expr"].as_str().unwrap();
+        query
+            .replace("$service", service)
+            .replace("$__rate_interval", "10m")
+    };
+    let mut queries = vec![filled(&dashboard["annotations"]["list"][0], "quickstart")];
+    for panel in dashboard["panels"].as_array().unwrap() {
+        let is_second = OF_A_BAD_DAY.contains(&panel["title"].as_str().unwrap());
+        let service = if is_second { "second" } else { "quickstart" };
+        let targets = panel["targets"].as_array().into_iter().flatten();
+        queries.extend(targets.map(|target| filled(target, service)));
+    }
+    queries
+}
+
+async fn second_service() -> (SdkMeterProvider, String) {
+    let registry = Registry::new();
+    let reader = opentelemetry_prometheus::exporter()
+        .with_registry(registry.clone())
+        .with_resource_selector(ResourceSelector::All);
+    let meters = SdkMeterProvider::builder()
+        .with_resource(Resource::builder().with_service_name("second").build())
+        .with_reader(reader.build().unwrap());
+    let page = get(move || async move {
+        TextEncoder::new()
+            .encode_to_string(&registry.gather())
+            .unwrap()
+    });
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(axum::serve(listener, Router::new().route("/metrics", page)).into_future());
+    (meters.build(), address)
+}
+
+#[test]
+fn what_is_no_address_is_refused() {
+    let folder = Folder::new("no-address");
+    let output = folder.quickstart(&["--metrics", "9464"]).output().unwrap();
+    assert!(!output.status.success());
+    assert!(String::from_utf8_lossy(&output.stderr).contains("try `127.0.0.1:9464`"));
+}
