@@ -9,7 +9,8 @@ use axum::http::Request;
 use relaybus::admin::{Admin, HandlerId};
 use relaybus::event::OrderingKey;
 use relaybus::store::{
-    AppendBatch, ClaimRequest, EventStore, HandlerSlots, SessionRequest, Settlement, TurnRequest, Verdict,
+    AppendBatch, ClaimRequest, EventStore, HandlerSlots, SessionRequest, Settlement, TurnRequest,
+    Verdict,
 };
 use relaybus::{BoxError, Error, observe::ErrorInfo};
 use relaybus_web::{Access, Dashboard};
@@ -18,7 +19,12 @@ use tower::ServiceExt;
 use crate::events::{event, id, runtime};
 use crate::figures::{Figure, Outcome};
 
-const HANDLERS: [&str; 4] = ["billing.invoice", "crm.sync", "mail.confirm", "search.index"];
+const HANDLERS: [&str; 4] = [
+    "billing.invoice",
+    "crm.sync",
+    "mail.confirm",
+    "search.index",
+];
 const TOKEN: &str = "the-token-of-this-benchmark-and-of-nobody-else";
 const ROUNDS: usize = 5;
 
@@ -45,7 +51,12 @@ pub(crate) async fn fill<S: EventStore + Clone>(store: &S, smoke: bool) -> Resul
             event.envelope.key = key.map(|key| OrderingKey::stored(format!("key-{key}")));
             event
         };
-        store.append_alone(&AppendBatch::new((first..first + batch).map(one).collect(), now)).await?;
+        store
+            .append_alone(&AppendBatch::new(
+                (first..first + batch).map(one).collect(),
+                now,
+            ))
+            .await?;
         if dies {
             bury(store, &admin, batch).await?;
         }
@@ -58,15 +69,21 @@ async fn bury(store: &impl EventStore, admin: &Admin, count: usize) -> Result<()
     for handler in HANDLERS.map(HandlerId::from_static) {
         let now = admin.now().await?;
         let owner = format!("bench-{}", now.as_micros());
-        let request = SessionRequest::new(owner, vec![handler.clone()], Duration::from_secs(60), now);
+        let request =
+            SessionRequest::new(owner, vec![handler.clone()], Duration::from_secs(60), now);
         let mut session = store.open_session(&request).await?;
         let (slots, mut kinds) = ([HandlerSlots::new(handler, count)], 0..count);
         while !kinds.is_empty() {
             let mut request = TurnRequest::new(now).claiming(ClaimRequest::new(&slots, count, 1));
             request.sweep = true;
             let runs = store.turn(&mut session, &request).await?.runs;
-            let claimed = runs.into_iter().flat_map(|run| run.deliveries).zip(&mut kinds);
-            let burials: Vec<_> = claimed.map(|(one, kind)| Settlement::new(one.lease, burial(kind))).collect();
+            let claimed = runs
+                .into_iter()
+                .flat_map(|run| run.deliveries)
+                .zip(&mut kinds);
+            let burials: Vec<_> = claimed
+                .map(|(one, kind)| Settlement::new(one.lease, burial(kind)))
+                .collect();
             store.settle(&mut session, &burials, now).await?;
         }
         store.close_session(session, now).await?;
@@ -76,9 +93,16 @@ async fn bury(store: &impl EventStore, admin: &Admin, count: usize) -> Result<()
 
 fn burial(kind: usize) -> Verdict {
     // In letters, because numbers do not tell kinds apart.
-    let name: String = kind.to_string().bytes().map(|digit| char::from(digit - b'0' + b'k')).collect();
+    let name: String = kind
+        .to_string()
+        .bytes()
+        .map(|digit| char::from(digit - b'0' + b'k'))
+        .collect();
     let error = ErrorInfo::of(&Error::non_retryable(format!("service {name} is closed"))).to_json();
-    Verdict::Bury { error, charge: true }
+    Verdict::Bury {
+        error,
+        charge: true,
+    }
 }
 
 /// Medians of each page: for the first viewer, who waits for the reading that all share, and for the next.
@@ -98,7 +122,11 @@ pub(crate) async fn measure(store: impl EventStore + Clone) -> Outcome {
         for (mut times, viewer) in times.into_iter().zip(["first", "next"]) {
             times.sort();
             let name = format!("{}: {page:.38}, {viewer}", store.name());
-            figures.push(Figure { name, value: times[ROUNDS / 2].as_secs_f64() * 1e3, unit: "ms" });
+            figures.push(Figure {
+                name,
+                value: times[ROUNDS / 2].as_secs_f64() * 1e3,
+                unit: "ms",
+            });
         }
     }
     store.close().await?;
@@ -110,8 +138,13 @@ pub(crate) fn dashboard(admin: Admin) -> Router {
 }
 
 pub(crate) async fn open(dashboard: &Router, page: &str) -> Result<(), BoxError> {
-    let request = Request::get(page).header("host", "localhost").header("authorization", format!("Bearer {TOKEN}"));
-    let response = dashboard.clone().oneshot(request.body(Body::empty())?).await?;
+    let request = Request::get(page)
+        .header("host", "localhost")
+        .header("authorization", format!("Bearer {TOKEN}"));
+    let response = dashboard
+        .clone()
+        .oneshot(request.body(Body::empty())?)
+        .await?;
     if !response.status().is_success() {
         return Err(format!("`{page}` answers {}", response.status()).into());
     }

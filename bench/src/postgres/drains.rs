@@ -54,7 +54,7 @@ impl Drain {
             options,
             publish: 1_000,
             works: false,
-watching: Watching::Figures,
+            watching: Watching::Figures,
         }
     }
 
@@ -144,7 +144,11 @@ watching: Watching::Figures,
             std::future::ready(())
         });
         let builder = RelayBus::builder(store).handler(handler.order(self.order));
-        Ok(self.watching.of(builder).dispatcher(self.options.clone()).build()?)
+        Ok(self
+            .watching
+            .of(builder)
+            .dispatcher(self.options.clone())
+            .build()?)
     }
 
     async fn run(&self, bus: &RelayBus<PostgresStore>, done: &Done) -> Result<(), BoxError> {

@@ -14,17 +14,28 @@ const DATABASE: &str = "bench_watched";
 
 /// The difference is smaller than that between two rounds. So rounds are many and short, the sides change
 /// places, and times are summed: a median would leave out the rounds that a fetch falls into.
-pub(super) async fn cost(server: &mut Server, rounds: usize, percent: usize) -> Result<Report, BoxError> {
+pub(super) async fn cost(
+    server: &mut Server,
+    rounds: usize,
+    percent: usize,
+) -> Result<Report, BoxError> {
     let mut report = Report::new("postgres-watched");
     let drains = [
-        ("defaults", Drain::new(150 * percent, DispatcherOptions::default())),
+        (
+            "defaults",
+            Drain::new(150 * percent, DispatcherOptions::default()),
+        ),
         ("1,000 slots", Drain::new(600 * percent, slots(1_000))),
     ];
     for (name, mut drain) in drains {
         let mut sums = [(0.0, 0.0); 3];
         for round in 0..rounds {
             let first_fetch = REFRESH.mul_f64((round as f64 + 0.5) / rounds as f64);
-            let sides = [Watching::Nothing, Watching::Figures, Watching::everything(first_fetch)?];
+            let sides = [
+                Watching::Nothing,
+                Watching::Figures,
+                Watching::everything(first_fetch)?,
+            ];
             for side in (round..round + 3).map(|side| side % 3) {
                 drain.watching = sides[side].clone();
                 let cost = drain.measure(server, DATABASE).await?;
@@ -33,11 +44,24 @@ pub(super) async fn cost(server: &mut Server, rounds: usize, percent: usize) -> 
             }
         }
         let [plain, figures, everything] = sums;
-        report.figure(&format!("{name}: unwatched"), 1e6 * rounds as f64 / plain.0, "per second", Goal::None);
-        for (side, sum) in [("figures", figures), ("figures, metrics, dashboard", everything)] {
+        report.figure(
+            &format!("{name}: unwatched"),
+            1e6 * rounds as f64 / plain.0,
+            "per second",
+            Goal::None,
+        );
+        for (side, sum) in [
+            ("figures", figures),
+            ("figures, metrics, dashboard", everything),
+        ] {
             let name = format!("{name}: with {side}");
             report.figure(&name, plain.0 / sum.0, "ratio", Goal::AtLeast(0.97));
-            report.figure(&format!("{name}, processor"), plain.1 / sum.1, "ratio", Goal::None);
+            report.figure(
+                &format!("{name}, processor"),
+                plain.1 / sum.1,
+                "ratio",
+                Goal::None,
+            );
         }
     }
     server.drop(DATABASE).await?;

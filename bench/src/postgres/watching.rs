@@ -25,8 +25,11 @@ pub(crate) enum Watching {
 
 impl Watching {
     pub(super) fn everything(first_fetch: Duration) -> Result<Self, BoxError> {
-        let reader = opentelemetry_prometheus::exporter().with_registry(prometheus::Registry::new());
-        let provider = SdkMeterProvider::builder().with_reader(reader.build()?).build();
+        let reader =
+            opentelemetry_prometheus::exporter().with_registry(prometheus::Registry::new());
+        let provider = SdkMeterProvider::builder()
+            .with_reader(reader.build()?)
+            .build();
         Ok(Self::Everything(provider, first_fetch))
     }
 
@@ -34,7 +37,9 @@ impl Watching {
         match self {
             Self::Nothing => bus.reports(false),
             Self::Figures => bus,
-            Self::Everything(provider, _) => bus.observer(Telemetry::global().meter_provider(provider).observer()),
+            Self::Everything(provider, _) => {
+                bus.observer(Telemetry::global().meter_provider(provider).observer())
+            }
         }
     }
 

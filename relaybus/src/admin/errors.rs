@@ -128,10 +128,10 @@ impl Admin {
 
 /// The pattern of the error of a delivery that was redacted.
 pub(super) fn pattern_in(delivery: &Delivery) -> String {
-    pattern_of(
-        delivery
-            .error
-            .as_ref()
-            .map_or("no error was kept", |error| &error.message),
-    )
+    let message = delivery
+        .error
+        .as_ref()
+        .map_or("no error was kept", |error| &error.message);
+    // Of a dead letter that goes without saying, and a headline has little room.
+    pattern_of(message.trim_start_matches("the handler gave up without a retry: "))
 }

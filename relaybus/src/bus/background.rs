@@ -1,9 +1,11 @@
 //! What a running bus does beside dispatching: cleaning up, reporting, reading the backlog, and asking
 //! a store that nobody has heard of.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::sync::Mutex;
 
 use super::reporter::{Reporter, current_reading};
@@ -66,7 +68,9 @@ impl Reporting {
 
     pub(super) async fn stop(self) {
         drop(self.task);
-        if let Err(error) = self.reporter.lock().await.stop().await {
+        let mut reporter = self.reporter.lock().await;
+        // A panic must not keep the store from being closed.
+        if let Ok(Err(error)) = AssertUnwindSafe(reporter.stop()).catch_unwind().await {
             tracing::debug!(%error, "the worker's last report failed");
         }
     }

@@ -631,6 +631,8 @@ async fn reads(interest: Option<Interest>) -> (usize, usize) {
     };
     let mut builder = RelayBus::builder(MemoryStore::new())
         .clock(clock)
+        // They time attempts themselves.
+        .reports(false)
         .handler(Handler::new("notes", |_: Envelope<Note>, _| async {}));
     if let Some(interest) = interest {
         builder = builder.observer(recorder(interest).0);

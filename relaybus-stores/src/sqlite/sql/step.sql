@@ -76,7 +76,9 @@ SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failur
 {/dead}{#dead}INSERT INTO {dead} (handler, due_at, seq, claims, attempts, key, last_error, failures, died_at, error_id)
 SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failures, l.died_at, l.error_id
 {/dead}FROM ({>handed}) {>with_event} WHERE {>never_had};
-UPDATE {events} SET handlers = json_insert(handlers, '$[#]', :to) WHERE seq IN (SELECT seq FROM ({>handed})) AND {>never_had};
+UPDATE {events} SET handlers = json_insert(
+    (SELECT json_group_array(value) FROM json_each({events}.handlers) WHERE value NOT IN (:from, :to)), '$[#]', :to)
+  WHERE seq IN (SELECT seq FROM ({>handed}));
 {#heads}DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT handler, due_at, seq FROM ({>handed})) RETURNING key;{/heads}
 {#followers}DELETE FROM {waiting} WHERE (handler, key, seq) IN (SELECT handler, key, seq FROM ({>handed}));{/followers}
 {#dead}DELETE FROM {dead} WHERE (seq, handler) IN (SELECT seq, handler FROM ({>handed}));{/dead}

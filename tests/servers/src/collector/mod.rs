@@ -79,7 +79,7 @@ fn build(program: &str) -> Result<PathBuf> {
             .args(["build", "-C"]).arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/collector"))
             // It has little to do: all of this is for a short build.
             .envs([("CGO_ENABLED", "0"), ("GOGC", "400")])
-            .args(["build", "-buildvcs=false", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w", "-o"])
+            .args(["-buildvcs=false", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w", "-o"])
             .arg(tool)
             .arg(format!("./{program}")))
     })?;
