@@ -107,7 +107,18 @@ fn burial(kind: usize) -> Verdict {
 
 /// Medians of each page: for the first viewer, who waits for the reading that all share, and for the next.
 pub(crate) async fn measure(store: impl EventStore + Clone) -> Outcome {
-    let pages = PAGES;
+    let delivery = format!("/delivery?id=crm.sync%23{}", id(200_000));
+    let pages = [
+        "/",
+        "/handlers?id=crm.sync",
+        "/deliveries",
+        &delivery,
+        "/dead",
+        "/dead?handler=crm.sync",
+        "/keys",
+        "/workers",
+        "/actions",
+    ];
     let mut figures = Vec::new();
     for page in pages {
         let mut times = [Vec::new(), Vec::new()];

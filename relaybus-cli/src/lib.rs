@@ -1,14 +1,21 @@
-//! What the programs `relaybus` and `cargo relaybus` do. Each command is a module of `commands`.
+//! What the programs `relaybus` and `cargo relaybus` do. The checks of source code are in `commands`, and
+//! what concerns a store is in `operate`.
 //!
 //! Exit codes, for scripts: 0 when all is well, 1 when a check found something, 2 when the
 //! command could not run.
 
 mod commands;
+#[cfg(feature = "operate")]
+mod operate;
+mod outcome;
 
 use std::ffi::OsString;
+use std::io::Write;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
+
+use outcome::{Failure, Outcome};
 
 /// Nothing is wrong.
 const CLEAN: u8 = 0;
@@ -17,20 +24,31 @@ const FOUND: u8 = 1;
 /// The command could not run.
 const CANNOT_RUN: u8 = 2;
 
+/// Operates and checks applications of relaybus. Times are UTC.
 #[derive(Parser)]
-#[command(
-    name = "relaybus",
-    version,
-    about = "Checks applications of relaybus",
-    arg_required_else_help = true
-)]
+#[command(name = "relaybus", version, arg_required_else_help = true)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
+    #[cfg(feature = "operate")]
+    #[command(flatten)]
+    options: operate::Options,
 }
 
 #[derive(Subcommand)]
 enum Command {
+    #[cfg(feature = "operate")]
+    #[command(flatten)]
+    Operate(operate::Command),
+    #[command(flatten)]
+    Check(Check),
+    /// Print the script that completes commands in a shell.
+    Completions { shell: clap_complete::Shell },
+}
+
+#[derive(Parser)]
+#[command(name = "relaybus")]
+enum Check {
     /// Find calls to other services, and publishes outside of the transaction, inside transactions.
     Lint(commands::lint::Arguments),
     /// Compare catalogs with their committed snapshots, write these, and export schemas and
@@ -38,38 +56,51 @@ enum Command {
     Catalog(commands::catalog::Arguments),
 }
 
-/// How a command ended.
-enum Outcome {
-    Clean,
-    Found,
-}
-
-/// Why a command could not run.
-type Failure = Box<dyn std::error::Error>;
-
 /// Runs the command that `arguments` name; the first is the program.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let arguments = match Arguments::try_parse_from(arguments) {
-        Ok(arguments) => arguments,
-        Err(error) => {
-            drop(error.print());
-            return ExitCode::from(if error.use_stderr() {
+    let arguments: Vec<_> = arguments.into_iter().collect();
+    let name = arguments.get(1).and_then(|name| name.to_str());
+    // Read by themselves, the checks have none of the options about stores.
+    let ran = if name.is_some_and(Check::has_subcommand) {
+        Check::try_parse_from(arguments).map(check)
+    } else {
+        Arguments::try_parse_from(arguments).map(carry_out)
+    };
+    ExitCode::from(match ran {
+        Ok(Ok(Outcome::Clean)) => CLEAN,
+        Ok(Ok(Outcome::Found)) => FOUND,
+        Ok(Err(failure)) => {
+            eprintln!("error: {failure}");
+            CANNOT_RUN
+        }
+        Err(usage) => {
+            drop(usage.print());
+            if usage.use_stderr() {
                 CANNOT_RUN
             } else {
                 CLEAN
-            });
+            }
         }
-    };
-    let outcome = match arguments.command {
-        Command::Lint(arguments) => commands::lint::run(&arguments),
-        Command::Catalog(arguments) => commands::catalog::run(&arguments),
-    };
-    match outcome {
-        Ok(Outcome::Clean) => ExitCode::from(CLEAN),
-        Ok(Outcome::Found) => ExitCode::from(FOUND),
-        Err(failure) => {
-            eprintln!("error: {failure}");
-            ExitCode::from(CANNOT_RUN)
+    })
+}
+
+fn carry_out(arguments: Arguments) -> Result<Outcome, Failure> {
+    match arguments.command {
+        #[cfg(feature = "operate")]
+        Command::Operate(command) => operate::run(command, &arguments.options),
+        Command::Check(command) => check(command),
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Arguments::command(), "relaybus", &mut script);
+            std::io::stdout().write_all(&script)?;
+            Ok(Outcome::Clean)
         }
+    }
+}
+
+fn check(command: Check) -> Result<Outcome, Failure> {
+    match command {
+        Check::Lint(arguments) => commands::lint::run(&arguments),
+        Check::Catalog(arguments) => commands::catalog::run(&arguments),
     }
 }

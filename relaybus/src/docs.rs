@@ -11,6 +11,8 @@ macro_rules! page {
         #[doc = "[production]: crate::docs::production\n[options]: crate::docs::options"]
         #[doc = "[guarantees]: crate::docs::guarantees\n[catalogs]: crate::docs::catalogs"]
         #[doc = "[rabbitmq]: crate::docs::rabbitmq"]
+        #[doc = "[operations]: crate::docs::operations\n[on-call]: crate::docs::on_call"]
+        #[doc = "[program]: crate::docs::program\n[dashboard]: crate::docs::dashboard"]
         #[doc = "[kafka]: crate::docs::kafka\n[telemetry]: crate::docs::telemetry"]
         #[doc = "[mongodb]: crate::docs::mongodb\n[mongodb-upgrade]: crate::docs::mongodb_upgrade"]
         #[doc = "[brokers]: crate::docs::brokers\n[inside]: crate::docs::inside"]
@@ -26,6 +28,10 @@ page!(handlers, include_str!("../docs/handlers.md"));
 page!(testing, include_str!("../docs/testing.md"));
 page!(production, include_str!("../docs/production.md"));
 page!(telemetry, include_str!("../docs/telemetry.md"));
+page!(on_call, include_str!("../docs/on-call.md"));
+page!(operations, include_str!("../docs/operations.md"));
+page!(program, include_str!("../docs/program.md"));
+page!(dashboard, include_str!("../docs/dashboard.md"));
 page!(options, include_str!("../docs/options.md"));
 page!(sqlite, include_str!("../docs/stores/sqlite.md"));
 page!(postgres, include_str!("../docs/stores/postgres.md"));

@@ -153,7 +153,7 @@ pub async fn import(
 }
 
 /// The row and the event commit together: there is never one without the other.
-async fn import_line(id: String, line: &Line, bus: &RelayBus, tables: &Tables) -> Result {
+pub async fn import_line(id: String, line: &Line, bus: &RelayBus, tables: &Tables) -> Result {
     let write = async |tx: &mut AnyTransaction| -> Result {
         let row = WebhookRow {
             event_id: id.clone(),

@@ -26,6 +26,7 @@ mod options;
 mod postgres;
 mod report;
 mod tables;
+mod web;
 mod workers;
 
 use std::io::Write;
@@ -88,6 +89,12 @@ async fn run(options: &Options) -> Result<bool> {
     let began = Instant::now();
 
     let mut workers = Workers::start(options.workers, &options.store)?;
+    if options.web {
+        web::show(&bus, &tables, &file, &before).await?;
+        workers.stop().await?;
+        bus.stop().await?;
+        return Ok(true);
+    }
     let mut progress = Progress::start();
     import::import(&file, options.times, &before, &bus, &tables, &mut progress).await?;
     let helper = finish(&bus, &mut workers, &options.store, &mut progress).await?;
@@ -180,6 +187,7 @@ fn build<S: EventStore>(
     let builder = metrics::watched(builder);
     let bus = builder
         .source("quickstart")
+        .version(env!("CARGO_PKG_VERSION"))
         .discover_handlers()
         .provide(tables.clone())
         .dispatcher(dispatcher)

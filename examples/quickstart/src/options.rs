@@ -11,10 +11,11 @@ Usage: cargo run -p quickstart [-- OPTIONS]
                  [default: 91 webhooks that come with the program]
   --store URL    sqlite://path, memory: or, in a build with `--features postgres`, postgres://user:password@host/database
                  or, with `--features mongodb`, mongodb://host/database?replicaSet=name
-                 [default: sqlite://quickstart.db]
+                 [default: sqlite://quickstart.db, with --web sqlite://quickstart-web.db]
   --times N      import the file N times [default: 1]
   --workers N    run the handlers in N processes of their own [default: 0, in this process]
   --json         print the report as one JSON object, on the last line
+  --web          show the dashboard, and go on importing the file, until Ctrl-C
   --metrics ADDR in a build with `--features metrics`: serve those of this process to Prometheus, until Ctrl-C
   --help         print this";
 
@@ -27,6 +28,7 @@ pub struct Options {
     pub times: usize,
     pub workers: usize,
     pub json: bool,
+    pub web: bool,
     pub help: bool,
     /// Not for people: this process is one of `--workers`.
     pub worker: bool,
@@ -42,9 +44,11 @@ impl Options {
             times: 1,
             workers: 0,
             json: false,
+            web: false,
             help: false,
             worker: false,
         };
+        let mut is_named = false;
         while let Some(argument) = arguments.next() {
             let mut value = || {
                 arguments
@@ -53,15 +57,20 @@ impl Options {
             };
             match argument.as_str() {
                 "--file" => options.file = Some(value()?.into()),
-                "--store" => options.store = value()?,
+                "--store" => (options.store, is_named) = (value()?, true),
                 "--metrics" if cfg!(feature = "metrics") => options.metrics = Some(value()?),
                 "--times" => options.times = number(&argument, &value()?, 1)?,
                 "--workers" => options.workers = number(&argument, &value()?, 0)?,
+                "--web" => options.web = true,
                 "--json" => options.json = true,
                 "--help" | "-h" => options.help = true,
                 "--worker" => options.worker = true,
                 _ => return Err(format!("`{argument}` is not an option: see `--help`")),
             }
+        }
+        // What a visitor has paused or discarded would fail the check of the next plain run.
+        if options.web && !is_named {
+            options.store = "sqlite://quickstart-web.db".to_owned();
         }
         if options.workers > 0 && options.store == "memory:" {
             return Err("`memory:` is the memory of one process: leave `--workers` out, or use `sqlite://path`".into());

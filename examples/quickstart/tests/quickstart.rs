@@ -28,6 +28,9 @@ mod mongodb;
 #[cfg(all(feature = "postgres", unix))]
 #[path = "quickstart/postgres.rs"]
 mod postgres;
+#[cfg(unix)]
+#[path = "quickstart/web.rs"]
+mod web;
 
 /// Events, pushes, other webhooks and large ones among them, in the default file.
 const EVENTS: u64 = 91;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::Failure;
+use crate::outcome::Failure;
 
 /// A workspace.
 pub(crate) struct Workspace {

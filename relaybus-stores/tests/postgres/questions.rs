@@ -208,13 +208,13 @@ impl Crowd {
         let name =
             |to: &str, part| DeliveryId::new(handler(to), EventId::new(self.id(part)).unwrap());
         let only = async |part| desk.only(&self.id(part)).await;
+        assert_eq!(desk.act(hand_over("h", "heir", 1)).await, 1);
         for change in [
             Change::Requeue(vec![(only(Part::DeadOfManyKinds).await, at(1))]),
             Change::Discard(vec![only(Part::DeadOfOneKindAndTime).await]),
             Change::RunNow(Box::new(only(Part::DelayedToOneTime).await)),
             Change::GiveUp(Box::new(only(Part::OfOneKey).await), ERROR.to_owned()),
             Change::Deliver(name("late", Part::Due)),
-            hand_over("h", "heir", 1),
         ] {
             assert_eq!(desk.act(change).await, 1);
         }

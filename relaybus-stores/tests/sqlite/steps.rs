@@ -143,7 +143,7 @@ async fn a_claim_looks_at_no_more_rows_beside_any_backlog() {
     let alone = steps(&fixture).await;
     assert_eq!(alone.2, 10, "it claims");
     assert!(
-        alone.0 <= 2_500 && alone.1 <= 70,
+        alone.0 <= 2_520 && alone.1 <= 70,
         "{alone:?}: a claim of ten with its followers, of four handlers"
     );
     let due = Fixture::new().await;

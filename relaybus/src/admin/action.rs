@@ -123,13 +123,7 @@ impl Action {
     /// The command that does it in a terminal.
     #[must_use]
     pub fn command(&self) -> String {
-        let written = |span: &Option<Duration>| {
-            span.map(|span| {
-                humantime::format_duration(span)
-                    .to_string()
-                    .replace(' ', "")
-            })
-        };
+        let written = |span: &Option<Duration>| span.map(in_one_unit);
         let name = self.verb().to_lowercase().replace(' ', "-");
         let command = Command::new(&name);
         let command = match self {
@@ -156,6 +150,22 @@ impl Action {
         };
         command.0
     }
+}
+
+/// As [`parse_duration`](crate::clock::parse_duration) reads it.
+fn in_one_unit(span: Duration) -> String {
+    let millis = span.as_millis();
+    let mut units = [
+        (86_400_000, "d"),
+        (3_600_000, "h"),
+        (60_000, "m"),
+        (1_000, "s"),
+    ]
+    .into_iter();
+    let (size, unit) = units
+        .find(|(size, _)| millis.is_multiple_of(*size))
+        .unwrap_or((1, "ms"));
+    format!("{}{unit}", millis / size)
 }
 
 /// A command of the program `relaybus`, as a shell reads it.

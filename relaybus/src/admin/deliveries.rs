@@ -114,6 +114,16 @@ pub struct EventView {
     pub payload_bytes: usize,
 }
 
+/// A delivery as it is saved.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct WithEvent {
+    /// The delivery.
+    pub delivery: Delivery,
+    /// Its event, unless somebody has deleted that.
+    pub event: Option<EventView>,
+}
+
 impl Admin {
     /// A page of about `limit` deliveries, at most 1,000. What has no index (type, time, processing) is
     /// looked for among 2,000: then a page may be short or empty although more follow.
@@ -216,6 +226,26 @@ impl Admin {
             views.extend(events.items.iter().map(|event| self.view_of(event)));
         }
         Ok(views)
+    }
+
+    /// Each of these deliveries with its event.
+    ///
+    /// # Errors
+    /// The store's.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn with_events(&self, deliveries: &[Delivery]) -> Result<Vec<WithEvent>> {
+        let ids: Vec<_> = deliveries
+            .iter()
+            .map(|one| one.id.event_id().clone())
+            .collect();
+        let events = self.events(&ids).await?;
+        let both = deliveries.iter().zip(ids).map(|(delivery, id)| WithEvent {
+            delivery: delivery.clone(),
+            event: events.iter().find(|event| event.id == id).cloned(),
+        });
+        Ok(both.collect())
     }
 
     pub(super) fn view_of(&self, stored: &StoredEvent) -> EventView {

@@ -50,7 +50,7 @@ mod workers;
 
 pub use access::{Actor, Level};
 pub use action::{Action, DeadLetters};
-pub use deliveries::{Deliveries, EventView};
+pub use deliveries::{Deliveries, EventView, WithEvent};
 pub use errors::{ErrorKind, ErrorKinds};
 pub use explain::Explanation;
 pub use figures::{Figures, Point};

@@ -39,6 +39,13 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The number that a person types instead of a yes: that of more than a hundred to be discarded.
+    #[must_use]
+    pub fn number_to_type(&self) -> Option<u64> {
+        let count = self.count?.number();
+        (matches!(self.action, Action::Discard { .. }) && count > 100).then_some(count)
+    }
+
     fn has_nothing_to_do(&mut self, why: impl Into<String>) {
         self.count = Some(Count::Exact(0));
         self.warnings.push(why.into());

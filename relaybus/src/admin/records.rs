@@ -43,7 +43,7 @@ pub struct ActionRecord {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Trial {
-    /// Done.
+    /// Gone: handled, unless another action has taken them away.
     pub handled: u64,
     /// Their first attempt has not ended.
     pub waiting: u64,
@@ -51,6 +51,17 @@ pub struct Trial {
     pub failing: u64,
     /// Dead again.
     pub dead: u64,
+}
+
+impl std::fmt::Display for Trial {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (done, failed, waiting) = (self.handled, self.failing + self.dead, self.waiting);
+        let tried = done + failed + waiting;
+        write!(
+            f,
+            "Of the first {tried}: {done} done, {failed} failed again, {waiting} not ended yet"
+        )
+    }
 }
 
 /// The body of a record: all that anybody needs to go on. It has no text of an error or a payload, because

@@ -93,7 +93,7 @@ impl Why {
         match self {
             Self::Unknown => UNKNOWN.into(),
             Self::NotAddressed => NOT_ADDRESSED.into(),
-            Self::Done { actions } if actions.is_empty() => "It was handled".into(),
+            Self::Done { actions } if actions.is_empty() => DONE.into(),
             Self::Done { actions } => {
                 let numbers: Vec<_> = actions
                     .iter()
@@ -199,6 +199,7 @@ impl Why {
     }
 }
 
+const DONE: &str = "It was handled, unless it was deleted as a dead letter";
 const UNKNOWN: &str =
     "There is no such event: it was rolled back or purged, or is in another database";
 const NOT_ADDRESSED: &str =

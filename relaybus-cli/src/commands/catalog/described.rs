@@ -8,8 +8,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::Which;
-use crate::Failure;
 use crate::commands::packages::{self, Workspace};
+use crate::outcome::Failure;
 
 /// What the tests are told by: the folder to write to.
 const REPORT: &str = "RELAYBUS_CATALOG_REPORT";

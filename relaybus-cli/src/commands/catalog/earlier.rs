@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use super::described::Described;
 use super::{Which, revision};
-use crate::Failure;
 use crate::commands::packages::Workspace;
+use crate::outcome::Failure;
 
 /// What an earlier revision has.
 pub(super) struct Earlier<'r> {

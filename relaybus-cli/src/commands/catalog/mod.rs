@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use relaybus::catalog::schema::{CatalogSnapshot, Comparison, Severity};
 
 use crate::commands::packages::{self, Workspace};
-use crate::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome};
 use described::Described;
 use earlier::Earlier;
 use show::Checked;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::Failure;
+use crate::outcome::Failure;
 
 /// The text of a file at a revision of git; nothing where the revision did not have it.
 pub(super) fn text_at(revision: &str, file: &Path) -> Result<Option<String>, Failure> {

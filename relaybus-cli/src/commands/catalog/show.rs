@@ -6,7 +6,7 @@ use relaybus::catalog::schema::{Change, Comparison, Severity};
 use serde_json::{Value, json};
 
 use super::described::Described;
-use crate::Failure;
+use crate::outcome::Failure;
 
 /// A catalog that was compared.
 pub(super) struct Checked<'a> {

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use crate::commands::packages::{self, Package};
-use crate::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome};
 use sources::Sources;
 
 /// The arguments of the command.

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use super::{Finding, Report};
-use crate::Failure;
+use crate::outcome::Failure;
 
 /// Prints the report.
 pub(super) fn print(report: &Report<'_>, root: &Path) -> Result<(), Failure> {

@@ -10,8 +10,8 @@ use syn::{Attribute, Expr, ExprLit, Lit, Meta};
 
 use super::Place;
 use super::allow::Comments;
-use crate::Failure;
 use crate::commands::packages::{Package, Target};
+use crate::outcome::Failure;
 
 /// All that is known of a target.
 pub(crate) struct Sources {

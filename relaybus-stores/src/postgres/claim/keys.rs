@@ -23,7 +23,8 @@ impl Inner {
     ) -> Result<Vec<GoesOn>> {
         let mut keys = ended_keys(session, ended, asks);
         for ask in &mut asks.handlers {
-            self.look_keys_up(session, now, ask, &mut keys).await?;
+            self.look_keys_up(session, now, ended, ask, &mut keys)
+                .await?;
         }
         let room = asks.limit.saturating_sub(keys.len());
         let handlers = &session.handlers;
@@ -37,6 +38,7 @@ impl Inner {
         &self,
         session: &mut PostgresSession,
         now: Timestamp,
+        ended: &Ended,
         ask: &mut Ask,
         keys: &mut Vec<GoesOn>,
     ) -> Result<()> {
@@ -55,7 +57,13 @@ impl Inner {
             last = Some(key);
             let is_ours = u8::try_from(lane).is_ok_and(|lane| own.lanes.claimed().has(lane));
             let is_paused = session.paused.contains(&(ask.handler, Some(key)));
-            if is_ours && !is_paused && at <= Time::from(now) {
+            // Counted as found, a key that stays in hand would call for one claim after another.
+            let stays = session.runs.contains_key(&(own.id, key))
+                && !ended
+                    .keys
+                    .iter()
+                    .any(|ends| (ends.0, ends.1) == (own.id, key));
+            if is_ours && !is_paused && !stays && at <= Time::from(now) {
                 keys.push(GoesOn {
                     handler: ask.handler,
                     key,

@@ -1,0 +1,49 @@
+//! `--web`: the dashboard over this program's own store, while webhooks keep coming.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use relaybus::RelayBus;
+use relaybus::admin::Actor;
+use relaybus_web::Dashboard;
+
+use crate::Result;
+use crate::import::{File, import_line};
+use crate::report::say;
+use crate::tables::{Rows, Tables};
+
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Until Ctrl-C. Nothing is checked at the end: the visitor may pause and discard what they like.
+pub async fn show(bus: &RelayBus, tables: &Tables, file: &File, before: &Rows) -> Result {
+    let dashboard = Dashboard::new(bus.admin()).probes(bus).hide(["email"]);
+    let server = dashboard
+        .listen_locally(([127, 0, 0, 1], 0).into(), Actor::new("you"))
+        .await?;
+    say(format_args!(
+        "The dashboard, until Ctrl-C: {}",
+        server.link()
+    ));
+    say("See why `archive` gives up, or pause a handler and watch its events wait.");
+    tokio::select! {
+        ended = server.run() => Ok(ended?),
+        ended = keep_importing(bus, tables, file, before) => ended,
+        ended = tokio::signal::ctrl_c() => Ok(ended?),
+    }
+}
+
+/// The whole file at once, and then again and again, slowly.
+async fn keep_importing(bus: &RelayBus, tables: &Tables, file: &File, before: &Rows) -> Result {
+    let there: HashSet<_> = before.webhooks.iter().map(|row| &row.event_id).collect();
+    for (round, line) in (1..).flat_map(|round| file.lines.iter().map(move |line| (round, line))) {
+        let id = file.event_id(round, line);
+        if there.contains(&id) {
+            continue;
+        }
+        import_line(id, line, bus, tables).await?;
+        if round > 1 {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+    Ok(())
+}

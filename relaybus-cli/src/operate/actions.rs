@@ -1,0 +1,223 @@
+//! Actions: from the command to its plan, the question, the deed and what came of it.
+
+use std::io::{IsTerminal, stderr, stdin};
+use std::time::Duration;
+
+use relaybus::Error;
+use relaybus::admin::{
+    Action, ActionRecord, Actor, Admin, Count, DeadLetters, HandlerId, PauseTarget,
+};
+use relaybus::clock::{Clock, SystemClock};
+
+use super::arguments::{ActionCommand, Consent, DeadAction, Selection, Target};
+use super::output::Output;
+use super::text::Text;
+use super::views;
+use crate::outcome::{Failure, Outcome};
+
+/// A trial is looked at so often, four times a second.
+const LOOKS: usize = 20;
+
+pub(super) async fn run(
+    admin: &Admin,
+    command: ActionCommand,
+    out: &Output,
+) -> Result<Outcome, Failure> {
+    let target = |Target { handler, key }| PauseTarget { handler, key };
+    let (action, consent, reason) = match command {
+        ActionCommand::RunNow(deed) => {
+            let delivery = admin.resolve(&deed.on.id).await?;
+            (Action::RunNow { delivery }, deed.consent, deed.reason)
+        }
+        ActionCommand::GiveUp(deed) => {
+            let delivery = admin.resolve(&deed.on.id).await?;
+            (Action::GiveUp { delivery }, deed.consent, deed.reason)
+        }
+        ActionCommand::Deliver(deed) => {
+            let delivery = admin.resolve(&deed.on.id).await?;
+            (Action::Deliver { delivery }, deed.consent, deed.reason)
+        }
+        ActionCommand::Pause(deed) => (Action::Pause(target(deed.on)), deed.consent, deed.reason),
+        ActionCommand::Resume(deed) => (Action::Resume(target(deed.on)), deed.consent, deed.reason),
+        ActionCommand::HandOver(deed) => {
+            let (from, to) = (deed.on.from, deed.on.to);
+            (Action::HandOver { from, to }, deed.consent, deed.reason)
+        }
+        ActionCommand::EndSession(deed) => {
+            let session = deed.on.session;
+            (Action::EndSession { session }, deed.consent, deed.reason)
+        }
+        ActionCommand::Purge(deed) => {
+            let (completed, dead) = (deed.on.completed, deed.on.dead);
+            (Action::Purge { completed, dead }, deed.consent, deed.reason)
+        }
+    };
+    act(admin, action, &consent, &reason, out).await
+}
+
+pub(super) async fn on_dead(
+    admin: &Admin,
+    command: DeadAction,
+    out: &Output,
+) -> Result<Outcome, Failure> {
+    let (action, consent, reason) = match command {
+        DeadAction::Requeue {
+            deed,
+            first,
+            spread,
+        } => {
+            let selection = select(admin, deed.on).await?;
+            (
+                Action::Requeue {
+                    selection,
+                    first,
+                    spread,
+                },
+                deed.consent,
+                deed.reason,
+            )
+        }
+        DeadAction::Discard(deed) => {
+            let selection = select(admin, deed.on).await?;
+            (Action::Discard { selection }, deed.consent, deed.reason)
+        }
+    };
+    act(admin, action, &consent, &reason, out).await
+}
+
+pub(super) async fn select(
+    admin: &Admin,
+    Selection { of, filter }: Selection,
+) -> relaybus::Result<DeadLetters> {
+    let now = admin.now().await?;
+    let mut selection = if of.contains('#') {
+        DeadLetters::one(&admin.resolve(&of).await?)
+    } else {
+        DeadLetters::of(HandlerId::new(of)?)
+    };
+    selection.error = filter.error;
+    selection.event_type = filter.event_type;
+    selection.key = filter.key;
+    selection.since = filter.since.map(|since| since.at(now));
+    selection.until = filter.until.map(|until| until.at(now));
+    Ok(selection)
+}
+
+async fn act(
+    admin: &Admin,
+    action: Action,
+    consent: &Consent,
+    reason: &str,
+    out: &Output,
+) -> Result<Outcome, Failure> {
+    let plan = admin.plan(action).await?;
+    let mut text = views::plan(&plan);
+    if plan.count.is_some_and(Count::is_zero) {
+        text.line("Nothing to do.");
+        return out.show(&plan, text).map(|()| Outcome::Found);
+    }
+    if consent.dry_run {
+        return out.show(&plan, text).map(|()| Outcome::Clean);
+    }
+    confirm(
+        &text,
+        plan.action.verb(),
+        plan.number_to_type(),
+        consent,
+        out,
+    )?;
+    let record = admin.act(plan, &actor(), reason).await?;
+    out.show(&record, views::outcome(&record))?;
+    if matches!(record.action, Action::Requeue { first: Some(_), .. }) && !out.is_json {
+        follow(admin, &record, out).await?;
+    }
+    Ok(if record.count == 0 {
+        Outcome::Found
+    } else {
+        Outcome::Clean
+    })
+}
+
+pub(super) async fn go_on(
+    admin: &Admin,
+    number: u64,
+    consent: &Consent,
+    out: &Output,
+) -> Result<Outcome, Failure> {
+    let begun = admin.actions(number.checked_add(1), 1).await?.pop();
+    let begun = begun
+        .filter(|begun| begun.number == number)
+        .ok_or_else(|| {
+            Error::configuration(format!(
+                "there is no action `{number}`: `relaybus actions` lists them"
+            ))
+        })?;
+    let mut text = Text::of(format!("{}, by {}", begun.action.command(), begun.actor));
+    text.append(views::outcome(&begun));
+    if consent.dry_run || begun.is_finished {
+        out.show(&begun, text)?;
+    } else {
+        confirm(&text, "Continue", None, consent, out)?;
+        let record = admin.continue_action(number, &actor()).await?;
+        out.show(&record, views::outcome(&record))?;
+    }
+    Ok(Outcome::Clean)
+}
+
+/// Shows the plan, and returns when it is agreed to. The question goes where no pipe takes it away.
+fn confirm(
+    plan: &Text,
+    verb: &str,
+    to_type: Option<u64>,
+    consent: &Consent,
+    out: &Output,
+) -> Result<(), Failure> {
+    if consent.yes {
+        return if out.is_json { Ok(()) } else { out.text(plan) };
+    }
+    plan.lines()
+        .iter()
+        .for_each(|(_, line)| eprintln!("{line}"));
+    if !stdin().is_terminal() || !stderr().is_terminal() {
+        return Err(Error::configuration(
+            "there is no terminal to ask at: pass `--yes`, or `--dry-run`",
+        )
+        .into());
+    }
+    match to_type {
+        Some(count) => eprint!("{verb}? Type {count}: "),
+        None => eprint!("{verb}? [y/N] "),
+    }
+    let mut answer = String::new();
+    stdin().read_line(&mut answer)?;
+    let answer = answer.trim().to_lowercase();
+    match to_type {
+        Some(count) if answer.replace(',', "") == count.to_string() => Ok(()),
+        None if answer == "y" || answer == "yes" => Ok(()),
+        _ => Err("not confirmed: nothing was changed".into()),
+    }
+}
+
+async fn follow(admin: &Admin, record: &ActionRecord, out: &Output) -> Result<(), Failure> {
+    for _ in 0..LOOKS {
+        if admin.trial(record).await?.waiting == 0 {
+            break;
+        }
+        SystemClock::default()
+            .sleep(Duration::from_millis(250))
+            .await;
+    }
+    out.text(&Text::of(admin.trial(record).await?.to_string()))
+}
+
+/// Who sits here, by their own word: the database decides what they may.
+pub(super) fn actor() -> Actor {
+    let mut names = ["RELAYBUS_ACTOR", "SUDO_USER", "USER", "USERNAME"]
+        .into_iter()
+        .flat_map(std::env::var);
+    Actor::new(
+        names
+            .find(|name| !name.is_empty())
+            .unwrap_or_else(|| "terminal".to_owned()),
+    )
+}

@@ -1,0 +1,80 @@
+//! The commands that look into a store and act on it. They print what `relaybus::admin` answers.
+//!
+//! `arguments` reads the command line, `store` opens the store, `questions` and `actions` ask it. `tables` and
+//! `views` make answers into `text`, which `output` and `top` show.
+
+mod actions;
+mod arguments;
+mod output;
+mod questions;
+mod store;
+mod tables;
+mod text;
+mod top;
+mod views;
+mod web;
+
+pub(crate) use arguments::{Command, Options};
+
+use crate::outcome::{Failure, Outcome};
+use arguments::{ActionsCommand, DeadCommand};
+use output::Output;
+
+pub(crate) fn run(command: Command, options: &Options) -> Result<Outcome, Failure> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()?;
+    let outcome = runtime.block_on(carry_out(command, options));
+    // A name that is still being looked up must not keep the program.
+    runtime.shutdown_background();
+    outcome.map_err(|failure| store::describe(&failure, options).into())
+}
+
+async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failure> {
+    let out = &Output::new(options.json);
+    let open = async || store::admin(options).await;
+    match command {
+        Command::Question(question) => return questions::ask(&open().await?, question, out).await,
+        Command::Action(command) => return actions::run(&open().await?, command, out).await,
+        Command::Dead {
+            command,
+            handler,
+            limit,
+        } => match command {
+            None => questions::dead(&open().await?, handler.as_ref(), limit, out).await?,
+            Some(DeadCommand::Save {
+                selection,
+                unhidden,
+            }) => {
+                let admin = open().await?;
+                let admin = if unhidden {
+                    admin.hide_nothing()
+                } else {
+                    admin
+                };
+                questions::save(&admin, actions::select(&admin, selection).await?, out).await?;
+            }
+            Some(DeadCommand::Action(command)) => {
+                return actions::on_dead(&open().await?, command, out).await;
+            }
+        },
+        Command::Actions {
+            command,
+            before,
+            limit,
+        } => match command {
+            None => questions::actions(&open().await?, before, limit, out).await?,
+            Some(ActionsCommand::Continue { number, consent }) => {
+                return actions::go_on(&open().await?, number, &consent, out).await;
+            }
+        },
+        Command::Top { read_only } => {
+            top::run(store::capped(open().await?, read_only), options).await?
+        }
+        Command::Web(arguments) => web::serve(arguments, options, out).await?,
+        Command::Setup { print: true } => out.write(&store::schema(options)?)?,
+        Command::Setup { print: false } => store::set_up(options, out).await?,
+    }
+    Ok(Outcome::Clean)
+}

@@ -1,0 +1,96 @@
+//! Standard output: text or JSON, colour only on a terminal, and a reader that may leave.
+
+use std::cell::Cell;
+use std::io::{ErrorKind, IsTerminal, Write, stdout};
+
+use ratatui::crossterm::style::Stylize;
+use ratatui::crossterm::terminal;
+use relaybus::admin::words::is_deceptive;
+use serde::Serialize;
+
+use super::text::{Text, Tone};
+use crate::outcome::Failure;
+
+pub(super) struct Output {
+    pub(super) is_json: bool,
+    pub(super) width: usize,
+    /// The reader has seen enough, as `head` does. That is no error, and changes no exit code.
+    pub(super) is_closed: Cell<bool>,
+}
+
+impl Output {
+    pub(super) fn new(is_json: bool) -> Self {
+        let size = stdout()
+            .is_terminal()
+            .then(terminal::size)
+            .and_then(Result::ok);
+        let width = size
+            .map(|(width, _)| usize::from(width))
+            .filter(|width| *width > 0);
+        Self {
+            is_json,
+            width: width.unwrap_or(usize::MAX),
+            is_closed: Cell::new(false),
+        }
+    }
+
+    pub(super) fn show(&self, value: &impl Serialize, text: Text) -> Result<(), Failure> {
+        if self.is_json {
+            self.json(value)
+        } else {
+            self.text(&text)
+        }
+    }
+
+    pub(super) fn text(&self, text: &Text) -> Result<(), Failure> {
+        let has_colour = has_colour();
+        let lines = text.lines().iter().map(|(tone, line)| match tone {
+            Tone::Heading if has_colour => format!("{}\n", line.as_str().bold()),
+            Tone::Trouble if has_colour => format!("{}\n", line.as_str().dark_yellow()),
+            Tone::Command if has_colour => format!("{}\n", line.as_str().dark_cyan()),
+            _ => format!("{line}\n"),
+        });
+        self.write(&lines.collect::<String>())
+    }
+
+    /// One line, which is as harmless on a terminal as the text.
+    pub(super) fn json(&self, value: &impl Serialize) -> Result<(), Failure> {
+        let mut line = String::new();
+        for character in serde_json::to_string(value)?.chars() {
+            if is_deceptive(character) {
+                line.extend(
+                    character
+                        .encode_utf16(&mut [0; 2])
+                        .iter()
+                        .map(|unit| format!("\\u{unit:04x}")),
+                );
+            } else {
+                line.push(character);
+            }
+        }
+        self.write(&(line + "\n"))
+    }
+
+    pub(super) fn write(&self, text: &str) -> Result<(), Failure> {
+        match stdout()
+            .write_all(text.as_bytes())
+            .and_then(|()| stdout().flush())
+        {
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => self.is_closed.set(true),
+            written => written?,
+        }
+        Ok(())
+    }
+
+    pub(super) fn clear(&self) -> Result<(), Failure> {
+        if self.is_json || !stdout().is_terminal() {
+            Ok(())
+        } else {
+            self.write("\x1b[H\x1b[2J")
+        }
+    }
+}
+
+pub(super) fn has_colour() -> bool {
+    stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+}

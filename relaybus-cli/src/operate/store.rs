@@ -1,0 +1,148 @@
+//! Which store is meant, opening it, and errors without its password.
+
+use std::sync::Arc;
+
+use relaybus::admin::words::printable;
+use relaybus::admin::{Admin, HIDDEN, Level};
+use relaybus::observe::ErrorInfo;
+use relaybus::store::{AnyStore, EventStore};
+use relaybus::{Error, Result};
+use relaybus_stores::SqliteStore;
+use relaybus_stores::sqlite::SqliteStoreBuilder;
+
+use super::arguments::Options;
+use super::output::Output;
+use super::text::Text;
+use crate::outcome::Failure;
+
+enum Place {
+    Sqlite(SqliteStoreBuilder),
+    #[cfg(feature = "postgres")]
+    Postgres(Box<relaybus_stores::postgres::PostgresStoreBuilder>),
+    #[cfg(feature = "mongodb")]
+    MongoDb(Box<relaybus_stores::mongodb::MongoOptions>, String),
+}
+
+/// A store that has its tables. Nothing is created.
+pub(super) async fn admin(options: &Options) -> Result<Admin> {
+    let admin = unverified(options).await?;
+    admin.verify().await?;
+    Ok(admin)
+}
+
+pub(super) async fn unverified(options: &Options) -> Result<Admin> {
+    Ok(Admin::over(open(options).await?).hide(&options.hide))
+}
+
+pub(super) fn capped(admin: Admin, read_only: bool) -> Admin {
+    admin.at_most(if read_only { Level::Read } else { Level::Act })
+}
+
+pub(super) async fn set_up(options: &Options, out: &Output) -> Result<(), Failure> {
+    let store = open(options).await?;
+    store.setup().await?;
+    store.close().await?;
+    out.show(
+        &serde_json::json!({ "ready": true }),
+        Text::of("The tables are ready."),
+    )
+}
+
+pub(super) fn schema(options: &Options) -> Result<String> {
+    match place(options)? {
+        Place::Sqlite(builder) => builder.schema_sql(),
+        #[cfg(feature = "postgres")]
+        Place::Postgres(builder) => builder.schema_sql(),
+        #[cfg(feature = "mongodb")]
+        Place::MongoDb(..) => Err(Error::configuration(
+            "MongoDB has no SQL to print: leave out `--print`",
+        )),
+    }
+}
+
+async fn open(options: &Options) -> Result<AnyStore> {
+    Ok(match place(options)? {
+        Place::Sqlite(builder) => AnyStore::new(Arc::new(builder.build().await?)),
+        #[cfg(feature = "postgres")]
+        Place::Postgres(builder) => AnyStore::new(Arc::new(builder.build()?)),
+        #[cfg(feature = "mongodb")]
+        Place::MongoDb(builder, address) => {
+            AnyStore::new(Arc::new(builder.connect(address).await?))
+        }
+    })
+}
+
+fn address(options: &Options) -> Option<String> {
+    let mut given = options
+        .store
+        .clone()
+        .into_iter()
+        .chain(std::env::var("DATABASE_URL"));
+    given.find(|address| !address.is_empty())
+}
+
+fn place(options: &Options) -> Result<Place> {
+    let address = address(options).ok_or_else(|| {
+        Error::configuration(
+            "no store is named: pass `--store`, or set `RELAYBUS_STORE` or `DATABASE_URL`",
+        )
+    })?;
+    let (prefix, history) = (&options.table_prefix, options.completion_history);
+    let builder = match address.split_once("://").map(|(scheme, _)| scheme) {
+        #[cfg(feature = "postgres")]
+        Some("postgres" | "postgresql") => {
+            let mut builder = relaybus_stores::PostgresStore::builder(address);
+            if let Some(schema) = &options.schema {
+                builder = builder.schema(schema);
+            }
+            return Ok(Place::Postgres(Box::new(
+                builder.table_prefix(prefix).completion_history(history),
+            )));
+        }
+        #[cfg(feature = "mongodb")]
+        Some("mongodb" | "mongodb+srv") => {
+            let mut builder = relaybus_stores::mongodb::MongoOptions::new();
+            if let Some(database) = &options.schema {
+                builder = builder.database(database);
+            }
+            let builder = builder
+                .collection_prefix(prefix)
+                .completion_history(history);
+            return Ok(Place::MongoDb(Box::new(builder), address));
+        }
+        _ if address.starts_with("sqlite:") => SqliteStore::from_url(&address)?,
+        None => SqliteStore::builder(address),
+        Some(scheme) => {
+            return Err(Error::configuration(format!(
+                "this program has no store for `{scheme}`: name a SQLite file, or `postgres://` or `mongodb://` in a build with that feature"
+            )));
+        }
+    };
+    if options.schema.is_some() {
+        return Err(Error::configuration(
+            "a SQLite file has no schemas: leave out `--schema`",
+        ));
+    }
+    Ok(Place::Sqlite(
+        builder.table_prefix(prefix).completion_history(history),
+    ))
+}
+
+/// An error with its causes and its code. A mistyped address is taken for a path, which errors quote.
+pub(super) fn describe(failure: &Failure, options: &Options) -> String {
+    let mut text = match failure.downcast_ref::<Error>() {
+        Some(error) => format!("{} ({})", ErrorInfo::of(error).message, error.code()),
+        None => failure.to_string(),
+    };
+    let address = address(options).unwrap_or_default();
+    let in_front = address
+        .rsplit_once('@')
+        .and_then(|(front, _)| front.rsplit(':').next());
+    if let Some(password) = in_front {
+        text = text.replace(&format!(":{password}@"), &format!(":{HIDDEN}@"));
+    }
+    if let Some((_, behind)) = address.split_once("password=") {
+        text = text.replace(&format!("password={behind}"), &format!("password={HIDDEN}"));
+    }
+    printable(&text)
+}

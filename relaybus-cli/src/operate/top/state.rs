@@ -1,0 +1,184 @@
+//! What a key does. A capital letter plans an action; it is done only after a yes and a reason.
+
+use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use relaybus::admin::{Action, DeliveryId, Plan};
+
+use super::reading::{Detail, Reading, Row, Tab};
+use crate::operate::text::Text;
+
+const TABS: [Tab; 5] = [
+    Tab::Handlers,
+    Tab::Deliveries,
+    Tab::Dead,
+    Tab::Keys,
+    Tab::Workers,
+];
+const HELP: &str = "\
+1 to 5      handlers, deliveries, dead, keys, workers
+j k         the next row, the one before; also the arrows
+w, enter    why: everything about the row
+/           find an id, a key or text
+esc         back
+q           quit
+
+Capital letters change something, and ask first. Those
+that fit the row are named at the bottom.";
+
+pub(super) struct State {
+    pub(super) tab: Tab,
+    pub(super) mode: Mode,
+    /// The last reading that succeeded, and why none did since.
+    pub(super) reading: Option<Reading>,
+    pub(super) error: Option<String>,
+    pub(super) chosen: usize,
+    rows: Vec<Row>,
+    may_act: bool,
+}
+
+pub(super) enum Mode {
+    Browsing,
+    Waiting,
+    Reading {
+        text: Text,
+        actions: Vec<Action>,
+        scrolled: u16,
+    },
+    Finding(String),
+    Confirming(Plan),
+    GivingReason(Plan, String),
+}
+
+impl Mode {
+    pub(super) fn reading(text: Text) -> Self {
+        Self::Reading {
+            text,
+            actions: Vec::new(),
+            scrolled: 0,
+        }
+    }
+}
+
+/// What a key wants of the loop.
+pub(super) enum Request {
+    Quit,
+    Read,
+    Explain(DeliveryId),
+    Find(String),
+    Plan(Action),
+    Act(Plan, String),
+}
+
+impl State {
+    pub(super) fn new(may_act: bool) -> Self {
+        Self {
+            tab: Tab::Handlers,
+            mode: Mode::Browsing,
+            reading: None,
+            error: None,
+            chosen: 0,
+            rows: Vec::new(),
+            may_act,
+        }
+    }
+
+    pub(super) fn has_read(&mut self, reading: Result<Reading, String>) {
+        self.error = reading.as_ref().err().cloned();
+        let Ok(reading) = reading else { return };
+        let (rows, name) = (
+            reading.rows(),
+            self.rows.get(self.chosen).map(|row| &row.name),
+        );
+        let moved = rows.iter().position(|row| Some(&row.name) == name);
+        self.chosen = moved
+            .unwrap_or(self.chosen)
+            .min(rows.len().saturating_sub(1));
+        (self.rows, self.reading) = (rows, Some(reading));
+    }
+
+    /// What can be done here, by its letter.
+    pub(super) fn actions(&self) -> impl Iterator<Item = (char, &Action)> {
+        let actions = match &self.mode {
+            Mode::Browsing => self.rows.get(self.chosen).map(|row| &row.actions),
+            Mode::Reading { actions, .. } => Some(actions),
+            _ => None,
+        };
+        let allowed = actions.filter(|_| self.may_act).into_iter().flatten();
+        allowed.filter_map(|action| match action {
+            Action::RunNow { .. } => Some(('N', action)),
+            Action::Resume(_) => Some(('P', action)),
+            _ => Some((action.verb().chars().next()?, action)),
+        })
+    }
+
+    pub(super) fn press(&mut self, key: KeyEvent) -> Option<Request> {
+        use KeyCode::{Backspace, Char, Down, Enter, Esc, Up};
+        if key.modifiers.contains(KeyModifiers::CONTROL) {
+            return (key.code == Char('c')).then_some(Request::Quit);
+        }
+        if let Some((_, action)) = self.actions().find(|(letter, _)| key.code == Char(*letter)) {
+            return Some(Request::Plan(action.clone()));
+        }
+        match (&mut self.mode, key.code) {
+            (Mode::Finding(typed) | Mode::GivingReason(_, typed), Char(letter)) => {
+                typed.push(letter)
+            }
+            (Mode::Finding(typed) | Mode::GivingReason(_, typed), Backspace) => _ = typed.pop(),
+            (Mode::Finding(text), Enter) => return Some(Request::Find(text.clone())),
+            (Mode::GivingReason(plan, reason), Enter) => {
+                return Some(Request::Act(plan.clone(), reason.clone()));
+            }
+            (Mode::Confirming(plan), Char('y')) => {
+                self.mode = Mode::GivingReason(plan.clone(), String::new())
+            }
+            (Mode::Waiting, _) => {}
+            (Mode::Confirming(_), _) | (Mode::Reading { .. }, Enter) | (_, Esc) => {
+                self.mode = Mode::Browsing
+            }
+            (_, Char('q')) => return Some(Request::Quit),
+            (Mode::Reading { scrolled, .. }, Down | Char('j')) => {
+                *scrolled = (*scrolled + 1).min(10_000)
+            }
+            (Mode::Reading { scrolled, .. }, Up | Char('k')) => {
+                *scrolled = scrolled.saturating_sub(1)
+            }
+            (Mode::Browsing, Down | Char('j')) if self.chosen + 1 < self.rows.len() => {
+                self.chosen += 1
+            }
+            (Mode::Browsing, Up | Char('k')) => self.chosen = self.chosen.saturating_sub(1),
+            (Mode::Browsing, Enter | Char('w')) => return self.open(),
+            (_, Char('/')) => self.mode = Mode::Finding(String::new()),
+            (_, Char('?')) => {
+                let mut text = Text::default();
+                HELP.lines().for_each(|line| _ = text.line(line));
+                self.mode = Mode::reading(text);
+            }
+            (_, Char(digit @ '1'..='5')) => {
+                self.tab = TABS[digit as usize - '1' as usize];
+                // The first row of the table that comes; until then there is none to act on.
+                self.chosen = self
+                    .reading
+                    .as_ref()
+                    .map_or(0, |reading| reading.overview.needs.len());
+                self.rows.clear();
+                return Some(Request::Read);
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn open(&mut self) -> Option<Request> {
+        let row = self.rows.get(self.chosen)?;
+        match &row.detail {
+            Detail::Delivery(id) => Some(Request::Explain(id.clone())),
+            Detail::Text(text) => {
+                self.mode = Mode::Reading {
+                    text: text.clone(),
+                    actions: row.actions.clone(),
+                    scrolled: 0,
+                };
+                None
+            }
+        }
+    }
+}

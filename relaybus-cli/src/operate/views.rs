@@ -1,0 +1,313 @@
+//! Answers that are no tables, as text. Their sentences are those of `relaybus::admin`.
+
+use relaybus::admin::words::{counted, number, rough_span, shell_word, span, time};
+use relaybus::admin::{
+    ActionRecord, Count, Delivery, DeliveryStatus, Explanation, Found, HandlerState, HandlerView,
+    Overview, Plan, Why,
+};
+
+use super::tables::{self, Tables, or_dash};
+use super::text::{Text, Tone};
+
+pub(super) fn title(overview: &Overview) -> String {
+    let mut workers = counted(
+        Count::Exact(overview.totals.workers as u64),
+        "worker",
+        "workers",
+    );
+    if !overview.versions.is_empty() {
+        workers += &format!(
+            ", version {}",
+            Vec::from_iter(overview.versions.clone()).join(" and ")
+        );
+    }
+    let services = Vec::from_iter(overview.services.clone()).join(", ");
+    let now = time(overview.read_at, overview.read_at);
+    format!("{services}   {}   {workers}   {now} UTC", overview.store)
+        .trim_start()
+        .to_owned()
+}
+
+pub(super) fn totals(
+    Overview {
+        totals, read_at, ..
+    }: &Overview,
+) -> String {
+    format!(
+        "handled {}/min   waiting {}   oldest {}   running {} of {}   dead {}",
+        number(totals.per_minute),
+        totals.waiting,
+        or_dash(totals.oldest_due_at.map(|at| rough_span(read_at.since(at)))),
+        totals.running,
+        totals.slots,
+        totals.dead
+    )
+}
+
+pub(super) fn status(overview: &Overview, width: usize) -> Text {
+    let mut text = Text::of(title(overview));
+    text.heading(if overview.needs.is_empty() {
+        "Nothing needs you."
+    } else {
+        "NEEDS YOU"
+    });
+    let indent = overview
+        .needs
+        .iter()
+        .map(|need| need.kind.as_str().len())
+        .max()
+        .unwrap_or(0);
+    for need in &overview.needs {
+        text.toned(
+            Tone::Trouble,
+            format!("  {:indent$}  {}", need.kind.as_str(), need.headline),
+        )
+        .line(format!("  {:indent$}  {}", "", need.detail))
+        .toned(Tone::Command, format!("  {:indent$}  {}", "", need.command));
+    }
+    text.line("").line(totals(overview));
+    let troubled = overview
+        .handlers
+        .partition_point(|view| view.state != HandlerState::Running);
+    if troubled > 0 {
+        let tables = Tables {
+            now: overview.read_at,
+            width,
+        };
+        text.line("")
+            .append(tables.handlers(&overview.handlers[..troubled], &overview.figures));
+    }
+    text
+}
+
+pub(super) fn handler(view: &HandlerView) -> Text {
+    let mut text = Text::default();
+    let mut fact = |name: &str, value: String| _ = text.line(format!("{name:9} {value}"));
+    if let Some(policy) = &view.policy {
+        fact("events", policy.events.join(", "));
+        let attempts = policy
+            .attempts
+            .map_or("no limit".to_owned(), |attempts| attempts.to_string());
+        fact(
+            "attempts",
+            format!(
+                "{attempts}, from {} to {} apart",
+                span(policy.initial_delay),
+                span(policy.max_delay)
+            ),
+        );
+        fact("timeout", or_dash(policy.timeout.map(span)));
+        fact(
+            "effect",
+            if policy.is_transactional {
+                "transactional"
+            } else {
+                "at least once"
+            }
+            .to_owned(),
+        );
+    }
+    fact("later", view.queue.later.to_string());
+    fact(
+        "wait 95 %",
+        or_dash(view.recent.wait.quantile(0.95).map(span)),
+    );
+    fact("workers", view.workers.join(", "));
+    for pause in &view.pauses {
+        let what = pause
+            .target
+            .key
+            .as_ref()
+            .map_or("all".to_owned(), |key| format!("key {key}"));
+        fact(
+            "paused",
+            format!("{what}, by {}: {}", pause.actor, pause.reason),
+        );
+    }
+    text
+}
+
+pub(super) fn explanation(found: &Explanation) -> Text {
+    let now = found.read_at;
+    let mut title = match &found.event {
+        Some(event) => format!("{} for {}", event.event_type, found.id.handler()),
+        None => found.id.to_string(),
+    };
+    if let Some(delivery) = &found.delivery {
+        title.extend(delivery.key.iter().map(|key| format!(", key {key}")));
+        if delivery.status == DeliveryStatus::Pending && delivery.due_at <= now {
+            title += &format!(", due for {}", span(now.since(delivery.due_at)));
+        }
+    }
+    let mut text = Text::of(title);
+    let behind = counted(found.behind, "waits", "wait");
+    if let Why::Behind {
+        first,
+        because,
+        ahead,
+        ..
+    } = &found.why
+    {
+        text.line("").line(format!("  {}:", found.sentence));
+        text.line(format!("    1  {}", first.id.event_id()))
+            .line(format!("       {}", because.sentence(now)));
+        text.append(error(first, "       "));
+        let (between, place) = match *ahead {
+            Count::Exact(ahead) => (Count::Exact(ahead.saturating_sub(1)), number(ahead + 1)),
+            many => (many, "…".to_owned()),
+        };
+        if !between.is_zero() {
+            text.line(format!(
+                "    2  {}",
+                counted(between, "more event", "more events")
+            ));
+        }
+        text.line(format!("{place:>5}  this one; {behind} behind it"));
+    } else {
+        text.line("").line(format!("  {}.", found.sentence));
+        text.append(
+            found
+                .delivery
+                .as_ref()
+                .map(|delivery| error(delivery, "  "))
+                .unwrap_or_default(),
+        );
+        if !found.behind.is_zero() {
+            text.line(format!("  {behind} behind it."));
+        }
+    }
+    if !found.remedies.is_empty() {
+        text.line("");
+    }
+    for remedy in &found.remedies {
+        text.toned(Tone::Command, format!("  {}", remedy.command()));
+    }
+    text
+}
+
+/// Behind a word of ours: an error must not pass for a remedy.
+fn error(delivery: &Delivery, indent: &str) -> Text {
+    let mut text = Text::default();
+    if let Some(error) = &delivery.error {
+        text.toned(Tone::Trouble, format!("{indent}error: {}", error.message));
+    }
+    text
+}
+
+pub(super) fn delivery(found: &Explanation) -> Text {
+    let (mut text, now) = (explanation(found), found.read_at);
+    let Some(event) = &found.event else {
+        return text;
+    };
+    text.heading("STORY").line(format!(
+        "  {}  published by {}",
+        time(event.stored_at, now),
+        event.source
+    ));
+    for failure in found
+        .delivery
+        .iter()
+        .flat_map(|delivery| &delivery.failures)
+    {
+        text.line(format!(
+            "  {}  failed: {}",
+            time(failure.at, now),
+            failure.message
+        ));
+    }
+    text.heading("EVENT")
+        .line(format!("  id           {}", event.id))
+        .line(format!("  correlation  {}", event.correlation_id))
+        .line(format!(
+            "  caused by    {}",
+            or_dash(event.causation_id.as_ref())
+        ));
+    for (name, value) in &event.headers {
+        text.line(format!("  header       {name}: {value}"));
+    }
+    for handler in event
+        .handlers
+        .iter()
+        .filter(|handler| *handler != found.id.handler())
+    {
+        let other = found
+            .others
+            .iter()
+            .find(|other| other.id.handler() == handler);
+        let status = tables::status(other.map_or(DeliveryStatus::Completed, |other| other.status));
+        text.line(format!("  also for     {handler}: {status}"));
+    }
+    text.heading("PAYLOAD");
+    for line in event.payload.iter().flat_map(|payload| payload.lines()) {
+        text.line(format!("  {line}"));
+    }
+    text
+}
+
+pub(super) fn found(found: &Found, tables: Tables) -> Text {
+    let mut text = Text::default();
+    for handler in &found.handlers {
+        text.toned(
+            Tone::Command,
+            format!("relaybus handlers {}", shell_word(handler.as_str())),
+        );
+    }
+    if !found.deliveries.is_empty() {
+        text.append(tables.deliveries(&found.deliveries)).line("");
+    }
+    for event in &found.events {
+        let (at, key) = (
+            time(event.stored_at, tables.now),
+            or_dash(event.key.as_ref()),
+        );
+        text.line(format!(
+            "{at}  {}  {}  key {key}",
+            event.id, event.event_type
+        ));
+        for handler in &event.handlers {
+            text.toned(
+                Tone::Command,
+                format!(
+                    "  relaybus show {}",
+                    shell_word(&format!("{handler}#{}", event.id))
+                ),
+            );
+        }
+    }
+    if text.lines().is_empty() {
+        text.line("Nothing was found.");
+    }
+    if let Some(at) = found.searched_back_to {
+        let events = counted(Count::Exact(found.searched), "event", "events");
+        text.line(format!(
+            "Looked through {events}, back to {}.",
+            time(at, tables.now)
+        ));
+    }
+    with_more(text, found.next.as_deref())
+}
+
+pub(super) fn with_more(mut text: Text, next: Option<&str>) -> Text {
+    if let Some(next) = next {
+        text.line(format!(
+            "There may be more: add --after={}",
+            shell_word(next)
+        ));
+    }
+    text
+}
+
+pub(super) fn plan(plan: &Plan) -> Text {
+    let mut text = Text::of(&plan.summary);
+    if !plan.notes.is_empty() {
+        text.line(format!("  {}", plan.notes.join("; ")));
+    }
+    for warning in &plan.warnings {
+        text.toned(Tone::Trouble, format!("  ! {warning}"));
+    }
+    text
+}
+
+pub(super) fn outcome(record: &ActionRecord) -> Text {
+    Text::of(format!("{} (action {})", record.outcome, record.number))
+}

@@ -1,0 +1,67 @@
+// What the dashboard does with JavaScript: it keeps a page current, and knows some keys.
+(() => {
+  const root = document.documentElement;
+  const one = (selector, within = document) => within.querySelector(selector);
+  let tag = "";
+  let goes = false;
+  root.classList.add("scripted");
+
+  // What a person has opened, typed or chosen is theirs; hidden fields belong to the reading.
+  const callbacks = {
+    beforeAttributeUpdated: (name) => name !== "open",
+    beforeNodeMorphed: (node) => !node.matches?.("input:not([type=hidden]), select"),
+  };
+  const isWanted = () => !document.hidden && !root.classList.contains("paused") && !getSelection().toString();
+
+  function goStale(why) {
+    tag = "";
+    document.body.classList.add("stale");
+    one("#trouble").textContent = why;
+  }
+
+  async function refresh() {
+    const answer = await fetch(location.href, { headers: { "If-None-Match": tag }, signal: AbortSignal.timeout(30000) });
+    if (answer.status === 304) return;
+    const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+    if (!answer.ok || !one("#trouble", page)) {
+      const why = one("#failure", page)?.textContent || one("#trouble", page)?.textContent;
+      return goStale(why || `The dashboard answers ${answer.status}: load this page again.`);
+    }
+    if (!isWanted()) return;
+    tag = answer.headers.get("ETag") ?? "";
+    document.body.className = page.body.className;
+    for (const part of [".side", "main"]) Idiomorph.morph(one(part), one(part, page), { callbacks });
+  }
+
+  async function tick() {
+    if (isWanted()) await refresh().catch(() => goStale("The dashboard does not answer. This is its last reading."));
+    setTimeout(tick, 5000);
+  }
+  if (one("#pause")) setTimeout(tick, 5000);
+
+  function step(by) {
+    const rows = [...document.querySelectorAll(".needs li, tbody tr, .group")]
+      .map((row) => one("summary, a", row))
+      .filter((link) => link?.checkVisibility());
+    rows[Math.max(0, rows.indexOf(document.activeElement) + by)]?.focus();
+  }
+
+  const keys = {
+    "/": () => one("#find").focus(),
+    "?": () => one("#keys").togglePopover(),
+    g: () => (goes = true),
+    j: () => step(1),
+    k: () => step(-1),
+    p: () => root.classList.toggle("paused"),
+  };
+  addEventListener("click", (event) => event.target.closest("#pause") && keys.p());
+  addEventListener("keydown", (event) => {
+    if (event.ctrlKey || event.metaKey || event.altKey || event.target.matches("input, select")) return;
+    const page = goes && one(`.nav [data-key="${CSS.escape(event.key)}"]`);
+    goes = false;
+    if (!page && !keys[event.key]) return;
+    event.preventDefault();
+    if (page) page.click();
+    else keys[event.key]();
+  });
+})();

@@ -1,0 +1,133 @@
+//! `/api/v1`: the answers of `relaybus::admin` as they are. And two downloads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::response::{IntoResponse, Response};
+use relaybus::Error;
+use relaybus::admin::{Action, Admin, Deliveries, DeliveryStatus, Plan};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::deeds::{self, Deed};
+use crate::reading::in_time;
+use crate::site::KINDS;
+use crate::visit::{ROWS, Visit, status_of};
+
+pub(crate) struct Failure(Arc<Error>);
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self(error.into())
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let body = json!({ "code": self.0.code(), "message": self.0.to_string() });
+        (status_of(&self.0), Json(body)).into_response()
+    }
+}
+
+type Answer = Result<Response, Failure>;
+
+fn json(value: impl Serialize) -> Answer {
+    Ok(Json(value).into_response())
+}
+
+pub(crate) async fn question(visit: Visit) -> Answer {
+    in_time(answer(&visit)).await
+}
+
+async fn answer(visit: &Visit) -> Answer {
+    let (admin, after) = (&visit.admin, visit.text("after"));
+    let handler = visit.value("handler")?;
+    match visit.path.trim_start_matches("/api/v1/") {
+        "overview" => json(visit.site.overview().await.current().map_err(Failure)?),
+        "figures" => json(
+            admin
+                .figures(
+                    visit
+                        .duration("span")?
+                        .unwrap_or(Duration::from_secs(3_600)),
+                )
+                .await?,
+        ),
+        "deliveries" => json(
+            admin
+                .deliveries(&visit.deliveries(admin.now().await?)?, ROWS)
+                .await?,
+        ),
+        "delivery" => json(admin.explain(&visit.needed("id")?).await?),
+        "errors" => {
+            let first = usize::from(visit.value::<u16>("from")?.unwrap_or(0));
+            json(admin.errors(handler.as_ref(), first..first + KINDS).await?)
+        }
+        "keys" => json(admin.held_keys(handler.as_ref(), after, ROWS).await?),
+        "actions" => json(admin.actions(visit.value("before")?, ROWS).await?),
+        "find" => json(admin.find(&visit.needed::<String>("q")?, after).await?),
+        _ => Ok(StatusCode::NOT_FOUND.into_response()),
+    }
+}
+
+pub(crate) async fn plan(visit: Visit, Json(action): Json<Action>) -> Answer {
+    json(deeds::plan(&visit, action).await?)
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Confirmed {
+    plan: Box<Plan>,
+    #[serde(default)]
+    reason: String,
+}
+
+pub(crate) async fn act(visit: Visit, Json(Confirmed { plan, reason }): Json<Confirmed>) -> Answer {
+    json(deeds::act(&visit, Deed::Begin(plan, reason)).await?)
+}
+
+pub(crate) async fn payload(visit: Visit) -> Answer {
+    let event = visit.admin.events(&[visit.needed("id")?]).await?.pop();
+    Ok(event
+        .and_then(|event| event.payload)
+        .ok_or(StatusCode::NOT_FOUND)
+        .into_response())
+}
+
+/// Dead letters with their events, a line each, a page at a time.
+pub(crate) async fn save(visit: Visit) -> Answer {
+    let mut query = visit.deliveries(visit.admin.now().await?)?;
+    query.status = Some(DeliveryStatus::Dead);
+    let lines = futures_util::stream::try_unfold(Some(query), move |query| {
+        lines(visit.admin.clone(), query)
+    });
+    let headers = [
+        (CONTENT_TYPE, "application/x-ndjson"),
+        (
+            CONTENT_DISPOSITION,
+            "attachment; filename=dead-letters.jsonl",
+        ),
+    ];
+    Ok((headers, Body::from_stream(lines)).into_response())
+}
+
+async fn lines(
+    admin: Admin,
+    query: Option<Deliveries>,
+) -> Result<Option<(String, Option<Deliveries>)>, Error> {
+    let Some(mut query) = query else {
+        return Ok(None);
+    };
+    let page = admin.deliveries(&query, ROWS).await?;
+    let lines = admin
+        .with_events(&page.items)
+        .await?
+        .iter()
+        .map(|one| format!("{}\n", json!(one)))
+        .collect();
+    query.after = page.next;
+    Ok(Some((lines, query.after.is_some().then_some(query))))
+}

@@ -1,0 +1,39 @@
+//! Planning and acting, for pages and the API alike.
+
+use relaybus::admin::{Action, ActionRecord, Plan};
+use relaybus::{Error, Result};
+
+use crate::visit::Visit;
+
+pub(crate) enum Deed {
+    Begin(Box<Plan>, String),
+    Continue(u64),
+}
+
+/// A plan counts to the end, so it is only for those who could carry it out.
+pub(crate) async fn plan(visit: &Visit, action: Action) -> Result<Plan> {
+    if !visit.may_act() {
+        return Err(Error::Forbidden {
+            actor: visit.actor.name.clone(),
+        });
+    }
+    visit.admin.plan(action).await
+}
+
+/// In a task of its own: a browser that leaves, or a proxy that loses its patience, interrupts nothing.
+pub(crate) async fn act(visit: &Visit, deed: Deed) -> Result<ActionRecord> {
+    let (site, admin, actor) = (visit.site.clone(), visit.admin.clone(), visit.actor.clone());
+    let done = tokio::spawn(async move {
+        let record = match deed {
+            Deed::Begin(plan, reason) => admin.act(*plan, &actor, &reason).await,
+            Deed::Continue(number) => admin.continue_action(number, &actor).await,
+        };
+        record.inspect(|_| site.has_changed())
+    });
+    done.await.map_err(|error| {
+        Error::store(
+            "the action was interrupted: see the list of actions",
+            Some(error.into()),
+        )
+    })?
+}

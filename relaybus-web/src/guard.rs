@@ -1,0 +1,71 @@
+//! What keeps foreign sites out, whoever is signed in; and the headers of every answer.
+
+use std::net::IpAddr;
+
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::uri::Authority;
+use axum::http::{HeaderValue, StatusCode};
+use axum::middleware::Next;
+use axum::response::Response;
+
+use crate::access::{credentials, header};
+
+const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self'; \
+    form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+
+pub(crate) fn check(request: &Parts, hosts: &[String]) -> Result<(), (StatusCode, &'static str)> {
+    let host = header(request, "host").or(request.uri.authority().map(Authority::as_str));
+    let Some(host) = host.filter(|host| is_known(host, hosts)) else {
+        let advice = "The dashboard does not know this name of its host: add it with `hosts(..)` or `--host`.";
+        return Err((StatusCode::MISDIRECTED_REQUEST, advice));
+    };
+    if request.method.is_safe() || is_our_own(request, host) {
+        return Ok(());
+    }
+    Err((
+        StatusCode::FORBIDDEN,
+        "A change must come from the dashboard's own pages, or with a bearer token.",
+    ))
+}
+
+/// The owner of any other name can point it at this server, and their pages are then of its origin.
+fn is_known(host: &str, hosts: &[String]) -> bool {
+    host.parse::<Authority>().is_ok_and(|authority| {
+        let name = authority.host().trim_matches(['[', ']']);
+        let is_named =
+            |known: &String| known.eq_ignore_ascii_case(name) || known.eq_ignore_ascii_case(host);
+        name == "localhost" || name.parse::<IpAddr>().is_ok() || hosts.iter().any(is_named)
+    })
+}
+
+/// Browsers leave `Sec-Fetch-Site` out over plain HTTP, and no page makes them send a token elsewhere.
+fn is_our_own(request: &Parts, host: &str) -> bool {
+    match (header(request, "sec-fetch-site"), header(request, "origin")) {
+        (Some(site), _) => site == "same-origin",
+        (None, Some(origin)) => origin
+            .split_once("://")
+            .is_some_and(|(_, origin)| origin == host),
+        (None, None) => credentials(request, "bearer").is_some(),
+    }
+}
+
+/// Keys, ids and secrets are all in queries, so the log has only the path.
+pub(crate) async fn finish(request: Request, next: Next) -> Response {
+    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let mut response = next.run(request).await;
+    tracing::debug!(%method, path, status = response.status().as_u16(), "dashboard request");
+    for (name, value) in [
+        ("content-security-policy", POLICY),
+        ("cache-control", "no-store"),
+        ("referrer-policy", "same-origin"),
+        ("x-content-type-options", "nosniff"),
+        ("cross-origin-resource-policy", "same-origin"),
+    ] {
+        response
+            .headers_mut()
+            .entry(name)
+            .or_insert(HeaderValue::from_static(value));
+    }
+    response
+}

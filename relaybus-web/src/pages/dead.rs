@@ -1,0 +1,199 @@
+//! Dead letters by kind, each with the form that runs them again.
+
+use std::sync::Arc;
+
+use maud::{Markup, html};
+use relaybus::admin::words::{counted, rough_span, shell_word, time};
+use relaybus::admin::{Action, DeadLetters, Deliveries, Delivery, ErrorKind, HandlerId, Overview};
+use relaybus::clock::Timestamp;
+use relaybus::{Error, Result};
+
+use super::actions::trial;
+use crate::site::KINDS;
+use crate::view::charts::spark;
+use crate::view::frame::Page;
+use crate::view::icons;
+use crate::view::parts::{empty, more, or_dash, pills, short};
+use crate::view::tables::{cell, table};
+use crate::visit::{Visit, packed};
+
+/// Dead letters that are shown of each kind.
+const LATEST: usize = 4;
+/// The latest actions, among which a trial is looked for.
+const ACTIONS: usize = 10;
+
+pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page, Arc<Error>> {
+    let handler: Option<HandlerId> = visit.value("handler")?;
+    let first = usize::from(visit.value::<u16>("after")?.unwrap_or(0));
+    let read = if handler.is_none() && first == 0 {
+        visit.site.kinds().await.current()?
+    } else {
+        Arc::new((
+            visit.admin.now().await?,
+            visit
+                .admin
+                .errors(handler.as_ref(), first..first + KINDS)
+                .await?,
+        ))
+    };
+    let (now, errors) = &*read;
+    let groups = groups(visit, overview, &errors.kinds, *now).await?;
+    let with_dead = overview
+        .handlers
+        .iter()
+        .filter(|view| handler.is_none() && !view.queue.dead.is_zero());
+    let body = html! {
+        div.filters {
+            (pills(visit, &["handler"]))
+            @for view in with_dead {
+                a.pill href=(visit.but("handler", &view.queue.handler)) { (view.queue.handler) " " b { (view.queue.dead) } }
+            }
+        }
+        section.card aria-label="Reasons" { (groups) }
+        (more(visit, "after", Some(first + KINDS).filter(|next| (*next as u64) < errors.total.number())))
+    };
+    let lead = html! {
+        @if !errors.total.is_zero() {
+            "They gave up for " (counted(errors.total, "reason", "reasons")) ". They hold up nobody, and stay until you decide."
+        }
+    };
+    let command = format!(
+        "relaybus dead {}",
+        handler
+            .map(|id| shell_word(id.as_str()))
+            .unwrap_or_default()
+    );
+    Ok(Page::new("Dead letters", command, body).lead(lead))
+}
+
+/// `now` is when the kinds were read: what has died since, nobody has seen.
+pub(super) async fn groups(
+    visit: &Visit,
+    overview: &Overview,
+    kinds: &[ErrorKind],
+    now: Timestamp,
+) -> Result<Markup> {
+    if kinds.is_empty() {
+        return Ok(empty("Nothing gave up."));
+    }
+    let actions = visit.admin.actions(None, ACTIONS).await?;
+    let mut groups = Vec::new();
+    for kind in kinds {
+        let mut latest = Deliveries::default();
+        (latest.handler, latest.error) = (Some(kind.handler.clone()), Some(kind.id));
+        let latest = visit.admin.deliveries(&latest, LATEST).await?.items;
+        let tried = actions.iter().find(|record| {
+            matches!(&record.action, Action::Requeue { selection, first: Some(_), .. } if selection.error == Some(kind.id))
+        });
+        let tried = trial(visit, tried, now).await?;
+        let id = format!("kind-{}-{}", kind.id, packed(&kind.handler));
+        groups.push(html! {
+            details.group id=(id) open[groups.is_empty()] {
+                (summary(overview, kind, now))
+                div.open { (examples(visit, kind, &latest, now)) @if visit.may_act() { (form(visit, kind, &id, tried, now)) } }
+            }
+        });
+    }
+    Ok(html! { @for group in groups { (group) } })
+}
+
+fn summary(overview: &Overview, kind: &ErrorKind, now: Timestamp) -> Markup {
+    let died = spark(&overview.figures, &kind.handler, "l-retry", |figure| {
+        figure.dead_by_error.get(&kind.id).copied().unwrap_or(0)
+    });
+    let ago = |at| rough_span(now.since(at));
+    html! {
+        summary {
+            span.turn { (icons::TURN) }
+            div {
+                div.what {
+                    @for part in kind.pattern.split_inclusive('>') {
+                        @match part.strip_suffix('>').and_then(|part| part.rsplit_once('<')) {
+                            Some((text, sort @ ("number" | "id" | "text" | "url" | "address"))) => { (text) span.var { (sort) } }
+                            _ => { (part) }
+                        }
+                    }
+                }
+                div.meta {
+                    b { (kind.handler) } span { (kind.newest.event_type) } span.mono { (kind.id) }
+                    @if let Some(mark) = &kind.after_version {
+                        span.cause { "began " (rough_span(kind.first_at.since(mark.at))) " after " (mark.version) " started" }
+                    }
+                }
+            }
+            div.wide { (died) }
+            div.num.many { (kind.count) }
+            div.num.when.wide { (ago(kind.last_at)) " ago" small { "first " (ago(kind.first_at)) " ago" } }
+        }
+    }
+}
+
+fn examples(visit: &Visit, kind: &ErrorKind, latest: &[Delivery], now: Timestamp) -> Markup {
+    let columns = [
+        ("Event", ""),
+        ("Key", "wide"),
+        ("Died", "num"),
+        ("Attempts", "num wide"),
+    ];
+    let rows = latest.iter().map(|one| {
+        [
+            html! { a.mono href=(visit.to_delivery(&one.id)) { (short(one.id.event_id(), 36)) } },
+            html! { span.mono.soft { (short(or_dash(one.key.as_ref()), 30)) } },
+            cell(or_dash(one.died_at.map(|at| time(at, now)))),
+            cell(one.attempts),
+        ]
+    });
+    let all = |path| {
+        visit
+            .to(path)
+            .with("status", "dead")
+            .with("handler", &kind.handler)
+            .with("error", kind.id)
+    };
+    html! {
+        div {
+            @if let Some(error) = latest.first().and_then(|newest| newest.error.as_ref()) {
+                h2 { "The newest" } div.quote { (error.message) }
+            }
+            h2 { "Latest of " (kind.count) }
+            (table("Latest dead letters of this kind", "None is left.", columns, rows))
+            div.row {
+                a.btn.small.plain href=(all("/deliveries")) { "All " (kind.count) }
+                a.btn.small.plain href=(all("/save")) { "Save as JSON lines" }
+            }
+        }
+    }
+}
+
+fn form(visit: &Visit, kind: &ErrorKind, id: &str, tried: Markup, now: Timestamp) -> Markup {
+    let selection = DeadLetters::of(kind.handler.clone())
+        .error(kind.id)
+        .until(now);
+    let tries = tried.0.is_empty() && kind.count.number() > 10;
+    html! {
+        form.act id={ (id) "-form" } action=(visit.to("/plan")) {
+            h2 { "Run them again" }
+            div { (tried) }
+            input type="hidden" name="action" value=(packed(&Action::requeue(selection.clone())));
+            label.choice { input type="radio" name="first" value="10" checked[tries]; span { "Try 10" } }
+            label.choice { input type="radio" name="first" value="" checked[!tries]; span { "All " (kind.count) } }
+            label.field {
+                "Spread over"
+                select name="spread" {
+                    @for (value, words) in [("", "no time"), ("1m", "a minute"), ("10m", "10 minutes"), ("1h", "an hour")] {
+                        option value=(value) { (words) }
+                    }
+                }
+            }
+            label.field { "Reason" input name="reason" maxlength="500"; }
+            ul.promise {
+                li { (icons::CHECK) "Only what was dead at " (time(now, now)) ": what dies later stays." }
+                li { (icons::CHECK) "Events of one key run in their order." }
+            }
+            div.row {
+                button.btn.main.grow { "Requeue…" }
+                a.btn.danger href=(visit.to_plan(&Action::Discard { selection })) { "Discard…" }
+            }
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! One delivery: why it is where it is, its story and its event.
+
+use maud::{Markup, html};
+use relaybus::Result;
+use relaybus::admin::words::{counted, number, shell_word, span, time};
+use relaybus::admin::{
+    Action, Count, Delivery, DeliveryId, EventView, Explanation, HandlerPolicy, PauseTarget, Why,
+};
+
+use crate::view::frame::Page;
+use crate::view::icons;
+use crate::view::parts::{button, card, delivery_state, or_dash};
+use crate::view::payload::payload;
+use crate::view::tables::table;
+use crate::visit::{Visit, packed};
+
+pub(super) async fn page(visit: &Visit) -> Result<Page> {
+    let id = visit.admin.resolve(&visit.needed::<String>("id")?).await?;
+    let found = &visit.admin.explain(&id).await?;
+    let (handler, command) = (
+        id.handler(),
+        format!("relaybus show {}", shell_word(&id.to_string())),
+    );
+    let Some(event) = &found.event else {
+        return Ok(Page::new(id.to_string(), command, why(visit, found)));
+    };
+    let raw = html! {
+        span { (number(event.payload_bytes as u64)) " bytes" }
+        @if event.payload.is_some() { a.btn.small href=(visit.to("/payload").with("id", &event.id)) { "Raw" } }
+    };
+    let unread = || html! { p.body.soft { "You may look, but not read payloads." } };
+    let body = html! {
+        div.two {
+            div.stack { (why(visit, found)) (card("Payload", raw, event.payload.as_deref().map_or_else(unread, payload))) }
+            div.stack {
+                (card("Its story", html! {}, story(found, event)))
+                (card("The event’s other handlers", html! {}, others(visit, found, event)))
+                (card("Facts", html! {}, facts(visit, found, event)))
+            }
+        }
+    };
+    let tools = html! {
+        div.row {
+            @if let (Some(link), Some(trace)) = (&visit.site.settings.trace_link, &event.trace_id) {
+                a.btn href=(link.replace("{trace_id}", trace)) { "Trace" }
+            }
+            @if event.key.is_some() && !found.remedies.iter().any(|remedy| matches!(remedy, Action::Resume(_))) {
+                (button(visit, &Action::Pause(PauseTarget { handler: handler.clone(), key: event.key.clone() })))
+            }
+        }
+    };
+    let page = Page::new(format!("{} for {handler}", event.event_type), command, body);
+    Ok(page.lead(html! { span.mono { (event.id) } }).tools(tools))
+}
+
+fn why(visit: &Visit, found: &Explanation) -> Markup {
+    let is_calm = matches!(
+        found.why,
+        Why::Done { .. } | Why::Running { .. } | Why::Next { is_late: false }
+    );
+    let error = |delivery: &Delivery| html! { @if let Some(error) = &delivery.error { div.told { (error.message) } } };
+    let remedies = html! { @for remedy in &found.remedies { (button(visit, remedy)) } };
+    let behind =
+        html! { p { (counted(found.behind, "event waits", "events wait")) " behind it." } };
+    html! {
+        section.card.why.calm[is_calm] {
+            header { (if is_calm { icons::CHECK } else { icons::WARNING }) h2 { (found.sentence) } }
+            @if let Why::Behind { first, because, ahead, .. } = &found.why {
+                ol.body.chain {
+                    li.link { span.pin.retry { "1" } div {
+                        p.top { (first.event_type) " of " (time(first.stored_at, found.read_at)) }
+                        (error(first))
+                        p { (because.sentence(found.read_at)) "." }
+                        div.row { (remedies) a.btn.plain href=(visit.to_delivery(&first.id)) { "Open it" } }
+                    } }
+                    @if ahead.number() > 1 {
+                        @let between = if let Count::Exact(ahead) = ahead { Count::Exact(ahead - 1) } else { *ahead };
+                        li.link { span.pin { "2" } p.top { (counted(between, "more event", "more events")) " of this key" } }
+                    }
+                    li.link {
+                        span.pin.here { @if ahead.number() < 99 { (ahead.number() + 1) } @else { "…" } }
+                        div { p.top { "This delivery" } (behind) }
+                    }
+                }
+            } @else if found.delivery.is_some() || !remedies.0.is_empty() {
+                div.body {
+                    @if let Some(delivery) = &found.delivery { (error(delivery)) (behind) }
+                    div.row.after { (remedies) }
+                }
+            }
+        }
+    }
+}
+
+fn story(found: &Explanation, event: &EventView) -> Markup {
+    let at = |at| html! { time { (time(at, found.read_at)) } };
+    let handlers = counted(
+        Count::Exact(event.handlers.len() as u64),
+        "handler",
+        "handlers",
+    );
+    html! {
+        ol.body.time {
+            li { (at(event.occurred_at)) span.b { "Published by " b { (event.source) } } }
+            li { (at(event.stored_at)) span.b { "Stored for " (handlers) } }
+            @if let Some(delivery) = &found.delivery {
+                @for failure in &delivery.failures { li { (at(failure.at)) span.b { "Failed" small { (failure.message) } } } }
+                li.now {
+                    time { "now" }
+                    span.b {
+                        (delivery_state(Some(delivery)))
+                        small {
+                            (counted(Count::Exact(delivery.attempts.into()), "attempt", "attempts"))
+                            ", due at " (time(delivery.due_at, found.read_at))
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn others(visit: &Visit, found: &Explanation, event: &EventView) -> Markup {
+    let rows = event
+        .handlers
+        .iter()
+        .filter(|handler| *handler != found.id.handler())
+        .map(|handler| {
+            let id = DeliveryId::new(handler.clone(), event.id.clone());
+            [
+                html! { a.name href=(visit.to_delivery(&id)) { (handler) } },
+                delivery_state(found.others.iter().find(|other| other.id == id)),
+            ]
+        });
+    html! {
+        (table("Other deliveries of this event", "It has none.", [("Handler", ""), ("Status", "num")], rows))
+        @if visit.may_act() {
+            form.body.row action=(visit.to("/plan")) {
+                input type="hidden" name="event" value=(packed(&event.id));
+                label.field { "Another handler" input name="to" size="14" required; }
+                button.btn { "Deliver…" }
+            }
+        }
+    }
+}
+
+fn facts(visit: &Visit, found: &Explanation, event: &EventView) -> Markup {
+    let handler = found.id.handler();
+    let find = |text: &str| html! { a href=(visit.to("/find").with("q", text)) { (text) } };
+    html! {
+        dl.body.facts {
+            dt { "Handler" } dd.mono { a href=(visit.to("/handlers").with("id", handler)) { (handler) } }
+            @if let Some(key) = &event.key {
+                dt { "Key" } dd.mono { a href=(visit.to("/deliveries").with("handler", handler).with("key", key)) { (key) } }
+            }
+            @if let Some(of) = &found.policy { (policy(of)) }
+            dt { "Correlation" } dd.mono { (find(&event.correlation_id)) }
+            @if let Some(cause) = &event.causation_id { dt { "Caused by" } dd.mono { (find(cause)) } }
+            @for (name, value) in &event.headers { dt { (name) } dd.mono { (value) } }
+        }
+    }
+}
+
+pub(super) fn policy(policy: &HandlerPolicy) -> Markup {
+    html! {
+        dt { "Order" } dd { @if policy.replays { "may replay after a crash" } @else { "strict, one at a time" } }
+        dt { "Effect" } dd { @if policy.is_transactional { "once, in its transaction" } @else { "at least once" } }
+        dt { "Retries" }
+        dd {
+            @if let Some(attempts) = policy.attempts { (attempts) " attempts" } @else { "no limit" }
+            ", from " (span(policy.initial_delay)) " to " (span(policy.max_delay))
+        }
+        dt { "Timeout" } dd { (or_dash(policy.timeout.map(span))) }
+    }
+}

@@ -1,0 +1,175 @@
+//! Pages that are lists: deliveries, held keys, workers, and what a search finds.
+
+use maud::{Markup, html};
+use relaybus::Result;
+use relaybus::admin::words::{number, shell_word, time};
+use relaybus::admin::{Action, DeliveryId, NeedKind, Overview, Worker, WorkerState};
+use relaybus::clock::Timestamp;
+
+use crate::view::frame::Page;
+use crate::view::parts::{
+    Mood, button, card, choice, more, needs, or_dash, pills, short, slots, state,
+};
+use crate::view::tables::{self, cell, error_of, table};
+use crate::visit::{ROWS, Visit};
+
+/// Held keys and ended workers on a page.
+const FEW: usize = 20;
+
+pub(super) async fn deliveries(visit: &Visit, overview: &Overview) -> Result<Page> {
+    let page = visit
+        .admin
+        .deliveries(&visit.deliveries(overview.read_at)?, ROWS)
+        .await?;
+    let statuses = [
+        ("", "unfinished"),
+        ("pending", "pending"),
+        ("processing", "processing"),
+        ("dead", "dead"),
+    ];
+    let body = html! {
+        div.filters {
+            (choice(visit, "status", &statuses))
+            (choice(visit, "since", &[("", "any time"), ("1h", "last hour"), ("24h", "last day")]))
+            (pills(visit, &["handler", "key", "type", "error"]))
+        }
+        div.card { (tables::deliveries(visit, &page.items, overview.read_at)) }
+        (more(visit, "after", page.next))
+    };
+    let mut command = "relaybus list".to_owned();
+    for name in ["status", "since", "handler", "key", "type", "error"] {
+        command.extend(
+            visit
+                .text(name)
+                .map(|value| format!(" --{name}={}", shell_word(value))),
+        );
+    }
+    Ok(
+        Page::new("Deliveries", command, body)
+            .lead(cell("Handler by handler, the next due first.")),
+    )
+}
+
+pub(super) async fn keys(visit: &Visit, overview: &Overview) -> Result<Page> {
+    let page = visit
+        .admin
+        .held_keys(None, visit.text("after"), FEW)
+        .await?;
+    let columns = [
+        ("Key", ""),
+        ("Handler", "wide"),
+        ("Behind it", "num"),
+        ("Attempts", "num wide"),
+        ("Next", "num"),
+    ];
+    let rows = page.items.iter().map(|held| {
+        let first = &held.first;
+        [
+            html! { a.name href=(visit.to_delivery(&first.id)) { (short(&held.key, 60)) } (error_of(first)) },
+            html! { span.mono { (first.id.handler()) } },
+            cell(held.behind),
+            cell(first.attempts),
+            cell(time(first.due_at, overview.read_at)),
+        ]
+    });
+    let body = html! {
+        div.stack {
+            div.card { (table("Keys whose first delivery fails", "No key is held up.", columns, rows)) }
+            (needs(visit, overview.needs.iter().filter(|need| need.kind == NeedKind::Paused)))
+        }
+        (more(visit, "after", page.next))
+    };
+    Ok(Page::new("Held keys", "relaybus keys", body)
+        .lead(cell("Their events wait behind one that fails.")))
+}
+
+pub(super) async fn workers(visit: &Visit, overview: &Overview) -> Result<Page> {
+    let (now, ended) = (overview.read_at, visit.admin.ended_workers(FEW).await?);
+    let sessions = overview.workers.iter().flat_map(|worker| &worker.sessions).map(|session| {
+        [
+            html! { span.mono { (session.owner) } div.muted { (short(session.handlers.join(", "), 200)) } },
+            html! { (time(session.expires_at, now)) " " (button(visit, &Action::EndSession { session: session.owner.clone() })) },
+        ]
+    });
+    let sessions = table(
+        "Sessions",
+        "There is none.",
+        [("Session", ""), ("Leased until", "num")],
+        sessions,
+    );
+    let body = html! {
+        div.stack {
+            div.card { (worker_table("Workers", &overview.workers, now)) }
+            (card("Their sessions", html! {}, sessions))
+            (card("Ended", html! {}, worker_table("Workers that have ended", &ended, now)))
+        }
+    };
+    Ok(Page::new("Workers", "relaybus workers", body))
+}
+
+fn worker_table(caption: &str, workers: &[Worker], now: Timestamp) -> Markup {
+    let rows = workers.iter().map(|worker| {
+        let mood = match worker.state {
+            WorkerState::Alive => Mood::Well,
+            WorkerState::Gone => Mood::Dead,
+            WorkerState::Stopped => Mood::Paused,
+        };
+        let report = worker.report.as_ref();
+        [
+            html! {
+                span.name { (worker.id) }
+                @if let Some(report) = report {
+                    div.muted {
+                        "version " (or_dash(report.version.as_ref())) ", process " (report.process) " on " (report.host)
+                        ", started " (time(report.started_at, now)) ", seen " (time(report.seen_at, now))
+                    }
+                }
+            },
+            state(mood, worker.state.as_str()),
+            report.map_or_else(|| cell("–"), |report| slots(report.running, report.slots)),
+        ]
+    });
+    table(
+        caption,
+        "There is none.",
+        [("Worker", ""), ("State", ""), ("Running", "num")],
+        rows,
+    )
+}
+
+pub(super) async fn find(visit: &Visit, overview: &Overview) -> Result<Page> {
+    let (text, now) = (visit.text("q").unwrap_or_default().trim(), overview.read_at);
+    let found = visit.admin.find(text, visit.text("after")).await?;
+    let rows = found.events.iter().map(|event| {
+        let to = |handler: &_| visit.to_delivery(&DeliveryId::new(Clone::clone(handler), event.id.clone()));
+        [
+            html! { span.name { (short(&event.id, 60)) } span.sub { (event.event_type) } },
+            html! { div.row { @for handler in &event.handlers { a.pill href=(to(handler)) { (handler) } } } },
+            html! { span.mono { (short(or_dash(event.key.as_ref()), 40)) } },
+            cell(time(event.stored_at, now)),
+        ]
+    });
+    let columns = [
+        ("Event", ""),
+        ("For", ""),
+        ("Key", "wide"),
+        ("Stored", "num wide"),
+    ];
+    let searched = html! {
+        @if let Some(at) = found.searched_back_to { "looked through " (number(found.searched)) ", back to " (time(at, now)) }
+    };
+    let body = html! {
+        div.filters { @for id in &found.handlers { a.pill href=(visit.to("/handlers").with("id", id)) { "handler " b { (id) } } } }
+        div.stack {
+            @if !found.deliveries.is_empty() { (card("Of this key", html! {}, tables::deliveries(visit, &found.deliveries, now))) }
+            (card("Events", searched, table("Events that were found", "None was found.", columns, rows)))
+        }
+        (more(visit, "after", found.next))
+    };
+    Ok(Page::new(
+        "Find",
+        format!("relaybus find -- {}", shell_word(text)),
+        body,
+    )
+    .still())
+}

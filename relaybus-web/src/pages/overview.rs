@@ -1,0 +1,242 @@
+//! The overview, of all handlers and of one, and their charts as a table.
+
+use std::borrow::Cow;
+
+use maud::{Markup, html};
+use relaybus::Result;
+use relaybus::admin::words::{counted, number, rough_span, shell_word, span, time};
+use relaybus::admin::{
+    Action, Count, Figures, HandlerId, HandlerState, HandlerView, Overview, PauseTarget,
+};
+
+use super::{dead, delivery};
+use crate::view::charts::Series;
+use crate::view::frame::Page;
+use crate::view::parts::{button, card, choice, empty, handler_state, needs, or_dash};
+use crate::view::tables::{self, cell};
+use crate::visit::Visit;
+
+/// Handlers on the overview.
+const HANDLERS: usize = 12;
+const SPANS: [(&str, &str); 5] = [
+    ("", "1 h"),
+    ("6h", "6 h"),
+    ("24h", "24 h"),
+    ("7d", "7 d"),
+    ("90d", "90 d"),
+];
+
+pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page> {
+    let (totals, now) = (&overview.totals, overview.read_at);
+    let things = counted(
+        Count::Exact(overview.needs.len() as u64),
+        "thing needs",
+        "things need",
+    );
+    let title = match (overview.needs.len(), totals.per_minute) {
+        (0, _) => "Nothing needs you".to_owned(),
+        (_, 0) => format!("{things} you"),
+        _ => format!("Deliveries flow, but {things} you"),
+    };
+    let lead = html! {
+        (number(totals.per_minute)) " a minute are handled, on " (overview.store) "."
+        @if let Some(mark) = overview.figures.versions.last() {
+            " Version " (mark.version) " started at " (time(mark.at, now)) "."
+        }
+    };
+    let charts = charts(visit, overview, None).await?;
+    let all = html! {
+        span.wide { "those with trouble first" }
+        a.btn.small href=(visit.to("/handlers")) { "All " (overview.handlers.len()) }
+    };
+    let body = html! {
+        div.stack {
+            (needs(visit, overview.needs.iter()))
+            (five(overview, &overview.handlers, (totals.running, totals.slots, totals.workers)))
+            (charts)
+            (card("Handlers", all, tables::handlers(visit, overview, HANDLERS)))
+        }
+    };
+    Ok(Page::new(title, "relaybus status", body)
+        .lead(lead)
+        .tools(choice(visit, "span", &SPANS)))
+}
+
+/// The figures of some handlers together. Slots are shared, so they are given: taken, all, and their workers.
+fn five(
+    overview: &Overview,
+    handlers: &[HandlerView],
+    (running, slots, workers): (u64, u64, usize),
+) -> Markup {
+    let queues = || handlers.iter().map(|view| &view.queue);
+    let oldest = queues()
+        .filter_map(|queue| Some((queue.oldest_due_at?, &queue.handler)))
+        .min();
+    let dead: Count = queues().map(|queue| queue.dead).sum();
+    let points = overview.figures.points.iter();
+    let hour =
+        points.flat_map(|point| queues().filter_map(|queue| point.handlers.get(&queue.handler)));
+    let (handled, died) = hour.fold((0, 0), |sum, figure| {
+        (sum.0 + figure.handled, sum.1 + figure.dead)
+    });
+    let is_held = handlers
+        .iter()
+        .any(|view| view.state != HandlerState::Running && !view.queue.waiting.is_zero());
+    html! {
+        section.card aria-label="Figures" { dl.figures {
+            div {
+                dt { "Handled a minute" } dd { (number(handlers.iter().map(|view| view.per_minute).sum())) }
+                dd.note { (number(handled)) " in the last hour" }
+            }
+            div {
+                dt { "Due and waiting" } dd.warn[is_held] { (queues().map(|queue| queue.waiting).sum::<Count>()) }
+                dd.note { (queues().map(|queue| queue.later).sum::<Count>()) " planned for later" }
+            }
+            div {
+                dt { "Oldest due" } dd.warn[is_held] { (or_dash(oldest.map(|(at, _)| rough_span(overview.read_at.since(at))))) }
+                dd.note { @if let Some((_, handler)) = oldest { "in " (handler) } @else { "nothing waits" } }
+            }
+            div {
+                dt { "Running" } dd { (running) small { " of " (slots) } }
+                dd.note { "on " (counted(Count::Exact(workers as u64), "worker", "workers")) }
+            }
+            div { dt { "Dead letters" } dd.bad[!dead.is_zero()] { (dead) } dd.note { (number(died)) " in the last hour" } }
+        } }
+    }
+}
+
+async fn figures<'a>(visit: &Visit, overview: &'a Overview) -> Result<Cow<'a, Figures>> {
+    Ok(match visit.duration("span")? {
+        Some(span) => Cow::Owned(visit.admin.figures(span).await?),
+        None => Cow::Borrowed(&overview.figures),
+    })
+}
+
+async fn charts(visit: &Visit, overview: &Overview, handler: Option<&HandlerId>) -> Result<Markup> {
+    let table = visit
+        .to("/figures")
+        .with("span", visit.text("span").unwrap_or_default());
+    let figures = &figures(visit, overview).await?;
+    Ok(
+        Series { figures, handler }
+            .charts(&table.with("id", handler.map_or("", HandlerId::as_str))),
+    )
+}
+
+pub(super) async fn table(visit: &Visit, overview: &Overview) -> Result<Page> {
+    let (handler, figures) = (
+        visit.value::<HandlerId>("id")?,
+        &figures(visit, overview).await?,
+    );
+    let series = Series {
+        figures,
+        handler: handler.as_ref(),
+    };
+    let columns = [
+        ("From", ""),
+        ("Handled", "num"),
+        ("Failed", "num"),
+        ("Dead", "num"),
+        ("Wait, median", "num wide"),
+        ("Wait, 99 %", "num"),
+        ("Oldest", "num wide"),
+    ];
+    let rows = figures.points.iter().rev().map(|point| {
+        let (one, at) = (series.at(point), time(point.at, overview.read_at));
+        let [median, most] = [0.5, 0.99].map(|share| or_dash(one.wait.quantile(share).map(span)));
+        [
+            at,
+            number(one.handled),
+            number(one.failed),
+            number(one.dead),
+            median,
+            most,
+            span(one.oldest),
+        ]
+        .map(cell)
+    });
+    let title = format!(
+        "Figures of {}",
+        handler.as_ref().map_or("all handlers", HandlerId::as_str)
+    );
+    let body = html! { div.card { (tables::table(&title, "", columns, rows)) } };
+    Ok(Page::new(title, "relaybus top", body).tools(choice(visit, "span", &SPANS)))
+}
+
+pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page> {
+    let Some(id) = visit.value::<HandlerId>("id")? else {
+        let body = html! { div.card { (tables::handlers(visit, overview, usize::MAX)) } };
+        return Ok(Page::new("Handlers", "relaybus handlers", body)
+            .lead(cell("Those with trouble first.")));
+    };
+    let command = format!("relaybus handlers {}", shell_word(id.as_str()));
+    let Some(view) = overview
+        .handlers
+        .iter()
+        .find(|view| view.queue.handler == id)
+    else {
+        return Ok(Page::new(
+            id.as_str(),
+            command,
+            empty("It has no worker and no delivery."),
+        ));
+    };
+    let charts = charts(visit, overview, Some(&id)).await?;
+    let now = visit.admin.now().await?;
+    let errors = dead::groups(
+        visit,
+        overview,
+        &visit.admin.errors(Some(&id), 0..3).await?.kinds,
+        now,
+    )
+    .await?;
+    let target = PauseTarget {
+        handler: id.clone(),
+        key: None,
+    };
+    let pause = if view.state == HandlerState::Paused {
+        Action::Resume(target)
+    } else {
+        Action::Pause(target)
+    };
+    let all = html! { a.btn.small href=(visit.to("/dead").with("handler", &id)) { "All kinds" } };
+    let body = html! {
+        div.stack {
+            (needs(visit, overview.needs.iter().filter(|need| need.handler.as_ref() == Some(&id))))
+            (five(overview, std::slice::from_ref(view), (view.running, view.slots, view.workers.len())))
+            (charts)
+            (card("Facts", html! {}, facts(visit, overview, view)))
+            (card("Dead letters", all, errors))
+        }
+    };
+    let tools = html! {
+        a.btn href=(visit.to("/deliveries").with("handler", &id)) { "Its deliveries" }
+        (button(visit, &pause)) (choice(visit, "span", &SPANS))
+    };
+    Ok(Page::new(id.as_str(), command, body)
+        .lead(handler_state(view.state))
+        .tools(tools))
+}
+
+fn facts(visit: &Visit, overview: &Overview, view: &HandlerView) -> Markup {
+    let id = &view.queue.handler;
+    let run = |share| or_dash(view.recent.run.quantile(share).map(span));
+    html! {
+        div.body {
+            dl.facts {
+                @if let Some(policy) = &view.policy { dt { "Events" } dd.mono { (policy.events.join(", ")) } (delivery::policy(policy)) }
+                dt { "Run time" } dd { "median " (run(0.5)) ", 95 % " (run(0.95)) }
+                dt { "Failing" } dd { (number(view.recent.failed + view.recent.dead)) " attempts in five minutes" }
+                dt { "Workers" } dd.mono { @if view.workers.is_empty() { "none" } (view.workers.join(", ")) }
+            }
+            @if visit.may_act() && matches!(view.state, HandlerState::NoWorker | HandlerState::Paused) {
+                form.row.after action=(visit.to("/plan")) {
+                    input type="hidden" name="from" value=(id);
+                    label.field { "Give its deliveries to" input name="to" list="handlers" required; }
+                    datalist id="handlers" { @for other in &overview.handlers { option value=(other.queue.handler) {} } }
+                    button.btn { "Hand over…" }
+                }
+            }
+        }
+    }
+}

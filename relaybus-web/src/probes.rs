@@ -1,0 +1,57 @@
+//! What machines ask, without signing in. For them the store is read no more often than for viewers.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use relaybus::bus::HealthStatus;
+
+use crate::site::Site;
+use crate::visit::Visit;
+
+/// The report is for those who may look, because its errors name hosts.
+pub(crate) async fn health(
+    State(site): State<Arc<Site>>,
+    visit: Result<Visit, Response>,
+) -> Response {
+    match &site.settings.bus {
+        Some(bus) if visit.is_ok() => {
+            let health = bus.health().await;
+            (status(health.status == HealthStatus::Up), Json(health)).into_response()
+        }
+        _ => ready(State(site)).await.into_response(),
+    }
+}
+
+pub(crate) async fn ready(State(site): State<Arc<Site>>) -> StatusCode {
+    status(match &site.settings.bus {
+        Some(bus) => bus.is_ready(),
+        None => site.overview().await.error.is_none(),
+    })
+}
+
+fn status(is_well: bool) -> StatusCode {
+    if is_well {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    }
+}
+
+/// `/metrics` of a registry, for everybody who reaches it. Merge it with the dashboard, or serve it on a port
+/// of its own.
+#[cfg(feature = "prometheus")]
+pub fn metrics<S: Clone + Send + Sync + 'static>(
+    registry: prometheus::Registry,
+) -> axum::Router<S> {
+    let page = axum::routing::get(move || async move {
+        let text = prometheus::TextEncoder::new().encode_to_string(&registry.gather());
+        (
+            [("content-type", prometheus::TEXT_FORMAT)],
+            text.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR),
+        )
+    });
+    axum::Router::new().route("/metrics", page)
+}

@@ -1,0 +1,218 @@
+//! What is around every page: the navigation, the search, and whether the reading is live.
+
+use maud::{DOCTYPE, Markup, html};
+use relaybus::Error;
+use relaybus::admin::words::{counted, printable, time};
+use relaybus::admin::{Count, Level, Overview};
+
+use super::icons;
+use crate::assets::ASSETS;
+use crate::reading::Reading;
+use crate::visit::Visit;
+
+pub(crate) struct Page {
+    title: String,
+    lead: Markup,
+    /// Beside the title.
+    tools: Markup,
+    body: Markup,
+    /// What gives the same in a terminal.
+    command: String,
+    is_live: bool,
+}
+
+impl Page {
+    pub(crate) fn new(title: impl Into<String>, command: impl Into<String>, body: Markup) -> Self {
+        Self {
+            title: title.into(),
+            lead: html! {},
+            tools: html! {},
+            body,
+            command: command.into(),
+            is_live: true,
+        }
+    }
+
+    pub(crate) fn failed(error: &Error) -> Self {
+        let body = html! { p.warning id="failure" { (error) " (" (error.code()) ")" } };
+        Self::new("That did not work", "relaybus status", body)
+    }
+
+    pub(crate) fn lead(self, lead: Markup) -> Self {
+        Self { lead, ..self }
+    }
+
+    pub(crate) fn tools(self, tools: Markup) -> Self {
+        Self { tools, ..self }
+    }
+
+    /// It is not fetched again.
+    pub(crate) fn still(self) -> Self {
+        Self {
+            is_live: false,
+            ..self
+        }
+    }
+}
+
+/// The document. `maud` escapes markup; characters that deceive are written out here, once for all pages.
+pub(crate) fn frame(visit: &Visit, reading: &Reading<Overview>, page: Page) -> String {
+    let overview = reading.value.as_deref();
+    let [style, script, icon] = ASSETS.each_ref().map(|asset| visit.to(&asset.path));
+    let document = html! {
+        (DOCTYPE)
+        html lang="en" data-theme=[visit.theme] {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (page.title) " · relaybus" }
+                link rel="stylesheet" href=(style);
+                link rel="icon" href=(icon);
+                script defer src=(script) {}
+            }
+            body.stale[reading.error.is_some()] {
+                a.skip href="#main" { "Skip to the page" }
+                header.side {
+                    a.brand href=(visit.to("/")) { img src=(icon) alt="" width="24" height="24"; "relaybus" }
+                    (side(visit, overview))
+                }
+                main id="main" {
+                    (bar(visit, overview, &page))
+                    p id="trouble" role="status" {
+                        @if let Some(error) = &reading.error { "Not live: " (error) " (" (error.code()) ")" }
+                    }
+                    div.head { div { h1 { (page.title) } p { (page.lead) } } (page.tools) }
+                    div id="page" { (page.body) }
+                    div.cli { "The same in a terminal: " code { (page.command) } }
+                    dl.card.body id="keys" popover {
+                        @for (keys, meaning) in KEYS { div.facts { dt { kbd { (keys) } } dd { (meaning) } } }
+                    }
+                }
+            }
+        }
+    };
+    printable(&document.0)
+}
+
+const KEYS: [(&str, &str); 6] = [
+    ("/", "find"),
+    (
+        "g o h d k w",
+        "go to the overview, handlers, dead letters, keys, workers",
+    ),
+    ("j k", "the next row, the one before"),
+    ("enter", "open it"),
+    ("p", "stop or start the live view"),
+    ("?", "this help"),
+];
+
+fn side(visit: &Visit, overview: Option<&Overview>) -> Markup {
+    let count = |of: fn(&Overview) -> Count| overview.map(of).filter(|count| !count.is_zero());
+    let workers = count(|all| Count::Exact(all.totals.workers as u64));
+    let held = count(|all| {
+        all.handlers
+            .iter()
+            .map(|view| Count::up_to(view.held_keys.len() as u64, 10))
+            .sum()
+    });
+    let pages = [
+        ("/", "Overview", "o", icons::OVERVIEW, None),
+        (
+            "/handlers",
+            "Handlers",
+            "h",
+            icons::HANDLERS,
+            count(|all| Count::Exact(all.handlers.len() as u64)),
+        ),
+        (
+            "/deliveries",
+            "Deliveries",
+            "l",
+            icons::LIST,
+            count(|all| all.totals.waiting + all.totals.later),
+        ),
+        (
+            "/dead",
+            "Dead letters",
+            "d",
+            icons::DEAD,
+            count(|all| all.totals.dead),
+        ),
+        ("/keys", "Held keys", "k", icons::KEY, held),
+        ("/workers", "Workers", "w", icons::WORKERS, workers),
+        ("/actions", "Actions", "a", icons::HISTORY, None),
+    ];
+    let here = if visit.path == "/delivery" {
+        "/deliveries"
+    } else {
+        &visit.path
+    };
+    html! {
+        div class="where" title=[overview.map(|all| &all.store)] {
+            (icons::STORE) (overview.map_or("no store", |all| all.services.first().unwrap_or(&all.store)))
+            @if let Some(name) = &visit.site.settings.environment { span.env { (name) } }
+        }
+        nav.nav aria-label="Pages" {
+            @for (path, name, key, icon, count) in pages {
+                a href=(visit.to(path)) data-key=(key) aria-current=[(path == here).then_some("page")] {
+                    (icon) (name) " "
+                    @if let Some(count) = count { span.count.hot[path == "/dead"] { (count) } }
+                }
+            }
+        }
+        (foot(visit, overview, workers.unwrap_or_default()))
+    }
+}
+
+fn foot(visit: &Visit, overview: Option<&Overview>, workers: Count) -> Markup {
+    let may = match visit.admin.level() {
+        Level::Look => "look",
+        Level::Read => "read",
+        Level::Act => "act",
+    };
+    html! {
+        div.foot {
+            div {
+                i.dot.off[workers.is_zero()] {}
+                span {
+                    b { (counted(workers, "worker", "workers")) } " alive"
+                    @for version in overview.iter().flat_map(|all| &all.versions) { ", " (version) }
+                }
+            }
+            div { (icons::LOCK) span { b { (visit.actor.name) } " may " (may) } }
+            div {
+                (icons::THEME)
+                form method="post" action=(visit.to("/theme").with("back", visit.but("after", ""))) {
+                    button { "Theme: " b { (visit.theme.unwrap_or("as the system")) } }
+                }
+            }
+        }
+    }
+}
+
+fn bar(visit: &Visit, overview: Option<&Overview>, page: &Page) -> Markup {
+    html! {
+        div.bar {
+            form.find role="search" action=(visit.to("/find")) {
+                (icons::FIND)
+                input id="find" name="q" type="search" aria-label="Find" value=[visit.text("q")]
+                    placeholder="Find an event, a key or a handler";
+                kbd { "/" }
+            }
+            @if page.is_live {
+                div.live {
+                    i.dot.by-script {}
+                    @if let Some(Overview { read_at, .. }) = overview {
+                        span.word {
+                            span class="by-script while-live" { "Live, " }
+                            "read at " time { (time(*read_at, *read_at)) } " UTC"
+                        }
+                    }
+                    button.btn.small.by-script id="pause" {
+                        (icons::PAUSE) span class="while-live" { "Hold view" } span class="while-paused" { "Go live" }
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! The parts that pages are made of.
+
+pub(crate) mod charts;
+pub(crate) mod frame;
+pub(crate) mod icons;
+pub(crate) mod parts;
+pub(crate) mod payload;
+pub(crate) mod tables;

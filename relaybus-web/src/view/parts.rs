@@ -1,0 +1,163 @@
+//! Small things that several pages have.
+
+use std::fmt::Display;
+
+use maud::{Markup, html};
+use relaybus::admin::{Action, Delivery, DeliveryStatus, HandlerState, Need, NeedKind};
+
+use super::icons;
+use crate::visit::Visit;
+
+/// A state has a word and a shape, never a colour alone.
+#[derive(Clone, Copy)]
+pub(crate) enum Mood {
+    Well,
+    Waiting,
+    Troubled,
+    Dead,
+    Paused,
+}
+
+pub(crate) fn state(mood: Mood, word: &str) -> Markup {
+    let (colour, kind, shape) = match mood {
+        Mood::Well => ("ok", "fill", "M1 5a4 4 0 1 0 8 0a4 4 0 1 0-8 0"),
+        Mood::Waiting => ("run", "ring", "M2 5a3 3 0 1 0 6 0a3 3 0 1 0-6 0"),
+        Mood::Troubled => ("retry", "fill", "M5 1l4.4 8H.6z"),
+        Mood::Dead => ("dead", "ring", "m2 2 6 6M8 2 2 8"),
+        Mood::Paused => ("hold", "ring", "M3 1v8M7 1v8"),
+    };
+    html! { span.state.(colour) { svg viewBox="0 0 10 10" aria-hidden="true" { path.(kind) d=(shape) {} } (word) } }
+}
+
+pub(crate) fn handler_state(of: HandlerState) -> Markup {
+    let mood = match of {
+        HandlerState::Running => Mood::Well,
+        HandlerState::Paused => Mood::Paused,
+        HandlerState::NoWorker | HandlerState::Failing => Mood::Dead,
+        _ => Mood::Troubled,
+    };
+    state(mood, of.as_str())
+}
+
+pub(crate) fn delivery_state(delivery: Option<&Delivery>) -> Markup {
+    match delivery.map(|delivery| (delivery.status, delivery.attempts)) {
+        None | Some((DeliveryStatus::Completed, _)) => state(Mood::Well, "done"),
+        Some((DeliveryStatus::Processing, _)) => state(Mood::Well, "processing"),
+        Some((DeliveryStatus::Pending, 0)) => state(Mood::Waiting, "pending"),
+        Some((DeliveryStatus::Pending, _)) => state(Mood::Troubled, "failed"),
+        Some((DeliveryStatus::Dead, _)) => state(Mood::Dead, "dead"),
+    }
+}
+
+pub(crate) fn card(title: &str, end: Markup, body: Markup) -> Markup {
+    html! { section.card { header { h2 { (title) } div.end.key { (end) } } (body) } }
+}
+
+pub(crate) fn empty(news: &str) -> Markup {
+    html! { p.empty { (icons::CHECK) (news) } }
+}
+
+pub(crate) fn or_dash(value: Option<impl Display>) -> String {
+    value.map_or_else(|| "–".to_owned(), |value| value.to_string())
+}
+
+/// For a list: the page of the row has all of it.
+pub(crate) fn short(text: impl AsRef<str>, length: usize) -> String {
+    let text = text.as_ref();
+    text.char_indices()
+        .nth(length)
+        .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// A link to the plan of an action, for those who may act.
+pub(crate) fn button(visit: &Visit, action: &Action) -> Markup {
+    let of_key =
+        matches!(action, Action::Pause(target) | Action::Resume(target) if target.key.is_some());
+    html! {
+        @if visit.may_act() {
+            a.btn href=(visit.to_plan(action)) { (action.verb()) @if of_key { " this key" } "…" }
+        }
+    }
+}
+
+pub(crate) fn more(visit: &Visit, name: &str, next: Option<impl Display>) -> Markup {
+    html! { @if let Some(next) = next { p.after { a.btn href=(visit.but(name, next)) { "Go on" } } } }
+}
+
+/// Links that set one parameter. The first is what holds without it.
+pub(crate) fn choice(visit: &Visit, name: &str, choices: &[(&str, &str)]) -> Markup {
+    let chosen = visit.text(name).unwrap_or_default();
+    html! {
+        nav.seg aria-label=(name) {
+            @for (value, word) in choices {
+                a href=(visit.but(name, value)) aria-current=[(*value == chosen).then_some("true")] { (word) }
+            }
+        }
+    }
+}
+
+/// The filters that are set, each a link that takes it away.
+pub(crate) fn pills(visit: &Visit, names: &[&str]) -> Markup {
+    html! {
+        @for name in names {
+            @if let Some(value) = visit.text(name) {
+                a.pill href=(visit.but(name, "")) title="Take this filter away" { (name) " " b { (value) } " ×" }
+            }
+        }
+    }
+}
+
+pub(crate) fn slots(running: u64, slots: u64) -> Markup {
+    html! {
+        @if let Some(width) = (46 * running.min(slots)).checked_div(slots) {
+            span.slots {
+                svg viewBox="0 0 46 6" aria-hidden="true" {
+                    rect.s-bg x=".5" y=".5" width="45" height="5" rx="2.5" {}
+                    rect.s-on width=(width) height="6" rx="3" {}
+                }
+                (running) " / " (slots)
+            }
+        } @else { "–" }
+    }
+}
+
+pub(crate) fn needs<'a>(visit: &Visit, needs: impl Iterator<Item = &'a Need>) -> Markup {
+    let needs: Vec<_> = needs.map(|one| need(visit, one)).collect();
+    html! {
+        @if !needs.is_empty() { section.card aria-label="Needs you" { ul.needs { @for need in needs { (need) } } } }
+    }
+}
+
+fn need(visit: &Visit, need: &Need) -> Markup {
+    let (colour, icon) = match need.kind {
+        NeedKind::Dead => ("dead", icons::DEAD),
+        NeedKind::NoWorker => ("dead", icons::NO_WORKER),
+        NeedKind::HeldUp => ("retry", icons::KEY),
+        NeedKind::Paused => ("hold", icons::PAUSE),
+        _ => ("retry", icons::WARNING),
+    };
+    let around = need
+        .handler
+        .as_ref()
+        .and_then(|id| Some((id, need.headline.split_once(id.as_str())?)));
+    html! {
+        li {
+            span.badge.(colour) { (icon) }
+            div {
+                h2 { @if let Some((id, (before, behind))) = around { (before) code { (id) } (behind) } @else { (need.headline) } }
+                p { (need.detail) }
+            }
+            div.acts {
+                @match (&need.delivery, &need.handler, &need.remedy) {
+                    (Some(id), ..) => { a.btn href=(visit.to_delivery(id)) { "See why" } }
+                    (_, Some(id), _) if need.kind == NeedKind::Dead => {
+                        a.btn.main href=(visit.to("/dead").with("handler", id)) { "Review them" }
+                    }
+                    (.., Some(remedy)) if visit.may_act() => { (button(visit, remedy)) }
+                    (_, Some(id), _) => { a.btn href=(visit.to("/handlers").with("id", id)) { "See it" } }
+                    _ => { a.btn href=(visit.to("/actions")) { "See it" } }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! A payload, indented and coloured. Strings and numbers stay as they were written, and fields in their order.
+
+use std::fmt;
+
+use maud::{Markup, html};
+use relaybus::admin::HIDDEN;
+use serde::de::{Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+use super::parts::short;
+
+/// Of a longer one the beginning is shown as it is.
+const LONGEST: usize = 64 * 1024;
+/// The same holds for what is nested deeper.
+const DEEPEST: usize = 12;
+
+pub(crate) fn payload(json: &str) -> Markup {
+    html! { pre.json { @if json.len() > LONGEST { (short(json, LONGEST / 8)) } @else { (value(json.trim(), 0)) } } }
+}
+
+fn value(json: &str, depth: usize) -> Markup {
+    let members = match json.chars().next().filter(|_| depth < DEEPEST) {
+        Some('{') => serde_json::Deserializer::from_str(json)
+            .deserialize_map(Fields)
+            .ok(),
+        Some('[') => serde_json::from_str::<Vec<_>>(json)
+            .ok()
+            .map(|items| items.into_iter().map(|item| (None, item)).collect()),
+        _ if json.trim_matches('"') == HIDDEN => return html! { span.j-h { "hidden" } },
+        Some('"') => return html! { span.j-s { (json) } },
+        _ => return html! { span.j-n { (json) } },
+    };
+    let Some(members) = members.filter(|members| !members.is_empty()) else {
+        return html! { (json) };
+    };
+    let (open, close) = if json.starts_with('{') {
+        ("{", "}")
+    } else {
+        ("[", "]")
+    };
+    html! {
+        (open)
+        @for (place, (name, member)) in members.into_iter().enumerate() {
+            @if place > 0 { "," }
+            br; ("  ".repeat(depth + 1))
+            @if let Some(name) = name { span.j-k { (name.get()) } ": " }
+            (value(member.get(), depth + 1))
+        }
+        br; ("  ".repeat(depth)) (close)
+    }
+}
+
+struct Fields;
+
+impl<'a> Visitor<'a> for Fields {
+    type Value = Vec<(Option<&'a RawValue>, &'a RawValue)>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<M: MapAccess<'a>>(self, mut map: M) -> Result<Self::Value, M::Error> {
+        std::iter::from_fn(|| map.next_entry().transpose()).collect()
+    }
+}

@@ -1,0 +1,125 @@
+//! Tables. A narrow screen leaves out the columns of the class `wide`; the first link of a row opens all of it.
+
+use maud::{Markup, html};
+use relaybus::admin::words::{number, rough_span, span, time};
+use relaybus::admin::{Delivery, HandlerState, HandlerView, Overview};
+use relaybus::clock::Timestamp;
+
+use super::charts::spark;
+use super::parts::{delivery_state, empty, handler_state, or_dash, short, slots};
+use crate::visit::Visit;
+
+/// `columns` are titles with the classes of their cells. Without rows there is the good `news`.
+pub(crate) fn table<const N: usize>(
+    caption: &str,
+    news: &str,
+    columns: [(&str, &str); N],
+    rows: impl Iterator<Item = [Markup; N]>,
+) -> Markup {
+    let mut rows = rows.peekable();
+    if rows.peek().is_none() {
+        return empty(news);
+    }
+    html! {
+        table {
+            caption { (caption) }
+            thead { tr { @for (title, class) in columns { th scope="col" class=(class) { (title) } } } }
+            tbody {
+                @for row in rows { tr { @for (cell, (_, class)) in row.iter().zip(columns) { td class=(class) { (cell) } } } }
+            }
+        }
+    }
+}
+
+pub(crate) fn cell(value: impl std::fmt::Display) -> Markup {
+    html! { (value) }
+}
+
+pub(crate) fn handlers(visit: &Visit, overview: &Overview, most: usize) -> Markup {
+    let columns = [
+        ("Handler", ""),
+        ("State", "wide"),
+        ("Waiting", "num"),
+        ("Oldest", "num"),
+        ("Last hour", "wide"),
+        ("A minute", "num wide"),
+        ("Run time, 95 %", "num wide"),
+        ("Failing", "num wide"),
+        ("Running", "num wide"),
+    ];
+    let rows = overview.handlers.iter().take(most).map(|view| {
+        let (queue, id) = (&view.queue, &view.queue.handler);
+        let oldest = or_dash(
+            queue
+                .oldest_due_at
+                .map(|at| rough_span(overview.read_at.since(at))),
+        );
+        [
+            html! {
+                a.name href=(visit.to("/handlers").with("id", id)) { (id) }
+                span.sub { (events(view)) }
+                span.narrow { (handler_state(view.state)) }
+            },
+            handler_state(view.state),
+            cell(queue.waiting),
+            html! { span.care[view.state != HandlerState::Running] { (oldest) } },
+            spark(&overview.figures, id, "l-run", |figure| figure.handled),
+            cell(number(view.per_minute)),
+            cell(or_dash(view.recent.run.quantile(0.95).map(span))),
+            cell(or_dash(
+                view.recent
+                    .failing()
+                    .map(|share| format!("{:.1} %", share * 100.0)),
+            )),
+            slots(view.running, view.slots),
+        ]
+    });
+    table(
+        "Handlers with their state, backlog, rate and run time",
+        "No handler has a worker or a delivery.",
+        columns,
+        rows,
+    )
+}
+
+fn events(view: &HandlerView) -> String {
+    match view.policy.as_ref().map(|policy| policy.events.as_slice()) {
+        None | Some([]) => String::new(),
+        Some([only]) => only.to_string(),
+        Some([first, more @ ..]) => format!("{first} and {} more", more.len()),
+    }
+}
+
+pub(crate) fn deliveries(visit: &Visit, deliveries: &[Delivery], now: Timestamp) -> Markup {
+    let columns = [
+        ("Event", ""),
+        ("Handler", "wide"),
+        ("Key", "wide"),
+        ("Status", ""),
+        ("Attempts", "num wide"),
+        ("Due or died", "num wide"),
+    ];
+    let only = |name, value: &str| {
+        let list = visit.to("/deliveries").with(name, value);
+        html! { a.mono href=(if visit.path == "/deliveries" { visit.but(name, value) } else { list }) { (short(value, 40)) } }
+    };
+    let rows = deliveries.iter().map(|delivery| {
+        [
+            html! {
+                a.name href=(visit.to_delivery(&delivery.id)) { (short(delivery.id.event_id(), 36)) }
+                span.sub { (only("type", delivery.event_type.as_str())) }
+                (error_of(delivery))
+            },
+            only("handler", delivery.id.handler().as_str()),
+            delivery.key.as_ref().map_or_else(|| cell("–"), |key| only("key", key.as_str())),
+            delivery_state(Some(delivery)),
+            cell(delivery.attempts),
+            cell(time(delivery.died_at.unwrap_or(delivery.due_at), now)),
+        ]
+    });
+    table("Deliveries", "No delivery is here.", columns, rows)
+}
+
+pub(crate) fn error_of(delivery: &Delivery) -> Markup {
+    html! { @if let Some(error) = &delivery.error { span.sub { (short(&error.message, 90)) } } }
+}
