@@ -34,7 +34,7 @@ pub(crate) async fn live_through(telemetry: &Telemetry) -> RelayBus {
         .observer(telemetry.observer())
         .tracer(telemetry.tracer())
         .backlog_interval("30s")
-        .transport(Arc::new(transport))
+        .transport(Arc::new(transport.clone()))
         .route(Route::to("broker", "orders").event::<Placed>())
         .receive_from("broker", ["orders"])
         .handler(Handler::new("flaky", flaky))
@@ -47,6 +47,8 @@ pub(crate) async fn live_through(telemetry: &Telemetry) -> RelayBus {
     bus.publish_all_detached(events).await.unwrap();
     broker.put("orders", Message::kafka("orders").with_body("no event"));
     pass(10).await;
+    let sent = &transport.published_to("orders")[0];
+    transport.deliver("orders", sent, 0).await.unwrap();
 
     let faults = bus.store().faults();
     faults.replace_plan(FaultPlan::new().seeded(1).fail(1.0));

@@ -51,7 +51,7 @@ fn one_trace_runs_from_the_request_to_the_last_handler() {
         .with_batch_exporter(exporter.build().unwrap())
         .build();
     let layer = tracing_opentelemetry::layer().with_tracer(tracers.tracer("shop"));
-    let filter: Targets = "info,relaybus::attempt=off".parse().unwrap();
+    let filter: Targets = "info,relaybus::attempt=off,lapin=off".parse().unwrap();
     let subscriber = tracing_subscriber::registry().with(layer.with_filter(filter));
     tracing::subscriber::set_global_default(subscriber).unwrap();
     place_an_order(

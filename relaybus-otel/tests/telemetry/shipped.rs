@@ -40,10 +40,10 @@ fn each_alert_of_the_page_fires_and_stays_quiet() {
     let cases = include_str!("../../dashboards/relaybus.rules.test.yml");
     assert!(alerts.iter().all(|alert| cases.contains(alert)));
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/dashboards");
-    for arguments in [
+    for [verb, noun, file] in [
         ["check", "rules", "relaybus.rules.yml"],
         ["test", "rules", "relaybus.rules.test.yml"],
     ] {
-        run(promtool().unwrap().current_dir(folder).args(arguments)).unwrap();
+        run(promtool().unwrap().args([verb, noun, &format!("{folder}/{file}")])).unwrap();
     }
 }

@@ -85,7 +85,12 @@ fn why(visit: &Visit, found: &Explanation) -> Markup {
             } @else if found.delivery.is_some() || !remedies.0.is_empty() {
                 div.body {
                     @if let Some(delivery) = &found.delivery { (error(delivery)) (behind) }
-                    div.row.after { (remedies) }
+                    div.row.after {
+                        (remedies)
+                        @if matches!(found.why, Why::NoWorker { .. } | Why::Paused(_)) {
+                            (button(visit, &Action::GiveUp { delivery: found.id.clone() }))
+                        }
+                    }
                 }
             }
         }

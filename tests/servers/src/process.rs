@@ -84,6 +84,20 @@ impl Process {
         }
     }
 
+    /// The first link that it prints, at the end of a line.
+    ///
+    /// # Errors
+    /// As [`Self::wait_until`].
+    pub fn wait_for_link(&mut self) -> Result<String> {
+        let output = self.output.clone();
+        let link = || {
+            let text = fs::read_to_string(&output).ok()?;
+            Some(text[text.find("http://")?..].split_once('\n')?.0.to_owned())
+        };
+        self.wait_until(|| link().is_some())?;
+        Ok(link().unwrap_or_default())
+    }
+
     /// Whether it has not ended; a frozen one has not.
     pub fn is_running(&mut self) -> bool {
         self.group

@@ -1,0 +1,145 @@
+// A person at the dashboard. `RELAYBUS_SCREENSHOTS` names a folder for pictures of the pages.
+import assert from "node:assert/strict";
+import { createServer } from "node:http";
+import { createRequire } from "node:module";
+
+const require = createRequire(import.meta.url);
+const [play, scripts, link, hostile, secret] = process.argv.slice(2);
+const browser = await require("playwright-core").chromium.launch({ executablePath: process.env.CHROMIUM, args: ["--disable-gpu"] });
+const context = await browser.newContext({ javaScriptEnabled: scripts === "on", viewport: { width: 1440, height: 900 } });
+context.setDefaultTimeout(60000);
+const page = await context.newPage();
+const complaints = [];
+page.on("pageerror", (error) => complaints.push(error));
+page.on("console", (message) => message.type() === "error" && complaints.push(message.text()));
+await page.goto(link);
+const base = page.url();
+
+// With scripts, nothing is clicked: the tab key must lead there.
+async function reach(target) {
+  if (scripts === "off") return target.focus();
+  const element = await target.elementHandle();
+  for (let tabs = 0; !(await element.evaluate((it) => it === document.activeElement)); tabs++) {
+    assert(tabs < 80, `no tab leads to ${target}`);
+    await page.keyboard.press("Tab");
+  }
+}
+
+async function follow(text) {
+  await reach(page.locator("a:visible, button:visible").filter({ hasText: new RegExp(`^${text}`) }).first());
+  await Promise.all([page.waitForNavigation(), page.keyboard.press("Enter")]);
+}
+
+async function enter(name, text) {
+  await reach(page.locator(`input[name=${name}]`).first());
+  await page.keyboard.insertText(text);
+  await Promise.all([page.waitForNavigation(), page.keyboard.press("Enter")]);
+}
+
+async function confirm(outcome) {
+  await enter("reason", "on call");
+  assert.match(await page.locator("#done").innerText(), outcome);
+}
+
+async function act(way, outcome) {
+  for (const text of way) await follow(text);
+  await confirm(outcome);
+}
+
+async function mend() {
+  await act(["Review them", "Requeue…"], /10 requeued/);
+  await act(["Dead letters", "Requeue…"], /110 requeued/);
+  await act(["Overview", "Hand over…"], /18 handed over/);
+  await act(["Overview", "See why", "Run now…"], /due now/);
+  await follow("Overview");
+  for (let looks = 0; !/Nothing needs you/.test(await page.title()) || (await page.locator("[data-key=l] .count").count()); looks++) {
+    assert(looks < 100, await page.title());
+    await page.waitForTimeout(500);
+    await page.reload();
+  }
+
+  await act(["Handlers", "crm.sync", "Pause…"], /Paused/);
+  await act(["Overview", "Resume…"], /Resumed/);
+  await enter("q", "0193d2b5");
+  await follow("crm.sync");
+  await enter("to", "audit.log");
+  await confirm(/due now/);
+  await act(["Deliveries", "0193d2b5", "Give up…"], /dead letter/);
+  await act(["Dead letters", "Discard…"], /1 discarded/);
+  await act(["Workers", "End session…"], /has ended/);
+  await enter("completed", "7d");
+  await confirm(/Nothing changed/);
+  await follow("Theme");
+  assert.equal(await page.locator("html").getAttribute("data-theme"), "dark");
+  assert.match(await page.title(), /^Actions/);
+  assert.deepEqual(complaints, []);
+}
+
+async function look() {
+  const one = (id) => `/delivery?id=${encodeURIComponent(id)}`;
+  const paths = ["", "/dead", one("crm.sync#0193d2b5"), one(`billing.invoice#${hostile}`), "/handlers", "/handlers?id=search.reindex",
+    "/figures?span=5m", `/deliveries?key=${encodeURIComponent(hostile)}`, "/keys", "/workers", "/actions", "/find?q=customer-8841",
+    "/plan?from=search.reindex&to=search.index"];
+  for (const [number, path] of paths.entries()) {
+    const source = await (await page.goto(base + path)).text();
+    for (const never of [secret, "ada@example.org", "<img src=x", "\u202e", "\u001b"]) assert(!source.includes(never), `${never} in ${path}`);
+    await page.keyboard.press("p");
+    await page.evaluate(require("axe-core").source);
+    for (const [colorScheme, width] of [["light", 1440], ["dark", 390]]) {
+      await page.emulateMedia({ colorScheme });
+      await page.setViewportSize({ width, height: 900 });
+      const found = await page.evaluate(async () => {
+        const { violations } = await axe.run({ preload: false, resultTypes: ["violations"] });
+        const all = violations.map(({ id, nodes }) => `${id}: ${nodes[0].html.slice(0, 150)} ${nodes[0].failureSummary}`);
+        return document.documentElement.scrollWidth > innerWidth ? [...all, "it is wider than the screen"] : all;
+      });
+      complaints.push(...found.map((finding) => `${path.slice(0, 30)}, ${colorScheme}: ${finding}`));
+      const folder = process.env.RELAYBUS_SCREENSHOTS;
+      if (folder) await page.screenshot({ path: `${folder}/${number}-${colorScheme}.png`, fullPage: true, caret: "initial" });
+    }
+  }
+  assert.deepEqual(complaints, []);
+}
+
+async function live() {
+  const stranger = await (await browser.newContext()).newPage();
+  for (const address of [link, base]) assert.equal((await stranger.goto(address)).status(), 401);
+
+  await page.keyboard.press("?");
+  await page.getByText("this help").waitFor();
+  await Promise.all([page.waitForNavigation(), page.keyboard.type("gd")]);
+  await page.keyboard.type("jjk");
+  assert.equal(await page.evaluate(() => document.activeElement.tagName), "SUMMARY");
+  await page.getByLabel("All 120").check();
+  await page.getByLabel("Reason", { exact: true }).fill("half a sen");
+
+  // Another port of this machine is the nearest foreigner: the browser sends the cookie along.
+  const other = await context.newPage();
+  await other.goto(`${base}/handlers?id=billing.invoice`);
+  await other.getByText("Pause…").click();
+  const [plan, asking] = [await other.locator("[name=plan]").inputValue(), other.url()];
+  const form = `<form method="post" action="${base}/act"><button name="plan" value="${plan}">Win</button></form>`;
+  const foreign = createServer((_, answer) => answer.setHeader("content-type", "text/html").end(form));
+  await new Promise((listening) => foreign.listen(0, "127.0.0.1", listening).unref());
+  await other.goto(`http://127.0.0.1:${foreign.address().port}/`);
+  const [refusal] = await Promise.all([other.waitForNavigation(), other.getByText("Win").click()]);
+  assert.equal(refusal.status(), 403);
+  await other.goto(asking);
+  await Promise.all([other.waitForNavigation(), other.getByRole("button", { name: "Pause" }).click()]);
+  await other.close();
+
+  const readAt = await page.locator(".live time").innerText();
+  await page.locator(".live time").filter({ hasNotText: readAt }).waitFor();
+  assert.equal(await page.evaluate(() => document.activeElement.value), "half a sen");
+  assert(await page.getByLabel("All 120").isChecked());
+  assert.deepEqual(complaints, []);
+  await context.setOffline(true);
+  await page.getByText("does not answer").waitFor();
+  assert(await page.locator(".stale .what").isVisible());
+}
+
+try {
+  await { mend, look, live }[play]();
+} finally {
+  await browser.close();
+}

@@ -1,0 +1,92 @@
+//! `relaybus web` in headless Chromium. What the browser does is in `browser.mjs`.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use relaybus_servers::{Process, run, tools};
+
+use crate::evening::{Evening, HOSTILE, SECRET, installed};
+
+/// Neither has a dependency.
+const PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.14.1"];
+
+fn browse(evening: &Evening, play: &str, scripts: &str) {
+    let packages = tools::once(&PACKAGES.join("-"), |folder| {
+        std::fs::create_dir(folder)?;
+        let arguments = ["install", "--ignore-scripts", "--no-audit", "--prefix"];
+        run(Command::new(installed("npm", "npm"))
+            .args(arguments)
+            .arg(folder)
+            .args(PACKAGES))
+    });
+    let mut web = evening.command(env!("CARGO_BIN_EXE_relaybus"));
+    web.args(["web", "--listen", "127.0.0.1:0", "--hide", "email"]);
+    let mut web = Process::start(web, evening.folder.path()).unwrap();
+    let mut node = Command::new(installed("nodejs", "node"));
+    node.arg(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/operate/browser.mjs"
+    ))
+    .args([
+        play,
+        scripts,
+        &web.wait_for_link().unwrap(),
+        HOSTILE,
+        SECRET,
+    ])
+    .env("NODE_PATH", packages.unwrap().join("node_modules"))
+    .env("CHROMIUM", installed("chromium", "chromium"));
+    run(&mut node).unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[test]
+fn every_page_is_accessible_and_harmless() {
+    let evening = Evening::on_sqlite();
+    evening.turn_hostile();
+    browse(&evening, "look", "on");
+}
+
+#[test]
+fn the_view_is_live_and_no_foreign_site_acts() {
+    let evening = Evening::on_sqlite();
+    browse(&evening, "live", "on");
+    assert_eq!(
+        evening.sh(0, "relaybus actions").lines().count(),
+        2,
+        "the titles, and its own pause"
+    );
+}
+
+fn every_action(scripts: &str) {
+    let evening = Evening::on_sqlite();
+    evening.services_are_back();
+    browse(&evening, "mend", scripts);
+    evening.until_mended();
+    let records = evening
+        .runtime
+        .block_on(evening.bus.admin().actions(None, 50))
+        .unwrap();
+    assert!(
+        records
+            .iter()
+            .all(|record| record.actor == "maria" && record.reason == "on call")
+    );
+    assert_eq!(
+        records
+            .iter()
+            .map(|record| record.action.verb())
+            .collect::<BTreeSet<_>>()
+            .len(),
+        10
+    );
+}
+
+#[test]
+fn the_evening_is_mended_with_the_keyboard_alone() {
+    every_action("on");
+}
+
+#[test]
+fn the_evening_is_mended_without_javascript() {
+    every_action("off");
+}

@@ -1,0 +1,237 @@
+//! Commands in a shell: what they print, what they change, and how they end.
+
+use relaybus::admin::words::{is_deceptive, shell_word};
+use relaybus::admin::{Action, DeadLetters, DeliveryId, HandlerId, PauseTarget, Plan};
+use relaybus::event::{EventId, OrderingKey};
+use relaybus_servers::{mongodb, postgres};
+use relaybus_stores::{PostgresStore, mongodb::MongoOptions};
+use serde_json::Value;
+
+use crate::evening::{Evening, HOSTILE, SECRET};
+
+/// A `*` stands for any part of a line.
+fn fits(pattern: &str, line: &str) -> bool {
+    match pattern.split_once('*') {
+        None => pattern == line,
+        Some((before, behind)) => line.strip_prefix(before).is_some_and(|rest| {
+            (0..=rest.len()).any(|end| rest.get(end..).is_some_and(|rest| fits(behind, rest)))
+        }),
+    }
+}
+
+#[test]
+fn the_transcript_holds() {
+    let evening = Evening::on_sqlite();
+    let mut differs = Vec::new();
+    for step in include_str!("transcript.txt").split("$ ").skip(1) {
+        let (line, expected) = step.split_once('\n').unwrap();
+        let printed = evening.sh(0, &format!("{{ {line}; }} 2>&1 || echo \"[exit $?]\""));
+        let (expected, lines) = (expected.trim_end().lines(), printed.trim_end().lines());
+        if expected.clone().count() != lines.clone().count()
+            || !expected.zip(lines).all(|(one, other)| fits(one, other))
+        {
+            differs.push(format!("$ {line}\n{printed}"));
+        }
+    }
+    assert!(differs.is_empty(), "{}", differs.join("\n"));
+}
+
+/// Nothing is typed but what `status` prints, and what that prints.
+fn drill(evening: &Evening) {
+    let offered = |text: String| -> Vec<String> {
+        text.lines()
+            .map(str::trim)
+            .filter(|line| line.starts_with("relaybus "))
+            .map(str::to_owned)
+            .collect()
+    };
+    let [dead, hand_over, explain] = offered(evening.sh(1, "relaybus status"))
+        .try_into()
+        .unwrap();
+    let [some, rest] = offered(evening.sh(0, &dead)).try_into().unwrap();
+    let [run_now, _give_up] = offered(evening.sh(1, &explain)).try_into().unwrap();
+    evening.services_are_back();
+    for remedy in [some, rest, hand_over, run_now] {
+        evening.sh(0, &format!("{remedy} --yes"));
+    }
+    evening.until_mended();
+    assert!(
+        evening
+            .sh(0, "relaybus status")
+            .contains("Nothing needs you")
+    );
+}
+
+#[test]
+fn the_evening_is_mended_on_sqlite() {
+    drill(&Evening::on_sqlite());
+}
+
+fn own_part(address: &str) -> (String, Vec<(&'static str, String)>) {
+    let name = format!(
+        "evening_{}",
+        std::time::UNIX_EPOCH.elapsed().unwrap().as_micros()
+    );
+    (
+        name.clone(),
+        vec![
+            ("DATABASE_URL", address.to_owned()),
+            ("RELAYBUS_SCHEMA", name),
+        ],
+    )
+}
+
+#[test]
+fn the_evening_is_mended_on_postgres() {
+    let server = postgres::SERVICE.given_or_started().unwrap();
+    let (name, variables) = own_part(server.address());
+    drill(&Evening::on(variables, async |_| {
+        PostgresStore::builder(server.address())
+            .schema(name)
+            .build()
+            .unwrap()
+    }));
+}
+
+#[test]
+fn the_evening_is_mended_on_mongodb() {
+    let server = mongodb::SERVICE.given_or_started().unwrap();
+    let (name, variables) = own_part(server.address());
+    drill(&Evening::on(variables, async |_| {
+        MongoOptions::new()
+            .database(name)
+            .connect(server.address())
+            .await
+            .unwrap()
+    }));
+}
+
+#[test]
+fn hostile_data_is_only_shown_and_a_hidden_field_nowhere() {
+    let (evening, word) = (Evening::on_sqlite(), shell_word(HOSTILE));
+    evening.turn_hostile();
+    evening.sh(
+        0,
+        &format!("relaybus pause crm.sync --key={word} --reason={word} --yes"),
+    );
+    let (show, find) = (
+        format!("show billing.invoice#{word}"),
+        format!("find -- {word}"),
+    );
+    let lists = [
+        "status",
+        "keys",
+        "list",
+        "list --all --status dead",
+        "dead save billing.invoice",
+        "actions",
+    ];
+    for command in lists.into_iter().chain(["handlers crm.sync", &show, &find]) {
+        let [text, json] =
+            ["", "--json"].map(|form| evening.sh(0, &format!("relaybus {form} {command}; true")));
+        for printed in [&text, &json] {
+            assert!(
+                printed.contains("pwned") && !printed.contains(SECRET),
+                "{command}: {printed}"
+            );
+            assert!(
+                !printed.contains(|c| is_deceptive(c) && c != '\n'),
+                "{command}: {printed:?}"
+            );
+            assert!(printed.len() < 200_000, "{command}");
+        }
+        json.lines()
+            .for_each(|line| drop(serde_json::from_str::<Value>(line).unwrap()));
+    }
+    let shown: Value =
+        serde_json::from_str(&evening.sh(0, &format!("relaybus --json {show}"))).unwrap();
+    assert_eq!(shown["event"]["id"], HOSTILE);
+    assert!(evening.sh(0, "relaybus dead").contains("[hidden] is wrong"));
+    assert!(
+        evening
+            .sh(0, &format!("relaybus find {SECRET}"))
+            .starts_with("Nothing was found")
+    );
+    assert!(
+        evening
+            .sh(0, "relaybus dead save billing.invoice --unhidden")
+            .contains(SECRET)
+    );
+}
+
+#[test]
+fn the_command_of_an_action_is_that_action_behind_a_shell() {
+    let evening = Evening::on_sqlite();
+    let handler = HandlerId::new("it's odd").unwrap();
+    let delivery = || DeliveryId::new(handler.clone(), EventId::new(HOSTILE).unwrap());
+    let target = PauseTarget {
+        handler: handler.clone(),
+        key: OrderingKey::new(HOSTILE).ok(),
+    };
+    let until = "2020-01-01T00:00:00.000001Z".parse().unwrap();
+    let mut selection = DeadLetters::of(handler.clone())
+        .error("f000000a".parse().unwrap())
+        .until(until);
+    (selection.key, selection.since) = (target.key.clone(), Some(until));
+    let span = std::time::Duration::from_secs(90);
+    for action in [
+        Action::requeue(selection).first(3).spread(span),
+        Action::Discard {
+            selection: DeadLetters::one(&delivery()).until(until),
+        },
+        Action::RunNow {
+            delivery: delivery(),
+        },
+        Action::GiveUp {
+            delivery: delivery(),
+        },
+        Action::Deliver {
+            delivery: delivery(),
+        },
+        Action::Pause(target.clone()),
+        Action::Resume(target),
+        Action::HandOver {
+            from: handler.clone(),
+            to: HandlerId::from_static("a*"),
+        },
+        Action::EndSession {
+            session: "a b".into(),
+        },
+        Action::Purge {
+            completed: Some(span * 960),
+            dead: Some(span / 100),
+        },
+    ] {
+        let printed = evening.sh(0, &format!("{} --dry-run --json; true", action.command()));
+        assert_eq!(
+            serde_json::from_str::<Plan>(&printed)
+                .expect(&printed)
+                .action,
+            action
+        );
+    }
+    assert!(!evening.folder.path().join("pwned").exists());
+    assert_eq!(evening.sh(0, "relaybus actions --json"), "[]\n");
+}
+
+#[test]
+fn no_password_is_printed() {
+    let evening = Evening::on_sqlite();
+    let addresses = [
+        "postgres://u:@S@h:port/d",
+        "postgres:/u:@S@h/d",
+        "mysql://u:@S@h",
+        "mongodb://u:@S@h:port",
+        "host=h password=@S",
+    ];
+    for address in addresses.map(|address| address.replace("@S", SECRET)) {
+        let printed = evening.sh(
+            2,
+            &format!("export RELAYBUS_STORE='{address}'; relaybus status --help; relaybus status"),
+        );
+        assert!(
+            printed.contains("error: ") && !printed.contains(SECRET),
+            "{printed}"
+        );
+    }
+}

@@ -1,0 +1,269 @@
+//! The evening of `docs/on-call.md`: a service has failed, a version has renamed a handler, and a key is stuck.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use relaybus::admin::NeedKind;
+use relaybus::retry::{Attempts, RetryOverrides};
+use relaybus::store::EventStore;
+use relaybus::{BoxError, DispatcherOptions, Envelope, Event, EventBatch, Handler, RelayBus};
+use relaybus_servers::{Folder, programs, tools};
+use relaybus_stores::SqliteStore;
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Runtime;
+
+pub(crate) const HOSTILE: &str =
+    "--x'\"\\ $(touch pwned)`id` <img src=x onerror=alert(1)>\u{1b}[2J\u{9b}\r\n\u{202e}שלום&#";
+pub(crate) const SECRET: &str = "correcthorse";
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("order.placed.v1")]
+struct Placed {
+    note: String,
+    password: String,
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("product.changed.v1")]
+struct Changed {}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("customer.updated.v1", key = customer)]
+struct Updated {
+    customer: String,
+    revision: usize,
+    email: String,
+}
+
+/// The services that handlers call.
+#[derive(Default)]
+struct World {
+    is_back: AtomicBool,
+    calls: Mutex<Vec<String>>,
+}
+
+impl World {
+    fn call(
+        &self,
+        what: String,
+        error: Option<String>,
+    ) -> std::future::Ready<Result<(), BoxError>> {
+        if let Some(error) = error.filter(|_| !self.is_back.load(Ordering::SeqCst)) {
+            return std::future::ready(Err(error.into()));
+        }
+        self.calls.lock().unwrap().push(what);
+        std::future::ready(Ok(()))
+    }
+}
+
+pub(crate) struct Evening {
+    pub(crate) bus: RelayBus,
+    pub(crate) runtime: Runtime,
+    world: Arc<World>,
+    variables: Vec<(&'static str, String)>,
+    pub(crate) folder: Folder,
+}
+
+impl Evening {
+    pub(crate) fn on_sqlite() -> Self {
+        let variables = vec![("RELAYBUS_STORE", "orders.db".to_owned())];
+        Self::on(variables, async |folder| {
+            SqliteStore::open(folder.join("orders.db")).await.unwrap()
+        })
+    }
+
+    pub(crate) fn on<S: EventStore + Clone>(
+        variables: Vec<(&'static str, String)>,
+        open: impl AsyncFnOnce(&Path) -> S,
+    ) -> Self {
+        let (folder, runtime, world) = (
+            Folder::new("evening").unwrap(),
+            Runtime::new().unwrap(),
+            Arc::default(),
+        );
+        let bus = runtime.block_on(async {
+            let store = open(folder.path()).await;
+            let (old, new) = (
+                service(store.clone(), &world, "search.reindex"),
+                service(store, &world, "search.index"),
+            );
+            new.start().await.unwrap();
+            old.publish_all_detached((0..120).map(|_| placed("")).collect::<EventBatch>())
+                .await
+                .unwrap();
+            old.publish_all_detached((0..18).map(|_| Changed {}).collect::<EventBatch>())
+                .await
+                .unwrap();
+            for revision in 1..=8 {
+                let id = format!("0193d2b{revision}-1c40-7c3a-9f55-2a41c0e7d8b1");
+                old.publish_detached(updated("customer-8841", revision))
+                    .id(id)
+                    .await
+                    .unwrap();
+            }
+            new
+        });
+        let evening = Self {
+            bus,
+            runtime,
+            world,
+            variables,
+            folder,
+        };
+        evening.until_stuck(120, 1);
+        evening
+    }
+
+    /// One more dead letter and one more held key, with the worst in their ids, keys, payloads and errors.
+    pub(crate) fn turn_hostile(&self) {
+        self.runtime.block_on(async {
+            let dead = self
+                .bus
+                .publish_detached(placed(HOSTILE))
+                .id(HOSTILE)
+                .key(HOSTILE);
+            dead.header("authorization", SECRET).await.unwrap();
+            for revision in 1..=20 {
+                self.bus
+                    .publish_detached(updated(HOSTILE, revision))
+                    .id(format!("{HOSTILE}{revision}"))
+                    .await
+                    .unwrap();
+            }
+        });
+        self.until_stuck(121, 2);
+    }
+
+    fn until_stuck(&self, dead: u64, keys: usize) {
+        until(|| {
+            let all = self.runtime.block_on(self.bus.admin().overview()).unwrap();
+            let held: usize = all.handlers.iter().map(|view| view.held_keys.len()).sum();
+            let is_stuck = (all.totals.dead.number(), held, all.versions.len()) == (dead, keys, 1);
+            (is_stuck && all.needs.iter().any(|need| need.kind == NeedKind::NoWorker))
+                .then_some(())
+                .ok_or(format!("{:?}", all.needs))
+        });
+    }
+
+    pub(crate) fn services_are_back(&self) {
+        self.world.is_back.store(true, Ordering::SeqCst);
+    }
+
+    /// Everything was handled once, and the key in its order.
+    pub(crate) fn until_mended(&self) {
+        until(|| {
+            let left = self.runtime.block_on(self.bus.statistics()).unwrap();
+            (left.pending + left.processing + left.dead == 0)
+                .then_some(())
+                .ok_or(format!("{left:?}"))
+        });
+        let calls = self.world.calls.lock().unwrap();
+        let revisions: Vec<usize> = calls.iter().flat_map(|call| call.parse()).collect();
+        assert_eq!((calls.len(), revisions), (120 + 18 + 8, (1..=8).collect()));
+    }
+
+    /// A program that finds `relaybus` and its store.
+    pub(crate) fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
+        let ours = Path::new(env!("CARGO_BIN_EXE_relaybus"))
+            .parent()
+            .unwrap()
+            .display();
+        let mut command = Command::new(program);
+        command
+            .current_dir(self.folder.path())
+            .envs(self.variables.clone())
+            .env("RELAYBUS_ACTOR", "maria");
+        command
+            .env("PATH", format!("{ours}:{}", std::env::var("PATH").unwrap()))
+            .env_remove("BASH_ENV");
+        command
+    }
+
+    /// What a line of a shell prints, which must end with this code.
+    #[track_caller]
+    pub(crate) fn sh(&self, code: i32, line: &str) -> String {
+        let output = self.command("bash").args(["-c", line]).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{line}\n{text}");
+        text
+    }
+}
+
+fn placed(note: &str) -> Placed {
+    Placed {
+        note: note.to_owned(),
+        password: SECRET.to_owned(),
+    }
+}
+
+fn updated(customer: &str, revision: usize) -> Updated {
+    Updated {
+        customer: customer.to_owned(),
+        revision,
+        email: "ada@example.org".to_owned(),
+    }
+}
+
+fn service(store: impl EventStore, world: &Arc<World>, search: &str) -> RelayBus {
+    let [tax, index, crm] = [(); 3].map(|()| world.clone());
+    let invoice = Handler::new("billing.invoice", move |event: Envelope<Placed>, _| {
+        let error = match event.payload.note.as_str() {
+            "" => "tax service answered 503 Service Unavailable".to_owned(),
+            note => format!(
+                "{} is wrong {note}{}",
+                event.payload.password,
+                "x".repeat(1 << 20)
+            ),
+        };
+        tax.call("invoice".into(), Some(error))
+    });
+    let sync = Handler::new("crm.sync", move |event: Envelope<Updated>, _| {
+        let error = "CRM answered 409: contact is locked by import 5512";
+        crm.call(
+            event.payload.revision.to_string(),
+            (event.payload.revision == 1).then(|| error.into()),
+        )
+    });
+    // A wait is any part of this, and must outlast the test.
+    let long = Some(Duration::from_secs(3_000 * 86_400));
+    let bus = RelayBus::builder(store)
+        .source("orders")
+        .version("2.14.0")
+        .dispatcher(DispatcherOptions::default().poll_interval("200ms"))
+        .handler(invoice.retry(RetryOverrides {
+            attempts: Some(Attempts::Limited(1)),
+            ..RetryOverrides::NONE
+        }))
+        .handler(sync.retry(RetryOverrides {
+            initial_delay: long,
+            max_delay: long,
+            ..RetryOverrides::NONE
+        }))
+        .handler(Handler::new(search, move |_: Envelope<Changed>, _| {
+            index.call("index".into(), None)
+        }));
+    bus.build().unwrap().any()
+}
+
+#[track_caller]
+pub(crate) fn until<T>(mut look: impl FnMut() -> Result<T, String>) -> T {
+    let began = Instant::now();
+    loop {
+        match look() {
+            Ok(found) => return found,
+            Err(seen) => assert!(began.elapsed() < Duration::from_secs(60), "{seen}"),
+        }
+        // sleep: other processes work in real time.
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+pub(crate) fn installed(package: &str, name: &str) -> std::path::PathBuf {
+    programs::ensure(package, "leave out the test `operate`", || {
+        tools::on_path(name)
+    })
+    .unwrap()
+}

@@ -1,0 +1,13 @@
+//! The real program on real stores with real workers: in a shell, on a terminal, and through a browser.
+#![cfg(unix)]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "tests of real processes, in real time"
+)]
+
+mod browser;
+mod commands;
+mod evening;
+mod terminal;

@@ -1,0 +1,124 @@
+//! Questions and the live view on a real terminal of 60 columns: keys in, screen out.
+
+use crate::evening::{Evening, installed, until};
+
+struct Terminal<'a>(&'a Evening);
+
+impl<'a> Terminal<'a> {
+    fn run(evening: &'a Evening, line: &str) -> Self {
+        let terminal = Self(evening);
+        let line = format!("{line}; echo ended with $?; read");
+        terminal.tmux(&[
+            "new-session",
+            "-d",
+            "-x",
+            "60",
+            "-y",
+            "30",
+            "bash",
+            "-c",
+            &line,
+        ]);
+        terminal
+    }
+
+    fn tmux(&self, arguments: &[&str]) -> String {
+        let mut command = self.0.command(installed("tmux", "tmux"));
+        let output = command
+            .args(["-u", "-f", "/dev/null", "-S", "tmux"])
+            .args(arguments)
+            .output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    }
+
+    /// Presses keys, and returns the screen once it has this text.
+    #[track_caller]
+    fn press(&self, keys: &[&str], wanted: &str) -> String {
+        keys.iter()
+            .for_each(|key| drop(self.tmux(&["send-keys", key])));
+        until(|| {
+            let screen = self.tmux(&["capture-pane", "-p"]);
+            if screen.contains(wanted) {
+                Ok(screen)
+            } else {
+                Err(format!("no `{wanted}` in\n{screen}"))
+            }
+        })
+    }
+}
+
+impl Drop for Terminal<'_> {
+    fn drop(&mut self) {
+        self.tmux(&["kill-server"]);
+    }
+}
+
+#[test]
+fn an_action_asks_and_a_large_discard_wants_its_number() {
+    let (evening, discard) = (
+        Evening::on_sqlite(),
+        "relaybus dead discard billing.invoice",
+    );
+    let terminal = Terminal::run(
+        &evening,
+        &format!("relaybus pause crm.sync; {discard}; {discard}"),
+    );
+    terminal.press(&[], "Pause? [y/N]");
+    terminal.press(&["y", "Enter"], "Type 120");
+    terminal.press(&["y", "Enter"], "not confirmed");
+    terminal.press(&["120", "Enter"], "120 discarded (action 2)");
+}
+
+#[test]
+fn the_evening_is_mended_in_the_live_view() {
+    let evening = Evening::on_sqlite();
+    evening.services_are_back();
+    let terminal = Terminal::run(&evening, "relaybus top");
+    println!("{}", terminal.press(&[], "NEEDS YOU  3"));
+    assert!(
+        terminal
+            .tmux(&["capture-pane", "-pe"])
+            .contains("\x1b[38;5;")
+    );
+    terminal.press(&["R"], "Requeue? [y/N]");
+    terminal.press(&["n"], "NEEDS YOU  3");
+    for (key, outcome, left) in [
+        ("R", "120 requeued", "H hand over"),
+        ("H", "18 handed over", "N run now"),
+        ("N", "due now (", "Nothing needs you"),
+    ] {
+        terminal.press(&[key], "[y/N]");
+        terminal.press(&["y", "it is back", "Enter"], outcome);
+        terminal.press(&["Enter"], left);
+    }
+    terminal.press(&["q"], "ended with 0");
+    evening.until_mended();
+    assert_eq!(
+        evening
+            .sh(0, "relaybus actions")
+            .matches("it is back")
+            .count(),
+        3
+    );
+}
+
+#[test]
+fn the_live_view_shows_everything_without_colour_and_without_acting() {
+    let evening = Evening::on_sqlite();
+    evening.turn_hostile();
+    let terminal = Terminal::run(&evening, "NO_COLOR=1 relaybus top --read-only");
+    assert!(!terminal.press(&[], "NEEDS YOU").contains("R requeue"));
+    assert!(
+        !terminal
+            .tmux(&["capture-pane", "-pe"])
+            .contains("\x1b[38;5;")
+    );
+    terminal.press(&["R", "y", "2"], "DELIVERY");
+    terminal.press(&["3"], "tax service");
+    terminal.press(&["5"], "alive");
+    terminal.press(&["4"], "BEHIND");
+    terminal.press(&["w"], r"\u{202e}");
+    terminal.press(&["/", "0193d2b5", "Enter"], "relaybus show");
+    terminal.press(&["?"], "Capital letters");
+    terminal.press(&["C-c"], "ended with 0");
+}
