@@ -1,0 +1,324 @@
+//! The dashboard by its requests: who gets in, what they see and may do, and a store that is away.
+//! `relaybus-cli` has the tests with a browser.
+#![allow(clippy::unwrap_used, reason = "helpers of tests")]
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::ConnectInfo;
+use axum::http::{HeaderMap, Request};
+use axum::{Extension, Router};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use relaybus::admin::{Actor, Admin, Level};
+use relaybus::clock::Timestamp;
+use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
+use relaybus::store::{EventStore, forward_store};
+use relaybus::{Envelope, Error, Event, Handler, MemoryStore, RelayBus};
+use relaybus_web::{Access, Dashboard};
+use tower::ServiceExt;
+
+const TOKEN: &str = "authorization: Bearer act";
+const LOOK: &str = "authorization: Bearer look";
+const MARIA: &str = "authorization: Basic bWFyaWE6b3Blbg==";
+const JSON: &str = "content-type: application/json";
+const FORM: &str = "content-type: application/x-www-form-urlencoded";
+const PAUSE: &str = r#"{"do":"pause","handler":"mail"}"#;
+/// The first is the overview, whose path is empty.
+const READABLE: &str = " /handlers /handlers?id=mail&span=90d /figures /deliveries?status=dead /delivery?id=mail%23e-1 \
+    /dead /dead?handler=mail /keys /workers /find?q=e-1 /actions /save /api/v1/overview /api/v1/figures /api/v1/keys \
+    /api/v1/deliveries?status=dead /api/v1/delivery?id=mail%23e-1 /api/v1/errors /api/v1/actions /api/v1/find?q=e-1";
+
+#[derive(Event, serde::Serialize, serde::Deserialize)]
+#[event("user.joined.v1")]
+struct Joined {
+    about: Box<serde_json::value::RawValue>,
+}
+
+/// With one dead letter, whose error quotes its payload.
+async fn bus() -> RelayBus<MemoryStore> {
+    let refuses = |_: Envelope<Joined>, _| async {
+        Err::<(), _>(Error::non_retryable("nightingale of 'Leipzig' is unknown"))
+    };
+    let bus = RelayBus::builder(MemoryStore::new())
+        .handler(Handler::new("mail", refuses))
+        .build()
+        .unwrap();
+    let about = r#"[{"city":"Leipzig","limit":12500.00,"nickName":{"is":"nightingale"}}]"#;
+    let about = serde_json::from_str(about).unwrap();
+    bus.publish_detached(Joined { about })
+        .id("e-1")
+        .await
+        .unwrap();
+    bus.drain().await.unwrap();
+    bus
+}
+
+fn dashboard(admin: Admin) -> Dashboard<Access> {
+    let access = Access::bearer("act")
+        .or(Access::bearer("read").at_most(Level::Read))
+        .or(Access::bearer("look").at_most(Level::Look))
+        .or(Access::bearer(""))
+        .or(Access::basic("maria", "open"))
+        .or(Access::header("x-user").only_from([10, 0, 0, 1].into()))
+        .or(Access::from_extension::<Actor>());
+    Dashboard::new(admin)
+        .access(access)
+        .hosts(["orders.example"])
+        .hide(["nickname"])
+}
+
+/// Nested under `/ops`. With a body it is a `POST`.
+async fn ask(
+    router: &Router,
+    path: &str,
+    headers: &[&str],
+    body: &str,
+) -> (u16, String, HeaderMap) {
+    let method = if body.is_empty() { "GET" } else { "POST" };
+    let mut request = Request::builder()
+        .method(method)
+        .uri(format!("http://orders.example/ops{path}"));
+    for (name, value) in headers.iter().filter_map(|line| line.split_once(": ")) {
+        request = request.header(name, value);
+    }
+    let request = request.body(Body::from(body.to_owned())).unwrap();
+    let nested = Router::new().nest("/ops", router.clone());
+    let (head, body) = nested.oneshot(request).await.unwrap().into_parts();
+    let body = String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().into()).unwrap();
+    (head.status.as_u16(), body, head.headers)
+}
+
+async fn page(router: &Router, path: &str) -> String {
+    ask(router, path, &[TOKEN], "").await.1
+}
+
+#[tokio::test]
+async fn only_who_is_named_gets_in() {
+    let router = &dashboard(bus().await.admin()).router();
+    for path in READABLE.split(' ').chain(["/plan", "/payload?id=e-1"]) {
+        for wrong in [
+            "",
+            "authorization: Bearer ",
+            "authorization: Bearer ac",
+            "authorization: Basic act",
+            "x-user: maria",
+        ] {
+            assert_eq!(ask(router, path, &[wrong], "").await.0, 401, "{path}");
+        }
+        assert_eq!(ask(router, path, &[TOKEN, "host: a.test"], "").await.0, 421);
+    }
+    let from = |peer: &str| {
+        router
+            .clone()
+            .layer(Extension(ConnectInfo(peer.parse::<SocketAddr>().unwrap())))
+    };
+    for (router, headers, status) in [
+        (router.clone(), &[MARIA, "host: [::1]:80"][..], 200),
+        (
+            router.clone().layer(Extension(Actor::new("maria"))),
+            &[],
+            200,
+        ),
+        (from("10.0.0.1:1"), &["x-user: maria"], 200),
+        (from("10.0.0.1:1"), &["x-user: root", "x-user: maria"], 401),
+        (from("10.0.0.2:1"), &["x-user: maria"], 401),
+    ] {
+        let (answer, page, _) = ask(&router, "", headers, "").await;
+        assert_eq!(
+            (answer, page.contains("<b>maria</b> may act")),
+            (status, status == 200),
+            "{headers:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn neither_a_reader_nor_a_foreign_site_acts_and_a_plan_is_done_once() {
+    let admin = bus().await.admin();
+    let router = &dashboard(admin.clone()).router();
+    let read_only = &dashboard(admin.clone()).read_only().router();
+    let plan = ask(router, "/api/v1/plan", &[TOKEN, JSON], PAUSE).await.1;
+    let json = format!(r#"{{"plan":{plan}}}"#);
+    let form = format!("plan={}", BASE64_URL_SAFE_NO_PAD.encode(&plan));
+    for (router, who, from) in [
+        (router, "authorization: Bearer read", ""),
+        (read_only, TOKEN, ""),
+        (router, MARIA, ""),
+        (router, MARIA, "sec-fetch-site: same-site"),
+        (router, MARIA, "origin: null"),
+        (router, TOKEN, "origin: http://orders.example:81"),
+    ] {
+        for (path, media, body) in [
+            ("/api/v1/plan", JSON, PAUSE),
+            ("/api/v1/act", JSON, &json),
+            ("/act", FORM, &form),
+            ("/act", FORM, "continued=1"),
+        ] {
+            assert_eq!(
+                ask(router, path, &[who, from, media], body).await.0,
+                403,
+                "{path} {who} {from}"
+            );
+        }
+    }
+    assert_eq!(admin.actions(None, 9).await.unwrap(), []);
+    assert!(!page(read_only, "/dead").await.contains("/plan"));
+    for _ in 0..2 {
+        let own = [MARIA, "origin: https://orders.example", FORM];
+        let done = ask(router, "/act", &own, &form).await;
+        assert_eq!(done.2["location"], "/ops/actions?done=1");
+    }
+    assert!(page(router, "").await.contains("is paused"));
+}
+
+#[tokio::test]
+async fn a_hidden_field_is_in_no_answer_and_no_log_and_who_looks_reads_no_payload() {
+    let router = &dashboard(bus().await.admin()).router();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    // For all threads: the others would switch the line off for this one too.
+    tracing_subscriber::fmt()
+        .with_max_level(tracing::Level::TRACE)
+        .with_writer(file.reopen().unwrap())
+        .init();
+    for path in READABLE.split(' ') {
+        for (who, never) in [(TOKEN, "nightingale"), (LOOK, "Leipzig")] {
+            let (status, body, headers) = ask(router, path, &[who], "").await;
+            assert!(status == 200 && !body.contains(never), "{path}: {body}");
+            assert!(
+                headers["content-security-policy"]
+                    .as_bytes()
+                    .starts_with(b"default-src 'none'")
+            );
+            assert_eq!(headers["cache-control"], "no-store");
+        }
+    }
+    for path in [
+        "/delivery?id=mail%23e-1",
+        "/payload?id=e-1",
+        "/save",
+        "/api/v1/find?q=Leipzig",
+    ] {
+        let body = page(router, path).await;
+        assert!(
+            body.contains("12500.00") && !body.contains("nightingale"),
+            "{path}: {body}"
+        );
+        assert!(!ask(router, path, &[LOOK], "").await.1.contains("12500.00"));
+    }
+    assert!(
+        page(router, "/find?q=nightingale")
+            .await
+            .contains("None was found")
+    );
+    let lines = std::fs::read_to_string(&file).unwrap();
+    let ours: String = lines
+        .lines()
+        .filter(|line| line.contains("relaybus_web"))
+        .collect();
+    assert!(ours.contains("/find") && !ours.contains("nightingale") && !ours.contains("e-1"));
+}
+
+#[tokio::test]
+async fn no_parameter_breaks_a_page() {
+    let router = &dashboard(bus().await.admin()).router();
+    for path in READABLE.replace("/save", "/plan").split(' ') {
+        for value in [
+            "%00%ff%3Ci%3E",
+            "0s",
+            "18446744073709551615",
+            "mail%23%C3%A9",
+        ] {
+            for name in "id after span since error handler q action event dead before".split(' ') {
+                let path = format!("{}?{name}={value}", path.split('?').next().unwrap());
+                let (status, body, _) = ask(router, &path, &[TOKEN], "").await;
+                assert!(matches!(status, 200 | 400), "{path}: {status}");
+                assert!(path.contains("api") || !body.contains("<i>"), "{path}");
+            }
+        }
+    }
+    let back = ask(router, "/theme?back=//elsewhere.example", &[TOKEN], "x").await;
+    assert_eq!(back.2["location"], "/ops");
+}
+
+/// Each reading begins by asking for the time. It counts that, and hangs when told to.
+#[derive(Clone)]
+struct Watched(MemoryStore, Arc<(AtomicUsize, AtomicBool)>);
+
+impl EventStore for Watched {
+    type Family = Memory;
+    type Transaction = MemoryTransaction;
+    type Session = MemorySession;
+
+    async fn server_time(&self) -> relaybus::Result<Option<Timestamp>> {
+        let (readings, hangs) = &*self.1;
+        readings.fetch_add(1, SeqCst);
+        if hangs.load(SeqCst) {
+            std::future::pending().await
+        } else {
+            Ok(None)
+        }
+    }
+
+    forward_store!(0, except server_time);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_reading_serves_all_and_stays_when_the_store_hangs() {
+    let store = Watched(bus().await.store().clone(), Arc::default());
+    let ((readings, hangs), router) = (&*store.1, &dashboard(Admin::over(store.clone())).router());
+    let viewers =
+        futures_util::future::join_all((0..20).map(|_| ask(router, "", &[TOKEN], ""))).await;
+    let known = format!("if-none-match: {}", viewers[0].2["etag"].to_str().unwrap());
+    assert_eq!(ask(router, "", &[TOKEN, &known], "").await.0, 304);
+    assert_eq!(readings.load(SeqCst), 1);
+    for is_away in [true, false] {
+        hangs.store(is_away, SeqCst);
+        for _ in 0..2 {
+            tokio::time::advance(Duration::from_secs(60)).await;
+            page(router, "").await;
+        }
+        let page = page(router, "").await;
+        assert!(page.contains("gave up on 1 delivery"));
+        assert_eq!(page.contains("class=\"stale\""), is_away);
+        assert_eq!(page.contains("RELAYBUS_ERROR"), is_away);
+        assert_eq!(ask(router, "/ready", &[], "").await.0 == 503, is_away);
+    }
+}
+
+#[tokio::test]
+async fn without_tables_the_page_says_how_to_make_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = relaybus_stores::SqliteStore::open(folder.path().join("new.db"))
+        .await
+        .unwrap();
+    let (status, page, _) = ask(&dashboard(Admin::over(store)).router(), "", &[TOKEN], "").await;
+    assert!(status == 503 && page.contains("relaybus setup"), "{page}");
+    assert!(!folder.path().join("new.db").exists());
+}
+
+#[tokio::test]
+async fn probes_need_no_sign_in_and_tell_strangers_nothing() {
+    let bus = bus().await;
+    let router = &dashboard(bus.admin()).probes(&bus).router();
+    assert_eq!(ask(router, "/health", &[], "").await.0, 503);
+    bus.start().await.unwrap();
+    let (status, body, _) = ask(router, "/health", &[], "").await;
+    assert_eq!((status, body.as_str()), (200, ""));
+    assert!(page(router, "/health").await.contains(r#""dead":1"#));
+}
+
+#[cfg(feature = "prometheus")]
+#[tokio::test]
+async fn a_registry_is_served() {
+    let registry = prometheus::Registry::new();
+    let gauge = prometheus::IntGauge::new("orders", "Orders").unwrap();
+    registry.register(Box::new(gauge)).unwrap();
+    assert!(
+        page(&relaybus_web::metrics(registry), "/metrics")
+            .await
+            .contains("orders 0")
+    );
+}
