@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use relaybus::Error;
+use relaybus::admin::words::json_line;
 use relaybus::admin::{Action, Admin, Deliveries, DeliveryStatus, Plan};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -101,6 +102,8 @@ pub(crate) async fn payload(visit: Visit) -> Answer {
 pub(crate) async fn save(visit: Visit) -> Answer {
     let mut query = visit.deliveries(visit.admin.now().await?)?;
     query.status = Some(DeliveryStatus::Dead);
+    // Once the answer has begun, an error can only cut it off.
+    visit.admin.deliveries(&query, 1).await?;
     let lines = futures_util::stream::try_unfold(Some(query), move |query| {
         lines(visit.admin.clone(), query)
     });
@@ -126,7 +129,7 @@ async fn lines(
         .with_events(&page.items)
         .await?
         .iter()
-        .map(|one| format!("{}\n", json!(one)))
+        .flat_map(json_line)
         .collect();
     query.after = page.next;
     Ok(Some((lines, query.after.is_some().then_some(query))))

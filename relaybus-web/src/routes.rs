@@ -102,7 +102,7 @@ async fn carry_out(visit: &Visit, form: Confirmed) -> Result<ActionRecord, Error
         .filter(|count| count.to_string() != form.typed)
     {
         return Err(Error::configuration(format!(
-            "nothing was discarded: go back and type `{count}`"
+            "nothing was deleted: go back and type `{count}`"
         )));
     }
     deeds::act(visit, Deed::Begin(plan, form.reason)).await

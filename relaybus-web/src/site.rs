@@ -1,9 +1,10 @@
 //! What all requests to one dashboard share: its settings, and its readings.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use relaybus::RelayBus;
-use relaybus::admin::{Admin, ErrorKinds, Level, Overview};
+use relaybus::admin::{Admin, ErrorKinds, HandlerId, HandlerView, Level, Overview};
 use relaybus::clock::Timestamp;
 
 use crate::access::Access;
@@ -25,8 +26,11 @@ pub(crate) struct Site {
     pub(crate) settings: Settings,
     pub(crate) access: Access,
     overview: Arc<Shared<Overview>>,
-    kinds: Arc<Shared<(Timestamp, ErrorKinds)>>,
+    kinds: Mutex<Kinds>,
 }
+
+/// Of each handler, and of all.
+type Kinds = HashMap<Option<HandlerId>, Arc<Shared<(Timestamp, ErrorKinds)>>>;
 
 impl Site {
     pub(crate) fn new(settings: Settings, access: Access) -> Self {
@@ -34,7 +38,7 @@ impl Site {
             settings,
             access,
             overview: Arc::default(),
-            kinds: Arc::default(),
+            kinds: Mutex::default(),
         }
     }
 
@@ -50,17 +54,31 @@ impl Site {
         self.overview.read(read).await
     }
 
-    /// The first page of all kinds of errors, and its time.
-    pub(crate) async fn kinds(&self) -> Reading<(Timestamp, ErrorKinds)> {
-        let admin = self.for_everybody();
-        self.kinds
-            .read(async move { Ok((admin.now().await?, admin.errors(None, 0..KINDS).await?)) })
+    /// The first page of the kinds of errors, and its time. It takes a handler that exists, so that no
+    /// visitor can fill the memory with names.
+    pub(crate) async fn kinds(&self, of: Option<&HandlerView>) -> Reading<(Timestamp, ErrorKinds)> {
+        let (admin, handler) = (
+            self.for_everybody(),
+            of.map(|view| view.queue.handler.clone()),
+        );
+        let shared = self.all_kinds().entry(handler.clone()).or_default().clone();
+        shared
+            .read(async move {
+                Ok((
+                    admin.now().await?,
+                    admin.errors(handler.as_ref(), 0..KINDS).await?,
+                ))
+            })
             .await
     }
 
     pub(crate) fn has_changed(&self) {
         self.overview.outdate();
-        self.kinds.outdate();
+        self.all_kinds().clear();
+    }
+
+    fn all_kinds(&self) -> MutexGuard<'_, Kinds> {
+        self.kinds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What is shared has nothing that the lowest level may not see.

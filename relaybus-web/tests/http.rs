@@ -46,7 +46,8 @@ async fn bus() -> RelayBus<MemoryStore> {
         .handler(Handler::new("mail", refuses))
         .build()
         .unwrap();
-    let about = r#"[{"city":"Leipzig","limit":12500.00,"nickName":{"is":"nightingale"}}]"#;
+    let about = r#"[{"city":"Leipzig","limit":12500.00,"nickName":{"is":"nightingale"}},
+        "{\"password\":\"nightingale\"}"]"#;
     let about = serde_json::from_str(about).unwrap();
     bus.publish_detached(Joined { about })
         .id("e-1")
@@ -172,6 +173,10 @@ async fn neither_a_reader_nor_a_foreign_site_acts_and_a_plan_is_done_once() {
         assert_eq!(done.2["location"], "/ops/actions?done=1");
     }
     assert!(page(router, "").await.contains("is paused"));
+    assert!(page(router, "/plan?continue=1").await.contains("by maria"));
+    let misspelt = PAUSE.replace('}', r#","Key":"k"}"#);
+    let refused = ask(router, "/api/v1/plan", &[TOKEN, JSON], &misspelt).await;
+    assert_eq!(refused.0, 422);
 }
 
 #[tokio::test]

@@ -155,14 +155,20 @@ pub(crate) use deserialize_with;
 
 /// JSON in ASCII, which a database of any encoding takes.
 pub(crate) fn ascii_json(value: &impl serde::Serialize) -> String {
-    let text = serde_json::to_string(value).unwrap_or_default();
-    if text.is_ascii() {
+    escaped(
+        serde_json::to_string(value).unwrap_or_default(),
+        |character| !character.is_ascii(),
+    )
+}
+
+/// JSON with some characters as escapes. They must be such as occur only in its strings.
+pub(crate) fn escaped(text: String, is_unwanted: fn(char) -> bool) -> String {
+    if !text.contains(is_unwanted) {
         return text;
     }
-    // In JSON everything else than ASCII is inside of a string.
     let mut escaped = String::with_capacity(text.len() * 2);
     for character in text.chars() {
-        if character.is_ascii() {
+        if !is_unwanted(character) {
             escaped.push(character);
             continue;
         }

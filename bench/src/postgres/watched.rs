@@ -19,7 +19,7 @@ pub(super) async fn cost(
     rounds: usize,
     percent: usize,
 ) -> Result<Report, BoxError> {
-    let mut report = Report::new("postgres-watched");
+    let mut report = Report::new("watched");
     let drains = [
         (
             "defaults",
@@ -73,7 +73,7 @@ pub(super) async fn pages(server: &mut Server, percent: usize) -> Result<Report,
     let store = PostgresStore::builder(server.url(DATABASE)).build()?;
     pages::fill(&store, percent < 100).await?;
     server.settle(DATABASE).await?;
-    let mut report = Report::new("postgres-pages");
+    let mut report = Report::new("pages");
     for figure in pages::measure(store).await? {
         report.figure(&figure.name, figure.value, figure.unit, Goal::AtMost(100.0));
     }

@@ -30,8 +30,8 @@ pub(crate) struct Options {
     /// The store keeps completed deliveries: `setup` and `purge` must know.
     #[arg(long, global = true)]
     pub(super) completion_history: bool,
-    /// Fields of payloads to hide, beside password, secret, token, authorization and card.
-    #[arg(long, global = true, env = "RELAYBUS_HIDE", value_delimiter = ',')]
+    /// Fields of payloads to hide, beside password, secret, token, authorization, card and `RELAYBUS_HIDE`.
+    #[arg(long, global = true, value_delimiter = ',')]
     pub(super) hide: Vec<String>,
     /// Print JSON.
     #[arg(long, global = true)]
@@ -55,9 +55,9 @@ pub(crate) enum Command {
         /// Only of this handler.
         #[arg(value_parser = handler)]
         handler: Option<HandlerId>,
-        /// Most kinds.
-        #[arg(long, default_value_t = 20)]
-        limit: usize,
+        /// Most kinds [default: 20].
+        #[arg(long)]
+        limit: Option<usize>,
     },
     #[command(flatten)]
     Action(ActionCommand),

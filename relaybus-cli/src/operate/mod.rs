@@ -28,7 +28,7 @@ pub(crate) fn run(command: Command, options: &Options) -> Result<Outcome, Failur
     let outcome = runtime.block_on(carry_out(command, options));
     // A name that is still being looked up must not keep the program.
     runtime.shutdown_background();
-    outcome.map_err(|failure| store::describe(&failure, options).into())
+    outcome.map_err(|failure| store::describe(&failure).into())
 }
 
 async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failure> {
@@ -42,7 +42,12 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
             handler,
             limit,
         } => match command {
-            None => questions::dead(&open().await?, handler.as_ref(), limit, out).await?,
+            None => {
+                questions::dead(&open().await?, handler.as_ref(), limit.unwrap_or(20), out).await?
+            }
+            Some(_) if handler.is_some() || limit.is_some() => {
+                return Err("what stands before the action would not limit it: write the selection behind it".into());
+            }
             Some(DeadCommand::Save {
                 selection,
                 unhidden,
@@ -69,9 +74,7 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
                 return actions::go_on(&open().await?, number, &consent, out).await;
             }
         },
-        Command::Top { read_only } => {
-            top::run(store::capped(open().await?, read_only), options).await?
-        }
+        Command::Top { read_only } => top::run(store::capped(open().await?, read_only)).await?,
         Command::Web(arguments) => web::serve(arguments, options, out).await?,
         Command::Setup { print: true } => out.write(&store::schema(options)?)?,
         Command::Setup { print: false } => store::set_up(options, out).await?,

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, IsTerminal, Write, stdout};
 
 use ratatui::crossterm::style::Stylize;
 use ratatui::crossterm::terminal;
-use relaybus::admin::words::is_deceptive;
+use relaybus::admin::words::json_line;
 use serde::Serialize;
 
 use super::text::{Text, Tone};
@@ -53,22 +53,8 @@ impl Output {
         self.write(&lines.collect::<String>())
     }
 
-    /// One line, which is as harmless on a terminal as the text.
     pub(super) fn json(&self, value: &impl Serialize) -> Result<(), Failure> {
-        let mut line = String::new();
-        for character in serde_json::to_string(value)?.chars() {
-            if is_deceptive(character) {
-                line.extend(
-                    character
-                        .encode_utf16(&mut [0; 2])
-                        .iter()
-                        .map(|unit| format!("\\u{unit:04x}")),
-                );
-            } else {
-                line.push(character);
-            }
-        }
-        self.write(&(line + "\n"))
+        self.write(&json_line(value)?)
     }
 
     pub(super) fn write(&self, text: &str) -> Result<(), Failure> {

@@ -241,7 +241,11 @@ pub(super) async fn dead(
         ));
     }
     if let Some(kind) = errors.kinds.first() {
-        let requeue = Action::requeue(DeadLetters::of(kind.handler.clone()).error(kind.id));
+        let requeue = Action::requeue(
+            DeadLetters::of(kind.handler.clone())
+                .error(kind.id)
+                .until(kind.last_at),
+        );
         let message = kind
             .newest
             .error
@@ -271,17 +275,11 @@ pub(super) async fn save(
             .iter()
             .try_for_each(|one| out.json(one))
     };
-    if let Some(event) = selection.event {
+    if let Some(event) = selection.event.clone() {
         let found = admin
-            .explain(&DeliveryId::new(selection.handler, event))
+            .explain(&DeliveryId::new(selection.handler.clone(), event))
             .await?;
-        return print(
-            found
-                .delivery
-                .filter(|one| one.status == DeliveryStatus::Dead)
-                .as_slice(),
-        )
-        .await;
+        return print(found.delivery.filter(|one| selection.has(one)).as_slice()).await;
     }
     let mut query = Deliveries::default();
     (query.handler, query.status) = (Some(selection.handler), Some(DeliveryStatus::Dead));

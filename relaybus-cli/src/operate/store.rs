@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use relaybus::admin::words::printable;
-use relaybus::admin::{Admin, HIDDEN, Level};
+use relaybus::admin::{Admin, Level};
 use relaybus::observe::ErrorInfo;
 use relaybus::store::{AnyStore, EventStore};
 use relaybus::{Error, Result};
@@ -31,7 +31,28 @@ pub(super) async fn admin(options: &Options) -> Result<Admin> {
 }
 
 pub(super) async fn unverified(options: &Options) -> Result<Admin> {
-    Ok(Admin::over(open(options).await?).hide(&options.hide))
+    let admin = Admin::over(open(options).await?).hide(&options.hide);
+    Ok(also_hidden()
+        .iter()
+        .fold(admin, |admin, fields| admin.hide(fields.split(','))))
+}
+
+/// With clap, an option behind the command takes the place of the same before it, and of its variable.
+/// Hiding one field must never show another.
+fn also_hidden() -> Vec<String> {
+    let words: Vec<_> = std::env::args_os()
+        .flat_map(|word| word.into_string())
+        .collect();
+    let apart = words
+        .windows(2)
+        .filter(|pair| pair[0] == "--hide")
+        .map(|pair| pair[1].as_str());
+    let joined = words.iter().filter_map(|word| word.strip_prefix("--hide="));
+    apart
+        .chain(joined)
+        .map(str::to_owned)
+        .chain(std::env::var("RELAYBUS_HIDE"))
+        .collect()
 }
 
 pub(super) fn capped(admin: Admin, read_only: bool) -> Admin {
@@ -111,11 +132,12 @@ fn place(options: &Options) -> Result<Place> {
             return Ok(Place::MongoDb(Box::new(builder), address));
         }
         _ if address.starts_with("sqlite:") => SqliteStore::from_url(&address)?,
-        None => SqliteStore::builder(address),
-        Some(scheme) => {
-            return Err(Error::configuration(format!(
-                "this program has no store for `{scheme}`: name a SQLite file, or `postgres://` or `mongodb://` in a build with that feature"
-            )));
+        // Errors quote a path, and this may be a mistyped address with a password.
+        None if !address.contains(['@', '=']) => SqliteStore::builder(address),
+        _ => {
+            return Err(Error::configuration(
+                "this program knows no such store: write `sqlite://path`, or `postgres://` or `mongodb://` in a build with that feature",
+            ));
         }
     };
     if options.schema.is_some() {
@@ -128,21 +150,11 @@ fn place(options: &Options) -> Result<Place> {
     ))
 }
 
-/// An error with its causes and its code. A mistyped address is taken for a path, which errors quote.
-pub(super) fn describe(failure: &Failure, options: &Options) -> String {
-    let mut text = match failure.downcast_ref::<Error>() {
+/// An error with its causes and its code.
+pub(super) fn describe(failure: &Failure) -> String {
+    let text = match failure.downcast_ref::<Error>() {
         Some(error) => format!("{} ({})", ErrorInfo::of(error).message, error.code()),
         None => failure.to_string(),
     };
-    let address = address(options).unwrap_or_default();
-    let in_front = address
-        .rsplit_once('@')
-        .and_then(|(front, _)| front.rsplit(':').next());
-    if let Some(password) = in_front {
-        text = text.replace(&format!(":{password}@"), &format!(":{HIDDEN}@"));
-    }
-    if let Some((_, behind)) = address.split_once("password=") {
-        text = text.replace(&format!("password={behind}"), &format!("password={HIDDEN}"));
-    }
     printable(&text)
 }

@@ -222,7 +222,7 @@ fn no_password_is_printed() {
         "postgres:/u:@S@h/d",
         "mysql://u:@S@h",
         "mongodb://u:@S@h:port",
-        "host=h password=@S",
+        "Host=h;Password=@S",
     ];
     for address in addresses.map(|address| address.replace("@S", SECRET)) {
         let printed = evening.sh(

@@ -93,9 +93,6 @@ fn after_a_bad_day() -> Meters {
 #[test]
 fn attempts_are_counted_by_how_they_end() {
     let meters = after_a_bad_day();
-    for m in names::METRICS {
-        eprintln!("{} {:#?}", m.name, meters.series(*m));
-    } // DEBUG
     let attempts = [
         "relaybus invoice.created.v1 hangs process process RELAYBUS_LEASE_LOST: 1 to 30",
         "relaybus invoice.created.v1 hangs process process: 1 to 0.001",

@@ -44,6 +44,9 @@ fn each_alert_of_the_page_fires_and_stays_quiet() {
         ["check", "rules", "relaybus.rules.yml"],
         ["test", "rules", "relaybus.rules.test.yml"],
     ] {
-        run(promtool().unwrap().args([verb, noun, &format!("{folder}/{file}")])).unwrap();
+        run(promtool()
+            .unwrap()
+            .args([verb, noun, &format!("{folder}/{file}")]))
+        .unwrap();
     }
 }

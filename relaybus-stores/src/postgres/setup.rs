@@ -76,13 +76,14 @@ impl Inner {
                 "the tables of the store are upgraded"
             );
         }
-        let whole = schema_sql(&self.names, self.builder.history, &[]);
-        let steps = if found.is_none() {
-            upgrade_sql(&self.names, &self.builder.steps, FIRST_VERSION)
-        } else {
-            String::new()
+        // What is there is not created again: `IF NOT EXISTS` would lock the events behind the
+        // deliveries, and publishers lock them the other way round.
+        let missing = match found {
+            None => schema_sql(&self.names, self.builder.history, &self.builder.steps),
+            Some(_) if self.builder.history => self.names.fill(include_str!("sql/history.sql")),
+            Some(_) => String::new(),
         };
-        sqlx::raw_sql(AssertSqlSafe(whole + &steps))
+        sqlx::raw_sql(AssertSqlSafe(missing))
             .execute(&mut *tx)
             .await
             .map_err(failed)?;

@@ -14,6 +14,9 @@ use crate::view::tables::table;
 use crate::visit::{ROWS, Visit, packed, unpacked};
 
 pub(super) async fn plan(visit: &Visit) -> Result<Page> {
+    if let Some(number) = visit.value("continue")? {
+        return go_on(visit, number).await;
+    }
     let plan = deeds::plan(visit, asked_for(visit)?).await?;
     let verb = plan.action.verb();
     let form = html! {
@@ -38,12 +41,32 @@ pub(super) async fn plan(visit: &Visit) -> Result<Page> {
         .still())
 }
 
+async fn go_on(visit: &Visit, number: u64) -> Result<Page> {
+    let begun = visit.admin.actions(number.checked_add(1), 1).await?;
+    let body = html! {
+        @for record in begun.iter().filter(|record| record.number == number) {
+            form.card.body.confirm method="post" action=(visit.to("/act")) {
+                p.quote { (record.action.command()) }
+                p { "Begun by " (record.actor) ". " (record.outcome) "." }
+                div.row { button.btn.main name="continued" value=(number) { "Continue" } }
+            }
+        }
+    };
+    Ok(Page::new(
+        "Continue?",
+        format!("relaybus actions continue {number}"),
+        body,
+    )
+    .still())
+}
+
 /// A whole action from a link, or one that the fields of a form make.
 fn asked_for(visit: &Visit) -> Result<Action> {
     if let Some(action) = visit.text("action") {
         let mut action = unpacked("action", action)?;
         if let Action::Requeue { first, spread, .. } = &mut action {
-            (*first, *spread) = (visit.value("first")?, visit.duration("spread")?);
+            *first = visit.value("first")?.or(*first);
+            *spread = visit.duration("spread")?.or(*spread);
         }
         Ok(action)
     } else if let Some(event) = visit.text("event") {
@@ -79,9 +102,7 @@ pub(super) async fn record(visit: &Visit, overview: &Overview) -> Result<Page> {
                 (record.outcome)
                 @if let Some(name) = &record.continued_by { div.muted { "continued by " (name) } }
                 @if !record.is_finished && visit.may_act() {
-                    form method="post" action=(visit.to("/act")) {
-                        button.btn.small name="continued" value=(record.number) { "Continue" }
-                    }
+                    " " a.btn.small href=(visit.to("/plan").with("continue", record.number)) { "Continue…" }
                 }
             },
         ]
@@ -122,7 +143,7 @@ pub(super) async fn trial(
         return Ok(html! {});
     };
     let trial = visit.admin.trial(record).await?;
-    let class = if trial.failing + trial.dead == 0 {
+    let class = if trial.failing + trial.dead + trial.gone == 0 {
         "tried"
     } else {
         "warning"

@@ -25,8 +25,12 @@ const ACTIONS: usize = 10;
 pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page, Arc<Error>> {
     let handler: Option<HandlerId> = visit.value("handler")?;
     let first = usize::from(visit.value::<u16>("after")?.unwrap_or(0));
-    let read = if handler.is_none() && first == 0 {
-        visit.site.kinds().await.current()?
+    let view = overview
+        .handlers
+        .iter()
+        .find(|view| Some(&view.queue.handler) == handler.as_ref());
+    let read = if first == 0 && view.is_some() == handler.is_some() {
+        visit.site.kinds(view).await.current()?
     } else {
         Arc::new((
             visit.admin.now().await?,

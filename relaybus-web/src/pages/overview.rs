@@ -1,13 +1,14 @@
 //! The overview, of all handlers and of one, and their charts as a table.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use maud::{Markup, html};
-use relaybus::Result;
 use relaybus::admin::words::{counted, number, rough_span, shell_word, span, time};
 use relaybus::admin::{
     Action, Count, Figures, HandlerId, HandlerState, HandlerView, Overview, PauseTarget,
 };
+use relaybus::{Error, Result};
 
 use super::{dead, delivery};
 use crate::view::charts::Series;
@@ -163,7 +164,7 @@ pub(super) async fn table(visit: &Visit, overview: &Overview) -> Result<Page> {
     Ok(Page::new(title, "relaybus top", body).tools(choice(visit, "span", &SPANS)))
 }
 
-pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page> {
+pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page, Arc<Error>> {
     let Some(id) = visit.value::<HandlerId>("id")? else {
         let body = html! { div.card { (tables::handlers(visit, overview, usize::MAX)) } };
         return Ok(Page::new("Handlers", "relaybus handlers", body)
@@ -182,14 +183,9 @@ pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page>
         ));
     };
     let charts = charts(visit, overview, Some(&id)).await?;
-    let now = visit.admin.now().await?;
-    let errors = dead::groups(
-        visit,
-        overview,
-        &visit.admin.errors(Some(&id), 0..3).await?.kinds,
-        now,
-    )
-    .await?;
+    let kinds = visit.site.kinds(Some(view)).await.current()?;
+    let (now, kinds) = (kinds.0, &kinds.1.kinds);
+    let errors = dead::groups(visit, overview, &kinds[..kinds.len().min(3)], now).await?;
     let target = PauseTarget {
         handler: id.clone(),
         key: None,
@@ -229,7 +225,7 @@ fn facts(visit: &Visit, overview: &Overview, view: &HandlerView) -> Markup {
                 dt { "Failing" } dd { (number(view.recent.failed + view.recent.dead)) " attempts in five minutes" }
                 dt { "Workers" } dd.mono { @if view.workers.is_empty() { "none" } (view.workers.join(", ")) }
             }
-            @if visit.may_act() && matches!(view.state, HandlerState::NoWorker | HandlerState::Paused) {
+            @if visit.may_act() && view.workers.is_empty() {
                 form.row.after action=(visit.to("/plan")) {
                     input type="hidden" name="from" value=(id);
                     label.field { "Give its deliveries to" input name="to" list="handlers" required; }

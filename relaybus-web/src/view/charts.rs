@@ -113,7 +113,7 @@ impl Series<'_> {
         ];
         let lines =
             lines.map(|(label, millis)| (label.to_owned(), y(Duration::from_millis(millis))));
-        let title = "Wait before a handler starts";
+        let title = "Wait for a handler";
         card(title, key, self.plot(title, lines, curves))
     }
 

@@ -15,6 +15,8 @@ use crate::store::{DeliveryId, DeliveryStatus};
 /// Something that an operator does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "camelCase", rename_all_fields = "camelCase")]
+// A misspelt limit must not widen an action.
+#[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub enum Action {
     /// Dead letters run again, with all their attempts; those of a key in its order.
@@ -266,7 +268,9 @@ impl DeadLetters {
         self.event.is_none() && self.event_type.is_none() && self.key.is_none()
     }
 
-    pub(super) fn has(&self, delivery: &Delivery) -> bool {
+    /// Whether this is one of them.
+    #[must_use]
+    pub fn has(&self, delivery: &Delivery) -> bool {
         delivery.status == DeliveryStatus::Dead
             && *delivery.id.handler() == self.handler
             && delivery

@@ -202,7 +202,7 @@ impl Admin {
     pub(super) async fn handlers_with_deliveries(&self) -> Result<Vec<HandlerId>> {
         let queues = self
             .store()?
-            .queues(Counting::Bounded, self.now().await?)
+            .queues(Counting::Any, self.now().await?)
             .await?;
         let mut handlers: Vec<_> = queues.into_iter().map(|queue| queue.handler).collect();
         handlers.sort();

@@ -72,7 +72,7 @@ impl Admin {
         self
     }
 
-    /// Counts queues to their end, however long that takes. Defaults to 10,000 and estimates beyond.
+    /// Counts queues to their end, however long that takes. Defaults to ending at 10,000.
     #[must_use]
     pub fn count_exactly(mut self) -> Self {
         self.counting = Counting::Exact;

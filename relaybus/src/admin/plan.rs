@@ -39,11 +39,12 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The number that a person types instead of a yes: that of more than a hundred to be discarded.
+    /// The number that a person types instead of a yes: that of over a hundred dead letters to be deleted.
     #[must_use]
     pub fn number_to_type(&self) -> Option<u64> {
         let count = self.count?.number();
-        (matches!(self.action, Action::Discard { .. }) && count > 100).then_some(count)
+        let deletes = matches!(self.action, Action::Discard { .. } | Action::Purge { .. });
+        (deletes && count > 100).then_some(count)
     }
 
     fn has_nothing_to_do(&mut self, why: impl Into<String>) {
@@ -101,7 +102,10 @@ impl Admin {
             }
             Action::HandOver { from, to } => self.plan_hand_over(&mut plan, from, to).await?,
             Action::EndSession { session } => self.plan_end(&mut plan, session).await?,
-            Action::Purge { completed, dead } => plan_purge(&mut plan, *completed, *dead),
+            Action::Purge { completed, dead } => {
+                let letters = self.count_purged(*dead, at).await?;
+                plan_purge(&mut plan, *completed, *dead, letters);
+            }
         }
         Ok(plan)
     }
@@ -295,13 +299,6 @@ impl Admin {
                 foreign.event_type
             ));
         }
-        if line
-            .iter()
-            .any(|one| one.status == DeliveryStatus::Processing)
-        {
-            plan.warnings
-                .push("A session still holds some: these and their keys stay".into());
-        }
         self.warn_of_paused_keys(plan, from, to).await?;
         self.warn_of_standstill(plan, to).await
     }
@@ -353,13 +350,19 @@ fn plan_spread(plan: &mut Plan, count: u64, spread: Duration) {
     plan.notes.push("events of one key in their order".into());
 }
 
-fn plan_purge(plan: &mut Plan, completed: Option<Duration>, dead: Option<Duration>) {
+fn plan_purge(plan: &mut Plan, completed: Option<Duration>, dead: Option<Duration>, letters: u64) {
     let before = |age| time(plan.at.before(age).max(Timestamp::EPOCH), plan.at);
     let parts = [
         completed.map(|age| format!("events that were completed before {}", before(age))),
-        dead.map(|age| format!("dead letters that died before {}", before(age))),
+        dead.map(|age| {
+            format!(
+                "dead letters that died before {} ({})",
+                before(age),
+                number(letters)
+            )
+        }),
     ];
-    plan.count = None;
+    plan.count = (letters > 0).then_some(Count::AtLeast(letters));
     plan.summary = format!(
         "All {}",
         parts

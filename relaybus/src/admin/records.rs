@@ -8,7 +8,7 @@ use super::words::{number, time};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::store::operate::Record;
-use crate::store::{DeliveryId, DeliveryStatus, MAX_PAGE};
+use crate::store::{DEFAULT_PAGE, DeliveryId, DeliveryStatus, MAX_PAGE};
 
 /// An action that was carried out, or begun.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -43,8 +43,10 @@ pub struct ActionRecord {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Trial {
-    /// Gone: handled, unless another action has taken them away.
+    /// Done.
     pub handled: u64,
+    /// Gone, where a later action may have taken them away.
+    pub gone: u64,
     /// Their first attempt has not ended.
     pub waiting: u64,
     /// Failed again, with attempts left.
@@ -56,11 +58,15 @@ pub struct Trial {
 impl std::fmt::Display for Trial {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (done, failed, waiting) = (self.handled, self.failing + self.dead, self.waiting);
-        let tried = done + failed + waiting;
+        let tried = done + failed + waiting + self.gone;
         write!(
             f,
             "Of the first {tried}: {done} done, {failed} failed again, {waiting} not ended yet"
-        )
+        )?;
+        if self.gone > 0 {
+            write!(f, ", {} done or taken away by a later action", self.gone)?;
+        }
+        Ok(())
     }
 }
 
@@ -166,8 +172,17 @@ impl Admin {
     /// Reads only.
     pub async fn trial(&self, action: &ActionRecord) -> Result<Trial> {
         let mut trial = Trial::default();
+        let mut later = self.actions(None, DEFAULT_PAGE).await?;
+        later.retain(|other| other.number > action.number && other.count > 0);
         for id in &action.tried {
+            let is_doubtful = later.iter().any(|other| match &other.action {
+                Action::Discard { selection } => selection.handler == *id.handler(),
+                Action::HandOver { from, .. } => from == id.handler(),
+                Action::Purge { dead, .. } => dead.is_some(),
+                _ => false,
+            });
             match self.located(id).await? {
+                None if is_doubtful => trial.gone += 1,
                 None => trial.handled += 1,
                 Some(delivery) if delivery.status == DeliveryStatus::Dead => trial.dead += 1,
                 Some(delivery) if delivery.attempts > 0 => trial.failing += 1,

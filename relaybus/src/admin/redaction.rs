@@ -16,6 +16,9 @@ const LONG_WORD: usize = 12;
 /// A name that is so long ends no other word by chance, as `card` does `discard`.
 const LONG_NAME: usize = 5;
 
+/// How often JSON is looked into that is a string of other JSON, as the body of a webhook often is.
+const WRAPPINGS: u8 = 3;
+
 /// The names of hidden fields, in lower case and without separators.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Redaction(Arc<[String]>);
@@ -38,14 +41,14 @@ impl Redaction {
 
     /// `json` without the hidden values.
     pub(super) fn of(&self, json: &str) -> String {
-        self.split(json, |_| {})
+        self.split(json, WRAPPINGS, &mut |_| {})
     }
 
     /// The hidden values of an event, in the spellings in which errors quote them.
     pub(super) fn secrets(&self, event: &Envelope) -> Secrets {
         let mut secrets = BTreeSet::new();
         for json in [event.payload.as_str(), event.headers.as_json()] {
-            self.split(json, |value| {
+            self.split(json, WRAPPINGS, &mut |value| {
                 let text = text_of(value);
                 secrets.insert(value.trim_matches('"').to_owned());
                 secrets.insert(format!("{text:?}").trim_matches('"').to_owned());
@@ -60,9 +63,9 @@ impl Redaction {
         Secrets(secrets)
     }
 
-    /// Returns what may be seen, and gives each string and number of the rest to `hidden`. It does not
-    /// recurse: a payload may be nested as deep as its sender likes.
-    fn split(&self, json: &str, mut hidden: impl FnMut(&str)) -> String {
+    /// Returns what may be seen, and gives each string and number of the rest to `hidden`. It recurses
+    /// only into so many `wrappings`: a payload may be nested as deep as its sender likes.
+    fn split(&self, json: &str, wrappings: u8, hidden: &mut dyn FnMut(&str)) -> String {
         let mut shown = String::with_capacity(json.len());
         // How deep inside of a hidden value this is.
         let mut depth: Option<usize> = None;
@@ -75,6 +78,14 @@ impl Redaction {
                 (None, _) if is_name && self.hides(&text_of(token)) => {
                     shown.extend([token, ":\"", HIDDEN, "\""]);
                     Some(0)
+                }
+                (None, _) if wrappings > 0 && token.contains('{') && token.contains('\\') => {
+                    let text = text_of(token);
+                    match self.split(&text, wrappings - 1, hidden) {
+                        same if same == text => shown.push_str(token),
+                        less => shown.push_str(&serde_json::Value::from(less).to_string()),
+                    }
+                    None
                 }
                 (None, _) => {
                     shown.push_str(token);

@@ -31,12 +31,17 @@ impl Admin {
             Action::HandOver { from, to } if from == to => {
                 format!("`{from}` has these deliveries already: name another handler")
             }
-            // Two handlers would work on one key at once.
-            Action::HandOver { from, .. }
-                if self.has_worker(from).await? && !self.is_paused(from).await? =>
-            {
+            // Two handlers would work on one key at once. A pause does not help: nobody knows when a
+            // worker has heard of it. And what a dead worker's session holds would stay behind.
+            Action::HandOver { from, .. } => {
+                let workers = self.workers().await?;
+                let mut sessions = workers.iter().flat_map(|worker| &worker.sessions);
+                let Some(session) = sessions.find(|one| one.handlers.contains(from)) else {
+                    return Ok(());
+                };
                 format!(
-                    "a worker still runs `{from}`: pause it or stop that worker, then hand it over"
+                    "the session `{}` still has `{from}`: stop its worker, or end it if that is gone",
+                    session.owner
                 )
             }
             _ => return Ok(()),

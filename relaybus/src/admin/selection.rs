@@ -1,7 +1,10 @@
 //! Walking through a selection of dead letters: to count it for a plan, and to change it.
 
+use std::time::Duration;
+
 use super::action::DeadLetters;
 use super::handle::Admin;
+use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::store::DeliveryId;
 use crate::store::operate::{Counting, Delivery, Listing, Page};
@@ -10,6 +13,18 @@ use crate::store::operate::{Counting, Delivery, Listing, Page};
 pub(super) const BATCH: usize = 500;
 
 impl Admin {
+    /// The dead letters of all handlers that have reached this age.
+    pub(super) async fn count_purged(&self, age: Option<Duration>, now: Timestamp) -> Result<u64> {
+        let Some(age) = age else { return Ok(0) };
+        let (until, mut count) = (now.before(age).max(Timestamp::EPOCH), 0);
+        for handler in self.handlers_with_deliveries().await? {
+            count += self
+                .count_selected(&DeadLetters::of(handler).until(until))
+                .await?;
+        }
+        Ok(count)
+    }
+
     /// The next dead letters of a selection, those of each key in its order.
     pub(super) async fn selected(
         &self,

@@ -105,3 +105,11 @@ pub fn shell_word(text: &str) -> String {
     });
     format!("$'{}'", bytes.collect::<String>())
 }
+
+/// One line of JSON that is as harmless on a terminal as [`printable`] text.
+///
+/// # Errors
+/// When the value cannot be written as JSON.
+pub fn json_line(value: &impl serde::Serialize) -> serde_json::Result<String> {
+    Ok(crate::text::escaped(serde_json::to_string(value)?, is_deceptive) + "\n")
+}

@@ -15,7 +15,6 @@ use relaybus::admin::{Admin, Level};
 use relaybus::clock::{Clock, SystemClock};
 
 use super::actions::actor;
-use super::arguments::Options;
 use super::store::describe;
 use super::tables::Tables;
 use super::text::Text;
@@ -31,20 +30,16 @@ const REST: u32 = 5;
 
 type Pending<'a> = Pin<Box<dyn Future<Output = Result<Mode>> + 'a>>;
 
-pub(super) async fn run(admin: Admin, options: &Options) -> Result<(), Failure> {
+pub(super) async fn run(admin: Admin) -> Result<(), Failure> {
     if !stdout().is_terminal() {
         return Err("`top` needs a terminal: use `relaybus status --watch 2s`".into());
     }
-    let ended = watch(&mut ratatui::try_init()?, &admin, options).await;
+    let ended = watch(&mut ratatui::try_init()?, &admin).await;
     ratatui::try_restore()?;
     ended
 }
 
-async fn watch(
-    terminal: &mut DefaultTerminal,
-    admin: &Admin,
-    options: &Options,
-) -> Result<(), Failure> {
+async fn watch(terminal: &mut DefaultTerminal, admin: &Admin) -> Result<(), Failure> {
     let mut state = State::new(admin.level() == Level::Act);
     let mut reading = Box::pin(read(admin, state.tab, Duration::ZERO));
     let mut pending: Pending<'_> = Box::pin(std::future::pending());
@@ -52,11 +47,11 @@ async fn watch(
         terminal.draw(|frame| draw::screen(frame, &state))?;
         tokio::select! {
             (answer, took) = &mut reading => {
-                state.has_read(answer.map_err(|error| describe(&error.into(), options)));
+                state.has_read(answer.map_err(|error| describe(&error.into())));
                 reading.set(read(admin, state.tab, READ_EVERY.max(took * REST)));
             }
             answer = &mut pending => {
-                state.mode = answer.unwrap_or_else(|error| Mode::reading(Text::of(describe(&error.into(), options))));
+                state.mode = answer.unwrap_or_else(|error| Mode::reading(Text::of(describe(&error.into()))));
                 pending = Box::pin(std::future::pending());
                 reading.set(read(admin, state.tab, Duration::ZERO));
             }

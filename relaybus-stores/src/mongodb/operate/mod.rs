@@ -41,9 +41,9 @@ use futures_util::FutureExt;
 use relaybus::event::EventId;
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::{
-    AdminStore, Answer, COUNTED, Chain, Count, Counting, DeadGroup, DeadRange, Delivery,
-    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
-    Session, Step, StoredEvent,
+    AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, EventSearch,
+    Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind, Session, Step,
+    StoredEvent,
 };
 use relaybus::{Result, clock::Timestamp};
 
@@ -157,7 +157,7 @@ impl Inner {
     /// Commands that count, and how far they do.
     fn counting(&self, counting: Counting) -> (Commands<'_>, u64) {
         match counting {
-            Counting::Bounded => (self.looking(), COUNTED),
+            Counting::Bounded | Counting::Any => (self.looking(), counting.limit()),
             Counting::Exact => (self.looking().within(EXACT_LIMIT), u64::MAX),
         }
     }

@@ -37,7 +37,7 @@ pub(super) async fn groups(
 }
 
 pub(super) async fn count(store: &Inner, range: &DeadRange, counting: Counting) -> Result<Count> {
-    let counted = rows::counted(counting);
+    let counted = counting.limit();
     let binds = range_binds(range, i32::MIN).bind("counted", rows::bigint(counted));
     let question = Question::new(COUNTING, &store.sql.count_dead, binds).reading(counting);
     let counts = question.ask(store, |row| rows::count(row, "letters", counted));

@@ -53,7 +53,7 @@ impl<'a> Question<'a> {
     /// Gives it the time to read that far.
     pub(super) fn reading(self, counting: Counting) -> Self {
         let limit = match counting {
-            Counting::Bounded => SHORT,
+            Counting::Bounded | Counting::Any => SHORT,
             Counting::Exact => LONG,
         };
         Self { limit, ..self }

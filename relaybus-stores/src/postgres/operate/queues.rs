@@ -10,7 +10,7 @@ use crate::postgres::args::{Binds, Time};
 use crate::postgres::inner::Inner;
 
 pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> Result<Vec<Queue>> {
-    let counted = rows::counted(counting);
+    let counted = counting.limit();
     let binds = Binds::default()
         .bind("now", Time::from(now))
         .bind("counted", rows::bigint(counted));

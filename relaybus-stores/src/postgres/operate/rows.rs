@@ -1,7 +1,7 @@
 //! Columns and binds that several questions and changes have.
 
 use relaybus::event::{EventId, EventType, OrderingKey};
-use relaybus::store::operate::{COUNTED, Count, Counting, Delivery, ErrorId, Failure};
+use relaybus::store::operate::{Count, Delivery, ErrorId, Failure};
 use relaybus::store::{DeliveryId, DeliveryStatus};
 use relaybus::{Error, clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
 use sqlx::Row;
@@ -66,14 +66,6 @@ pub(super) fn number(row: &PgRow, column: &str) -> sqlx::Result<u64> {
 /// A count that went no further than `counted`.
 pub(super) fn count(row: &PgRow, column: &str, counted: u64) -> sqlx::Result<Count> {
     Ok(Count::up_to(number(row, column)?, counted))
-}
-
-/// How far a count goes.
-pub(super) fn counted(counting: Counting) -> u64 {
-    match counting {
-        Counting::Bounded => COUNTED,
-        Counting::Exact => u64::MAX,
-    }
 }
 
 pub(super) fn bigint(number: impl TryInto<i64>) -> i64 {

@@ -5,7 +5,6 @@ use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
-use super::rows::most;
 use crate::sqlite::args::{Binds, integer};
 use crate::sqlite::inner::Inner;
 
@@ -39,7 +38,7 @@ pub(super) async fn groups(
 }
 
 pub(super) async fn count(store: &Inner, range: &DeadRange, counting: Counting) -> Result<Count> {
-    let most = most(counting);
+    let most = counting.limit();
     let binds = range_binds(range, i32::MIN).with("most", integer(most));
     let count = |row: &SqliteRow| {
         let (found, kinds): (u64, u64) = (row.try_get(0)?, row.try_get(1)?);

@@ -5,7 +5,6 @@ use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
-use super::rows::most;
 use crate::sqlite::args::{Binds, integer};
 use crate::sqlite::inner::Inner;
 
@@ -14,7 +13,7 @@ pub(super) async fn queues(
     counting: Counting,
     now: Timestamp,
 ) -> Result<Vec<Queue>> {
-    let most = most(counting);
+    let most = counting.limit();
     let binds = Binds::default()
         .with("now", now.as_micros())
         .with("most", integer(most));

@@ -1,7 +1,7 @@
 //! Sending an operator's question, and reading the rows that several of them share.
 
 use relaybus::event::{EventId, EventType, OrderingKey};
-use relaybus::store::operate::{COUNTED, Counting, Delivery, ErrorId, Failure, StoredEvent};
+use relaybus::store::operate::{Delivery, ErrorId, Failure, StoredEvent};
 use relaybus::store::{DeliveryId, DeliveryStatus};
 use relaybus::{Result, clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
 use sqlx::Row;
@@ -35,14 +35,6 @@ impl Inner {
         let call = Call::new(statement, binds);
         let read = async { run(&mut *self.operators.acquire().await?, call).await };
         read.await.map_err(|error| self.error("read", error))
-    }
-}
-
-/// Most entries that a count reads.
-pub(super) fn most(counting: Counting) -> u64 {
-    match counting {
-        Counting::Bounded => COUNTED,
-        Counting::Exact => u64::MAX,
     }
 }
 

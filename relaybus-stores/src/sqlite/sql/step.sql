@@ -22,9 +22,11 @@ DELETE FROM {dead} WHERE (seq, handler) IN (SELECT d.seq, d.handler FROM {>as_re
 json_each(:rows) j CROSS JOIN {dead} d ON d.seq = j.value ->> 0 AND d.handler = j.value ->> 1 AND d.claims = j.value ->> 2
 
 -- name: run_now
+-- A follower that is due within a minute may have been claimed while this step waited for the lock.
 -- binds: handler due_at seq claims key now
 UPDATE {ready} SET due_at = :now, claims = claims + 1 WHERE {>free_head} AND due_at > :now;
-UPDATE {waiting} SET due_at = :now, claims = claims + 1 WHERE {>follower} AND due_at > :now;
+UPDATE {waiting} SET due_at = :now, claims = claims + 1 WHERE {>follower} AND due_at > :now
+  AND (due_at > :now + 60000000 OR {>in_no_run});
 
 -- name: free_head
 handler = :handler AND due_at = :due_at AND seq = :seq AND claims = :claims AND session IS NULL

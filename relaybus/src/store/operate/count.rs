@@ -15,6 +15,20 @@ pub enum Counting {
     Bounded,
     /// Everything, however long that takes.
     Exact,
+    /// Only whether there is any.
+    Any,
+}
+
+impl Counting {
+    /// Entries that a store reads for one count.
+    #[must_use]
+    pub fn limit(self) -> u64 {
+        match self {
+            Self::Bounded => COUNTED,
+            Self::Exact => u64::MAX,
+            Self::Any => 1,
+        }
+    }
 }
 
 /// How many there are. It prints as `1,826`, `~2,400,000` or `10,000+`.

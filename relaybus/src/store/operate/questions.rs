@@ -120,6 +120,7 @@ pub struct Session {
 
 /// A handler, or one key of it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PauseTarget {
     /// The handler.
     pub handler: HandlerId,

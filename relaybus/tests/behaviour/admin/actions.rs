@@ -136,7 +136,7 @@ async fn what_does_harm_is_refused_when_planned_and_when_done() {
     let shop = Shop::new();
     shop.publish("h#e", "fails no").await;
     let old = shop.plan(hand_over("h", "i")).await;
-    let _worker = shop.worker("h").await;
+    let worker = shop.worker("h").await;
     let endless = Action::requeue(dead_of("h")).spread(std::time::Duration::MAX);
     for action in [
         hand_over("h", "i"),
@@ -155,6 +155,9 @@ async fn what_does_harm_is_refused_when_planned_and_when_done() {
     }
     assert_eq!(shop.admin.actions(None, 5).await.unwrap(), []);
     shop.act(Action::Pause(target("h", None))).await;
+    // A pause is not enough: the worker may not have heard of it.
+    shop.admin.act(old.clone(), &maria(), "").await.unwrap_err();
+    worker.stop().await.unwrap();
     let mut renamed = old.clone();
     renamed.id = "'".repeat(32);
     shop.admin.act(renamed, &maria(), "").await.unwrap_err();
