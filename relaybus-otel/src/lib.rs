@@ -1,7 +1,7 @@
 //! OpenTelemetry metrics and traces of relaybus.
 //!
 //! [`Telemetry`] makes the observer and the tracer of a bus; the SDK and its exporters are yours.
-//! The page [telemetry](relaybus::docs::telemetry) sets them up and lists what is recorded.
+//! The page `relaybus::docs::telemetry` sets them up and lists what is recorded.
 //!
 //! ```
 //! use relaybus::{MemoryStore, RelayBus};

@@ -72,6 +72,8 @@ impl Beside {
             .arg(target.join("debug/xtask"))
             .arg("check")
             .env("CARGO_TARGET_DIR", target.join("checks"))
+            // SQLite is compiled for them, and never run.
+            .env("CFLAGS", "-O0")
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output)

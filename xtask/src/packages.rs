@@ -91,9 +91,16 @@ fn wrong_files(files: &[String], read: impl Fn(&str) -> String) -> impl Iterator
     let missing = TEXTS.iter().filter(|text| !is_there(text));
     faults.extend(missing.map(|text| format!("`{text}` is missing")));
     for file in files {
-        let is_needed = ["src/", "docs/", "Cargo.", ".cargo_vcs_info"]
-            .iter()
-            .any(|start| file.starts_with(start));
+        let is_needed = [
+            "src/",
+            "docs/",
+            "assets/",
+            "dashboards/",
+            "Cargo.",
+            ".cargo_vcs_info",
+        ]
+        .iter()
+        .any(|start| file.starts_with(start));
         if !is_needed && !TEXTS.contains(&file.as_str()) {
             faults.push(format!("`{file}` is not needed"));
         }

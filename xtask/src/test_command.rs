@@ -6,7 +6,7 @@
 use std::fs;
 use std::process::Command;
 
-use relaybus_servers::{Running, SERVICES, postgres};
+use relaybus_servers::{Running, SERVICES, halves, postgres, variable};
 
 use crate::steps::Steps;
 use crate::tally::Tally;
@@ -149,7 +149,8 @@ fn newest_postgres_tests(tally: &mut Tally) -> Outcome {
     let mut command = of_everything("test");
     command
         .args(["--test", "postgres"])
-        .env(postgres::SERVICE.variable, server.address());
+        .env(postgres::SERVICE.variable, server.address())
+        .env(halves::SWAP, variable(halves::SWAP).map_or("1", |_| ""));
     tests(&mut command, tally).map(|note| format!("{version}: {note}"))
 }
 

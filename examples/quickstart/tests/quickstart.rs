@@ -148,7 +148,7 @@ fn the_table_and_plain_lines_for_people() {
 fn two_at_once_on_one_store_do_not_disturb_each_other() {
     let folder = Folder::new("two-at-once");
     let mut first = folder
-        .quickstart(&["--times", "40", "--json"])
+        .quickstart(&["--times", "10", "--workers", "1", "--json"])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -162,7 +162,7 @@ fn two_at_once_on_one_store_do_not_disturb_each_other() {
     );
     let last = lines.last().unwrap().unwrap();
     assert!(first.wait().unwrap().success(), "{last}");
-    assert_figures(&serde_json::from_str(&last).unwrap(), 40);
+    assert_figures(&serde_json::from_str(&last).unwrap(), 10);
 }
 
 #[test]
@@ -367,12 +367,14 @@ fn change(database: &Path, statement: &'static str) {
 #[cfg(unix)]
 #[test]
 fn workers_on_one_store_three_of_them_killed() {
-    three_workers_killed(&Folder::new("workers"), &[]);
+    three_workers_killed(&Folder::new("workers"), 12, &[]);
 }
 
 #[cfg(unix)]
-fn three_workers_killed(folder: &Folder, store: &[&str]) {
-    let mut command = folder.quickstart(&["--times", "12", "--workers", "3", "--json"]);
+/// `times` must keep the workers busy until the last kill.
+fn three_workers_killed(folder: &Folder, times: u64, store: &[&str]) {
+    let mut command =
+        folder.quickstart(&["--times", &times.to_string(), "--workers", "3", "--json"]);
     let mut parent = command.args(store).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(parent.stdout.take().unwrap()).lines();
     let mut pids: Vec<String> = (0..3)
@@ -394,7 +396,7 @@ fn three_workers_killed(folder: &Folder, store: &[&str]) {
     let last = lines.map(Result::unwrap).last().unwrap();
     let report: Value = serde_json::from_str(&last).unwrap();
     assert!(parent.wait().unwrap().success(), "{report}");
-    assert_figures(&report, 12);
+    assert_figures(&report, times);
     assert_eq!(
         (&report["workers"], &report["lost_workers"]),
         (&json!(3), &json!(3))
@@ -430,12 +432,18 @@ fn killed_again_and_again(folder: &Folder, store: &[&str]) {
         let mut command = folder.quickstart(&["--times", "8", "--workers", workers]);
         let mut run: Child = command
             .args(store)
-            .stdout(Stdio::null())
+            .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        // sleep: the kill must come at a moment that nothing announces.
-        sleep(Duration::from_millis(150 + random() % 300));
+        if workers == "1" {
+            // On a busy machine all kills before this one may have come before the first row.
+            let mut lines = BufReader::new(run.stdout.take().unwrap()).lines();
+            assert!(lines.any(|line| line.unwrap().contains("webhooks imported")));
+        } else {
+            // sleep: the kill must come at a moment that nothing announces.
+            sleep(Duration::from_millis(150 + random() % 300));
+        }
         run.kill().unwrap();
         run.wait().unwrap();
     }

@@ -18,7 +18,8 @@ const base = page.url();
 // With scripts, nothing is clicked: the tab key must lead there.
 async function reach(target) {
   if (scripts === "off") return target.focus();
-  for (let tabs = 0; !(await target.evaluate((it) => it === document.activeElement)); tabs++) {
+  const element = await target.elementHandle();
+  for (let tabs = 0; !(await element.evaluate((it) => it === document.activeElement)); tabs++) {
     assert(tabs < 80, `no tab leads to ${target}`);
     await page.keyboard.press("Tab");
   }

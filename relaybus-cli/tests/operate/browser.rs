@@ -7,6 +7,7 @@ use relaybus_servers::{Process, run, tools};
 
 use crate::evening::{Evening, HOSTILE, SECRET, installed};
 
+const CHROMIUM: &str = "chromium-headless-shell";
 /// Neither has a dependency.
 const PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.14.1"];
 
@@ -35,7 +36,7 @@ fn browse(evening: &Evening, play: &str, scripts: &str) {
         SECRET,
     ])
     .env("NODE_PATH", packages.unwrap().join("node_modules"))
-    .env("CHROMIUM", installed("chromium", "chromium"));
+    .env("CHROMIUM", installed(CHROMIUM, CHROMIUM));
     run(&mut node).unwrap_or_else(|error| panic!("{error}"));
 }
 

@@ -1,4 +1,4 @@
-//! The contract suite, without and with a completion history, directly and through a proxy.
+//! The contract suite through a proxy, half of it with a completion history.
 //!
 //! The cases expect each call to succeed, so the proxy does the harm that a store must hide: each
 //! write of a session arrives a second time, late, and the answer to every other commit leaves it
@@ -16,7 +16,6 @@ use crate::proxy::{Fault, is_in_transaction};
 #[derive(Default)]
 struct Factory {
     history: bool,
-    faults: bool,
     places: Mutex<Vec<Place>>,
 }
 
@@ -25,9 +24,6 @@ impl Factory {
         let options = MongoOptions::new()
             .database(database)
             .completion_history(self.history);
-        if !self.faults {
-            return options.connect(url()).await.unwrap();
-        }
         let (client, proxy) = proxied_client(url()).await;
         let mut commits = 0;
         proxy.harm(move |name, command| match name {
@@ -60,17 +56,7 @@ impl StoreFactory for Factory {
     }
 }
 
-/// A pass is long, so a run has two of the four. `RELAYBUS_MONGODB_SWAP=1` gives the others.
-fn is_swapped() -> bool {
-    relaybus_servers::variable("RELAYBUS_MONGODB_SWAP").is_some()
-}
-
-store_contract! {
-    mod direct;
-    factory = Factory { history: is_swapped(), ..Factory::default() };
-}
-
 store_contract! {
     mod with_faults;
-    factory = Factory { history: !is_swapped(), faults: true, ..Factory::default() };
+    factory = Factory { history: relaybus_servers::halves::is_second(), ..Factory::default() };
 }

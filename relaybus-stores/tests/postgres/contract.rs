@@ -1,14 +1,15 @@
-//! The contract suite, without and with a completion history; its peers are stores with
-//! connections of their own.
+//! The contract suite, half of it with a completion history; its peers are stores with connections of
+//! their own. The test command swaps the halves on the newest server.
+
+use relaybus_servers::halves;
 
 use crate::kit::{SchemaFactory, builder};
 
 relaybus_testing::store_contract! {
-    mod plain;
-    factory = SchemaFactory::new(|schema| builder(schema).completion_history(false));
-}
-
-relaybus_testing::store_contract! {
-    mod with_history;
-    factory = SchemaFactory::new(|schema| builder(schema).completion_history(true));
+    mod direct;
+    factory = if halves::is_second() {
+        SchemaFactory::new(|schema| builder(schema).completion_history(true))
+    } else {
+        SchemaFactory::new(builder)
+    };
 }

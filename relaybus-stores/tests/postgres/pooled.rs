@@ -50,14 +50,14 @@ fn builder(ignoring: bool, schema: &str) -> PostgresStoreBuilder {
         .max_connections(4)
 }
 
+// Half of the stores are told of the pooler, and the others find it.
 relaybus_testing::store_contract! {
-    mod told;
-    factory = SchemaFactory::new(|schema| builder(true, schema).prepared_statements(false).wake_up(WakeUpMode::Poll));
-}
-
-relaybus_testing::store_contract! {
-    mod forgotten;
-    factory = SchemaFactory::new(|schema| builder(false, schema));
+    mod contract;
+    factory = if relaybus_servers::halves::is_second() {
+        SchemaFactory::new(|schema| builder(true, schema).prepared_statements(false).wake_up(WakeUpMode::Poll))
+    } else {
+        SchemaFactory::new(|schema| builder(false, schema))
+    };
 }
 
 async fn works(store: &PostgresStore, id: &str) {

@@ -10,6 +10,7 @@
 mod certificates;
 pub mod cluster;
 mod collector;
+pub mod halves;
 pub mod kafka;
 mod machine;
 pub mod mongodb;

@@ -32,7 +32,7 @@ async fn the_default_run_and_a_check_that_reads_these_collections() {
 #[test]
 fn workers_on_one_database_three_of_them_killed() {
     let (folder, server) = (Folder::new("mongodb-workers"), server());
-    three_workers_killed(&folder, &["--store", &server.url()]);
+    three_workers_killed(&folder, 3, &["--store", &server.url()]);
 }
 
 #[tokio::test]

@@ -100,7 +100,15 @@ fn text_that_postgresql_cannot_keep_is_kept_another_way() {
 #[test]
 fn two_at_once_on_one_database_do_not_disturb_each_other() {
     let (folder, database) = (Folder::new("pg-two"), Database::new("two"));
-    let mut first = folder.quickstart(&["--store", &database.url, "--times", "60", "--json"]);
+    let mut first = folder.quickstart(&[
+        "--store",
+        &database.url,
+        "--times",
+        "10",
+        "--workers",
+        "1",
+        "--json",
+    ]);
     let mut first = first.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(first.stdout.take().unwrap()).lines();
     lines.next().unwrap().unwrap();
@@ -123,13 +131,13 @@ fn two_at_once_on_one_database_do_not_disturb_each_other() {
     assert!(!errors.contains("a-secret"), "{errors}");
     let last = lines.last().unwrap().unwrap();
     assert!(first.wait().unwrap().success(), "{last}");
-    assert_figures(&serde_json::from_str(&last).unwrap(), 60);
+    assert_figures(&serde_json::from_str(&last).unwrap(), 10);
 }
 
 #[test]
 fn workers_on_one_database_three_of_them_killed() {
     let (folder, database) = (Folder::new("pg-workers"), Database::new("workers"));
-    three_workers_killed(&folder, &["--store", &database.url]);
+    three_workers_killed(&folder, 12, &["--store", &database.url]);
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! What is logged while a test runs, on its own thread.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::DefaultGuard;
-use tracing::{Event, Level, Metadata, Subscriber};
+use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
 /// The lines logged since it was made, as `message field=value ..`, and behind ` in ` the span that
 /// each was logged in.
@@ -30,6 +30,11 @@ impl Logged {
 
     /// Lines and spans at this level and above.
     pub(crate) fn up_to(level: Level) -> Self {
+        // Of one subscriber alone, `tracing` asks the thread that comes by a line first, which may be
+        // another test's, and never again; of two it asks both.
+        static SECOND: LazyLock<Dispatch> =
+            LazyLock::new(|| Dispatch::new(Capture(Level::ERROR, Arc::default())));
+        LazyLock::force(&SECOND);
         let heard = Arc::<Mutex<Heard>>::default();
         Self {
             heard: heard.clone(),
