@@ -10,6 +10,8 @@
 //!   the times forward in its own lanes: of events without a delay, of what it has seen due, and of
 //!   retries. Nobody else claims there, so nothing that is being run is touched; and what is in
 //!   hand keeps its time, which is part of its lease, and is due at once when it is handed back.
+//! - *The session was taken over, or its statement arrives late*: the lanes that it names may be
+//!   another's, who runs what lies there. So the statement holds the session's row, under its number.
 //! - *A transaction was open meanwhile*, or *lanes came later* from somebody who had not done it:
 //!   each sweep looks again for a while.
 //!
@@ -86,6 +88,7 @@ impl Inner {
             return Ok(());
         }
         let retries = went_back.is_some_and(|latest| latest > now.after(SMALL_STEP));
+        let turn = session.next_turn();
         let (mut handlers, mut masks) = (Vec::new(), Vec::new());
         for own in session.handlers.iter() {
             let lanes = own.lanes.claimed();
@@ -95,6 +98,8 @@ impl Inner {
             }
         }
         let binds = Binds::default()
+            .bind("owner", session.owner.as_str())
+            .bind("turn", turn)
             .bind("handlers", handlers)
             .bind("masks", masks)
             .bind("now", Time::from(now))

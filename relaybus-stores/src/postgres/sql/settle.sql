@@ -99,8 +99,10 @@ FROM (SELECT tid FROM a UNION ALL SELECT tid FROM b) x WHERE t.ctid = x.tid AND 
 
 -- name: bring_forward
 -- Makes due what waits for a clock that was set back.
--- binds: handlers masks now in_hand retries latest rows was_due
-WITH late AS MATERIALIZED (
+-- binds: owner turn handlers masks now in_hand retries latest rows was_due
+WITH me AS MATERIALIZED (
+  SELECT 1 FROM {sessions} WHERE owner = :owner AND turn < :turn FOR UPDATE
+), late AS MATERIALIZED (
   SELECT x.tid FROM unnest(:handlers::smallint[], :masks::bytea[]) AS h(hid, mask) CROSS JOIN LATERAL (
     SELECT d.ctid AS tid FROM {deliveries} d WHERE d.handler = h.hid AND NOT d.dead AND d.key IS NULL
       AND {>is_to_be_brought_forward}) x
@@ -110,7 +112,7 @@ WITH late AS MATERIALIZED (
       AND {>is_to_be_brought_forward}) x
 ), u AS (
   UPDATE {deliveries} t SET available_at = :now::timestamptz, updated_at = :now::timestamptz FROM late
-  WHERE t.ctid = late.tid AND NOT t.dead AND t.available_at > :now::timestamptz RETURNING 1
+  WHERE EXISTS (SELECT 1 FROM me) AND t.ctid = late.tid AND NOT t.dead AND t.available_at > :now::timestamptz RETURNING 1
 )
 SELECT count(*) AS moved FROM u
 
