@@ -211,6 +211,8 @@ statements! {
         pause;
         resume;
         lock_session;
+        lock_lanes;
+        sessions_with;
         lock_handed;
         hand_over;
     }

@@ -84,6 +84,7 @@ statements! {
     Operate {
         chain;
         count_dead;
+        sessions_with;
         count_heads;
         dead_groups;
         dead_groups_of_handler = dead_groups + of_handler;

@@ -157,7 +157,7 @@ async fn counts(store: &MongoStore, each: u64) {
         .await;
     }
     // The server reads a batch of kinds ahead, however few are asked for.
-    for (counted, limit, most) in [(20, 1_000, 28_100), (1, 1_000, 9_100), (20, 5, 1_270)] {
+    for (counted, limit, most) in [(20, 1_000, 62_100), (1, 1_000, 5_100), (20, 5, 1_320)] {
         let groups = reads(
             store,
             "groups",

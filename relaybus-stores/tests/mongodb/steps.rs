@@ -106,16 +106,23 @@ async fn of_a_step_and_an_attempt_exactly_one_counts() {
         assert_eq!(hits + u64::from(completed), 1);
         assert_eq!(scene.left().await.unwrap().len() as u64, hits);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_a_hand_over_and_a_worker_that_starts_meanwhile_one_gets_the_delivery() {
+    let mut scene = Scene::new().await;
+    let store = Arc::clone(&scene.store);
     for handlers in [&["h"][..], &["first", "h"]] {
         scene.nth = Some(0);
         while scene.next([event("a").to(handlers)]).await {
-            let mut worker = Worker::open(&scene.store, &["h"], at(1)).await;
-            let attempt = async {
-                let claimed = worker.claim(1, at(1)).await.pop()?;
-                Some(worker.complete(&claimed, at(2)).await)
+            let worker = async {
+                Worker::open(&store, &["h"], at(1))
+                    .await
+                    .claim(1, at(1))
+                    .await
             };
-            let (hits, settled) = scene.race(&hand_over(), attempt).await;
-            assert_eq!(hits + u64::from(settled == Some(Settled::Applied)), 1);
+            let (hits, claimed) = scene.race(&hand_over(), worker).await;
+            assert_eq!(hits + claimed.len() as u64, 1);
             let mut heir = Worker::open(&scene.store, &["i"], at(3)).await;
             assert_eq!(heir.claim(5, at(3)).await.len() as u64, hits);
         }

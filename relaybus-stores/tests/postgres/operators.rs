@@ -37,19 +37,69 @@ async fn the_same_step_twice_at_once_is_made_once() {
 #[tokio::test]
 async fn a_claim_that_passes_a_step_unseen_counts_for_nothing() {
     let desk = Desk::new().await;
-    desk.publish("e", None, "old").await;
-    let mut worker = Worker::new(&desk.store, &["old"], at(0)).await;
+    desk.publish("e", None, "h").await;
+    let give_up = Change::GiveUp(Box::new(desk.only("e").await), ERROR.to_owned());
+    let mut worker = Worker::new(&desk.store, &["h"], at(0)).await;
     worker.sweep(&[], 0, at(0)).await.unwrap();
     let lock = desk.run("BEGIN; SELECT FROM @sessions FOR UPDATE").await;
     let (turn, ()) = tokio::join!(worker.turn(&[], 1, 1, at(0)), async {
         desk.blocked(1).await;
-        assert_eq!(desk.act(hand_over("old", "h", 10)).await, 1);
+        assert_eq!(desk.act(give_up).await, 1);
         commit(lock).await;
     });
     let claimed = &turn.unwrap().runs[0].deliveries[0];
     assert_ne!(worker.complete(claimed, at(1)).await, Settled::Applied);
     let left = desk.only("e").await;
-    assert_eq!((left.id.handler(), left.attempts), (&handler("h"), 0));
+    assert_eq!((left.status, left.attempts), (DeliveryStatus::Dead, 0));
+}
+
+#[tokio::test]
+async fn of_a_hand_over_and_a_worker_that_starts_meanwhile_one_gets_the_delivery() {
+    let desk = Desk::new().await;
+    desk.publish("e", Some("k"), "old").await;
+    // The step waits here with its deliveries chosen, and without giving way.
+    desk.run(
+        "CREATE FUNCTION @stall() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0
+           AS 'BEGIN PERFORM FROM @reports; RETURN NEW; END';
+         CREATE TRIGGER stall BEFORE UPDATE ON @events FOR EACH ROW EXECUTE FUNCTION @stall()",
+    )
+    .await;
+    let lock = desk.run("BEGIN; LOCK @reports").await;
+    let handed = desk.start(step(hand_over("old", "h", 10)));
+    desk.blocked(1).await;
+    let worker = async {
+        let mut worker = Worker::new(&desk.store, &["old"], at(0)).await;
+        worker.claim(1, at(0)).await
+    };
+    let (claimed, ()) = tokio::join!(worker, async {
+        desk.blocked(2).await;
+        commit(lock).await;
+    });
+    assert_eq!((handed.await.unwrap().count, claimed.len()), (1, 0));
+}
+
+#[tokio::test]
+async fn a_key_that_is_in_hand_at_each_sweep_takes_what_came_back_before_it() {
+    let desk = Desk::new().await;
+    for (id, to) in [("1", "old"), ("2", "h"), ("3", "h")] {
+        desk.publish(id, Some("k"), to).await;
+    }
+    let mut worker = Worker::new(&desk.store, &["h"], at(0)).await;
+    let running = worker.claim(10, at(0)).await.remove(0);
+    assert_eq!(desk.act(hand_over("old", "h", 10)).await, 1);
+    for _ in 0..3 {
+        assert!(
+            worker
+                .turn(&[], 10, 1, at(1))
+                .await
+                .unwrap()
+                .runs
+                .is_empty()
+        );
+    }
+    let done = [Completed::new(running.lease, RunPart::Last)];
+    let turn = worker.turn(&done, 10, 1, at(1)).await.unwrap();
+    assert_eq!(ids(&turn.runs[0].deliveries), ["1"]);
 }
 
 #[tokio::test]

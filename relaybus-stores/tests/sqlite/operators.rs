@@ -38,22 +38,35 @@ async fn a_follower_in_a_run_is_not_given_up() {
 }
 
 #[tokio::test]
-async fn a_follower_that_is_made_due_behind_a_claim_does_not_stop_its_key() {
+async fn a_follower_that_was_claimed_a_moment_ago_is_not_made_due() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 3, one_key, at(1))).await;
     let read = delivery_of(&fixture.store, 2).await;
     let mut worker = Worker::new(&fixture.store, at(1)).await;
     let runs = worker.turn(&[], 1, at(1)).await.unwrap().runs;
-    // The step has the time at which it began to wait for the lock.
-    assert_eq!(act(&fixture.store, Change::RunNow(read.into())).await, 1);
+    assert_eq!(act(&fixture.store, Change::RunNow(read.into())).await, 0);
     let done = completions(&runs, &mut Vec::new());
     let turn = worker.turn(&done, 0, at(1)).await.unwrap();
+    assert_eq!(turn.completed, [Settled::Applied; 3]);
+}
+
+#[tokio::test]
+async fn a_follower_that_is_made_due_behind_a_claim_does_not_stop_its_key() {
+    let fixture = Fixture::new().await;
+    fixture.append(fresh(1, 3, one_key, at(61))).await;
+    let read = delivery_of(&fixture.store, 2).await;
+    let mut worker = Worker::new(&fixture.store, at(61)).await;
+    let runs = worker.turn(&[], 1, at(61)).await.unwrap().runs;
+    // The step has the time at which it began to wait for the lock, over a minute ago.
+    assert_eq!(act(&fixture.store, Change::RunNow(read.into())).await, 1);
+    let done = completions(&runs, &mut Vec::new());
+    let turn = worker.turn(&done, 0, at(61)).await.unwrap();
     assert_eq!(
         turn.completed,
         [Settled::Applied, Settled::Lost, Settled::Lost]
     );
     assert_eq!(
-        worker.drain(1, at(1)).await,
+        worker.drain(1, at(61)).await,
         [2, 3].map(|number| fresh_id(number).to_string())
     );
 }

@@ -213,6 +213,7 @@ macro_rules! store_cases {
                 a_clock_that_jumps_ahead_ends_no_lease
                 a_clock_that_goes_back_stretches_no_lease
                 a_clock_that_goes_back_keeps_leases
+                a_session_that_was_taken_over_brings_nothing_forward
                 a_renewal_never_shortens_a_lease
                 a_clock_that_jumps_ahead_ends_nothing
                 a_retry_follows_a_clock_that_went_back
@@ -251,6 +252,7 @@ macro_rules! store_cases {
                 next_is_what_a_free_worker_takes
                 deliveries_are_handed_over_as_they_are
                 a_hand_over_keeps_the_order_of_a_key
+                a_hand_over_waits_for_a_session_and_takes_what_an_ended_one_held
                 a_hand_over_leaves_what_runs_and_doubles_nothing
                 the_unfinished_are_listed_in_their_orders
                 dead_letters_are_grouped_by_their_kind

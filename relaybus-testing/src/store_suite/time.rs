@@ -298,3 +298,21 @@ pub async fn due_means_due_to_the_microsecond<F: StoreFactory>(f: &F) {
     assert_eq!(ids(&worker.claim(1, due).await), ["e1"]);
     rig.close().await;
 }
+
+/// A worker that was frozen goes on with an old time, and without a sweep. What its heir runs stays held.
+pub async fn a_session_that_was_taken_over_brings_nothing_forward<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    rig.append([event("a")], at(0)).await;
+    let mut frozen = rig.worker(&["h"], at(1)).await;
+    frozen.claim_event("a", at(1)).await;
+    let later = after_the_lease();
+    rig.append([event("b")], later).await;
+    let mut heir = rig.worker(&["h"], later).await;
+    let held = heir.claim_all(2, later).await;
+    // Whether it learns of its end by this turn is up to the store.
+    let _ = frozen.send(&TurnRequest::new(at(-5))).await;
+    for claimed in &held {
+        assert_eq!(heir.complete(claimed, later).await, Settled::Applied);
+    }
+    rig.close().await;
+}

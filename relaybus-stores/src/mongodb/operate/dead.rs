@@ -13,9 +13,9 @@ use crate::mongodb::documents::{long, number_at};
 use crate::mongodb::inner::Inner;
 
 /// Planning a query costs the server as much as reading a hundred entries, and where there are many kinds
-/// most are rare. So this many neighbours first share one query, which reads that many entries.
+/// most are rare. So this many neighbours first share one query, which reads twice as far as
+/// they are counted.
 const NEIGHBOURS: usize = 25;
-const SHARED: u64 = 150;
 
 impl Inner {
     pub(super) async fn read_groups(
@@ -85,14 +85,17 @@ impl Inner {
                 .then(doc! { "$group": { "_id": "$e", "count": { "$sum": 1 } } })
         };
         let ranges = || {
-            kinds
-                .chunks(NEIGHBOURS)
-                .filter_map(|some| Some((*some.first()?, *some.last()?)))
+            kinds.chunks(NEIGHBOURS).filter_map(|some| {
+                let entries = most.max(1).saturating_mul(2 * some.len() as u64);
+                Some((*some.first()?, *some.last()?, entries))
+            })
         };
-        let shared = ranges().map(|(from, to)| count(from, to, SHARED)).collect();
+        let shared = ranges()
+            .map(|(from, to, entries)| count(from, to, entries))
+            .collect();
         let mut counts: BTreeMap<i32, u64> = by_kind(self.looking().ask(shared).await?, "count");
-        for (from, to) in ranges() {
-            let is_cut = counts.range(from..=to).map(|(_, count)| count).sum::<u64>() >= SHARED;
+        for (from, to, entries) in ranges() {
+            let is_cut = counts.range(from..=to).map(|(_, count)| count).sum::<u64>() >= entries;
             if is_cut && let Some((&last, _)) = counts.range(from..=to).next_back() {
                 counts.remove(&last);
             }

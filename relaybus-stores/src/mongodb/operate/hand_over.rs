@@ -3,31 +3,42 @@
 //! One that lies in the document of its event changes its name there. One apart has its handler in its
 //! `_id`, so it is copied and deleted. The event counts its hand-overs: its list of handlers may be
 //! the same again after two, and a purge that has looked for the delivery in between must miss.
+//!
+//! A claim writes no delivery, so it would pass the step unseen. The step therefore takes all buckets of
+//! the old handler under the unique index of sessions, and gives them back with its commit. A session that
+//! has taken one since the snapshot makes it run again; one that comes later waits.
 
 use std::collections::HashSet;
 
-use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
+use mongodb::bson::{Document, RawDocumentBuf, doc, oid::ObjectId};
 use relaybus::Result;
 use relaybus::registry::HandlerId;
 
 use super::changes::{copy_for, remove};
 use crate::mongodb::connection::commands::Commands;
-use crate::mongodb::documents::{Row, apart_id, event_id};
+use crate::mongodb::documents::{BUCKETS, Row, apart_id, event_id};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
+use crate::mongodb::lease::document::pair;
 
 impl Inner {
+    /// How many `from` has lost; `None` while a session has it.
     pub(super) async fn hand_over(
         &self,
         commands: &mut Commands<'_>,
         from: &HandlerId,
         to: &HandlerId,
         limit: usize,
-    ) -> Result<usize> {
+    ) -> Result<Option<usize>> {
         // Each event has had `to` then, and all would be deleted.
         if from == to {
-            return Ok(0);
+            return Ok(Some(0));
         }
+        let peers = self.peers(commands).await?;
+        if peers.iter().any(|peer| peer.handlers.contains(from)) {
+            return Ok(None);
+        }
+        self.hold_buckets(commands, from).await?;
         let next = self.next_to_hand_over(commands, from, limit.max(1)).await?;
         // A delivery whose event another program has deleted still has its `_id`.
         let events = next.iter().filter_map(|(row, _)| row.event_id.as_ref());
@@ -62,42 +73,39 @@ impl Inner {
         commands.update(changes).await?;
         remove(commands, removed).await?;
         commands.insert(&copies).await?;
-        Ok(hits)
+        Ok(Some(hits))
     }
 
-    /// Of each key the earliest, and nothing that sessions hold or that shares a key with such.
+    async fn hold_buckets(&self, commands: &mut Commands<'_>, handler: &HandlerId) -> Result<()> {
+        let (sessions, id) = (&self.server.sessions, ObjectId::new());
+        let all: Vec<_> = (0..)
+            .take(BUCKETS)
+            .map(|bucket| pair(handler, bucket))
+            .collect();
+        let take = doc! { "insert": sessions, "documents": [{ "_id": id, "own": all }] };
+        let give_back =
+            doc! { "delete": sessions, "deletes": [{ "q": { "_id": id }, "limit": 1 }] };
+        commands.write(take).await?;
+        commands.write(give_back).await.map(drop)
+    }
+
+    /// Of each key the earliest.
     async fn next_to_hand_over(
         &self,
         commands: &mut Commands<'_>,
         from: &HandlerId,
         limit: usize,
     ) -> Result<Vec<(Row, RawDocumentBuf)>> {
-        let (mut ids, mut keys) = (Vec::new(), HashSet::new());
-        for row in self.held(commands, Some(from)).await? {
-            match row.key {
-                Some(key) => keys.extend([key]),
-                None => ids.push(row.id),
-            }
-        }
-        let keys: Vec<Bson> = keys.iter().map(|key| key.as_str().into()).collect();
         let any = doc! { "$gte": i64::MIN };
         let mut next = Vec::new();
         for (index, mut filter, order) in [
-            (
-                "next",
-                doc! { "u": &any, "_id": { "$nin": ids } },
-                doc! { "u": 1 },
-            ),
+            ("next", doc! { "u": &any }, doc! { "u": 1 }),
             (
                 "order",
-                doc! { "k": { "$gte": "", "$nin": &keys }, "l": &any },
+                doc! { "k": { "$gte": "" }, "l": &any },
                 doc! { "k": 1, "n": 1 },
             ),
-            (
-                "dead_order",
-                doc! { "k": { "$nin": &keys }, "e": &any, "n": &any },
-                doc! { "n": 1 },
-            ),
+            ("dead_order", doc! { "e": &any, "n": &any }, doc! { "n": 1 }),
         ] {
             filter.insert("h", from.as_str());
             let first = self

@@ -92,7 +92,12 @@ impl Inner {
             Change::Pause(pause) => self.pause(commands, pause).await?,
             Change::Resume(target) => self.resume(commands, target).await?,
             Change::HandOver { from, to, limit } => {
-                self.hand_over(commands, from, to, *limit).await?
+                let hits = self.hand_over(commands, from, to, *limit).await?;
+                return Ok(Done {
+                    hits: hits.unwrap_or(0) as u64,
+                    has_more: hits != Some(0),
+                    purged_to: None,
+                });
             }
             Change::EndSession(owner) => {
                 let (which, at_once) = (doc! { "_id": owner }, AfterCrash::default());
@@ -111,7 +116,7 @@ impl Inner {
         };
         Ok(Done {
             hits: hits as u64,
-            has_more: hits > 0 && matches!(step.change, Change::HandOver { .. }),
+            has_more: false,
             purged_to: None,
         })
     }

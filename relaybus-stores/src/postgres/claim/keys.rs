@@ -21,6 +21,9 @@ impl Inner {
         ended: &Ended,
         asks: &mut Asks,
     ) -> Result<Vec<GoesOn>> {
+        if asks.pass == Pass::Sweep {
+            session.unswept.extend(session.runs.keys());
+        }
         let mut keys = ended_keys(session, ended, asks);
         for ask in &mut asks.handlers {
             self.look_keys_up(session, now, ended, ask, &mut keys)
@@ -86,7 +89,8 @@ fn first_of_key(row: &PgRow) -> std::result::Result<(i64, Time, i16), sqlx::Erro
 }
 
 /// Keys whose run ends with this turn, in lanes that are still claimed from. A sweep takes each key
-/// from its beginning: so it finds lower sequences that came back to a hot key.
+/// from its beginning: so it finds lower sequences that came back to a hot key. A key that was in hand
+/// meanwhile makes up for that when its run ends.
 fn ended_keys(session: &PostgresSession, ended: &Ended, asks: &Asks) -> Vec<GoesOn> {
     let goes_on = |&(number, key, after): &(i16, i64, i64)| {
         let handler = session.place_of_number(number)?;
@@ -94,10 +98,11 @@ fn ended_keys(session: &PostgresSession, ended: &Ended, asks: &Asks) -> Vec<Goes
         let lane = session.held.get(run.front()?)?.lane;
         let is_asked = asks.handlers.iter().any(|ask| ask.handler == handler);
         let is_owned = session.handlers[handler].lanes.claimed().has(lane);
+        let is_unswept = session.unswept.contains(&(number, key));
         (is_asked && is_owned).then_some(GoesOn {
             handler,
             key,
-            after,
+            after: if is_unswept { -1 } else { after },
         })
     };
     match asks.pass {

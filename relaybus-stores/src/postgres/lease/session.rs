@@ -63,6 +63,8 @@ pub struct PostgresSession {
     pub(crate) held: HashMap<i64, Held>,
     /// The deliveries of each key that is in hand, in their order.
     pub(crate) runs: HashMap<(i16, i64), VecDeque<i64>>,
+    /// Those keys that were in hand when a sweep came by.
+    pub(crate) unswept: HashSet<(i16, i64)>,
     /// Where it looks for deliveries.
     pub(crate) search: Search,
     /// What the row of the session lists is more than what is held.
@@ -125,6 +127,7 @@ impl PostgresSession {
             by_name,
             held: HashMap::new(),
             runs: HashMap::new(),
+            unswept: HashSet::new(),
             dirty: false,
             unsure: false,
             wants: false,
@@ -224,6 +227,7 @@ impl PostgresSession {
             run.retain(|&other| other != id);
             if run.is_empty() {
                 self.runs.remove(&(held.handler, key));
+                self.unswept.remove(&(held.handler, key));
                 if let Some(place) = self.place_of_number(held.handler) {
                     self.search.key_freed(place, key, held.lane);
                 }

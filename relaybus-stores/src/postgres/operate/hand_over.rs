@@ -8,20 +8,28 @@ use crate::postgres::args::{Binds, Tid};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::sql::Sql;
 
-/// How many `from` has lost. The last statement sees all that was committed before the locks.
+/// How many `from` has lost; `None` while a session has it. Each lock is a statement of its own, so that
+/// the next one sees all that was committed before it.
 pub(super) async fn hand_over(
     sql: &Sql,
     connection: &mut SessionConnection,
     (from, to): (i16, i16),
     limit: usize,
-) -> sqlx::Result<usize> {
+) -> sqlx::Result<Option<usize>> {
     if from == to {
         // Each event has had `to`: all would be deleted.
-        return Ok(0);
+        return Ok(Some(0));
     }
-    let binds = Binds::default()
-        .bind("from", from)
-        .bind("limit", rows::bigint(limit));
+    let of_from = || Binds::default().bind("from", from);
+    connection.rows(&sql.lock_lanes, of_from()).await?;
+    if !connection
+        .rows(&sql.sessions_with, of_from())
+        .await?
+        .is_empty()
+    {
+        return Ok(None);
+    }
+    let binds = of_from().bind("limit", rows::bigint(limit));
     let found = connection.rows(&sql.lock_handed, binds).await?;
     let (mut at, mut events) = (Vec::new(), Vec::new());
     for row in &found {
@@ -36,5 +44,5 @@ pub(super) async fn hand_over(
         .bind("from", from)
         .bind("to", to);
     connection.rows(&sql.hand_over, binds).await?;
-    Ok(found.len())
+    Ok(Some(found.len()))
 }

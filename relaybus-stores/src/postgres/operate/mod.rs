@@ -11,6 +11,8 @@
 //!   steps there.
 //! - *A claim*: it locks no delivery, so one that has not committed passes a step unseen. It hands
 //!   out the old `claims`, under which nothing is completed or settled any more.
+//! - *A worker of the old handler starts during a hand-over*: the step locks the handler's lanes and
+//!   then looks for sessions. So it sees that one, or the session gets no lane before the commit.
 //! - *A settlement, a takeover, another action*: they count `claims` up as well. A step that has
 //!   waited for such a row compares again, and leaves it.
 //! - *A session goes on with a key behind a sequence*, and a step puts deliveries before and behind

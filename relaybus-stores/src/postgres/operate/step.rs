@@ -176,7 +176,7 @@ impl<'a> Making<'a> {
             }
             Change::HandOver { from, to, limit } => {
                 let hits = hand_over(sql, connection, (number(from), number(to)), *limit).await?;
-                return Ok(Some((hits, hits > 0)));
+                return Ok(Some((hits.unwrap_or(0), hits != Some(0))));
             }
             Change::EndSession(owner) => {
                 let hits = sessions::end(store, connection, owner, now).await?;

@@ -68,25 +68,24 @@ DELETE FROM {pauses} WHERE handler = {>handler_number} AND tenant = 0 AND key = 
 -- name: lock_session
 SELECT owner, no, in_flight, scan_to FROM {sessions} WHERE owner = :owner FOR UPDATE
 
+-- name: lock_lanes
+SELECT 1 FROM {handlers} WHERE id = :from::smallint FOR SHARE
+
+-- name: sessions_with
+SELECT 1 FROM {sessions} WHERE :from::smallint = ANY(handlers) LIMIT 1
+
 -- name: lock_handed
--- What is handed over next. It skips nothing that is locked, which may be the first of its key. To know the keys that are held it
--- walks over what is due, as a takeover does, but only while a session of that handler holds anything.
+-- What is handed over next. It skips nothing that is locked, which may be the first of its key.
 -- binds: from limit
-WITH held_keys AS MATERIALIZED (
-  SELECT d.key FROM {deliveries} d WHERE d.handler = :from::smallint AND NOT d.dead AND d.key IS NOT NULL AND NOT ({>is_not_held})
-    AND d.available_at <= (SELECT max(scan_to) FROM {sessions} WHERE :from = ANY(handlers) AND cardinality(in_flight) > 0)
-  ORDER BY d.available_at
-), letters AS (
+WITH letters AS (
   SELECT d.ctid AS tid, d.event_id FROM {deliveries} d
-  WHERE d.handler = :from AND d.dead > false AND (d.key IS NULL OR d.key <> ALL(ARRAY(SELECT DISTINCT key FROM held_keys)))
-  ORDER BY coalesce(d.sequence, d.id) FOR UPDATE
+  WHERE d.handler = :from::smallint AND d.dead > false ORDER BY coalesce(d.sequence, d.id) FOR UPDATE
 ), keyed AS (
   SELECT d.ctid AS tid, d.event_id FROM {deliveries} d
-  WHERE d.handler = :from AND NOT d.dead AND d.key IS NOT NULL AND d.key <> ALL(ARRAY(SELECT DISTINCT key FROM held_keys))
-  ORDER BY d.key, d.sequence FOR UPDATE
+  WHERE d.handler = :from AND NOT d.dead AND d.key IS NOT NULL ORDER BY d.key, d.sequence FOR UPDATE
 ), unkeyed AS (
   SELECT d.ctid AS tid, d.event_id FROM {deliveries} d
-  WHERE d.handler = :from AND NOT d.dead AND d.key IS NULL AND {>is_not_held} ORDER BY d.available_at, d.id FOR UPDATE
+  WHERE d.handler = :from AND NOT d.dead AND d.key IS NULL ORDER BY d.available_at, d.id FOR UPDATE
 )
 SELECT * FROM letters UNION ALL SELECT * FROM keyed UNION ALL SELECT * FROM unkeyed LIMIT :limit
 

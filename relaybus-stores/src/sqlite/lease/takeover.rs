@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use relaybus::store::{AfterCrash, TurnRequest};
-use relaybus::{Result, clock::Timestamp};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
@@ -78,6 +78,23 @@ impl Inner {
             }
         }
         Ok(taken)
+    }
+
+    /// Frees what the ended sessions of a handler still hold, which otherwise waits for a worker's sweep.
+    pub(crate) async fn take_over_ended(&self, handler: &HandlerId, now: Timestamp) -> Result<()> {
+        let binds = Binds::default().with("from", handler.as_str());
+        for row in rows(&self.read(&self.sql.operate.sessions_with, binds).await?) {
+            let dead = Dead {
+                id: self.column(row.try_get(0))?,
+                owner: self.column(row.try_get(1))?,
+                limit: 0,
+                is_fenced: self.column(row.try_get(2))?,
+            };
+            if dead.is_fenced {
+                self.take_over(&dead, &AfterCrash::default(), now).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn take_over(&self, dead: &Dead, waits: &AfterCrash, now: Timestamp) -> Result<Ended> {

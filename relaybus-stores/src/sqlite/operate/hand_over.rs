@@ -1,6 +1,6 @@
 //! Giving the deliveries of one handler to another, inside the transaction of a step.
 //!
-//! Free heads are chosen first, and followers only with the room that all of those leave: so a key
+//! Heads are chosen first, and followers only with the room that all of those leave: so a key
 //! goes from its earliest on. Dead letters come last.
 
 use relaybus::registry::HandlerId;
@@ -14,19 +14,26 @@ use crate::sqlite::inner::Inner;
 /// The place of the statement of `hand_over` that hits every row.
 const DELETE: usize = 2;
 
-/// Hands over up to `limit` deliveries. How many.
+/// Hands over up to `limit` deliveries. How many; `None` while a session has `from`.
 pub(super) async fn hand_over(
     store: &Inner,
     connection: &mut SqliteConnection,
     from: &HandlerId,
     to: &HandlerId,
     limit: u64,
-) -> sqlx::Result<u64> {
+) -> sqlx::Result<Option<u64>> {
     // Every event has had `to` then, and all would be deleted.
     if from == to {
-        return Ok(0);
+        return Ok(Some(0));
     }
     let sql = &store.sql.operate;
+    let sessions = Call::new(
+        &sql.sessions_with,
+        Binds::default().with("from", from.as_str()),
+    );
+    if first_row(&run(connection, sessions).await?).is_some() {
+        return Ok(None);
+    }
     let up_to = |limit: u64| {
         Binds::default()
             .with("from", from.as_str())
@@ -48,5 +55,5 @@ pub(super) async fn hand_over(
     }
     let pending = heads + changes(&followers, DELETE);
     let dead = run(connection, call(&sql.hand_over_dead, limit - pending)).await?;
-    Ok(pending + changes(&dead, DELETE))
+    Ok(Some(pending + changes(&dead, DELETE)))
 }

@@ -13,10 +13,10 @@
 //! Nothing meets a step in its middle. What threatens is what came since its deliveries were read:
 //! - *A claim*: a step changes no row with a session.
 //! - *A claim of a run*, which marks only its head: a follower that may be in a run is not given up,
-//!   and a key whose head is held is not handed over. A follower that is not due is made due; should a
+//!   and nothing is handed over beside a session. A follower that is not due is made due; should a
 //!   claim at a later time have taken it, its `claims` have risen, and it becomes a head that is free.
 //! - *A settlement or a takeover*: both raise `claims`, which the step compares. Ending a session is
-//!   the first step of a takeover, and the next sweep of anybody does the rest.
+//!   the first step of a takeover, and the next sweep of anybody, or a hand-over, does the rest.
 //! - *A publish on the same key*: whatever becomes pending goes through the view `place`, which orders
 //!   it by its event's number; where a head leaves, the next is promoted in the same transaction.
 //! - *A purge*: it reads in one statement which events have deliveries, so it sees one that moves.

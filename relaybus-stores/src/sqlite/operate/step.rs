@@ -28,6 +28,9 @@ pub(super) async fn step(store: &Inner, step: &Step) -> Result<Record> {
         Change::Purge(request) => store.deletes_of_step(request).await?,
         _ => Deletes::default(),
     };
+    if let Change::HandOver { from, .. } = &step.change {
+        store.take_over_ended(from, step.now).await?;
+    }
     let mut transaction = store.begin(&TransactionOptions::default()).await?;
     let plan = Binds::default().with("plan", step.plan.as_str());
     let before = record_of(&mut transaction, Call::new(&sql.take_record, plan));
@@ -93,8 +96,8 @@ async fn change(
         Change::HandOver { from, to, limit } => {
             let hits = hand_over(store, connection, from, to, *limit as u64).await?;
             return Ok(Changed {
-                hits,
-                has_more: hits > 0,
+                hits: hits.unwrap_or(0),
+                has_more: hits != Some(0),
             });
         }
         Change::Purge(_) => return purge(connection, deletes).await,

@@ -67,8 +67,12 @@ DELETE FROM {pauses} WHERE handler = :handler AND tenant = '' AND key = :key;
 -- The first step of a takeover. A session without a sign of life has a space behind its name.
 UPDATE {sessions} SET expires_at = -1 WHERE owner IN (:owner, :owner || ' ') AND expires_at >= 0;
 
+-- name: sessions_with
+-- Also those that are being ended, which may still hold rows.
+SELECT id, owner, expires_at < 0 FROM {sessions} WHERE EXISTS (SELECT 1 FROM json_each(handlers) WHERE value = :from);
+
 -- name: count_heads
-SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = :from AND session IS NULL LIMIT :limit + 0);
+SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = :from LIMIT :limit + 0);
 
 -- name: hand_over
 -- Of `heads`, `followers` or `dead` letters. The last statement hits them all.
@@ -86,9 +90,7 @@ UPDATE {events} SET handlers = json_insert(
 {#dead}DELETE FROM {dead} WHERE (seq, handler) IN (SELECT seq, handler FROM ({>handed}));{/dead}
 
 -- name: handed
-{#heads}SELECT * FROM {ready} WHERE handler = :from AND session IS NULL ORDER BY due_at, seq{/heads}
+{#heads}SELECT * FROM {ready} WHERE handler = :from ORDER BY due_at, seq{/heads}
 {#followers}SELECT w.* FROM {ready} r CROSS JOIN {waiting} w ON w.handler = r.handler AND w.key = r.key
-  WHERE r.handler = :from AND r.session IS NULL ORDER BY r.due_at, r.seq, w.seq{/followers}
-{#dead}SELECT * FROM {dead} d INDEXED BY {dead_kind} WHERE handler = :from
-  AND NOT EXISTS (SELECT 1 FROM {ready} r WHERE r.handler = d.handler AND r.key = d.key AND r.session IS NOT NULL)
-  ORDER BY error_id, died_at, seq{/dead} LIMIT :limit + 0
+  WHERE r.handler = :from ORDER BY r.due_at, r.seq, w.seq{/followers}
+{#dead}SELECT * FROM {dead} d INDEXED BY {dead_kind} WHERE handler = :from ORDER BY error_id, died_at, seq{/dead} LIMIT :limit + 0

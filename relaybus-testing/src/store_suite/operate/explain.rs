@@ -119,7 +119,7 @@ impl<F: StoreFactory> History<'_, F> {
                 (0..2, None) => Change::Pause(pause(name, self.chance.choice(KEYS).unwrap())),
                 (3, _) => give_up(&seen),
                 _ if seen.due_at > now => run_now(&seen),
-                _ => hand_over(name, if name == "h" { "i" } else { "h" }, 100),
+                _ => hand_over("orphan", if name == "h" { "i" } else { "h" }, 100),
             };
             self.rig.finish(change, now).await;
         }

@@ -1,11 +1,11 @@
 //! Handing the deliveries of one handler over to another.
 
-use relaybus::store::operate::{Counting, Listing};
+use relaybus::store::operate::{Change, Counting, Listing};
 use relaybus::store::{AppendOutcome, Settled};
 
-use super::desk::{all_dead, hand_over, key, keyed, names, sorted, step};
+use super::desk::{all_dead, hand_over, key, keyed, names, only, sorted, step};
 use crate::store_suite::StoreFactory;
-use crate::store_suite::kit::{Draft, Rig, again, at, buried, event, handler, ids, sorted_ids};
+use crate::store_suite::kit::{Rig, again, at, buried, event, handler, ids, sorted_ids};
 
 /// Deliveries go as they are, and their events have the new handler for the old: so they can go back.
 pub async fn deliveries_are_handed_over_as_they_are<F: StoreFactory>(f: &F) {
@@ -114,24 +114,45 @@ pub async fn a_hand_over_keeps_the_order_of_a_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// What runs stays with its whole key, nothing starts beside a run of the other handler, and that
-/// one gets no event twice.
+/// Beside a session of the old handler nothing moves. Once that is ended all does, though no worker runs.
+pub async fn a_hand_over_waits_for_a_session_and_takes_what_an_ended_one_held<F: StoreFactory>(
+    f: &F,
+) {
+    let Some(rig) = Rig::operated(f).await else {
+        return;
+    };
+    rig.append(
+        keyed(["k1", "k2", "k3"]).map(|draft| draft.to(&["old"])),
+        at(0),
+    )
+    .await;
+    let mut old = rig.worker(&["old"], at(1)).await;
+    old.claim_event("k1", at(1)).await;
+    rig.append([event("free").to(&["old"])], at(1)).await;
+    let beside = step(hand_over("old", "new", 2), at(2));
+    let record = rig.admin().step(&beside).await.unwrap();
+    assert_eq!((record.count, record.is_finished), (0, false));
+
+    let owner = rig.seen("old", "k1").await.session.unwrap();
+    assert_eq!(rig.change(Change::EndSession(owner), at(3)).await, 1);
+    assert_eq!(rig.finish(beside.change, at(4)).await.count, 4);
+    assert_eq!(rig.seen("new", "k1").await.attempts, 1);
+    let ran = rig.worker(&["new"], at(5)).await.drain(at(5)).await;
+    assert_eq!(only("k", ids(&ran)), ["k1", "k2", "k3"]);
+    rig.close().await;
+}
+
+/// Nothing starts beside a run of the other handler, and that one gets no event twice.
 pub async fn a_hand_over_leaves_what_runs_and_doubles_nothing<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
     };
-    let to_old = |draft: Draft| draft.to(&["old"]);
-    rig.append(keyed(["k1", "k2", "k3"]).map(to_old), at(0))
-        .await;
-    rig.append([to_old(event("held"))], at(0)).await;
-    let mut old = rig.worker(&["old"], at(1)).await;
-    let held = old.claim_all(2, at(1)).await;
     rig.append([event("done").to(&["old", "new"])], at(2)).await;
     let mut new = rig.worker(&["new"], at(2)).await;
     assert_eq!(ids(&new.drain(at(2)).await), ["done"]);
     rig.append(
         [
-            to_old(event("m1").key("m")),
+            event("m1").key("m").to(&["old"]),
             event("m2").key("m").to(&["new"]),
             event("m3").key("m").to(&["old", "new"]),
         ],
@@ -142,7 +163,7 @@ pub async fn a_hand_over_leaves_what_runs_and_doubles_nothing<F: StoreFactory>(f
 
     assert_eq!(rig.finish(hand_over("old", "new", 1), at(4)).await.count, 3);
     let left = rig.list(Listing::Unfinished(handler("old"))).await;
-    assert_eq!(sorted(names(&left)), ["held", "k1", "k2", "k3"]);
+    assert_eq!(left, []);
     assert_eq!(
         rig.locate("done").await.unwrap().event.handlers,
         [handler("new")]
@@ -150,9 +171,5 @@ pub async fn a_hand_over_leaves_what_runs_and_doubles_nothing<F: StoreFactory>(f
     new.expect_nothing(at(5)).await;
     assert_eq!(new.complete(&running, at(6)).await, Settled::Applied);
     assert_eq!(ids(&new.drain(at(7)).await), ["m1", "m3"]);
-    for claimed in &held {
-        assert_eq!(old.complete(claimed, at(8)).await, Settled::Applied);
-    }
-    assert_eq!(ids(&old.drain(at(9)).await), ["k2", "k3"]);
     rig.close().await;
 }

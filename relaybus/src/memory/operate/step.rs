@@ -42,6 +42,13 @@ impl State {
                 return (hits.count() as u64, false);
             }
             Change::HandOver { from, to, limit } => {
+                if self
+                    .sessions
+                    .values()
+                    .any(|own| own.handlers.contains(from))
+                {
+                    return (0, true);
+                }
                 let hits = self.hand_over(from, to, *limit);
                 return (hits, hits > 0);
             }
@@ -143,11 +150,8 @@ impl State {
         if from == to {
             return 0;
         }
-        let free = self.deliveries_of(from).filter(|(place, row, delivery)| {
-            let chains = &self.queues[place.queue].keys;
-            let chain = row.key.as_ref().and_then(|key| chains.get(key));
+        let free = self.deliveries_of(from).filter(|(_, _, delivery)| {
             matches!(delivery.status, Status::Pending | Status::Dead { .. })
-                && chain.is_none_or(|chain| chain.run.is_empty())
         });
         let moved: Vec<_> = free
             .take(limit)

@@ -52,9 +52,11 @@ pub enum Change {
     /// attempts, errors and error ids. It has more to do while it finds any.
     ///
     /// Those of a key go from the earliest on, and take their place among those of `to` by the order
-    /// of their events. A key of which a session holds a delivery of `from` is left alone. Where an
-    /// event has had `to` already, the delivery of `from` is deleted. Either way the event has `to` among
-    /// its handlers afterwards and no longer `from`: so a hand-over can be taken back.
+    /// of their events. Where an event has had `to` already, the delivery of `from` is deleted. Either way
+    /// the event has `to` among its handlers afterwards and no longer `from`: so a hand-over can be taken back.
+    ///
+    /// While a session has `from`, it hits nothing and has more to do. One that opens during the step
+    /// claims nothing that the step moves, and what an ended one held goes with the rest.
     HandOver {
         /// The handler that has them.
         from: HandlerId,
