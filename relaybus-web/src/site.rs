@@ -1,6 +1,6 @@
 //! What all requests to one dashboard share: its settings, and its readings.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use relaybus::RelayBus;
@@ -29,8 +29,8 @@ pub(crate) struct Site {
     kinds: Mutex<Kinds>,
 }
 
-/// Of each handler, and of all.
-type Kinds = HashMap<Option<HandlerId>, Arc<Shared<(Timestamp, ErrorKinds)>>>;
+/// Of each handler and of all; for those who may read errors, and for the others.
+type Kinds = BTreeMap<(Option<HandlerId>, Level), Arc<Shared<(Timestamp, ErrorKinds)>>>;
 
 impl Site {
     pub(crate) fn new(settings: Settings, access: Access) -> Self {
@@ -43,7 +43,8 @@ impl Site {
     }
 
     pub(crate) async fn overview(&self) -> Reading<Overview> {
-        let admin = self.for_everybody();
+        // Everybody gets it, so it has nothing that the lowest level may not see.
+        let admin = self.settings.admin.clone().at_most(Level::Look);
         let read = async move {
             match admin.overview().await {
                 // Where tables are missing, this error says how to make them.
@@ -56,12 +57,15 @@ impl Site {
 
     /// The first page of the kinds of errors, and its time. It takes a handler that exists, so that no
     /// visitor can fill the memory with names.
-    pub(crate) async fn kinds(&self, of: Option<&HandlerView>) -> Reading<(Timestamp, ErrorKinds)> {
-        let (admin, handler) = (
-            self.for_everybody(),
-            of.map(|view| view.queue.handler.clone()),
-        );
-        let shared = self.all_kinds().entry(handler.clone()).or_default().clone();
+    pub(crate) async fn kinds(
+        &self,
+        of: Option<&HandlerView>,
+        level: Level,
+    ) -> Reading<(Timestamp, ErrorKinds)> {
+        let admin = self.settings.admin.clone().at_most(level.min(Level::Read));
+        let handler = of.map(|view| view.queue.handler.clone());
+        let key = (handler.clone(), admin.level());
+        let shared = self.all_kinds().entry(key).or_default().clone();
         shared
             .read(async move {
                 Ok((
@@ -79,10 +83,5 @@ impl Site {
 
     fn all_kinds(&self) -> MutexGuard<'_, Kinds> {
         self.kinds.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// What is shared has nothing that the lowest level may not see.
-    fn for_everybody(&self) -> Admin {
-        self.settings.admin.clone().at_most(Level::Look)
     }
 }

@@ -327,3 +327,14 @@ async fn a_registry_is_served() {
             .contains("orders 0")
     );
 }
+
+#[tokio::test]
+async fn a_shared_reading_shows_each_viewer_the_error_of_their_level() {
+    let router = &dashboard(bus().await.admin()).router();
+    for path in ["/dead", "/handlers?id=mail"] {
+        for who in [LOOK, TOKEN, LOOK] {
+            let page = ask(router, path, &[who], "").await.1;
+            assert_eq!(page.contains("Leipzig"), who == TOKEN, "{path}, {who}");
+        }
+    }
+}

@@ -144,14 +144,7 @@ pub(super) async fn go_on(
     consent: &Consent,
     out: &Output,
 ) -> Result<Outcome, Failure> {
-    let begun = admin.actions(number.checked_add(1), 1).await?.pop();
-    let begun = begun
-        .filter(|begun| begun.number == number)
-        .ok_or_else(|| {
-            Error::configuration(format!(
-                "there is no action `{number}`: `relaybus actions` lists them"
-            ))
-        })?;
+    let begun = admin.action(number).await?;
     let mut text = Text::of(format!("{}, by {}", begun.action.command(), begun.actor));
     text.append(views::outcome(&begun));
     if consent.dry_run || begun.is_finished {
@@ -161,7 +154,11 @@ pub(super) async fn go_on(
         let record = admin.continue_action(number, &actor()).await?;
         out.show(&record, views::outcome(&record))?;
     }
-    Ok(Outcome::Clean)
+    Ok(if begun.is_finished {
+        Outcome::Found
+    } else {
+        Outcome::Clean
+    })
 }
 
 /// Shows the plan, and returns when it is agreed to. The question goes where no pipe takes it away.

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use relaybus::Error;
+use relaybus::admin::words::printable;
 use relaybus::admin::{
-    Action, Admin, DeadLetters, Deliveries, Delivery, DeliveryId, DeliveryStatus, HandlerId, Why,
+    Action, Admin, DeadLetters, Deliveries, Delivery, DeliveryId, DeliveryStatus, HandlerId,
+    Overview, Why,
 };
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 
@@ -79,8 +81,10 @@ pub(super) async fn ask(
         Question::Explain(named) => {
             let found = admin.explain(&admin.resolve(&named.id).await?).await?;
             out.show(&found, views::explanation(&found))?;
-            if !matches!(found.why, Why::Done { .. } | Why::Running { .. }) {
-                return Ok(Outcome::Found);
+            match found.why {
+                Why::Done { .. } => {}
+                Why::Running { lease_until, .. } if lease_until > found.read_at => {}
+                _ => return Ok(Outcome::Found),
             }
         }
         Question::Find { text, after } => {
@@ -103,8 +107,8 @@ async fn status(
     watch: Option<Duration>,
     out: Option<&Output>,
 ) -> Result<Outcome, Failure> {
+    let mut overview = admin.overview().await?;
     loop {
-        let overview = admin.overview().await?;
         if let Some(out) = out {
             if watch.is_some() {
                 out.clear()?;
@@ -112,13 +116,21 @@ async fn status(
             out.show(&overview, views::status(&overview, out.width))?;
         }
         match watch.filter(|_| out.is_some_and(|out| !out.is_closed.get())) {
-            Some(interval) => {
-                SystemClock::default()
-                    .sleep(interval.max(Duration::from_millis(100)))
-                    .await
-            }
+            Some(interval) => overview = next_overview(admin, interval).await,
             None if overview.needs.is_empty() => return Ok(Outcome::Clean),
             None => return Ok(Outcome::Found),
+        }
+    }
+}
+
+/// A watch outlasts a restart of the database.
+async fn next_overview(admin: &Admin, interval: Duration) -> Overview {
+    loop {
+        let interval = interval.max(Duration::from_millis(100));
+        SystemClock::default().sleep(interval).await;
+        match admin.overview().await {
+            Ok(overview) => return overview,
+            Err(error) => eprintln!("not live: {}", printable(&error.to_string())),
         }
     }
 }

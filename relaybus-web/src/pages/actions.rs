@@ -42,14 +42,12 @@ pub(super) async fn plan(visit: &Visit) -> Result<Page> {
 }
 
 async fn go_on(visit: &Visit, number: u64) -> Result<Page> {
-    let begun = visit.admin.actions(number.checked_add(1), 1).await?;
+    let record = visit.admin.action(number).await?;
     let body = html! {
-        @for record in begun.iter().filter(|record| record.number == number) {
-            form.card.body.confirm method="post" action=(visit.to("/act")) {
-                p.quote { (record.action.command()) }
-                p { "Begun by " (record.actor) ". " (record.outcome) "." }
-                div.row { button.btn.main name="continued" value=(number) { "Continue" } }
-            }
+        form.card.body.confirm method="post" action=(visit.to("/act")) {
+            p.quote { (record.action.command()) }
+            p { "Begun by " (record.actor) ". " (record.outcome) "." }
+            div.row { button.btn.main name="continued" value=(number) { "Continue" } }
         }
     };
     Ok(Page::new(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use maud::{Markup, html};
 use relaybus::admin::words::{counted, rough_span, shell_word, time};
-use relaybus::admin::{Action, DeadLetters, Deliveries, Delivery, ErrorKind, HandlerId, Overview};
+use relaybus::admin::{Action, DeadLetters, ErrorKind, HandlerId, Overview};
 use relaybus::clock::Timestamp;
 use relaybus::{Error, Result};
 
@@ -17,8 +17,6 @@ use crate::view::parts::{empty, more, or_dash, pills, short};
 use crate::view::tables::{cell, table};
 use crate::visit::{Visit, packed};
 
-/// Dead letters that are shown of each kind.
-const LATEST: usize = 4;
 /// The latest actions, among which a trial is looked for.
 const ACTIONS: usize = 10;
 
@@ -30,7 +28,11 @@ pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page, Arc
         .iter()
         .find(|view| Some(&view.queue.handler) == handler.as_ref());
     let read = if first == 0 && view.is_some() == handler.is_some() {
-        visit.site.kinds(view).await.current()?
+        visit
+            .site
+            .kinds(view, visit.admin.level())
+            .await
+            .current()?
     } else {
         Arc::new((
             visit.admin.now().await?,
@@ -83,9 +85,6 @@ pub(super) async fn groups(
     let actions = visit.admin.actions(None, ACTIONS).await?;
     let mut groups = Vec::new();
     for kind in kinds {
-        let mut latest = Deliveries::default();
-        (latest.handler, latest.error) = (Some(kind.handler.clone()), Some(kind.id));
-        let latest = visit.admin.deliveries(&latest, LATEST).await?.items;
         let tried = actions.iter().find(|record| {
             matches!(&record.action, Action::Requeue { selection, first: Some(_), .. } if selection.error == Some(kind.id))
         });
@@ -94,7 +93,7 @@ pub(super) async fn groups(
         groups.push(html! {
             details.group id=(id) open[groups.is_empty()] {
                 (summary(overview, kind, now))
-                div.open { (examples(visit, kind, &latest, now)) @if visit.may_act() { (form(visit, kind, &id, tried, now)) } }
+                div.open { (examples(visit, kind, now)) @if visit.may_act() { (form(visit, kind, &id, tried, now)) } }
             }
         });
     }
@@ -132,14 +131,14 @@ fn summary(overview: &Overview, kind: &ErrorKind, now: Timestamp) -> Markup {
     }
 }
 
-fn examples(visit: &Visit, kind: &ErrorKind, latest: &[Delivery], now: Timestamp) -> Markup {
+fn examples(visit: &Visit, kind: &ErrorKind, now: Timestamp) -> Markup {
     let columns = [
         ("Event", ""),
         ("Key", "wide"),
         ("Died", "num"),
         ("Attempts", "num wide"),
     ];
-    let rows = latest.iter().map(|one| {
+    let rows = [&kind.newest].into_iter().chain(&kind.earlier).map(|one| {
         [
             html! { a.mono href=(visit.to_delivery(&one.id)) { (short(one.id.event_id(), 36)) } },
             html! { span.mono.soft { (short(or_dash(one.key.as_ref()), 30)) } },
@@ -156,7 +155,7 @@ fn examples(visit: &Visit, kind: &ErrorKind, latest: &[Delivery], now: Timestamp
     };
     html! {
         div {
-            @if let Some(error) = latest.first().and_then(|newest| newest.error.as_ref()) {
+            @if let Some(error) = &kind.newest.error {
                 h2 { "The newest" } div.quote { (error.message) }
             }
             h2 { "Latest of " (kind.count) }

@@ -32,7 +32,7 @@ pub(crate) const PATHS: [&str; 11] = [
 
 pub(crate) async fn page(visit: &Visit, overview: &Overview) -> Result<Page, Arc<Error>> {
     in_time(async {
-        Ok(match visit.path.as_str() {
+        let page = match visit.path.as_str() {
             "/handlers" => overview::handlers(visit, overview).await?,
             "/figures" => overview::table(visit, overview).await?,
             "/deliveries" => lists::deliveries(visit, overview).await?,
@@ -44,7 +44,12 @@ pub(crate) async fn page(visit: &Visit, overview: &Overview) -> Result<Page, Arc
             "/actions" => actions::record(visit, overview).await?,
             "/plan" => actions::plan(visit).await?,
             _ => overview::page(visit, overview).await?,
-        })
+        };
+        // Charts of days are read for this viewer alone, and hardly change in seconds.
+        let is_long = visit
+            .duration("span")?
+            .is_some_and(|span| span.as_secs() > 3_600);
+        Ok(if is_long { page.still() } else { page })
     })
     .await
 }

@@ -183,7 +183,11 @@ pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page,
         ));
     };
     let charts = charts(visit, overview, Some(&id)).await?;
-    let kinds = visit.site.kinds(Some(view)).await.current()?;
+    let kinds = visit
+        .site
+        .kinds(Some(view), visit.admin.level())
+        .await
+        .current()?;
     let (now, kinds) = (kinds.0, &kinds.1.kinds);
     let errors = dead::groups(visit, overview, &kinds[..kinds.len().min(3)], now).await?;
     let target = PauseTarget {

@@ -70,14 +70,7 @@ impl Admin {
     /// As [`Admin::act`].
     pub async fn continue_action(&self, number: u64, actor: &Actor) -> Result<ActionRecord> {
         self.admit(actor)?;
-        let record = self.store()?.records(number.checked_add(1), 1).await?.pop();
-        let record = record
-            .filter(|record| record.number == number)
-            .ok_or_else(|| {
-                Error::configuration(format!(
-                    "there is no action `{number}`: take a number from the list of actions"
-                ))
-            })?;
+        let record = self.record(number).await?;
         let mut progress = Progress::of(&record)?;
         if record.is_finished {
             return Ok(progress.shown(&record));
@@ -97,9 +90,16 @@ impl Admin {
 
     async fn walk(&self, mut progress: Progress, mut steps_before: u32) -> Result<ActionRecord> {
         loop {
-            self.check(&progress.action).await?;
+            let refusal = match self.refusal(&progress.action).await? {
+                Some(refusal) if steps_before == 0 => return Err(refusal),
+                refusal => refusal,
+            };
             progress.updated_at = self.now().await?;
-            let change = self.next_change(&mut progress).await?;
+            let change = match refusal {
+                // It ends where it is, or it would wait to be continued for ever.
+                Some(_) => NOTHING,
+                None => self.next_change(&mut progress).await?,
+            };
             let step = Step {
                 plan: progress.plan.clone(),
                 steps_before,
@@ -109,6 +109,9 @@ impl Admin {
                 now: progress.updated_at,
             };
             let record = self.store()?.step(&step).await?;
+            if let Some(refusal) = refusal {
+                return Err(refusal);
+            }
             (progress, steps_before) = (Progress::of(&record)?, record.steps);
             if record.is_finished {
                 return Ok(progress.shown(&record));
@@ -119,7 +122,14 @@ impl Admin {
     /// The next change; `progress` becomes what it is once that is made.
     async fn next_change(&self, progress: &mut Progress) -> Result<Change> {
         // Who agreed to a plan with nothing to do has seen no warning about what there is by now.
-        if progress.planned == 0 && !matches!(progress.action, Action::Purge { .. }) {
+        let is_counted = !matches!(
+            progress.action,
+            Action::Purge {
+                completed: Some(_),
+                ..
+            }
+        );
+        if progress.planned == 0 && is_counted {
             return Ok(NOTHING);
         }
         Ok(match progress.action.clone() {

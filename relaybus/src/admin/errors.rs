@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::action::DeadLetters;
-use super::handle::Admin;
+use super::handle::{Admin, answers};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
@@ -18,6 +18,8 @@ use crate::store::operate::{Count, DeadGroup, Delivery, ErrorId, Listing, patter
 const KINDS: usize = 1_000;
 /// How far each of them is counted for their order. Only those that are shown are counted on.
 const GLANCE: u64 = 20;
+/// Dead letters that are read of each kind that is shown.
+const LATEST: usize = 4;
 /// A kind that began so soon after a version started may be that version's.
 const SOON: Duration = Duration::from_secs(600);
 
@@ -40,6 +42,8 @@ pub struct ErrorKind {
     pub last_at: Timestamp,
     /// The last of them.
     pub newest: Delivery,
+    /// Up to three before it, the latest first.
+    pub earlier: Vec<Delivery>,
     /// The version that started within ten minutes before the first.
     pub after_version: Option<VersionMark>,
 }
@@ -83,30 +87,19 @@ impl Admin {
         let Some(earliest) = groups.iter().map(|group| group.first_at).min() else {
             return Ok(Vec::new());
         };
-        let store = self.store()?;
         let versions = self.versions(earliest.before(SOON)).await?;
-        let (mut present, mut newest) = (Vec::new(), Vec::new());
-        for mut group in groups {
-            let range = DeadLetters::of(group.handler.clone())
-                .error(group.error_id)
-                .range();
-            if !matches!(group.count, Count::Exact(_)) {
-                group.count = store.count_dead(&range, self.counting).await?;
-            }
-            if let Some(delivery) = store
-                .page(&Listing::Dead(range), None, 1)
-                .await?
-                .items
-                .pop()
-            {
-                present.push(group);
-                newest.push(delivery);
-            }
+        let closer = groups.into_iter().map(|group| self.with_latest(group));
+        let (mut present, mut latest) = (Vec::new(), Vec::new());
+        for (group, own) in answers(closer.collect()).await? {
+            present.push((group, own.len()));
+            latest.extend(own);
         }
-        self.redact(&mut newest).await?;
-        let kinds = present.into_iter().zip(newest).map(|(group, newest)| {
+        self.redact(&mut latest).await?;
+        let kinds = present.into_iter().filter_map(|(group, read)| {
+            let mut own = latest.drain(..read);
+            let newest = own.next()?;
             let before = group.first_at.before(SOON)..=group.first_at;
-            ErrorKind {
+            Some(ErrorKind {
                 handler: group.handler,
                 id: group.error_id,
                 pattern: pattern_in(&newest),
@@ -114,15 +107,29 @@ impl Admin {
                 first_at: group.first_at,
                 last_at: group.last_at,
                 newest,
+                earlier: own.collect(),
                 after_version: versions
                     .iter()
                     .rfind(|mark| before.contains(&mark.at))
                     .cloned(),
-            }
+            })
         });
         let mut kinds: Vec<_> = kinds.collect();
         kinds.sort_by_key(|kind| Reverse(kind.count.number()));
         Ok(kinds)
+    }
+
+    /// A kind, counted on, and its latest dead letters.
+    async fn with_latest(&self, mut group: DeadGroup) -> Result<(DeadGroup, Vec<Delivery>)> {
+        let store = self.store()?;
+        let range = DeadLetters::of(group.handler.clone())
+            .error(group.error_id)
+            .range();
+        if !matches!(group.count, Count::Exact(_)) {
+            group.count = store.count_dead(&range, self.counting).await?;
+        }
+        let latest = store.page(&Listing::Dead(range), None, LATEST).await?;
+        Ok((group, latest.items))
     }
 }
 

@@ -3,12 +3,17 @@
 use std::fmt;
 use std::sync::Arc;
 
+use futures_util::{StreamExt, TryStreamExt, stream};
+
 use super::access::Level;
 use super::redaction::Redaction;
 use crate::clock::{Clock, SystemClock, Timestamp};
 use crate::error::{Error, Result};
 use crate::store::operate::{AdminStore, Counting};
 use crate::store::{AnyStore, EventStore};
+
+/// Questions of one reading that are under way at once. A store may allow fewer.
+const AT_ONCE: usize = 4;
 
 /// Looks into a store and acts on it; see [the module](crate::admin). Cloning is cheap.
 #[derive(Clone)]
@@ -125,4 +130,12 @@ impl fmt::Debug for Admin {
             .field("level", &self.level)
             .finish_non_exhaustive()
     }
+}
+
+/// The answers to questions that do not depend on each other, in their order.
+pub(super) async fn answers<T>(questions: Vec<impl Future<Output = Result<T>>>) -> Result<Vec<T>> {
+    stream::iter(questions)
+        .buffered(AT_ONCE)
+        .try_collect()
+        .await
 }

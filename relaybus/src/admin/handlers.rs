@@ -122,12 +122,13 @@ impl Scene {
     fn state_of(&self, view: &HandlerView) -> HandlerState {
         let queue = &view.queue;
         let lately = self.figures.last(&queue.handler, 2);
+        let failed = lately.failed + lately.dead;
         let has_work = !(queue.waiting + queue.later).is_zero();
         if view.pauses.iter().any(|pause| pause.target.key.is_none()) {
             HandlerState::Paused
         } else if view.workers.is_empty() {
             HandlerState::NoWorker
-        } else if has_work && lately.failed >= FAILURES && lately.failed > lately.handled {
+        } else if has_work && failed >= FAILURES && failed > lately.handled {
             HandlerState::Failing
         } else if !view.held_keys.is_empty() {
             HandlerState::KeyHeld

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::action::{Action, Command, DeadLetters};
 use super::deliveries::waited;
-use super::handle::Admin;
+use super::handle::{Admin, answers};
 use super::handlers::{HandlerState, HandlerView, Scene};
 use super::keys::HeldKey;
 use super::records::ActionRecord;
@@ -121,24 +121,8 @@ impl Admin {
         handlers: &[HandlerView],
     ) -> Result<Vec<Need>> {
         let now = scene.now;
-        let mut needs = Vec::new();
-        for view in handlers {
-            if !view.queue.dead.is_zero() {
-                needs.extend(self.dead(&view.queue, now).await?);
-            }
-            match view.state {
-                HandlerState::NoWorker => needs.extend(self.no_worker(&view.queue, scene).await?),
-                HandlerState::Failing => needs.push(failing(view, now)),
-                HandlerState::Behind => needs.push(behind(view, now)),
-                HandlerState::KeyHeld | HandlerState::Paused | HandlerState::Running => {}
-            }
-            needs.extend(view.held_keys.first().map(|held| held_up(view, held, now)));
-            needs.extend(
-                view.pauses
-                    .iter()
-                    .map(|pause| paused(&view.queue, pause, now)),
-            );
-        }
+        let of_handlers = handlers.iter().map(|view| self.needs_of(view, scene));
+        let mut needs = answers(of_handlers.collect()).await?.concat();
         needs.extend(
             scene
                 .workers
@@ -148,6 +132,26 @@ impl Admin {
         let actions = self.actions(None, ACTIONS).await?;
         needs.extend(actions.iter().filter_map(|action| interrupted(action, now)));
         needs.sort_by_key(|need| need.kind);
+        Ok(needs)
+    }
+
+    async fn needs_of(&self, view: &HandlerView, scene: &Scene) -> Result<Vec<Need>> {
+        let (now, mut needs) = (scene.now, Vec::new());
+        if !view.queue.dead.is_zero() {
+            needs.extend(self.dead(&view.queue, now).await?);
+        }
+        match view.state {
+            HandlerState::NoWorker => needs.extend(self.no_worker(&view.queue, scene).await?),
+            HandlerState::Failing => needs.push(failing(view, now)),
+            HandlerState::Behind => needs.push(behind(view, now)),
+            HandlerState::KeyHeld | HandlerState::Paused | HandlerState::Running => {}
+        }
+        needs.extend(view.held_keys.first().map(|held| held_up(view, held, now)));
+        needs.extend(
+            view.pauses
+                .iter()
+                .map(|pause| paused(&view.queue, pause, now)),
+        );
         Ok(needs)
     }
 

@@ -3,10 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::try_join4;
 use serde::Serialize;
 
 use super::figures::Figures;
-use super::handle::Admin;
+use super::handle::{Admin, answers};
 use super::handlers::{HandlerView, Scene};
 use super::needs::Need;
 use super::workers::{Worker, WorkerState};
@@ -73,8 +74,7 @@ impl Admin {
     /// # Cancel safety
     /// Reads only.
     pub async fn overview(&self) -> Result<Overview> {
-        let scene = self.scene().await?;
-        let handlers = self.handlers_in(&scene).await?;
+        let (scene, handlers) = self.scene().await?;
         let needs = self.needs_in(&scene, &handlers).await?;
         let alive = scene
             .workers
@@ -129,21 +129,29 @@ impl Admin {
     /// # Cancel safety
     /// Reads only.
     pub async fn handlers(&self) -> Result<Vec<HandlerView>> {
-        self.handlers_in(&self.scene().await?).await
+        Ok(self.scene().await?.1)
     }
 
-    async fn scene(&self) -> Result<Scene> {
+    async fn scene(&self) -> Result<(Scene, Vec<HandlerView>)> {
         let now = self.now().await?;
-        Ok(Scene {
+        let (counted, workers, pauses, figures) = try_join4(
+            self.store()?.queues(self.counting, now),
+            self.workers_at(now),
+            self.pauses(),
+            self.figures_at(HOUR, now),
+        )
+        .await?;
+        let scene = Scene {
             now,
-            workers: self.workers_at(now).await?,
-            pauses: self.pauses().await?,
-            figures: self.figures_at(HOUR, now).await?,
-        })
+            workers,
+            pauses,
+            figures,
+        };
+        let handlers = self.handlers_in(&scene, counted).await?;
+        Ok((scene, handlers))
     }
 
-    async fn handlers_in(&self, scene: &Scene) -> Result<Vec<HandlerView>> {
-        let counted = self.store()?.queues(self.counting, scene.now).await?;
+    async fn handlers_in(&self, scene: &Scene, counted: Vec<Queue>) -> Result<Vec<HandlerView>> {
         let queues: BTreeMap<_, _> = scene
             .workers
             .iter()
@@ -153,14 +161,14 @@ impl Admin {
             .chain(counted)
             .map(|queue| (queue.handler.clone(), queue))
             .collect();
-        let mut views = Vec::new();
-        for (handler, queue) in queues {
+        let views = queues.into_iter().map(|(handler, queue)| async move {
             let mut held_keys = Vec::new();
             if !queue.waiting.is_zero() {
                 held_keys = self.worst_keys(&handler).await?;
             }
-            views.push(scene.view_of(queue, held_keys));
-        }
+            Ok(scene.view_of(queue, held_keys))
+        });
+        let mut views = answers(views.collect()).await?;
         views.sort_by_key(|view| (view.state, Reverse(view.queue.dead.number())));
         Ok(views)
     }

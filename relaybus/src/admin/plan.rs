@@ -66,7 +66,9 @@ impl Admin {
         if let Action::Requeue { selection, .. } | Action::Discard { selection } = &mut action {
             selection.until = Some(selection.until.map_or(at, |until| until.min(at)));
         }
-        self.check(&action).await?;
+        if let Some(refusal) = self.refusal(&action).await? {
+            return Err(refusal);
+        }
         let mut plan = Plan {
             id: format!("{:032x}", Chance::default().bits()),
             at,
@@ -260,8 +262,9 @@ impl Admin {
             "{} of {from}, to {to}",
             counted(count, "delivery", "deliveries")
         );
-        plan.notes
-            .push("dead letters too; events of one key in their order".into());
+        plan.notes.push(
+            "dead letters too, and what arrives meanwhile; events of one key in their order".into(),
+        );
         plan.notes
             .push(format!("one whose event {to} has had already is deleted"));
         plan.warnings.push(format!(
@@ -299,24 +302,22 @@ impl Admin {
                 foreign.event_type
             ));
         }
-        self.warn_of_paused_keys(plan, from, to).await?;
+        self.warn_of_pauses(plan, from, to).await?;
         self.warn_of_standstill(plan, to).await
     }
 
     /// A pause stays with its handler, so what it has held back would run.
-    async fn warn_of_paused_keys(
-        &self,
-        plan: &mut Plan,
-        from: &HandlerId,
-        to: &HandlerId,
-    ) -> Result {
+    async fn warn_of_pauses(&self, plan: &mut Plan, from: &HandlerId, to: &HandlerId) -> Result {
         let pauses = self.pauses().await?;
         let targets = || pauses.iter().map(|pause| &pause.target);
         let lost = targets()
             .filter(|target| target.handler == *from)
-            .filter_map(|target| target.key.as_ref())
-            .filter(|key| !targets().any(|target| target.covers(to, Some(key))));
-        let warning = |key| format!("The key {key} is paused in {from} and not in {to}");
+            .map(|target| target.key.as_ref())
+            .filter(|key| !targets().any(|target| target.covers(to, *key)));
+        let warning = |key| match key {
+            Some(key) => format!("The key {key} is paused in {from} and not in {to}"),
+            None => format!("{from} is paused and {to} is not"),
+        };
         plan.warnings.extend(lost.map(warning));
         Ok(())
     }
@@ -362,7 +363,11 @@ fn plan_purge(plan: &mut Plan, completed: Option<Duration>, dead: Option<Duratio
             )
         }),
     ];
-    plan.count = (letters > 0).then_some(Count::AtLeast(letters));
+    plan.count = match (letters, completed) {
+        (0, Some(_)) => None,
+        (0, None) => Some(Count::Exact(0)),
+        _ => Some(Count::AtLeast(letters)),
+    };
     plan.summary = format!(
         "All {}",
         parts

@@ -163,6 +163,29 @@ impl Admin {
             .collect())
     }
 
+    /// One action.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` when there is none of this number; the store's.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn action(&self, number: u64) -> Result<ActionRecord> {
+        let record = self.record(number).await?;
+        Ok(Progress::of(&record)?.shown(&record))
+    }
+
+    pub(super) async fn record(&self, number: u64) -> Result<Record> {
+        let record = self.store()?.records(number.checked_add(1), 1).await?.pop();
+        record
+            .filter(|record| record.number == number)
+            .ok_or_else(|| {
+                Error::configuration(format!(
+                    "there is no action `{number}`: `relaybus actions` lists them"
+                ))
+            })
+    }
+
     /// How the first ten of a requeue have ended so far.
     ///
     /// # Errors

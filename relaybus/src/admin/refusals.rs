@@ -11,8 +11,8 @@ use crate::handler_id::HandlerId;
 const LONGEST_SPREAD: Duration = Duration::from_secs(30 * 86_400);
 
 impl Admin {
-    /// Refuses what must not be done. It is asked again before the deed: a plan may be old, or made by hand.
-    pub(super) async fn check(&self, action: &Action) -> Result {
+    /// Why it must not be done. That is asked again before the deed: a plan may be old, or made by hand.
+    pub(super) async fn refusal(&self, action: &Action) -> Result<Option<Error>> {
         let refusal = match action {
             Action::Requeue {
                 spread: Some(spread),
@@ -37,16 +37,16 @@ impl Admin {
                 let workers = self.workers().await?;
                 let mut sessions = workers.iter().flat_map(|worker| &worker.sessions);
                 let Some(session) = sessions.find(|one| one.handlers.contains(from)) else {
-                    return Ok(());
+                    return Ok(None);
                 };
                 format!(
                     "the session `{}` still has `{from}`: stop its worker, or end it if that is gone",
                     session.owner
                 )
             }
-            _ => return Ok(()),
+            _ => return Ok(None),
         };
-        Err(Error::configuration(refusal))
+        Ok(Some(Error::configuration(refusal)))
     }
 
     pub(super) async fn has_worker(&self, handler: &HandlerId) -> Result<bool> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::clock::Timestamp;
 use crate::dispatch::Shared;
 use crate::engine::{Engine, HandlerSpec, Kind};
-use crate::error::{ErrorInfo, Result};
+use crate::error::{Error, ErrorInfo, Result};
 use crate::event::TakenType;
 use crate::registry::Order;
 use crate::reports::{
@@ -216,6 +216,7 @@ impl Reporter {
             at: now,
             next_at: now.after(took.saturating_mul(READING_SHARE).min(5 * MINUTE)),
             queues: queues.as_ref().cloned().unwrap_or_default(),
+            has_failed: queues.is_err(),
         };
         store
             .put_reports(
@@ -261,6 +262,13 @@ pub(super) async fn current_reading(engine: &Engine) -> Result<Reading> {
     };
     let (last, at) = (last_reading(store).await?, engine.now());
     if last.is_kept_up(at) {
+        if last.has_failed {
+            let message = format!(
+                "the worker `{}` could not count the queues: its log says why",
+                last.worker
+            );
+            return Err(Error::store(message, None));
+        }
         return Ok(last);
     }
     Ok(Reading {

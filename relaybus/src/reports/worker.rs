@@ -128,6 +128,8 @@ pub(crate) struct Reading {
     /// When that worker reads again.
     pub(crate) next_at: Timestamp,
     pub(crate) queues: Vec<Queue>,
+    /// Then `queues` is empty, and says nothing.
+    pub(crate) has_failed: bool,
 }
 
 /// A fresh name for a session of a worker.

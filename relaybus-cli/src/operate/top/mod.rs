@@ -106,7 +106,12 @@ async fn answer(admin: &Admin, request: Request, width: usize) -> Result<Mode> {
             };
             Mode::reading(views::found(&admin.find(&text, None).await?, tables))
         }
-        Request::Plan(action) => Mode::Confirming(admin.plan(action).await?),
+        Request::Plan(action) => match admin.plan(action).await? {
+            plan if plan.count.is_some_and(|count| count.is_zero()) => {
+                Mode::reading(views::plan(&plan))
+            }
+            plan => Mode::Confirming(plan),
+        },
         Request::Act(plan, reason) => {
             Mode::reading(views::outcome(&admin.act(plan, &actor(), &reason).await?))
         }

@@ -5,6 +5,7 @@ use relaybus::admin::{Action, Count, Why};
 use relaybus::event::EventType;
 use relaybus::registry::Order;
 
+use super::requeue::slow;
 use super::shop::{Shop, dead_of, hand_over, id, maria, says, started, target};
 use crate::kit::{ms, pass, secs};
 
@@ -98,10 +99,12 @@ async fn a_hand_over_warns_of_what_is_lost() {
     })
     .await;
     shop.act(Action::Pause(target("old", Some("k")))).await;
+    shop.act(Action::Pause(target("old", None))).await;
     let _worker = shop.worker("new").await;
     let warnings = shop.plan(hand_over("old", "new")).await.warnings;
     says(&warnings, "new has had 1 of the first 2 already");
     says(&warnings, "new does not take odd.v1");
+    says(&warnings, "old is paused and new is not");
     says(&warnings, "The key k is paused in old and not in new");
 }
 
@@ -199,6 +202,23 @@ fn commands_are_safe_to_paste() {
     let requeue = Action::requeue(dead_of("h")).first(10).spread(secs(90));
     assert_eq!(
         requeue.command(),
-        "relaybus dead requeue h --first 10 --spread 1m30s"
+        "relaybus dead requeue h --first 10 --spread 90s"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hand_over_ends_where_it_is_when_the_old_handler_comes_back() {
+    let shop = Shop::new();
+    shop.publish_many("old#e", 1_100, "takes 400").await;
+    let plan = shop.plan(hand_over("old", "new")).await;
+    let (admin, actor) = (slow(&shop), maria());
+    let (refused, _worker) = tokio::join!(admin.act(plan, &actor, ""), async {
+        while shop.admin.action(1).await.is_err() {
+            pass(ms(100)).await;
+        }
+        shop.worker("old").await
+    });
+    assert!(refused.unwrap_err().to_string().contains("still has `old`"));
+    let record = shop.admin.action(1).await.unwrap();
+    assert_eq!((record.count, record.is_finished), (500, true));
 }

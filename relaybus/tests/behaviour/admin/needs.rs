@@ -157,3 +157,13 @@ async fn a_handler_that_had_the_event_too_is_no_successor() {
     assert_eq!(kinds(&shop).await, [NeedKind::NoWorker]);
     assert_eq!(shop.needs().await[0].remedy, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_buries_its_backlog_is_failing() {
+    let shop = Shop::new();
+    let _worker = shop.worker("h").await;
+    shop.publish_many("h#e", 12, "dies no").await;
+    shop.publish("h#waits", "fails no").await;
+    pass(secs(15)).await;
+    assert_eq!(kinds(&shop).await, [NeedKind::Failing, NeedKind::Dead]);
+}

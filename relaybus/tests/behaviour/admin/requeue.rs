@@ -26,7 +26,7 @@ impl EventStore for Slow {
     relaybus::store::forward_store!(0, except server_time);
 }
 
-fn slow(shop: &Shop) -> Admin {
+pub(super) fn slow(shop: &Shop) -> Admin {
     Admin::over(Slow(shop.store.clone())).clock(shop.clock)
 }
 
