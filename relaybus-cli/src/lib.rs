@@ -92,8 +92,10 @@ fn carry_out(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Arguments::command(), "relaybus", &mut script);
-            std::io::stdout().write_all(&script)?;
-            Ok(Outcome::Clean)
+            match std::io::stdout().write_all(&script) {
+                Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
+                _ => Ok(Outcome::Clean),
+            }
         }
     }
 }

@@ -128,14 +128,13 @@ async fn act(
     )?;
     let record = admin.act(plan, &actor(), reason).await?;
     out.show(&record, views::outcome(&record))?;
+    if record.count == 0 {
+        return Ok(Outcome::Found);
+    }
     if matches!(record.action, Action::Requeue { first: Some(_), .. }) && !out.is_json {
         follow(admin, &record, out).await?;
     }
-    Ok(if record.count == 0 {
-        Outcome::Found
-    } else {
-        Outcome::Clean
-    })
+    Ok(Outcome::Clean)
 }
 
 pub(super) async fn go_on(

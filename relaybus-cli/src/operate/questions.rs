@@ -46,6 +46,8 @@ pub(super) async fn ask(
         }
         Question::Workers { ended: false } => {
             let workers = admin.workers().await?;
+            // The lease of a dead process is said to have ended just now.
+            let tables = self::tables(admin, out).await?;
             let mut text = tables.workers(&workers);
             text.line("").append(tables.sessions(&workers));
             out.show(&workers, text)?;
@@ -161,7 +163,7 @@ async fn handlers(
     next.handler = Some(id.clone());
     let (next, errors) = (
         admin.deliveries(&next, 5).await?,
-        admin.errors(Some(&id), 0..5).await?,
+        admin.errors_in(&overview, Some(&id), 0..5).await?,
     );
     let mut text = tables.handlers(std::slice::from_ref(view), &overview.figures);
     for part in [
@@ -245,6 +247,14 @@ pub(super) async fn dead(
 ) -> Result<(), Failure> {
     let errors = admin.errors(handler, 0..limit.max(1)).await?;
     let mut text = tables(admin, out).await?.kinds(&errors.kinds);
+    if let Some(id) = handler.filter(|_| errors.kinds.is_empty()) {
+        let known = admin.handlers().await?;
+        if !known.iter().any(|view| view.queue.handler == *id) {
+            text.line(format!(
+                "{id} has no worker and no delivery: is that its name?"
+            ));
+        }
+    }
     if errors.total.number() > errors.kinds.len() as u64 {
         text.line(format!(
             "{} of {} kinds: --limit shows more",

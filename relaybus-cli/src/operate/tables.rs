@@ -3,6 +3,7 @@
 use relaybus::admin::words::{number, rough_span, span, time};
 use relaybus::admin::{
     ActionRecord, Delivery, DeliveryStatus, ErrorKind, Figures, HandlerView, HeldKey, Worker,
+    WorkerState,
 };
 use relaybus::clock::Timestamp;
 
@@ -144,11 +145,12 @@ impl Tables {
         ];
         let rows = workers.iter().map(|worker| {
             let report = worker.report.as_ref();
+            let current = report.filter(|_| worker.state == WorkerState::Alive);
             [
                 worker.id.clone(),
                 worker.state.as_str().to_owned(),
                 or_dash(report.and_then(|report| report.version.as_ref())),
-                or_dash(report.map(|report| format!("{}/{}", report.running, report.slots))),
+                or_dash(current.map(|report| format!("{}/{}", report.running, report.slots))),
                 or_dash(report.map(|report| format!("{}:{}", report.host, report.process))),
                 or_dash(report.map(|report| time(report.seen_at, self.now))),
                 or_dash(report.map(|report| time(report.started_at, self.now))),
@@ -164,7 +166,11 @@ impl Tables {
             .map(|session| {
                 [
                     session.owner.clone(),
-                    time(session.expires_at, self.now),
+                    if session.expires_at > self.now {
+                        time(session.expires_at, self.now)
+                    } else {
+                        "expired".to_owned()
+                    },
                     session.handlers.join(", "),
                 ]
             });

@@ -1,12 +1,10 @@
 //! Dead letters by kind, each with the form that runs them again.
 
-use std::sync::Arc;
-
 use maud::{Markup, html};
+use relaybus::Result;
 use relaybus::admin::words::{counted, rough_span, shell_word, time};
 use relaybus::admin::{Action, DeadLetters, ErrorKind, HandlerId, Overview};
 use relaybus::clock::Timestamp;
-use relaybus::{Error, Result};
 
 use super::actions::trial;
 use crate::site::KINDS;
@@ -20,30 +18,14 @@ use crate::visit::{Visit, packed};
 /// The latest actions, among which a trial is looked for.
 const ACTIONS: usize = 10;
 
-pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page, Arc<Error>> {
+pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page> {
     let handler: Option<HandlerId> = visit.value("handler")?;
     let first = usize::from(visit.value::<u16>("after")?.unwrap_or(0));
-    let view = overview
-        .handlers
-        .iter()
-        .find(|view| Some(&view.queue.handler) == handler.as_ref());
-    let read = if first == 0 && view.is_some() == handler.is_some() {
-        visit
-            .site
-            .kinds(view, visit.admin.level())
-            .await
-            .current()?
-    } else {
-        Arc::new((
-            visit.admin.now().await?,
-            visit
-                .admin
-                .errors(handler.as_ref(), first..first + KINDS)
-                .await?,
-        ))
-    };
-    let (now, errors) = &*read;
-    let groups = groups(visit, overview, &errors.kinds, *now).await?;
+    let errors = visit
+        .admin
+        .errors_in(overview, handler.as_ref(), first..first + KINDS)
+        .await?;
+    let groups = groups(visit, overview, &errors.kinds).await?;
     let with_dead = overview
         .handlers
         .iter()
@@ -72,13 +54,13 @@ pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page, Arc
     Ok(Page::new("Dead letters", command, body).lead(lead))
 }
 
-/// `now` is when the kinds were read: what has died since, nobody has seen.
 pub(super) async fn groups(
     visit: &Visit,
     overview: &Overview,
     kinds: &[ErrorKind],
-    now: Timestamp,
 ) -> Result<Markup> {
+    // What has died since the kinds were read, nobody has seen.
+    let now = overview.read_at;
     if kinds.is_empty() {
         return Ok(empty("Nothing gave up."));
     }

@@ -88,7 +88,10 @@ pub(super) async fn workers(visit: &Visit, overview: &Overview) -> Result<Page> 
     let sessions = overview.workers.iter().flat_map(|worker| &worker.sessions).map(|session| {
         [
             html! { span.mono { (session.owner) } div.muted { (short(session.handlers.join(", "), 200)) } },
-            html! { (time(session.expires_at, now)) " " (button(visit, &Action::EndSession { session: session.owner.clone() })) },
+            html! {
+                @if session.expires_at > now { (time(session.expires_at, now)) } @else { "expired" }
+                " " (button(visit, &Action::EndSession { session: session.owner.clone() }))
+            },
         ]
     });
     let sessions = table(

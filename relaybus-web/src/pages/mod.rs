@@ -6,8 +6,6 @@ mod delivery;
 mod lists;
 mod overview;
 
-use std::sync::Arc;
-
 use maud::html;
 use relaybus::Error;
 use relaybus::admin::Overview;
@@ -30,7 +28,7 @@ pub(crate) const PATHS: [&str; 11] = [
     "/plan",
 ];
 
-pub(crate) async fn page(visit: &Visit, overview: &Overview) -> Result<Page, Arc<Error>> {
+pub(crate) async fn page(visit: &Visit, overview: &Overview) -> Result<Page, Error> {
     in_time(async {
         let page = match visit.path.as_str() {
             "/handlers" => overview::handlers(visit, overview).await?,

@@ -1,14 +1,13 @@
 //! The overview, of all handlers and of one, and their charts as a table.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use maud::{Markup, html};
 use relaybus::admin::words::{counted, number, rough_span, shell_word, span, time};
 use relaybus::admin::{
     Action, Count, Figures, HandlerId, HandlerState, HandlerView, Overview, PauseTarget,
 };
-use relaybus::{Error, Result};
+use relaybus::Result;
 
 use super::{dead, delivery};
 use crate::view::charts::Series;
@@ -164,7 +163,7 @@ pub(super) async fn table(visit: &Visit, overview: &Overview) -> Result<Page> {
     Ok(Page::new(title, "relaybus top", body).tools(choice(visit, "span", &SPANS)))
 }
 
-pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page, Arc<Error>> {
+pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page> {
     let Some(id) = visit.value::<HandlerId>("id")? else {
         let body = html! { div.card { (tables::handlers(visit, overview, usize::MAX)) } };
         return Ok(Page::new("Handlers", "relaybus handlers", body)
@@ -184,12 +183,11 @@ pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page,
     };
     let charts = charts(visit, overview, Some(&id)).await?;
     let kinds = visit
-        .site
-        .kinds(Some(view), visit.admin.level())
-        .await
-        .current()?;
-    let (now, kinds) = (kinds.0, &kinds.1.kinds);
-    let errors = dead::groups(visit, overview, &kinds[..kinds.len().min(3)], now).await?;
+        .admin
+        .errors_in(overview, Some(&id), 0..3)
+        .await?
+        .kinds;
+    let errors = dead::groups(visit, overview, &kinds).await?;
     let target = PauseTarget {
         handler: id.clone(),
         key: None,

@@ -72,10 +72,21 @@ impl Admin {
         handler: Option<&HandlerId>,
         places: Range<usize>,
     ) -> Result<ErrorKinds> {
-        let mut groups = self.store()?.dead_groups(handler, GLANCE, KINDS).await?;
+        self.errors_among(self.glance(handler).await?, places).await
+    }
+
+    pub(super) async fn glance(&self, handler: Option<&HandlerId>) -> Result<Vec<DeadGroup>> {
+        self.store()?.dead_groups(handler, GLANCE, KINDS).await
+    }
+
+    pub(super) async fn errors_among(
+        &self,
+        mut groups: Vec<DeadGroup>,
+        places: Range<usize>,
+    ) -> Result<ErrorKinds> {
         let total = Count::up_to(groups.len() as u64, KINDS as u64);
         groups.sort_by_key(|group| Reverse((group.count.number(), group.last_at, group.error_id)));
-        groups.truncate(places.end);
+        groups.truncate(places.end.min(KINDS));
         groups.drain(..places.start.min(groups.len()));
         Ok(ErrorKinds {
             kinds: self.kinds_of(groups).await?,

@@ -16,7 +16,7 @@ use crate::error::Result;
 use crate::handler_id::HandlerId;
 use crate::reports::{LongRun, MINUTE};
 use crate::store::DeliveryId;
-use crate::store::operate::{Count, EventSearch, Listing, Pause, Queue};
+use crate::store::operate::{Count, DeadGroup, EventSearch, Listing, Pause, Queue};
 
 /// The latest actions, among which interrupted ones are looked for.
 const ACTIONS: usize = 50;
@@ -119,9 +119,10 @@ impl Admin {
         &self,
         scene: &Scene,
         handlers: &[HandlerView],
+        dead: &[DeadGroup],
     ) -> Result<Vec<Need>> {
         let now = scene.now;
-        let of_handlers = handlers.iter().map(|view| self.needs_of(view, scene));
+        let of_handlers = handlers.iter().map(|view| self.needs_of(view, scene, dead));
         let mut needs = answers(of_handlers.collect()).await?.concat();
         needs.extend(
             scene
@@ -135,11 +136,14 @@ impl Admin {
         Ok(needs)
     }
 
-    async fn needs_of(&self, view: &HandlerView, scene: &Scene) -> Result<Vec<Need>> {
+    async fn needs_of(
+        &self,
+        view: &HandlerView,
+        scene: &Scene,
+        dead: &[DeadGroup],
+    ) -> Result<Vec<Need>> {
         let (now, mut needs) = (scene.now, Vec::new());
-        if !view.queue.dead.is_zero() {
-            needs.extend(self.dead(&view.queue, now).await?);
-        }
+        needs.extend(self.dead(&view.queue, dead, now).await?);
         match view.state {
             HandlerState::NoWorker => needs.extend(self.no_worker(&view.queue, scene).await?),
             HandlerState::Failing => needs.push(failing(view, now)),
@@ -155,9 +159,10 @@ impl Admin {
         Ok(needs)
     }
 
-    async fn dead(&self, queue: &Queue, now: Timestamp) -> Result<Option<Need>> {
+    async fn dead(&self, queue: &Queue, all: &[DeadGroup], now: Timestamp) -> Result<Option<Need>> {
         let handler = &queue.handler;
-        let errors = self.errors(Some(handler), 0..2).await?;
+        let own = all.iter().filter(|group| group.handler == *handler);
+        let errors = self.errors_among(own.cloned().collect(), 0..2).await?;
         let Some(kind) = errors.kinds.first() else {
             return Ok(None);
         };

@@ -2,10 +2,12 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use futures_util::future::try_join4;
 use serde::Serialize;
 
+use super::errors::ErrorKinds;
 use super::figures::Figures;
 use super::handle::{Admin, answers};
 use super::handlers::{HandlerView, Scene};
@@ -13,8 +15,9 @@ use super::needs::Need;
 use super::workers::{Worker, WorkerState};
 use crate::clock::Timestamp;
 use crate::error::Result;
+use crate::handler_id::HandlerId;
 use crate::reports::HOUR;
-use crate::store::operate::{Count, Queue};
+use crate::store::operate::{Count, DeadGroup, Queue};
 
 /// How a store and its workers are.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -40,6 +43,8 @@ pub struct Overview {
     /// The last hour. It is not serialized with the rest, being many times as long.
     #[serde(skip)]
     pub figures: Figures,
+    #[serde(skip)]
+    dead_groups: Vec<DeadGroup>,
 }
 
 /// The figures of all handlers together.
@@ -75,7 +80,10 @@ impl Admin {
     /// Reads only.
     pub async fn overview(&self) -> Result<Overview> {
         let (scene, handlers) = self.scene().await?;
-        let needs = self.needs_in(&scene, &handlers).await?;
+        let with_dead = handlers.iter().filter(|view| !view.queue.dead.is_zero());
+        let glances = with_dead.map(|view| self.glance(Some(&view.queue.handler)));
+        let dead_groups = answers(glances.collect()).await?.concat();
+        let needs = self.needs_in(&scene, &handlers, &dead_groups).await?;
         let alive = scene
             .workers
             .iter()
@@ -107,7 +115,26 @@ impl Admin {
             handlers,
             workers: scene.workers,
             figures: scene.figures,
+            dead_groups,
         })
+    }
+
+    /// As [`Admin::errors`], of the kinds that an overview has found: they are not looked for again.
+    ///
+    /// # Errors
+    /// The store's.
+    ///
+    /// # Cancel safety
+    /// Reads only.
+    pub async fn errors_in(
+        &self,
+        overview: &Overview,
+        handler: Option<&HandlerId>,
+        places: Range<usize>,
+    ) -> Result<ErrorKinds> {
+        let groups = overview.dead_groups.iter();
+        let asked = groups.filter(|group| handler.is_none_or(|id| group.handler == *id));
+        self.errors_among(asked.cloned().collect(), places).await
     }
 
     /// What wants a person, the worst first, each with its remedy.

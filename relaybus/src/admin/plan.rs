@@ -328,7 +328,7 @@ impl Admin {
             .push("what it runs is charged an attempt, and runs again".into());
         let workers = self.workers().await?;
         match workers.iter().flat_map(|worker| &worker.sessions).find(|one| one.owner == owner) {
-            None => plan.has_nothing_to_do("There is no such session"),
+            None => plan.has_nothing_to_do("There is no such session: its name is longer than its worker's"),
             Some(session) if session.expires_at > plan.at => plan.warnings.push(
                 "Its lease stands: until its worker notices, a handler may run there beside its own retry".into(),
             ),

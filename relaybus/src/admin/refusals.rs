@@ -40,7 +40,7 @@ impl Admin {
                     return Ok(None);
                 };
                 format!(
-                    "the session `{}` still has `{from}`: stop its worker, or end it if that is gone",
+                    "the session `{}` still has `{from}`: stop its worker; if that is gone, `relaybus end-session` ends it",
                     session.owner
                 )
             }

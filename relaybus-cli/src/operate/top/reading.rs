@@ -55,7 +55,7 @@ impl Reading {
             Tab::Deliveries => {
                 List::Deliveries(admin.deliveries(&Deliveries::default(), ROWS).await?.items)
             }
-            Tab::Dead => List::Dead(admin.errors(None, 0..ROWS).await?.kinds),
+            Tab::Dead => List::Dead(admin.errors_in(&overview, None, 0..ROWS).await?.kinds),
             Tab::Keys => List::Keys(admin.held_keys(None, None, ROWS).await?.items),
             Tab::Workers => List::Workers,
         };
