@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 use maud::{Markup, html};
+use relaybus::Result;
 use relaybus::admin::words::{counted, number, rough_span, shell_word, span, time};
 use relaybus::admin::{
     Action, Count, Figures, HandlerId, HandlerState, HandlerView, Overview, PauseTarget,
 };
-use relaybus::Result;
 
 use super::{dead, delivery};
 use crate::view::charts::Series;
