@@ -105,6 +105,8 @@ pub fn from_header(
 }
 
 /// Finds a value in the body, by the names of the fields that lead to it: `order.reference`.
+///
+/// A value that is neither a string nor `null` counts as its JSON text, so an id of 64 bits keeps its digits.
 pub fn from_field(
     path: impl Into<String>,
 ) -> impl Fn(&Message<'_>) -> Option<String> + Send + Sync + 'static {
@@ -113,7 +115,8 @@ pub fn from_field(
         let value = Object::read(message.text().ok()?)?.at(&path)?;
         match said(value) {
             Said::Text(text) => Some(text.into_owned()),
-            Said::Nothing | Said::Other => None,
+            Said::Other => Some(value.to_owned()),
+            Said::Nothing => None,
         }
     }
 }

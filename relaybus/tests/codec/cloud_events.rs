@@ -89,6 +89,14 @@ fn what_is_no_cloud_event_in_binary_mode_is_refused() {
             "its time `yesterday` is no point in time of RFC 3339",
         ),
         (
+            with("ce_time", "1767225600"),
+            "its time `1767225600` is no point in time of RFC 3339",
+        ),
+        (
+            with("content-type", "application/xml").with_header("Content-Type", "application/json"),
+            "it has the header `content-type` twice",
+        ),
+        (
             with("content-type", "application/xml"),
             "its content type is `application/xml`, expected `application/json`",
         ),
@@ -137,6 +145,11 @@ fn structured_mode_reads_both_modes() {
     assert_eq!(event.occurred_at, TIME);
     assert_eq!(event.headers.as_json(), r#"{"traceparent":"00-ab-cd-01"}"#);
     assert!(CloudEvents::Structured.decode(&record()).is_ok());
+    let both_ways = document.clone().with_header("ce_specversion", "1.0");
+    assert_eq!(
+        CloudEvents::Structured.decode(&both_ways),
+        CloudEvents::Structured.decode(&document)
+    );
     assert_eq!(
         refusal(&CloudEvents::Binary, &document),
         "its content type is `application/cloudevents+json`, expected `application/json`"

@@ -53,6 +53,25 @@ fn functions_find_the_rest() {
     assert_eq!(event.id.as_str(), "kafka:orders:3:17");
 }
 
+/// The default id is the record's position, under which an event that is sent twice is handled twice.
+#[test]
+fn a_field_that_is_there_is_never_replaced_by_the_default() {
+    let codec = PlainJson::typed_by(fixed("order.placed.v1"))
+        .id(from_field("id"))
+        .key(from_field("id"));
+    for value in [
+        "1234567890123456789",
+        "98765432109876543210987",
+        "1.50",
+        "true",
+    ] {
+        let body = format!(r#"{{"id": {value} }}"#);
+        let message = record("").with_body(body.as_str());
+        let event = codec.decode(&message).unwrap();
+        assert_eq!([event.id.as_str(), event.key.unwrap().as_str()], [value; 2]);
+    }
+}
+
 #[test]
 fn cloud_events_come_from_the_same_topic() {
     let codec = PlainJson::typed_by(fixed("unknown.v1"));

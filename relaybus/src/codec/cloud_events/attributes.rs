@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::codec::message::{headers_of, reason_of};
-use crate::codec::{Message, Refusal, time};
+use crate::codec::{Binding, Message, Refusal, time};
 use crate::envelope::Envelope;
 use crate::event::OrderingKey;
 
@@ -81,7 +81,7 @@ impl<'m> Attributes<'m> {
         let source = required("source", self.source)?;
         let occurred_at = match &self.time {
             None => None,
-            Some(text) => Some(time_of(text).ok_or_else(|| {
+            Some(text) => Some(time_of(text, message.binding).ok_or_else(|| {
                 Refusal::new(format!("its time `{text}` is no point in time of RFC 3339"))
             })?),
         };
@@ -102,9 +102,9 @@ impl<'m> Attributes<'m> {
     }
 }
 
-/// Some SDKs write a number of milliseconds.
-fn time_of(text: &str) -> Option<crate::clock::Timestamp> {
-    time::read(text).or_else(|| time::read_count(text, 1_000))
+/// AMQP has a type for points in time, which some SDKs write: it comes as a number of milliseconds.
+fn time_of(text: &str, binding: Binding) -> Option<crate::clock::Timestamp> {
+    time::read(text).or_else(|| time::read_count(text, 1_000).filter(|_| binding == Binding::Amqp))
 }
 
 fn required<'m>(name: &str, value: Option<Cow<'m, str>>) -> Result<Cow<'m, str>, Refusal> {

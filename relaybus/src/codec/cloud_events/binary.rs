@@ -178,6 +178,13 @@ fn fall_back<'m>(message: &'m Message<'_>, attributes: &mut Attributes<'m>) {
 
 /// A payload without a type is tried as JSON: SDKs leave the type out.
 fn check_content_type(message: &Message<'_>, attributes: &Attributes<'_>) -> Result<(), Refusal> {
+    let names = message.headers.iter().map(|(name, _)| name);
+    let mut stating = names.filter(|name| name.eq_ignore_ascii_case(CONTENT_TYPE));
+    if message.binding == Binding::Kafka && stating.nth(1).is_some() {
+        return Err(Refusal::new(format!(
+            "it has the header `{CONTENT_TYPE}` twice"
+        )));
+    }
     let by_attribute = attributes.data_content_type.as_deref();
     let stated = media_type(message).or_else(|| by_attribute.map(without_parameters));
     let is_json = |media: &str| {

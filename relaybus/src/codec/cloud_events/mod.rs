@@ -43,8 +43,10 @@ impl Codec for CloudEvents {
     }
 
     fn decode(&self, message: &Message<'_>) -> Result<Envelope, Refusal> {
+        // The content type decides: a document may have its attributes as headers too.
+        let is_document = || structured::is_one(message) || !binary::is_one(message);
         match self {
-            Self::Structured if !binary::is_one(message) => structured::decode(message),
+            Self::Structured if is_document() => structured::decode(message),
             Self::Structured | Self::Binary => binary::decode(message),
         }
     }
