@@ -14,6 +14,7 @@ use super::health::{Health, Reach};
 use super::options::KafkaOptions;
 use super::producer::Producer;
 use super::topic::Topic;
+use super::unconfirmed_sends::Load;
 use crate::shared::background::{lock, pause, spawn, within};
 use crate::shared::wire::Wire;
 
@@ -37,6 +38,8 @@ pub(super) struct Connection {
     pub(super) wire: Wire,
     pub(super) health: Health,
     pub(super) life: Life,
+    /// What a topic may leave unanswered.
+    pub(super) share: Load,
     config: ClientConfig,
     producers: Mutex<HashMap<Way, Arc<Producer>>>,
     topics: Mutex<HashMap<String, Arc<Topic>>>,
@@ -45,10 +48,12 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(options: KafkaOptions) -> Result<Self> {
+        let config = options
+            .settings
+            .for_producers(options.max_in_flight.unwrap_or(5))?;
         Ok(Self {
-            config: options
-                .settings
-                .for_producers(options.max_in_flight.unwrap_or(5))?,
+            share: Load::share_of(&config),
+            config,
             wire: Wire::new(options.codec.clone()),
             health: Health::new(&options.name),
             life: Life::new(),

@@ -4,6 +4,9 @@
 //! commits nothing but these marks. What threatens that:
 //!
 //! - *The store fails.* The same batch is offered until it is taken; nothing behind it is looked at.
+//! - *A record cannot be put aside.* Its partition is paused, so nothing behind it comes that could be
+//!   marked. The consumer polls on: the other partitions flow, and it stays in its group. Giving the
+//!   partition up ends the attempts, and the next owner meets the record again.
 //! - *The process dies, or the group drops it, with a batch in hand.* The next owner starts at the last
 //!   commit. Both may store the same stretch, each in order and from a point whose predecessors are
 //!   stored, so each event is first stored in order. The inbox drops the rest.
@@ -14,8 +17,11 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures_util::stream::{StreamExt, poll_fn};
+use futures_util::FutureExt;
+use futures_util::future::{Abortable, BoxFuture, join_all};
+use futures_util::stream::{FuturesUnordered, StreamExt, poll_fn};
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::message::BorrowedMessage;
@@ -30,13 +36,27 @@ use super::connection::{Connection, Way};
 use super::dead_letters::DeadLetters;
 use super::error::{INVALID_MESSAGE, check_topic, closed, join_timeout, unusable};
 use super::message::message_of;
-use super::rebalance::{InHand, Member, Status};
+use super::rebalance::{InHand, Member, Partition, Stall, Status};
 use crate::shared::background::{pause, spawn, within};
 use crate::shared::backoff::Backoff;
 use crate::shared::batch::Batch;
 use crate::shared::gather::gather;
+use crate::shared::invalid::Invalid;
+
+/// How long all partitions wait for the dead letters of one. Pausing it throws away what was fetched.
+const PAUSE_AFTER: Duration = Duration::from_secs(1);
 
 type Consumer = Client<StreamConsumer<Member>>;
+
+/// What is left to do for a partition that is paused.
+type Paused<'c> = BoxFuture<'c, ()>;
+
+/// What a batch has of one partition, once its events are stored.
+#[derive(Default)]
+struct Stretch<'c> {
+    invalid: Vec<(BorrowedMessage<'c>, Invalid)>,
+    last_offset: i64,
+}
 
 /// Starts receiving, and waits until the consumer is in its group. If that fails or is dropped, no
 /// consumer stays behind.
@@ -127,6 +147,7 @@ impl Subscription {
     async fn consume(&self, consumer: &Consumer, restarts: &mut Backoff) -> Option<KafkaError> {
         let options = &self.connection.options;
         let mut stream = consumer.stream();
+        let mut paused = FuturesUnordered::new();
         loop {
             let mut in_hand = None;
             let mut noted = poll_fn(|context| {
@@ -137,14 +158,15 @@ impl Subscription {
                 next
             })
             .boxed();
-            let polled = self
-                .stop
-                .run_until_cancelled(gather(&mut noted, options.batch_size, bytes_of))
-                .await?;
+            let polled = tokio::select! {
+                biased;
+                () = self.stop.cancelled() => break,
+                Some(()) = paused.next() => continue,
+                polled = gather(&mut noted, options.batch_size, bytes_of) => polled,
+            };
             let (records, failure) = up_to_a_failure(polled);
             if !records.is_empty() {
-                self.settle(&records).await?;
-                mark_stored(consumer, &records);
+                paused.extend(self.settle(consumer, records).await?);
                 *restarts = options.restart_backoff;
             }
             if failure.is_some() {
@@ -153,9 +175,15 @@ impl Subscription {
             // With a backlog that no handler wants, nothing above ever waits.
             tokio::task::consume_budget().await;
         }
+        paused.collect::<()>().await;
+        None
     }
 
-    async fn settle(&self, records: &[BorrowedMessage<'_>]) -> Option<()> {
+    async fn settle<'c>(
+        &'c self,
+        consumer: &'c Consumer,
+        records: Vec<BorrowedMessage<'c>>,
+    ) -> Option<Vec<Paused<'c>>> {
         let messages = records.iter().map(message_of);
         let batch = Batch::decode(
             messages,
@@ -163,14 +191,51 @@ impl Subscription {
             &self.inbox,
             INVALID_MESSAGE,
         );
-        for invalid in self.insist(|| batch.store(&self.inbox)).await? {
+        let invalid = self.insist(|| batch.store(&self.inbox)).await?;
+        let ends = stretches(records, invalid)
+            .into_iter()
+            .map(|(partition, stretch)| self.finish_or_pause(consumer, partition, stretch));
+        Some(join_all(ends).await.into_iter().flatten().collect())
+    }
+
+    async fn finish_or_pause<'c>(
+        &'c self,
+        consumer: &'c Consumer,
+        partition: Partition,
+        stretch: Stretch<'c>,
+    ) -> Option<Paused<'c>> {
+        let mut finishing = self.finish(consumer, partition.clone(), stretch).boxed();
+        if within(PAUSE_AFTER, &mut finishing).await.is_some() {
+            return None;
+        }
+        let Ok(until_revoked) = consumer.context().pause(&**consumer, &partition) else {
+            finishing.await;
+            return None;
+        };
+        Some(Box::pin(async move {
+            if Abortable::new(finishing, until_revoked).await == Ok(Some(())) {
+                consumer.context().resume(&**consumer, &partition);
+            }
+        }))
+    }
+
+    /// Puts the invalid records aside, and then marks the offset.
+    async fn finish(
+        &self,
+        consumer: &Consumer,
+        partition: Partition,
+        stretch: Stretch<'_>,
+    ) -> Option<()> {
+        for (record, why) in &stretch.invalid {
             let put_aside = || async {
                 let producer = self.connection.producer(Way::Alone)?;
-                self.dead_letters
-                    .put_aside(&records[invalid.index], &invalid, &producer)
-                    .await
+                self.dead_letters.put_aside(record, why, &producer).await
             };
             self.insist(put_aside).await?;
+        }
+        let Partition { topic, number } = partition;
+        if let Err(error) = consumer.store_offset(&topic, number, stretch.last_offset) {
+            tracing::debug!(%error, "a partition is gone: its next owner receives this batch again");
         }
         Some(())
     }
@@ -179,16 +244,13 @@ impl Subscription {
     async fn insist<T, F: Future<Output = Result<T>>>(&self, attempt: impl Fn() -> F) -> Option<T> {
         let options = &self.connection.options;
         let mut backoff = options.store_backoff;
-        let set_stalled = |is_stalled| {
-            self.status
-                .send_modify(|status| status.is_stalled = is_stalled)
-        };
+        let mut stall = None;
         loop {
             let mut running = pin!(attempt());
             let outcome = match within(options.publish_timeout, &mut running).await {
                 Some(outcome) => outcome,
                 None => {
-                    set_stalled(true);
+                    stall.get_or_insert_with(|| Stall::new(&self.status));
                     tracing::warn!(
                         transport = options.name,
                         "receiving from Kafka waits for the store or for a dead letter"
@@ -196,10 +258,10 @@ impl Subscription {
                     running.await
                 }
             };
-            set_stalled(outcome.is_err());
             match outcome {
                 Ok(value) => return Some(value),
                 Err(error) => {
+                    stall.get_or_insert_with(|| Stall::new(&self.status));
                     let code = error.code();
                     tracing::warn!(transport = options.name, code, %error, "receiving from Kafka is held up, and tries again");
                 }
@@ -235,14 +297,19 @@ fn up_to_a_failure(
     (records, None)
 }
 
-fn mark_stored(consumer: &Consumer, records: &[BorrowedMessage<'_>]) {
-    let mut last = BTreeMap::new();
-    for record in records {
-        last.insert((record.partition(), record.topic()), record);
+/// `invalid` is in the order of the records.
+fn stretches(
+    records: Vec<BorrowedMessage<'_>>,
+    invalid: Vec<Invalid>,
+) -> BTreeMap<Partition, Stretch<'_>> {
+    let mut stretches = BTreeMap::<_, Stretch<'_>>::new();
+    let mut invalid = invalid.into_iter().peekable();
+    for (index, record) in records.into_iter().enumerate() {
+        let partition = Partition::new(record.topic(), record.partition());
+        let stretch = stretches.entry(partition).or_default();
+        stretch.last_offset = record.offset();
+        let why = invalid.next_if(|why| why.index == index);
+        stretch.invalid.extend(why.map(|why| (record, why)));
     }
-    for record in last.into_values() {
-        if let Err(error) = consumer.store_offset_from_message(record) {
-            tracing::debug!(%error, "a partition is gone: its next owner receives this batch again");
-        }
-    }
+    stretches
 }

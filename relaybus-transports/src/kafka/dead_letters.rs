@@ -16,12 +16,12 @@ use relaybus::{BoxError, Error, Result};
 
 use super::error::{callback_failed, check_topic, refused};
 use super::message::{Record, message_of};
-use super::producer::{Producer, answer};
+use super::producer::{Producer, answer_of};
 use crate::shared::invalid::Invalid;
 
 /// What becomes of a record that is no event, or whose event the inbox refuses for good.
 ///
-/// A copy or a callback that fails is repeated until it succeeds, and the consumer waits for it. After a
+/// A copy or a callback that fails is repeated until it succeeds, and its partition waits for it. After a
 /// crash it may be repeated although it succeeded.
 #[derive(Clone)]
 pub struct OnInvalid(Policy);
@@ -129,7 +129,7 @@ impl DeadLetters {
     ) -> Result<()> {
         if let Some(target) = self.targets.get(record.topic()) {
             let send = |why| async move {
-                answer(&mut producer.queue(|| copy_of(record, why, target)).await?).await
+                answer_of(producer.queue(|| copy_of(record, why, target)).await?.await)
             };
             let sent = match send(Some(why)).await {
                 // A record that just fitted into its topic has no room for more headers. The log has them.

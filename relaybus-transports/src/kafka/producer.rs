@@ -86,8 +86,8 @@ impl Producer {
 }
 
 /// The broker's answer to a queued record.
-pub(super) async fn answer(delivery: &mut DeliveryFuture) -> Result<(), Code> {
-    let answer = delivery.await.map_err(|_| Code::PurgeQueue)?;
+pub(super) fn answer_of(delivered: <DeliveryFuture as Future>::Output) -> Result<(), Code> {
+    let answer = delivered.map_err(|_| Code::PurgeQueue)?;
     answer.map(drop).map_err(|(error, _)| code_of(&error))
 }
 

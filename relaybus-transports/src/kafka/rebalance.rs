@@ -2,10 +2,12 @@
 //!
 //! The client calls back inside a poll, so a revocation can come while a batch is being gathered. It is
 //! then put off until that batch is stored. Giving a partition up commits its offset, and the next
-//! owner begins behind the batch.
+//! owner begins behind the batch. A partition that is paused is given up without its batch.
 
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use futures_util::future::{AbortHandle, AbortRegistration};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{
     BaseConsumer, Consumer, ConsumerContext, RebalanceProtocol, StreamConsumer,
@@ -22,10 +24,45 @@ use crate::shared::background::lock;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Status {
     pub(super) has_joined: bool,
-    /// The batch in hand cannot be stored or put aside for now.
-    pub(super) is_stalled: bool,
+    /// Batches that cannot be stored for now, and records that cannot be put aside.
+    pub(super) stalls: usize,
     /// What the broker has forbidden since the consumer last joined.
     pub(super) forbidden: Option<String>,
+}
+
+/// Counts among the stalls until it is dropped.
+pub(super) struct Stall<'s>(&'s watch::Sender<Status>);
+
+impl<'s> Stall<'s> {
+    pub(super) fn new(status: &'s watch::Sender<Status>) -> Self {
+        status.send_modify(|status| status.stalls += 1);
+        Self(status)
+    }
+}
+
+impl Drop for Stall<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|status| status.stalls -= 1);
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Partition {
+    pub(super) number: i32,
+    pub(super) topic: String,
+}
+
+impl Partition {
+    pub(super) fn new(topic: &str, number: i32) -> Self {
+        let topic = topic.to_owned();
+        Self { number, topic }
+    }
+
+    fn as_list(&self) -> TopicPartitionList {
+        let mut list = TopicPartitionList::new();
+        list.add_partition(&self.topic, self.number);
+        list
+    }
 }
 
 pub(super) struct Member {
@@ -34,6 +71,8 @@ pub(super) struct Member {
     status: Mutex<Option<watch::Sender<Status>>>,
     /// While a batch is in hand: the revocations that wait for it.
     put_off: Mutex<Option<Vec<TopicPartitionList>>>,
+    /// With what ends the work that each waits for.
+    paused: Mutex<BTreeMap<Partition, AbortHandle>>,
 }
 
 impl Member {
@@ -42,12 +81,39 @@ impl Member {
             health,
             status: Mutex::new(Some(status)),
             put_off: Mutex::default(),
+            paused: Mutex::default(),
         }
     }
 
     pub(super) fn leave(&self) {
         self.report(|status| status.has_joined = false);
         *lock(&self.status) = None;
+    }
+
+    /// No record of the partition comes until it is resumed. The result tells when it is given up before.
+    pub(super) fn pause(
+        &self,
+        consumer: &impl Consumer<Self>,
+        partition: &Partition,
+    ) -> KafkaResult<AbortRegistration> {
+        let list = partition.as_list();
+        consumer.pause(&list)?;
+        list.elements().iter().try_for_each(|one| one.error())?;
+        let (handle, registration) = AbortHandle::new_pair();
+        lock(&self.paused).insert(partition.clone(), handle);
+        let (topic, partition) = (&partition.topic, partition.number);
+        tracing::warn!(topic, partition, "a partition waits for its dead letters");
+        Ok(registration)
+    }
+
+    /// It goes on behind the last record that was polled.
+    pub(super) fn resume(&self, consumer: &impl Consumer<Self>, partition: &Partition) {
+        let Some(work) = lock(&self.paused).remove(partition) else {
+            return;
+        };
+        work.abort();
+        let list = partition.as_list();
+        log("resumed", &list, consumer.resume(&list));
     }
 
     fn report(&self, change: impl FnOnce(&mut Status)) {
@@ -67,6 +133,10 @@ impl Member {
     }
 
     fn give_up(&self, consumer: &impl Consumer<Self>, partitions: &TopicPartitionList) {
+        // The client would still have it paused when it is assigned again.
+        for one in partitions.elements() {
+            self.resume(consumer, &Partition::new(one.topic(), one.partition()));
+        }
         let is_cooperative = is_cooperative(consumer);
         if !is_cooperative || consumer.assignment_lost() {
             self.report(|status| status.has_joined = false);
@@ -93,7 +163,7 @@ fn log(done: &str, partitions: &TopicPartitionList, outcome: KafkaResult<()>) {
             count = partitions.count(),
             "the Kafka consumer {done} partitions"
         ),
-        Err(error) => tracing::warn!(%error, "the Kafka consumer could not follow a rebalance"),
+        Err(error) => tracing::warn!(%error, "the Kafka consumer could not change its partitions"),
     }
 }
 

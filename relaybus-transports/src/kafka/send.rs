@@ -83,15 +83,14 @@ struct Encoded<'a> {
 impl<'a> Run<'a> {
     async fn send(&mut self) -> Result<()> {
         while let Some(&event) = self.rest.first() {
-            if let Some(delivery) = self.topic.pending.take(event) {
-                let mut awaited = Awaited::new(&self.topic.pending);
-                awaited.push(event, delivery);
-                // An old refusal may be out of date: the event is then sent anew.
-                if self.confirm(awaited).await.is_ok() {
-                    continue;
-                }
+            // An old refusal may be out of date: the event is then sent anew.
+            if let Some(awaited) = Awaited::left_for(&self.topic.pending, event)
+                && self.confirm(awaited).await.is_ok()
+            {
+                continue;
             }
             let next = self.encode(event)?;
+            self.topic.pending.room(self.connection.share).await;
             match self.way_of(&next).await {
                 Way::Alone => self.send_alone(&next).await?,
                 Way::Batched(bytes) => self.send_batched(&next, bytes).await?,

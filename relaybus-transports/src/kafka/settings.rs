@@ -27,6 +27,7 @@ const PRODUCER_DEFAULTS: Layer<'_> = &[
     ("linger.ms", "1"),
     // Records stay queued through an outage. The client's default lets them grow to 1 GiB.
     ("queue.buffering.max.kbytes", "131072"),
+    ("queue.buffering.max.messages", "100000"),
     // Java's. The client's own default puts a key into another partition.
     ("partitioner", "murmur2_random"),
 ];

@@ -45,7 +45,7 @@ impl KafkaTransport {
     pub fn is_consuming(&self) -> bool {
         let is_running = |status: &watch::Receiver<Status>| {
             let (has_ended, status) = (status.has_changed().is_err(), status.borrow());
-            !has_ended && status.has_joined && !status.is_stalled
+            !has_ended && status.has_joined && status.stalls == 0
         };
         self.is_connected() && self.0.subscription.get().is_some_and(is_running)
     }

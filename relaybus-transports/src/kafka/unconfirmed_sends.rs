@@ -3,47 +3,97 @@
 //! The client sends them all the same when the broker is back. If each retry queued another copy, an
 //! outage would fill the queue and then the topic with them. So a send that ends early leaves the
 //! answers that it waited for here, and its retry waits for those.
+//!
+//! Topics share the queue of a producer, and no record in it expires. So a topic that has left its share
+//! of the queue unanswered gets no further record in: one without a leader must not stop the others.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::pin::Pin;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::{MaybeDone, maybe_done};
+use rdkafka::ClientConfig;
 use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::producer::DeliveryFuture;
 use relaybus::Envelope;
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::event::EventId;
 
-use super::producer::answer;
-use crate::shared::background::lock;
+use super::producer::answer_of;
+use crate::shared::background::{lock, pause};
 
 /// How long an answer waits for its retry, which another worker may have made. Twice the longest wait
 /// of a route with default settings.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the first in line looks whether its topic has been answered.
+const ROOM_INTERVAL: Duration = Duration::from_millis(50);
+/// So many topics can hang before a queue is full.
+const SHARES: usize = 4;
+
+/// A part of a producer's queue.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Load {
+    records: usize,
+    bytes: usize,
+}
+
+impl Load {
+    /// What one topic may leave unanswered in a producer of these settings.
+    pub(super) fn share_of(config: &ClientConfig) -> Self {
+        let setting = |name| config.get(name)?.parse().ok().filter(|limit| *limit > 0);
+        let share = |limit: Option<usize>| limit.unwrap_or(usize::MAX).div_ceil(SHARES);
+        Self {
+            records: share(setting("queue.buffering.max.messages")),
+            bytes: share(setting("queue.buffering.max.kbytes")).saturating_mul(1024),
+        }
+    }
+
+    fn add(&mut self, left: &Left) {
+        self.records += 1;
+        self.bytes += left.bytes;
+    }
+
+    fn fills(self, share: Self) -> bool {
+        self.records >= share.records || self.bytes >= share.bytes
+    }
+}
 
 /// The pending records of one topic.
 #[derive(Default)]
-pub(super) struct Pending(Mutex<Table>);
+pub(super) struct Pending {
+    table: Mutex<Table>,
+    line: tokio::sync::Mutex<()>,
+}
 
 #[derive(Default)]
 struct Table {
     records: HashMap<EventId, Left>,
     swept: Timestamp,
+    /// What was unanswered at the last count, and what was left since.
+    unanswered: Load,
 }
 
 struct Left {
-    delivery: DeliveryFuture,
+    delivery: MaybeDone<DeliveryFuture>,
     content: u64,
+    bytes: usize,
     since: Timestamp,
+}
+
+impl Left {
+    fn is_answered(&mut self) -> bool {
+        (&mut self.delivery).now_or_never().is_some()
+    }
 }
 
 impl Pending {
     /// The answer to the record that an earlier send has queued for this event.
-    pub(super) fn take(&self, event: &Envelope) -> Option<DeliveryFuture> {
-        let mut table = lock(&self.0);
+    fn take(&self, event: &Envelope) -> Option<MaybeDone<DeliveryFuture>> {
+        let mut table = lock(&self.table);
         if table.records.is_empty() {
             return None;
         }
@@ -51,15 +101,36 @@ impl Pending {
         let left = table.records.remove(&event.id)?;
         (left.content == content_of(event)).then_some(left.delivery)
     }
+
+    /// Waits until less than `share` is unanswered. However many wait, only one of them looks.
+    pub(super) async fn room(&self, share: Load) {
+        let is_full = || lock(&self.table).unanswered.fills(share);
+        if !is_full() {
+            return;
+        }
+        let _first_in_line = self.line.lock().await;
+        while is_full() {
+            pause(ROOM_INTERVAL).await;
+            lock(&self.table).count();
+        }
+    }
 }
 
 impl Table {
     fn sweep(&mut self, now: Timestamp) {
         if now.since(self.swept) >= SWEEP_INTERVAL {
             self.swept = now;
-            self.records.retain(|_, left| {
-                now.since(left.since) < KEPT_FOR || (&mut left.delivery).now_or_never().is_none()
-            });
+            self.records
+                .retain(|_, left| now.since(left.since) < KEPT_FOR || !left.is_answered());
+        }
+    }
+
+    fn count(&mut self) {
+        self.unanswered = Load::default();
+        for left in self.records.values_mut() {
+            if !left.is_answered() {
+                self.unanswered.add(left);
+            }
         }
     }
 }
@@ -79,7 +150,7 @@ fn content_of(event: &Envelope) -> u64 {
 /// The records that a send waits for, in their order. Dropping it leaves them pending.
 pub(super) struct Awaited<'a> {
     pending: &'a Pending,
-    records: VecDeque<(&'a Envelope, DeliveryFuture)>,
+    records: VecDeque<(&'a Envelope, MaybeDone<DeliveryFuture>)>,
 }
 
 impl<'a> Awaited<'a> {
@@ -90,14 +161,20 @@ impl<'a> Awaited<'a> {
         }
     }
 
+    /// The record that an earlier send has queued for this event, if there is one.
+    pub(super) fn left_for(pending: &'a Pending, event: &'a Envelope) -> Option<Self> {
+        let records = [(event, pending.take(event)?)].into();
+        Some(Self { pending, records })
+    }
+
     pub(super) fn push(&mut self, event: &'a Envelope, delivery: DeliveryFuture) {
-        self.records.push_back((event, delivery));
+        self.records.push_back((event, maybe_done(delivery)));
     }
 
     pub(super) async fn next(&mut self) -> Option<Result<(), Code>> {
-        let answer = answer(&mut self.records.front_mut()?.1).await;
-        self.records.pop_front();
-        Some(answer)
+        (&mut self.records.front_mut()?.1).await;
+        let (_, mut delivery) = self.records.pop_front()?;
+        Pin::new(&mut delivery).take_output().map(answer_of)
     }
 }
 
@@ -107,9 +184,12 @@ impl Drop for Awaited<'_> {
             let left = Left {
                 delivery,
                 content: content_of(event),
+                bytes: event.payload.as_str().len() + event.headers.as_json().len(),
                 since: SystemClock::default().now(),
             };
-            lock(&self.pending.0).records.insert(event.id.clone(), left);
+            let mut table = lock(&self.pending.table);
+            table.unanswered.add(&left);
+            table.records.insert(event.id.clone(), left);
         }
     }
 }

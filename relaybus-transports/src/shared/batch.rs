@@ -3,11 +3,13 @@
 //! After [`Batch::store`] has succeeded, each message is either stored or named as invalid. The transport
 //! puts the invalid ones aside, and acknowledges only then.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use relaybus::Result;
+use futures_util::FutureExt;
 use relaybus::codec::Message;
 use relaybus::transport::{Inbox, Received};
+use relaybus::{Error, Result};
 
 use super::invalid::{ErrorClass, Invalid};
 use super::wire::Wire;
@@ -63,7 +65,12 @@ impl Batch {
         if self.events.is_empty() {
             return Ok(invalid);
         }
-        let answers = inbox.receive_all(self.events.clone()).await?;
+        // A panic would end the consumer's task, which nobody starts again.
+        let storing = AssertUnwindSafe(async { inbox.receive_all(self.events.clone()).await });
+        let answers = storing.catch_unwind().await.unwrap_or_else(|_| {
+            let message = "could not store received events: see the panic in the log";
+            Err(Error::store_retryable(message, "the store panicked"))
+        })?;
         for (place, answer) in self.places.iter().zip(answers) {
             invalid.extend(answer.err().map(|error| Invalid::refused(*place, &error)));
         }

@@ -7,7 +7,7 @@ use rdkafka::producer::FutureRecord;
 use rdkafka::{Message as _, Offset};
 use relaybus::codec::PlainJson;
 use relaybus::transport::Transport;
-use relaybus_transports::kafka::OnInvalid;
+use relaybus_transports::kafka::{KafkaOptions, OnInvalid};
 
 use crate::kit::*;
 
@@ -103,6 +103,82 @@ async fn without_its_dead_letter_topic_the_record_waits() {
         (1, 1)
     );
     receiver.close().await.unwrap();
+}
+
+/// A member whose dead letters go to `<topic>.late`, which is not there yet.
+fn burying_late(cluster: &Cluster, group: &str) -> KafkaOptions {
+    cluster
+        .member(group)
+        .on_invalid(OnInvalid::dead_letter_by(|topic| format!("{topic}.late")))
+        .batch_size(5)
+        .set("topic.metadata.refresh.interval.ms", "300")
+        .consumer_set("auto.commit.interval.ms", "10")
+}
+
+#[tokio::test]
+async fn a_record_that_waits_holds_up_its_own_partition_alone() {
+    let cluster = Cluster::shared();
+    let (stuck, flowing) = (cluster.topic(1, &[]).await, cluster.topic(1, &[]).await);
+    let both = connected(burying_late(&cluster, &stuck)).await;
+    cluster.put(FutureRecord::to(&stuck).payload(b"junk")).await;
+    let runs = runs(2, 0..30);
+    route(&both, &stuck, &runs[..1]).await;
+    let heard = Listener::new(PATIENCE);
+    subscribe(&both, &[&stuck, &flowing], heard.clone())
+        .await
+        .unwrap();
+    until("it is stuck", || !both.is_consuming()).await;
+
+    route(&both, &flowing, &runs[1..]).await;
+    until("the other topic is read to its end", || {
+        cluster.committed(&stuck, &flowing) == Offset::Offset(30)
+    })
+    .await;
+    assert_eq!(cluster.committed(&stuck, &stuck), Offset::Invalid);
+    assert!(heard.ids().len() < 35 && !both.is_consuming());
+
+    let dead = format!("{stuck}.late");
+    cluster.create(&[new_topic(&dead, 1)]).await;
+    heard.until(60).await;
+    assert_in_order(&heard.ids(), 60);
+    assert!(both.is_consuming());
+    both.close().await.unwrap();
+    assert_eq!(cluster.committed(&stuck, &stuck), Offset::Offset(31));
+    assert_eq!(cluster.records(&dead).await.len(), 1);
+}
+
+/// The eager protocol takes all partitions away whenever a member comes or goes.
+#[tokio::test]
+async fn a_partition_that_waits_is_given_up_and_taken_again_without_a_gap() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic(1, &[]).await;
+    let options =
+        burying_late(&cluster, &topic).consumer_set("partition.assignment.strategy", "range");
+    cluster.put(FutureRecord::to(&topic).payload(b"junk")).await;
+    let (first, heard) = listening(options.clone(), &topic).await;
+    route(&first, &topic, &runs(1, 0..30)).await;
+    until("it is stuck", || {
+        heard.invalid().len() == 1 && !first.is_consuming()
+    })
+    .await;
+
+    let (second, elsewhere) = listening(options, &topic).await;
+    until("its owner meets the record again", || {
+        heard.invalid().len() + elsewhere.invalid().len() > 1
+    })
+    .await;
+    let met = heard.invalid().len();
+    second.close().await.unwrap();
+    until("the first has it again", || heard.invalid().len() > met).await;
+    assert_eq!(cluster.committed(&topic, &topic), Offset::Invalid);
+
+    let dead = format!("{topic}.late");
+    cluster.create(&[new_topic(&dead, 1)]).await;
+    heard.until(30).await;
+    assert_in_order(&heard.ids(), 30);
+    until("it goes on", || first.is_consuming()).await;
+    first.close().await.unwrap();
+    assert!(!cluster.records(&dead).await.is_empty());
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rdkafka::admin::{NewTopic, TopicReplication};
 use relaybus::transport::Transport;
 use relaybus_servers::Kafka;
@@ -93,11 +94,10 @@ async fn under_load_nothing_is_lost_doubled_or_reordered() {
 async fn a_leader_dies(first: &Kafka) {
     let (cluster, mut leader) = (Cluster(first.brokers()), first.second().unwrap());
     cluster
-        .create(&[NewTopic::new(
-            "moving",
-            2,
-            TopicReplication::Variable(&[&[2, 1], &[2, 1]]),
-        )])
+        .create(&[
+            NewTopic::new("moving", 2, TopicReplication::Variable(&[&[2, 1], &[2, 1]])),
+            NewTopic::new("orphan", 1, TopicReplication::Variable(&[&[2]])),
+        ])
         .await;
     let (both, heard) = listening(cluster.member("moving").publish_timeout(SHORT), "moving").await;
     let load = Load::start(&both, "moving");
@@ -109,6 +109,27 @@ async fn a_leader_dies(first: &Kafka) {
     assert_in_order(&heard.ids(), sent);
     until("one broker is enough", || both.is_ready()).await;
     both.close().await.unwrap();
+    a_topic_without_a_leader_leaves_room_for_others(&cluster, &mut leader).await;
+}
+
+async fn a_topic_without_a_leader_leaves_room_for_others(cluster: &Cluster, leader: &mut Kafka) {
+    let options = cluster.options().publish_timeout(SHORT);
+    let sender = connected(options.producer_set("queue.buffering.max.messages", "20")).await;
+    route(&sender, "moving", &runs(1, 0..1)).await;
+    let orphans = runs(50, 0..1);
+    // Until the broker has told the topic's limit, nothing is queued.
+    for some in orphans.chunks(5).cycle().take(20) {
+        let sends = some.iter().map(|run| refusal(&sender, "orphan", &run[0]));
+        for error in join_all(sends).await {
+            assert_error(&error, "RELAYBUS_KAFKA_PUBLISH_TIMEOUT", "orphan");
+        }
+    }
+    route(&sender, "moving", &runs(1, 1..10)).await;
+
+    leader.restart().unwrap();
+    assert!(route(&sender, "orphan", &orphans).await.is_empty());
+    assert_eq!(cluster.ids("orphan").await.len(), 50);
+    sender.close().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

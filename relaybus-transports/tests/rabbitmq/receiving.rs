@@ -19,6 +19,7 @@ use crate::rig::*;
 #[derive(Debug)]
 enum Troubled {
     Fails(Listener),
+    Panics(Listener),
     /// It tells the first, and goes on when the second is told.
     Halts(Listener, Arc<[Notify; 2]>),
 }
@@ -31,13 +32,14 @@ impl Receive for Troubled {
     ) -> BoxFuture<'a, Result<Vec<Result<ReceiveOutcome>>>> {
         Box::pin(async move {
             if batch.iter().any(|one| one.event.id.as_str() == "e3") {
+                assert!(!matches!(self, Self::Panics(_)), "by plan");
                 let Self::Halts(_, signals) = self else {
                     return Err(Error::store_retryable("the store chokes", "by plan"));
                 };
                 signals[0].notify_one();
                 signals[1].notified().await;
             }
-            let (Self::Fails(heard) | Self::Halts(heard, _)) = self;
+            let (Self::Fails(heard) | Self::Panics(heard) | Self::Halts(heard, _)) = self;
             heard.receive_all(transport, batch).await
         })
     }
@@ -127,6 +129,60 @@ async fn a_message_that_fails_for_too_long_is_a_dead_letter_and_its_neighbours_a
         );
         assert_eq!(header(&dead[0], "x-relaybus-first-failure-at"), None);
     }
+}
+
+#[tokio::test]
+async fn a_store_that_panics_ends_no_consumer() {
+    let rig = Rig::new();
+    backlog(rig.options(), 10).await;
+    let transport = connected(rig.options().redelivery_max_age(SOON)).await;
+    let heard = Listener::new(PATIENCE);
+    subscribe(&transport, Troubled::Panics(heard.clone()))
+        .await
+        .unwrap();
+    heard.until(9).await;
+    assert_eq!(ids_of(&rig.take(&rig.queue(".dead"), 1).await), ["e3"]);
+}
+
+/// The broker refuses to declare a queue again with other arguments than it has.
+#[tokio::test]
+async fn queues_have_the_given_names_and_the_arguments_of_the_table() {
+    let rig = Rig::new();
+    let (queue, graves) = (rig.queue(""), format!("{}.dead", rig.exchange));
+    let options = rig.options().group("unused").queue(&queue);
+    let dead_queue = rig.queue(".graves");
+    let _listening = listening(options.dead_letter_queue(&dead_queue).delivery_limit(7)).await;
+    let passing_on = |exchange: &str, name: &str, value| {
+        table([
+            ("x-queue-type", text("quorum")),
+            ("x-dead-letter-exchange", text(exchange)),
+            ("x-dead-letter-routing-key", text(&queue)),
+            ("x-dead-letter-strategy", text("at-least-once")),
+            ("x-overflow", text("reject-publish")),
+            (name, AMQPValue::LongLongInt(value)),
+        ])
+    };
+    let durable = QueueDeclareOptions {
+        durable: true,
+        ..Default::default()
+    };
+    for (name, arguments) in [
+        (queue.clone(), passing_on(&graves, "x-delivery-limit", 7)),
+        (rig.queue(".retry.50"), passing_on("", "x-message-ttl", 50)),
+    ] {
+        let declare = async |arguments| {
+            let channel = rig.plain().await;
+            channel
+                .queue_declare(name.as_str().into(), durable, arguments)
+                .await
+        };
+        let bare = table([("x-queue-type", text("quorum"))]);
+        assert!(declare(bare).await.is_err(), "{name} is there");
+        declare(arguments).await.unwrap();
+    }
+    rig.put_plain(THERE, b"?", BasicProperties::default()).await;
+    rig.take(&dead_queue, 1).await;
+    rig.delete_queue(".graves").await;
 }
 
 #[tokio::test]
