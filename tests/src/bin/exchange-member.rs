@@ -9,7 +9,8 @@ async fn main() -> Result<(), relaybus::BoxError> {
     let (broker, rest) = (arguments.next(), Vec::from_iter(arguments));
     match broker.as_deref() {
         Some(OnKafka::NAME) => member::<OnKafka>(&rest).await,
-        _ => member::<OnRabbitMq>(&rest).await,
+        Some(OnRabbitMq::<true>::NAME) => member::<OnRabbitMq<true>>(&rest).await,
+        _ => member::<OnRabbitMq<false>>(&rest).await,
     }
 }
 

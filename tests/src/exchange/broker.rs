@@ -12,11 +12,13 @@ pub(super) type Result<T = ()> = std::result::Result<T, BoxError>;
 pub trait Broker: Sized {
     /// Tells the processes of the services which one it is.
     const NAME: &'static str;
+    /// Whether its transport promises the order of a key.
+    const KEEPS_ORDER: bool;
 
     /// Starts one that is ready for both services.
     fn start() -> impl Future<Output = Result<Self>>;
 
-    /// A transport of this service that keeps the order of keys, and is quick to notice and to retry.
+    /// A transport of this service that is quick to notice and to retry.
     fn transport(address: &str, service: &str) -> Result<Arc<dyn Transport>>;
 
     /// Where transports connect.
@@ -37,6 +39,21 @@ pub trait Broker: Sized {
     /// Lets it take messages again.
     fn clear_alarm(&self) -> Result;
 
-    /// How many dead letters it has of this service.
-    fn dead_letters(&self, service: &str) -> impl Future<Output = Result<i64>>;
+    /// Takes the right to send away from the services.
+    fn forbid(&self) -> Result;
+
+    /// Gives it back.
+    fn allow(&self) -> Result;
+
+    /// Deletes the topic or queue that this service receives from.
+    fn delete(&self, service: &str) -> impl Future<Output = Result>;
+
+    /// Makes it again, unless the transport does that.
+    fn recreate(&self, service: &str) -> impl Future<Output = Result>;
+
+    /// Sends this service a message that is no event.
+    fn put_junk(&self, service: &str, body: &str) -> impl Future<Output = Result>;
+
+    /// The bodies of this service's dead letters. Those that were given before may be left out.
+    fn dead_letters(&self, service: &str) -> impl Future<Output = Result<Vec<String>>>;
 }

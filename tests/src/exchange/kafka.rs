@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::consumer::{Consumer, StreamConsumer};
+use rdkafka::producer::{FutureProducer, FutureRecord};
+use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use relaybus::transport::Transport;
 use relaybus_servers::{Kafka, Process, Proxy};
-use relaybus_transports::kafka::KafkaTransport;
-use relaybus_transports::kafka::rdkafka::ClientConfig;
-use relaybus_transports::kafka::rdkafka::admin::{
-    AdminClient, AdminOptions, NewTopic, TopicReplication,
-};
+use relaybus_transports::kafka::{KafkaTransport, rdkafka};
 
 use super::broker::{Broker, Result};
 use super::plan::{LEDGER, PAYMENTS, SIZE_LIMIT};
@@ -26,25 +26,36 @@ impl OnKafka {
             .set("bootstrap.servers", self.0.brokers())
             .clone()
     }
+
+    async fn create(&self, topic: NewTopic<'_>) -> Result {
+        let admin: AdminClient<_> = self.settings().create()?;
+        let options = AdminOptions::new().operation_timeout(Some(PATIENCE / 2));
+        for created in admin.create_topics([&topic], &options).await? {
+            created.map_err(|(_, error)| error)?;
+        }
+        Ok(())
+    }
+
+    fn change_rights(&self, change: &str) -> Result {
+        let topics = format!("--topic {LEDGER} --topic {PAYMENTS}");
+        Ok(self
+            .0
+            .acl(&format!("{change} --operation Write {topics}"))?)
+    }
 }
 
 impl Broker for OnKafka {
     const NAME: &'static str = "kafka";
+    const KEEPS_ORDER: bool = true;
 
     async fn start() -> Result<Self> {
-        let broker = Self(Kafka::start()?);
-        let admin: AdminClient<_> = broker.settings().create()?;
-        let options = AdminOptions::new().operation_timeout(Some(PATIENCE / 2));
+        let broker = Self(Kafka::guarded()?);
         for service in [LEDGER, PAYMENTS] {
-            let (dead, limit) = (format!("{service}.dead"), SIZE_LIMIT.to_string());
-            let topics = [
-                NewTopic::new(service, 6, TopicReplication::Fixed(1))
-                    .set("max.message.bytes", &limit),
-                NewTopic::new(&dead, 1, TopicReplication::Fixed(1)),
-            ];
-            for created in admin.create_topics(&topics, &options).await? {
-                created.map_err(|(_, error)| error)?;
-            }
+            let dead = format!("{service}.dead");
+            broker
+                .create(NewTopic::new(&dead, 1, TopicReplication::Fixed(1)))
+                .await?;
+            broker.recreate(service).await?;
         }
         Ok(broker)
     }
@@ -84,11 +95,57 @@ impl Broker for OnKafka {
         Ok(())
     }
 
-    async fn dead_letters(&self, service: &str) -> Result<i64> {
+    fn forbid(&self) -> Result {
+        self.change_rights("--add")
+    }
+
+    fn allow(&self) -> Result {
+        self.change_rights("--remove")
+    }
+
+    async fn delete(&self, service: &str) -> Result {
         let admin: AdminClient<_> = self.settings().create()?;
-        let (_, end) = admin
-            .inner()
-            .fetch_watermarks(&format!("{service}.dead"), 0, PATIENCE)?;
-        Ok(end)
+        for deleted in admin
+            .delete_topics(&[service], &AdminOptions::new())
+            .await?
+        {
+            deleted.map_err(|(_, error)| error)?;
+        }
+        Ok(())
+    }
+
+    async fn recreate(&self, service: &str) -> Result {
+        let (topic, limit) = (
+            NewTopic::new(service, 6, TopicReplication::Fixed(1)),
+            SIZE_LIMIT.to_string(),
+        );
+        self.create(topic.set("max.message.bytes", &limit)).await
+    }
+
+    async fn put_junk(&self, service: &str, body: &str) -> Result {
+        let producer: FutureProducer = self.settings().create()?;
+        let record = FutureRecord::to(service).key(body).payload(body);
+        producer
+            .send(record, PATIENCE)
+            .await
+            .map_err(|(error, _)| error)?;
+        Ok(())
+    }
+
+    async fn dead_letters(&self, service: &str) -> Result<Vec<String>> {
+        let reader: StreamConsumer = self
+            .settings()
+            .set("group.id", "reader")
+            .set("enable.auto.commit", "false")
+            .create()?;
+        let (topic, mut from) = (format!("{service}.dead"), TopicPartitionList::new());
+        from.add_partition_offset(&topic, 0, Offset::Offset(0))?;
+        reader.assign(&from)?;
+        let mut bodies = Vec::new();
+        for _ in 0..reader.fetch_watermarks(&topic, 0, PATIENCE)?.1 {
+            let record = tokio::time::timeout(PATIENCE, reader.recv()).await??;
+            bodies.push(String::from_utf8_lossy(record.payload().unwrap_or_default()).into_owned());
+        }
+        Ok(bodies)
     }
 }

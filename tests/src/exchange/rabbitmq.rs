@@ -3,25 +3,45 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lapin::options::BasicGetOptions;
+use lapin::{BasicProperties, Channel, Connection};
 use relaybus::transport::Transport;
 use relaybus_servers::rabbitmq::RabbitMq;
 use relaybus_servers::{Process, Proxy};
-use relaybus_transports::rabbitmq::RabbitMqTransport;
-use relaybus_transports::rabbitmq::lapin::Connection;
-use relaybus_transports::rabbitmq::lapin::options::QueueDeclareOptions;
+use relaybus_transports::rabbitmq::{RabbitMqTransport, lapin};
 
 use super::broker::{Broker, Result};
 use super::plan::SIZE_LIMIT;
 
-/// A node of RabbitMQ with ordered queues.
+/// A node of RabbitMQ with queues that are ordered, or as they are by default.
 #[derive(Debug)]
-pub struct OnRabbitMq {
+pub struct OnRabbitMq<const ORDERED: bool> {
     node: RabbitMq,
     proxy: Proxy,
 }
 
-impl Broker for OnRabbitMq {
-    const NAME: &'static str = "rabbitmq";
+impl<const ORDERED: bool> OnRabbitMq<ORDERED> {
+    async fn channel(&self) -> Result<Channel> {
+        let connection = Connection::connect(&self.node.url(), Default::default()).await?;
+        Ok(connection.create_channel().await?)
+    }
+
+    fn may_write(&self, pattern: &str) -> Result {
+        self.node
+            .control(&["set_permissions", "guest", ".*", pattern, ".*"])?;
+        // A channel remembers what it was allowed.
+        self.proxy.cut();
+        Ok(())
+    }
+}
+
+impl<const ORDERED: bool> Broker for OnRabbitMq<ORDERED> {
+    const NAME: &'static str = if ORDERED {
+        "ordered-rabbitmq"
+    } else {
+        "rabbitmq"
+    };
+    const KEEPS_ORDER: bool = ORDERED;
 
     async fn start() -> Result<Self> {
         let node = RabbitMq::start(&format!("max_message_size = {SIZE_LIMIT}"))?;
@@ -32,7 +52,8 @@ impl Broker for OnRabbitMq {
     fn transport(address: &str, service: &str) -> Result<Arc<dyn Transport>> {
         let options = RabbitMqTransport::builder(address)
             .group(service)
-            .ordered(true)
+            .name(Self::NAME)
+            .ordered(ORDERED)
             .publish_timeout(Duration::from_secs(2))
             .reconnect_backoff(Duration::from_millis(50), Duration::from_millis(500));
         Ok(Arc::new(options.build()?))
@@ -62,15 +83,47 @@ impl Broker for OnRabbitMq {
         Ok(self.node.clear_alarm()?)
     }
 
-    async fn dead_letters(&self, service: &str) -> Result<i64> {
-        let connection = Connection::connect(&self.node.url(), Default::default()).await?;
-        let channel = connection.create_channel().await?;
-        let look = QueueDeclareOptions {
-            passive: true,
-            ..Default::default()
-        };
-        let name = format!("relaybus.{service}.dead");
-        let queue = channel.queue_declare(name.into(), look, Default::default());
-        Ok(queue.await?.message_count().into())
+    fn forbid(&self) -> Result {
+        self.may_write("^$")
+    }
+
+    fn allow(&self) -> Result {
+        self.may_write(".*")
+    }
+
+    async fn delete(&self, service: &str) -> Result {
+        let (channel, queue) = (self.channel().await?, format!("relaybus.{service}"));
+        channel
+            .queue_delete(queue.into(), Default::default())
+            .await?;
+        Ok(())
+    }
+
+    async fn recreate(&self, _: &str) -> Result {
+        Ok(())
+    }
+
+    async fn put_junk(&self, service: &str, body: &str) -> Result {
+        let channel = self.channel().await?;
+        channel.confirm_select(Default::default()).await?;
+        let (exchange, properties) = ("relaybus".into(), BasicProperties::default());
+        let sent = channel.basic_publish(
+            exchange,
+            service.into(),
+            Default::default(),
+            body.as_bytes(),
+            properties,
+        );
+        let is_taken = sent.await?.await?.is_ack();
+        Ok(is_taken.then_some(()).ok_or("the broker takes no junk")?)
+    }
+
+    async fn dead_letters(&self, service: &str) -> Result<Vec<String>> {
+        let (channel, queue) = (self.channel().await?, format!("relaybus.{service}.dead"));
+        let (take, mut bodies) = (BasicGetOptions { no_ack: true }, Vec::new());
+        while let Some(got) = channel.basic_get(queue.as_str().into(), take).await? {
+            bodies.push(String::from_utf8_lossy(&got.delivery.data).into_owned());
+        }
+        Ok(bodies)
     }
 }

@@ -10,6 +10,7 @@ use relaybus_servers::{Folder, Process, postgres, variable};
 use relaybus_stores::{PostgresStore, SqliteStore};
 
 use super::broker::{Broker, Result};
+use super::harm::ROUND;
 use super::plan::{LEDGER, PAYMENTS, booked, is_too_large, paid, publish};
 use super::service::{REPEATED, Site};
 use super::verdict::{Note, faults};
@@ -17,33 +18,8 @@ use super::verdict::{Note, faults};
 const DEFAULT_EVENTS: i64 = 1500;
 const EVENTS_A_ROUND: i64 = 25_000;
 /// How long nothing may be handled, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(150);
-/// Longer than a send waits, and than a member may be silent.
-const OUTAGE: Duration = Duration::from_secs(5);
+pub(super) const PATIENCE: Duration = Duration::from_secs(150);
 const MEMBERS: [&str; 4] = [LEDGER, PAYMENTS, LEDGER, PAYMENTS];
-
-#[derive(Clone, Copy, Debug)]
-enum Harm {
-    /// The broker takes what is sent, and the connections are cut before anybody learns of it.
-    AnswersLost,
-    KilledBeforeItsAcknowledgement(&'static str),
-    Alarm,
-    /// Both members of a service stop, one after the other, and others join.
-    Deployed(&'static str),
-    BrokerFrozen,
-    BrokerKilled,
-}
-
-const ROUND: [Harm; 8] = [
-    Harm::AnswersLost,
-    Harm::KilledBeforeItsAcknowledgement(LEDGER),
-    Harm::Deployed(PAYMENTS),
-    Harm::Alarm,
-    Harm::KilledBeforeItsAcknowledgement(PAYMENTS),
-    Harm::Deployed(LEDGER),
-    Harm::BrokerFrozen,
-    Harm::BrokerKilled,
-];
 
 /// Runs the exchange with `program` as the processes of the services, and tells how it went.
 ///
@@ -71,6 +47,7 @@ pub async fn run<B: Broker>(program: &Path) -> Result<String> {
         let before = run.published;
         run.publish(portion).await?;
         run.until_noted(LEDGER, before + 2).await?;
+        run.put_junk().await?;
         println!("{} {:.0?}: {harm:?}", B::NAME, began.elapsed());
         run.suffer(harm, portion).await?;
         run.until_all_are_noted().await?;
@@ -78,14 +55,17 @@ pub async fn run<B: Broker>(program: &Path) -> Result<String> {
     run.judge().await
 }
 
-struct Run<B> {
-    members: Vec<(&'static str, Process)>,
-    broker: B,
-    site: Site,
+pub(super) struct Run<B> {
+    pub(super) members: Vec<(&'static str, Process)>,
+    pub(super) broker: B,
+    pub(super) site: Site,
     /// These two are never started: they publish and look.
     payments: RelayBus<PostgresStore>,
     ledger: RelayBus<SqliteStore>,
     published: i64,
+    /// The services that were sent junk, with its bodies; and the same of the broker's dead letters.
+    junk: BTreeSet<(&'static str, String)>,
+    buried: BTreeSet<(&'static str, String)>,
 }
 
 impl<B: Broker> Run<B> {
@@ -116,10 +96,12 @@ impl<B: Broker> Run<B> {
             payments,
             ledger,
             published: 0,
+            junk: BTreeSet::new(),
+            buried: BTreeSet::new(),
         })
     }
 
-    async fn publish(&mut self, count: i64) -> Result {
+    pub(super) async fn publish(&mut self, count: i64) -> Result {
         let numbers = self.published..self.published + count;
         let (payments, ledger) = (self.payments.any(), self.ledger.any());
         tokio::try_join!(
@@ -130,59 +112,33 @@ impl<B: Broker> Run<B> {
         Ok(())
     }
 
-    async fn suffer(&mut self, harm: Harm, portion: i64) -> Result {
-        match harm {
-            Harm::AnswersLost => {
-                self.broker.proxy().stall_answers();
-                self.publish(portion).await?;
-                pause(OUTAGE / 10).await;
-                self.broker.proxy().cut();
-                self.broker.proxy().resume();
-            }
-            Harm::KilledBeforeItsAcknowledgement(service) => {
-                std::fs::write(self.site.trap(service), "")?;
-                self.publish(portion).await?;
-                self.replace_the_dead().await?;
-            }
-            Harm::Alarm => {
-                self.broker.raise_alarm()?;
-                self.publish(portion).await?;
-                pause(OUTAGE / 2).await;
-                self.broker.clear_alarm()?;
-            }
-            Harm::Deployed(service) => {
-                self.publish(portion).await?;
-                for (_, member) in self.members.iter_mut().filter(|(of, _)| *of == service) {
-                    member.stop()?;
-                    member.restart()?;
-                }
-            }
-            Harm::BrokerFrozen => {
-                self.broker.process().freeze()?;
-                self.publish(portion).await?;
-                pause(OUTAGE).await;
-                self.broker.process().thaw()?;
-            }
-            Harm::BrokerKilled => {
-                self.broker.process().kill();
-                self.publish(portion).await?;
-                self.broker.restart()?;
-            }
-        }
+    async fn put_junk(&mut self) -> Result {
+        let service = MEMBERS[self.junk.len() % 2];
+        let body = format!("junk {}", self.junk.len());
+        self.broker.put_junk(service, &body).await?;
+        self.junk.insert((service, body));
         Ok(())
     }
 
-    async fn replace_the_dead(&mut self) -> Result {
+    /// Waits until nothing is on its way.
+    pub(super) async fn until_settled(&mut self) -> Result {
+        self.until_all_are_noted().await?;
         let began = Instant::now();
         while began.elapsed() < PATIENCE {
-            for (_, member) in &mut self.members {
-                if !member.is_running() {
-                    return Ok(member.restart()?);
-                }
+            for service in [LEDGER, PAYMENTS] {
+                let bodies = self.broker.dead_letters(service).await?;
+                self.buried
+                    .extend(bodies.into_iter().map(|body| (service, body)));
             }
-            pause(Duration::from_millis(20)).await;
+            if self.unfinished().await? == 0 && self.buried.is_superset(&self.junk) {
+                return Ok(());
+            }
+            pause(Duration::from_millis(200)).await;
         }
-        Err(self.failure("no member has stored a message").await?.into())
+        Err(self
+            .failure("deliveries or junk stay on their way")
+            .await?
+            .into())
     }
 
     async fn until_all_are_noted(&self) -> Result {
@@ -224,14 +180,7 @@ impl<B: Broker> Run<B> {
     async fn judge(&mut self) -> Result<String> {
         // What is repeated stands before these in its queue or partition: it has arrived when they have.
         self.publish(200).await?;
-        self.until_all_are_noted().await?;
-        let began = Instant::now();
-        while self.unfinished().await? > 0 {
-            if began.elapsed() > PATIENCE {
-                return Err(self.failure("deliveries stay unfinished").await?.into());
-            }
-            pause(Duration::from_millis(100)).await;
-        }
+        self.until_settled().await?;
         let outputs = self.members.iter().map(|(_, member)| member.output());
         let repeated: usize = outputs.map(|output| output.matches(REPEATED).count()).sum();
         let all_run = self
@@ -244,9 +193,15 @@ impl<B: Broker> Run<B> {
         }
         let dead = 2 * i64::try_from(dead_letters(&self.payments.any()).await?.len())?;
         Ok(format!(
-            "{}: {} events crossed, {repeated} repetitions were dropped, {dead} too large are dead letters; lost 0, handled twice 0, out of order 0",
+            "{}: {} events crossed, {repeated} repetitions were dropped, {dead} too large and {} of junk are dead letters; lost 0, handled twice 0{}",
             B::NAME,
-            2 * self.published - dead
+            2 * self.published - dead,
+            self.buried.len(),
+            if B::KEEPS_ORDER {
+                ", out of order 0"
+            } else {
+                ""
+            }
         ))
     }
 
@@ -273,24 +228,23 @@ impl<B: Broker> Run<B> {
             (LEDGER, self.ledger.any(), of_ledger),
             (PAYMENTS, self.payments.any(), of_payments),
         ] {
-            let mut found = faults(&notes, self.published);
+            let mut found = faults::<B>(&notes, self.published);
             found.truncate(10);
-            let (dead, at_broker) = (
-                dead_letters(&bus).await?,
-                self.broker.dead_letters(service).await?,
-            );
-            if dead != planned || at_broker > 0 {
+            let dead = dead_letters(&bus).await?;
+            if dead != planned {
                 found.push(format!(
-                    "dead letters differ from the plan in {:?}, and the broker has {at_broker}",
+                    "dead letters differ from the plan in {:?}",
                     &dead ^ &planned
                 ));
             }
             all.extend(found.iter().map(|fault| format!("{service}: {fault}")));
         }
+        let unplanned = self.buried.symmetric_difference(&self.junk);
+        all.extend(unplanned.map(|one| format!("the broker's dead letters differ in {one:?}")));
         Ok(all)
     }
 
-    async fn failure(&self, what: &str) -> Result<String> {
+    pub(super) async fn failure(&self, what: &str) -> Result<String> {
         for (service, member) in &self.members {
             let output = member.output();
             let lines = Vec::from_iter(output.lines().filter(|line| *line != REPEATED));
@@ -333,7 +287,7 @@ async fn dead_letters(bus: &RelayBus) -> Result<BTreeSet<String>> {
     }
 }
 
-async fn pause(duration: Duration) {
+pub(super) async fn pause(duration: Duration) {
     // sleep: other processes suffer and recover in real time.
     tokio::time::sleep(duration).await;
 }

@@ -24,6 +24,8 @@ pub const SERVICE: Service = Service {
 pub const PASSWORD: &str = "open-sesame";
 
 const VERSION: &str = "4.4.0";
+const AUTHORIZER: &str =
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const CLUSTER_ID: &str = "cmVsYXlidXMtdGVzdHMtMQ";
 
 /// A running broker. It ends with the value.
@@ -47,6 +49,7 @@ struct Ports {
 #[derive(Clone, Copy)]
 enum Kind<'a> {
     Open,
+    Guarded,
     Secured(&'a Certificates),
     Second { controller: u16 },
 }
@@ -58,6 +61,14 @@ impl Kafka {
     /// When it cannot be installed, or does not start.
     pub fn start() -> Result<Self> {
         Self::launch(Kind::Open)
+    }
+
+    /// Starts one where a right that [`Self::acl`] gives on a topic takes that topic from everybody else.
+    ///
+    /// # Errors
+    /// When it cannot be installed, or does not start.
+    pub fn guarded() -> Result<Self> {
+        Self::launch(Kind::Guarded)
     }
 
     /// Starts one that also listens at [`Self::sasl_brokers`] and [`Self::mutual_brokers`].
@@ -85,7 +96,7 @@ impl Kafka {
             behind_proxy: free_port()?,
             controller: match kind {
                 Kind::Second { controller } => controller,
-                Kind::Open | Kind::Secured(_) => free_port()?,
+                Kind::Open | Kind::Guarded | Kind::Secured(_) => free_port()?,
             },
             sasl: free_port()?,
             mutual: free_port()?,
@@ -191,10 +202,13 @@ fn properties(kind: Kind<'_>, ports: Ports, proxy: u16, folder: &Path) -> Result
         );
         text += &security(certificates, folder)?;
     }
+    if let Kind::Guarded = kind {
+        text += &format!("{AUTHORIZER}\nallow.everyone.if.no.acl.found=true\n");
+    }
     let controller = address(ports.controller);
     let (id, roles, own) = match kind {
         Kind::Second { .. } => (2, "broker", String::new()),
-        Kind::Open | Kind::Secured(_) => (
+        Kind::Open | Kind::Guarded | Kind::Secured(_) => (
             1,
             "broker,controller",
             format!(",CONTROLLER://{controller}"),
@@ -226,7 +240,7 @@ fn security(certificates: &Certificates, folder: &Path) -> Result<String> {
          user_admin=\"{PASSWORD}\" user_guest=\"{PASSWORD}\";\n\
          listener.name.sasl.scram-sha-256.{login}.scram.ScramLoginModule required;\n\
          listener.name.sasl.scram-sha-512.{login}.scram.ScramLoginModule required;\n\
-         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+         {AUTHORIZER}\n\
          super.users=User:ANONYMOUS;User:admin;User:CN=client\n",
         identity.display(),
         certificates.certificate("ca").display()
