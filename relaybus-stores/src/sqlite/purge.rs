@@ -17,6 +17,7 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use relaybus::store::operate::Step;
 use relaybus::store::{PurgeRequest, Purged};
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
@@ -81,7 +82,14 @@ impl Inner {
 
     /// What one step of an operator's purge deletes: dead letters while there are any, then events.
     /// Only when the former are gone can it be read which events they have let go.
-    pub(super) async fn deletes_of_step(&self, request: &PurgeRequest) -> Result<Deletes> {
+    pub(super) async fn deletes_of_step(
+        &self,
+        step: &Step,
+        request: &PurgeRequest,
+    ) -> Result<Deletes> {
+        if step.steps_before == 0 {
+            self.purge_cursor.store(0, Ordering::Relaxed);
+        }
         let limit = request.limit.min(ROWS_A_STEP);
         let mut deletes = Deletes::default();
         if limit == 0 {

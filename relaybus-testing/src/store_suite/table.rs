@@ -249,6 +249,7 @@ macro_rules! store_cases {
                 what_a_worker_did_meanwhile_stands
                 a_session_is_listed_until_it_is_ended
                 a_purge_is_recorded
+                an_operators_purge_begins_at_the_beginning
                 next_is_what_a_free_worker_takes
                 deliveries_are_handed_over_as_they_are
                 a_hand_over_keeps_the_order_of_a_key

@@ -106,6 +106,9 @@ impl Inner {
                     .into()
             }
             Change::Purge(request) => {
+                if step.steps_before == 0 {
+                    *lock(&self.purged_to) = None;
+                }
                 let (purged, place) = self.purge_by(commands, request).await?;
                 return Ok(Done {
                     hits: purged.events + purged.dead,

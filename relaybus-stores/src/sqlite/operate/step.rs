@@ -25,7 +25,7 @@ pub(super) async fn step(store: &Inner, step: &Step) -> Result<Record> {
     let failed = |error| store.error("carry out an action", error);
     // Choosing them reads all that is unfinished, so it comes before the lock.
     let mut deletes = match &step.change {
-        Change::Purge(request) => store.deletes_of_step(request).await?,
+        Change::Purge(request) => store.deletes_of_step(step, request).await?,
         _ => Deletes::default(),
     };
     if let Change::HandOver { from, .. } = &step.change {

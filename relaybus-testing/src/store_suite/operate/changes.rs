@@ -6,7 +6,7 @@ use relaybus::store::{AppendOutcome, PurgeRequest, Settled};
 
 use super::desk::{
     all_dead, delivery, dies_of, discard, give_up, key, keyed, kind, names, only, requeue, run_now,
-    sorted,
+    sorted, step,
 };
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{
@@ -275,5 +275,25 @@ pub async fn a_purge_is_recorded<F: StoreFactory>(f: &F) {
         names(&rig.list(Listing::Dead(all_dead("h"))).await),
         ["young"]
     );
+    rig.close().await;
+}
+
+/// What an earlier purge has passed over, while it had to stay, is found by an operator's.
+pub async fn an_operators_purge_begins_at_the_beginning<F: StoreFactory>(f: &F) {
+    let Some(rig) = Rig::operated(f).await else {
+        return;
+    };
+    let day = |n: i64| at(n * 86_400);
+    rig.append((0..6).map(|n| event(&format!("e{n}"))), day(0))
+        .await;
+    rig.append([event("young").to(&["other"])], day(9)).await;
+    let mut request = PurgeRequest::new(2);
+    request.completed_before = Some(day(5));
+    let earlier = step(Change::Purge(request.clone()), day(9));
+    assert_eq!(rig.admin().step(&earlier).await.unwrap().count, 0);
+    let mut worker = rig.worker(&["h"], day(0)).await;
+    worker.drain(day(0)).await;
+    worker.close(day(0)).await;
+    assert_eq!(rig.finish(Change::Purge(request), day(9)).await.count, 6);
     rig.close().await;
 }

@@ -69,7 +69,8 @@ pub enum Change {
     /// and what it held is charged and anybody's, with the next sweep at the latest.
     EndSession(String),
     /// One call of [`purge`](crate::store::EventStore::purge). Its hits are the events and dead
-    /// letters, and it has more to do when that says so.
+    /// letters, and it has more to do when that says so. The first step begins with the oldest event,
+    /// wherever an earlier purge has stopped.
     Purge(PurgeRequest),
 }
 
