@@ -8,15 +8,21 @@ use crate::visit::Visit;
 pub(crate) enum Deed {
     Begin(Box<Plan>, String),
     Continue(u64),
+    Abandon(u64),
 }
 
-/// A plan counts to the end, so it is only for those who could carry it out.
-pub(crate) async fn plan(visit: &Visit, action: Action) -> Result<Plan> {
+pub(crate) fn admit(visit: &Visit) -> Result {
     if !visit.may_act() {
         return Err(Error::Forbidden {
             actor: visit.actor.name.clone(),
         });
     }
+    Ok(())
+}
+
+/// A plan counts to the end, so it is only for those who could carry it out.
+pub(crate) async fn plan(visit: &Visit, action: Action) -> Result<Plan> {
+    admit(visit)?;
     visit.admin.plan(action).await
 }
 
@@ -27,6 +33,7 @@ pub(crate) async fn act(visit: &Visit, deed: Deed) -> Result<ActionRecord> {
         let record = match deed {
             Deed::Begin(plan, reason) => admin.act(*plan, &actor, &reason).await,
             Deed::Continue(number) => admin.continue_action(number, &actor).await,
+            Deed::Abandon(number) => admin.abandon_action(number, &actor).await,
         };
         record.inspect(|_| site.has_changed())
     });

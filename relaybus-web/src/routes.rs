@@ -74,6 +74,7 @@ struct Confirmed {
     reason: String,
     typed: String,
     continued: Option<u64>,
+    abandoned: Option<u64>,
 }
 
 async fn act(visit: Visit, Form(form): Form<Confirmed>) -> Response {
@@ -93,19 +94,22 @@ async fn act(visit: Visit, Form(form): Form<Confirmed>) -> Response {
 }
 
 async fn carry_out(visit: &Visit, form: Confirmed) -> Result<ActionRecord, Error> {
-    if let Some(number) = form.continued {
-        return deeds::act(visit, Deed::Continue(number)).await;
-    }
-    let plan: Box<Plan> = unpacked("plan", &form.plan)?;
-    if let Some(count) = plan
-        .number_to_type()
-        .filter(|count| count.to_string() != form.typed)
-    {
+    deeds::admit(visit)?;
+    let (to_type, deed) = if let Some(number) = form.abandoned {
+        (None, Deed::Abandon(number))
+    } else if let Some(number) = form.continued {
+        let begun = visit.admin.action(number).await?;
+        (begun.number_to_type(), Deed::Continue(number))
+    } else {
+        let plan: Box<Plan> = unpacked("plan", &form.plan)?;
+        (plan.number_to_type(), Deed::Begin(plan, form.reason))
+    };
+    if let Some(count) = to_type.filter(|count| count.to_string() != form.typed) {
         return Err(Error::configuration(format!(
             "nothing was deleted: go back and type `{count}`"
         )));
     }
-    deeds::act(visit, Deed::Begin(plan, form.reason)).await
+    deeds::act(visit, deed).await
 }
 
 async fn theme(visit: Visit) -> impl IntoResponse {

@@ -157,6 +157,7 @@ async fn neither_a_reader_nor_a_foreign_site_acts_and_a_plan_is_done_once() {
             ("/api/v1/act", JSON, &json),
             ("/act", FORM, &form),
             ("/act", FORM, "continued=1"),
+            ("/act", FORM, "abandoned=1"),
         ] {
             assert_eq!(
                 ask(router, path, &[who, from, media], body).await.0,

@@ -9,7 +9,9 @@ use relaybus::admin::{
 };
 use relaybus::clock::{Clock, SystemClock};
 
-use super::arguments::{ActionCommand, Consent, DeadAction, Selection, Target};
+use super::arguments::{
+    ActionCommand, ActionsCommand, Begun, Consent, DeadAction, Selection, Target,
+};
 use super::output::Output;
 use super::text::Text;
 use super::views;
@@ -137,20 +139,26 @@ async fn act(
     Ok(Outcome::Clean)
 }
 
-pub(super) async fn go_on(
+pub(super) async fn on_begun(
     admin: &Admin,
-    number: u64,
-    consent: &Consent,
+    command: &ActionsCommand,
     out: &Output,
 ) -> Result<Outcome, Failure> {
-    let begun = admin.action(number).await?;
+    let (ActionsCommand::Continue(Begun { number, consent })
+    | ActionsCommand::Abandon(Begun { number, consent })) = command;
+    let begun = admin.action(*number).await?;
     let mut text = Text::of(format!("{}, by {}", begun.action.command(), begun.actor));
     text.append(views::outcome(&begun));
     if consent.dry_run || begun.is_finished {
         out.show(&begun, text)?;
     } else {
-        confirm(&text, "Continue", None, consent, out)?;
-        let record = admin.continue_action(number, &actor()).await?;
+        let record = if let ActionsCommand::Abandon(_) = command {
+            confirm(&text, "Abandon", None, consent, out)?;
+            admin.abandon_action(*number, &actor()).await?
+        } else {
+            confirm(&text, "Continue", begun.number_to_type(), consent, out)?;
+            admin.continue_action(*number, &actor()).await?
+        };
         out.show(&record, views::outcome(&record))?;
     }
     Ok(if begun.is_finished {

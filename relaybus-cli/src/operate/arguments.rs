@@ -296,11 +296,16 @@ pub(crate) struct Ages {
 #[derive(Subcommand)]
 pub(crate) enum ActionsCommand {
     /// Do the rest of one that was interrupted.
-    Continue {
-        number: u64,
-        #[command(flatten)]
-        consent: Consent,
-    },
+    Continue(Begun),
+    /// End one where it is. What it has done stays.
+    Abandon(Begun),
+}
+
+#[derive(Args)]
+pub(crate) struct Begun {
+    pub(super) number: u64,
+    #[command(flatten)]
+    pub(super) consent: Consent,
 }
 
 #[derive(Args)]

@@ -17,7 +17,7 @@ mod web;
 pub(crate) use arguments::{Command, Options};
 
 use crate::outcome::{Failure, Outcome};
-use arguments::{ActionsCommand, DeadCommand};
+use arguments::DeadCommand;
 use output::Output;
 
 pub(crate) fn run(command: Command, options: &Options) -> Result<Outcome, Failure> {
@@ -70,9 +70,7 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
             limit,
         } => match command {
             None => questions::actions(&open().await?, before, limit, out).await?,
-            Some(ActionsCommand::Continue { number, consent }) => {
-                return actions::go_on(&open().await?, number, &consent, out).await;
-            }
+            Some(command) => return actions::on_begun(&open().await?, &command, out).await,
         },
         Command::Top { read_only } => top::run(store::capped(open().await?, read_only)).await?,
         Command::Web(arguments) => web::serve(arguments, options, out).await?,

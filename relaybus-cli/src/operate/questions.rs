@@ -285,11 +285,25 @@ pub(super) async fn dead(
     out.show(&errors, text)
 }
 
+/// Who saves may discard next: what dies meanwhile is in neither.
 pub(super) async fn save(
     admin: &Admin,
-    selection: DeadLetters,
+    mut selection: DeadLetters,
     out: &Output,
 ) -> Result<(), Failure> {
+    let now = admin.now().await?;
+    selection.until = Some(selection.until.map_or(now, |until| until.min(now)));
+    print_letters(admin, selection.clone(), out).await?;
+    if !out.is_json {
+        eprintln!(
+            "Hidden fields are saved only with `--unhidden`. This discards no more than was saved:"
+        );
+        eprintln!("  {}", Action::Discard { selection }.command());
+    }
+    Ok(())
+}
+
+async fn print_letters(admin: &Admin, selection: DeadLetters, out: &Output) -> Result<(), Failure> {
     let print = async |page: &[Delivery]| {
         admin
             .with_events(page)

@@ -79,7 +79,7 @@ async function look() {
   const one = (id) => `/delivery?id=${encodeURIComponent(id)}`;
   const paths = ["", "/dead", one("crm.sync#0193d2b5"), one(`billing.invoice#${hostile}`), "/handlers", "/handlers?id=search.reindex",
     "/figures?span=5m", `/deliveries?key=${encodeURIComponent(hostile)}`, "/keys", "/workers", "/actions", "/find?q=customer-8841",
-    "/plan?from=search.reindex&to=search.index"];
+    "/plan?from=search.reindex&to=search.index", "/plan?dead=0s", "/find?q=nowhere"];
   for (const [number, path] of paths.entries()) {
     const source = await (await page.goto(base + path)).text();
     for (const never of [secret, "ada@example.org", "<img src=x", "\u202e", "\u001b"]) assert(!source.includes(never), `${never} in ${path}`);
@@ -99,6 +99,20 @@ async function look() {
     }
   }
   assert.deepEqual(complaints, []);
+}
+
+// The first two actions are discards that were interrupted, and 620 dead letters are left.
+async function interrupted() {
+  await page.goto(`${base}/plan?continue=1`);
+  await page.evaluate(require("axe-core").source);
+  assert.deepEqual(await page.evaluate(async () => (await axe.run({ preload: false })).violations), []);
+  await follow("Abandon");
+  assert.match(await page.locator("#done").innerText(), /500 discarded; the rest was left/);
+  await follow("Continue…");
+  const wrong = await page.evaluate(async (to) => (await fetch(to, { method: "POST", body: new URLSearchParams("continued=2&typed=1") })).status, `${base}/act`);
+  assert.equal(wrong, 400);
+  await enter("typed", "620");
+  assert.match(await page.locator("#done").innerText(), /1,120 discarded/);
 }
 
 async function live() {
@@ -139,7 +153,7 @@ async function live() {
 }
 
 try {
-  await { mend, look, live }[play]();
+  await { mend, look, interrupted, live }[play]();
 } finally {
   await browser.close();
 }

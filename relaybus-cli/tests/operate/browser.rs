@@ -58,6 +58,16 @@ fn the_view_is_live_and_no_foreign_site_acts() {
     );
 }
 
+#[test]
+fn an_interrupted_discard_is_abandoned_or_continued_by_its_number() {
+    let evening = Evening::on_sqlite();
+    evening.bury_more(1_500);
+    evening.interrupt_a_discard();
+    evening.interrupt_a_discard();
+    browse(&evening, "interrupted", "on");
+    assert_eq!(evening.dead(), 0);
+}
+
 fn every_action(scripts: &str) {
     let evening = Evening::on_sqlite();
     evening.services_are_back();

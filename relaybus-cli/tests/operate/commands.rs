@@ -7,7 +7,7 @@ use relaybus_servers::{mongodb, postgres};
 use relaybus_stores::{PostgresStore, mongodb::MongoOptions};
 use serde_json::Value;
 
-use crate::evening::{Evening, HOSTILE, SECRET};
+use crate::evening::{Evening, HOSTILE, SECRET, until};
 
 /// A `*` stands for any part of a line.
 fn fits(pattern: &str, line: &str) -> bool {
@@ -62,9 +62,61 @@ fn drill(evening: &Evening) {
     );
 }
 
+/// The program is killed as soon as its first step shows, while a worker runs what it has requeued.
+fn killed_requeue(evening: &Evening) {
+    evening.bury_more(1_500);
+    evening.services_are_back();
+    let mut requeue = evening.command(env!("CARGO_BIN_EXE_relaybus"));
+    let mut requeue = requeue
+        .args(["dead", "requeue", "billing.invoice", "--yes"])
+        .spawn()
+        .unwrap();
+    let record = || evening.runtime.block_on(evening.bus.admin().action(1));
+    while record().is_err() && requeue.try_wait().unwrap().is_none() {}
+    requeue.kill().unwrap();
+    requeue.wait().unwrap();
+    // The server may still be at a commit that was sent.
+    until(|| match (record().unwrap().count, evening.dead()) {
+        (count, dead) if count + dead == 1_620 => Ok(()),
+        other => Err(format!("recorded and dead: {other:?}")),
+    });
+    let printed = evening.sh(0, "relaybus actions continue 1 --yes; true");
+    assert!(printed.contains("1,620 requeued (action 1)"), "{printed}");
+    until(|| {
+        (evening.calls() >= 1_620)
+            .then_some(())
+            .ok_or(printed.clone())
+    });
+    assert_eq!(evening.dead(), 0);
+    evening.runtime.block_on(evening.bus.stop()).unwrap();
+    assert_eq!(evening.calls(), 1_620);
+}
+
+const PLAYS: [fn(&Evening); 2] = [drill, killed_requeue];
+
 #[test]
 fn the_evening_is_mended_on_sqlite() {
-    drill(&Evening::on_sqlite());
+    PLAYS.iter().for_each(|play| play(&Evening::on_sqlite()));
+}
+
+#[test]
+fn an_interrupted_discard_is_abandoned_and_what_was_saved_is_discarded() {
+    let evening = Evening::on_sqlite();
+    evening.bury_more(1_000);
+    let number = evening.interrupt_a_discard();
+    let printed = evening.sh(0, &format!("relaybus actions abandon {number} --yes"));
+    assert!(
+        printed.contains("500 discarded; the rest was left"),
+        "{printed}"
+    );
+    evening.sh(1, &format!("relaybus actions continue {number} --yes"));
+
+    let hint = evening.sh(0, "relaybus dead save billing.invoice >saved");
+    assert_eq!(evening.sh(0, "wc -l <saved").trim(), "620");
+    evening.bury_more(1);
+    until(|| (evening.dead() == 621).then_some(()).ok_or(hint.clone()));
+    evening.sh(0, &format!("{} --yes", hint.lines().last().unwrap()));
+    assert_eq!(evening.dead(), 1);
 }
 
 fn own_part(address: &str) -> (String, Vec<(&'static str, String)>) {
@@ -84,26 +136,30 @@ fn own_part(address: &str) -> (String, Vec<(&'static str, String)>) {
 #[test]
 fn the_evening_is_mended_on_postgres() {
     let server = postgres::SERVICE.given_or_started().unwrap();
-    let (name, variables) = own_part(server.address());
-    drill(&Evening::on(variables, async |_| {
-        PostgresStore::builder(server.address())
-            .schema(name)
-            .build()
-            .unwrap()
-    }));
+    for play in PLAYS {
+        let (name, variables) = own_part(server.address());
+        play(&Evening::on(variables, async |_| {
+            PostgresStore::builder(server.address())
+                .schema(name)
+                .build()
+                .unwrap()
+        }));
+    }
 }
 
 #[test]
 fn the_evening_is_mended_on_mongodb() {
     let server = mongodb::SERVICE.given_or_started().unwrap();
-    let (name, variables) = own_part(server.address());
-    drill(&Evening::on(variables, async |_| {
-        MongoOptions::new()
-            .database(name)
-            .connect(server.address())
-            .await
-            .unwrap()
-    }));
+    for play in PLAYS {
+        let (name, variables) = own_part(server.address());
+        play(&Evening::on(variables, async |_| {
+            MongoOptions::new()
+                .database(name)
+                .connect(server.address())
+                .await
+                .unwrap()
+        }));
+    }
 }
 
 #[test]
@@ -114,24 +170,33 @@ fn hostile_data_is_only_shown_and_a_hidden_field_nowhere() {
         0,
         &format!("relaybus pause crm.sync --key={word} --reason={word} --yes"),
     );
-    let (show, find) = (
-        format!("show billing.invoice#{word}"),
+    let show = format!("show billing.invoice#{word}");
+    let about_one = [
+        show.clone(),
         format!("find -- {word}"),
-    );
+        format!("explain crm.sync#{word}2"),
+        format!("give-up crm.sync#{word}1 --dry-run"),
+        format!("dead requeue billing.invoice --key={word} --dry-run"),
+    ];
     let lists = [
         "status",
         "keys",
         "list",
         "list --all --status dead",
+        "dead",
         "dead save billing.invoice",
         "actions",
+        "handlers crm.sync",
     ];
-    for command in lists.into_iter().chain(["handlers crm.sync", &show, &find]) {
+    for command in lists
+        .into_iter()
+        .chain(about_one.iter().map(String::as_str))
+    {
         let [text, json] =
             ["", "--json"].map(|form| evening.sh(0, &format!("relaybus {form} {command}; true")));
         for printed in [&text, &json] {
             assert!(
-                printed.contains("pwned") && !printed.contains(SECRET),
+                printed.contains("--x") && !printed.contains(SECRET),
                 "{command}: {printed}"
             );
             assert!(

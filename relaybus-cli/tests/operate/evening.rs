@@ -1,12 +1,15 @@
 //! The evening of `docs/on-call.md`: a service has failed, a version has renamed a handler, and a key is stuck.
 
+use std::future::poll_fn;
 use std::path::Path;
+use std::pin::pin;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use relaybus::admin::NeedKind;
+use relaybus::admin::{Action, Actor, DeadLetters, HandlerId, NeedKind};
 use relaybus::retry::{Attempts, RetryOverrides};
 use relaybus::store::EventStore;
 use relaybus::{BoxError, DispatcherOptions, Envelope, Event, EventBatch, Handler, RelayBus};
@@ -135,6 +138,52 @@ impl Evening {
             }
         });
         self.until_stuck(121, 2);
+    }
+
+    /// So many more dead letters, which take an action several steps.
+    pub(crate) fn bury_more(&self, count: u64) {
+        let more: EventBatch = (0..count).map(|_| placed("")).collect();
+        self.runtime
+            .block_on(async { self.bus.publish_all_detached(more).await.unwrap() });
+        until(|| {
+            (self.dead() >= 120 + count)
+                .then_some(())
+                .ok_or(self.dead().to_string())
+        });
+    }
+
+    pub(crate) fn dead(&self) -> u64 {
+        self.runtime.block_on(self.bus.statistics()).unwrap().dead
+    }
+
+    /// Begins to discard all dead letters, and is dropped behind its first step. The number of its action.
+    pub(crate) fn interrupt_a_discard(&self) -> u64 {
+        let (admin, actor) = (self.bus.admin(), Actor::new("maria"));
+        let latest = async || {
+            admin
+                .actions(None, 1)
+                .await
+                .unwrap()
+                .pop()
+                .map(|one| one.number)
+        };
+        self.runtime.block_on(async {
+            let selection = DeadLetters::of(HandlerId::from_static("billing.invoice"));
+            let plan = admin.plan(Action::Discard { selection }).await.unwrap();
+            let (before, mut acting) = (latest().await, pin!(admin.act(plan, &actor, "on call")));
+            loop {
+                let mut polled =
+                    |context: &mut Context<'_>| Poll::Ready(acting.as_mut().poll(context));
+                assert!(poll_fn(&mut polled).await.is_pending());
+                if let Some(number) = latest().await.filter(|number| Some(*number) != before) {
+                    return number;
+                }
+            }
+        })
+    }
+
+    pub(crate) fn calls(&self) -> usize {
+        self.world.calls.lock().unwrap().len()
     }
 
     fn until_stuck(&self, dead: u64, keys: usize) {

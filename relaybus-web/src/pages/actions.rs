@@ -28,9 +28,7 @@ pub(super) async fn plan(visit: &Visit) -> Result<Page> {
                 @if !plan.notes.is_empty() { ul.promise { @for note in &plan.notes { li { (icons::CHECK) (note) } } } }
                 input type="hidden" name="plan" value=(packed(&plan));
                 label.field { "Reason" input name="reason" maxlength="500" value=[visit.text("reason")]; }
-                @if let Some(count) = plan.number_to_type() {
-                    label.field { "Type " (count) input name="typed" required pattern=(count) autocomplete="off"; }
-                }
+                (typed(plan.number_to_type()))
                 div.row { button.btn.main { (verb) } a.btn href=(visit.to("/")) { "Cancel" } }
             }
         }
@@ -41,13 +39,27 @@ pub(super) async fn plan(visit: &Visit) -> Result<Page> {
         .still())
 }
 
+fn typed(count: Option<u64>) -> Markup {
+    html! {
+        @if let Some(count) = count {
+            label.field { "Type " (count) input name="typed" required pattern=(count) autocomplete="off"; }
+        }
+    }
+}
+
 async fn go_on(visit: &Visit, number: u64) -> Result<Page> {
     let record = visit.admin.action(number).await?;
     let body = html! {
         form.card.body.confirm method="post" action=(visit.to("/act")) {
             p.quote { (record.action.command()) }
             p { "Begun by " (record.actor) ". " (record.outcome) "." }
-            div.row { button.btn.main name="continued" value=(number) { "Continue" } }
+            @if !record.is_finished {
+                (typed(record.number_to_type()))
+                div.row {
+                    button.btn.main name="continued" value=(number) { "Continue" }
+                    button.btn name="abandoned" value=(number) formnovalidate { "Abandon the rest" }
+                }
+            }
         }
     };
     Ok(Page::new(

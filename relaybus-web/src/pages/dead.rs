@@ -173,7 +173,7 @@ fn form(visit: &Visit, kind: &ErrorKind, id: &str, tried: Markup, now: Timestamp
             label.field { "Reason" input name="reason" maxlength="500"; }
             ul.promise {
                 li { (icons::CHECK) "Only what was dead at " (time(now, now)) ": what dies later stays." }
-                li { (icons::CHECK) "Events of one key run in their order." }
+                li { (icons::CHECK) "Those of one key run in their order." }
             }
             div.row {
                 button.btn.main.grow { "Requeue…" }

@@ -14,7 +14,7 @@ use super::records::{ActionRecord, Progress};
 use super::selection::BATCH;
 use crate::clock::Timestamp;
 use crate::error::{Error, ErrorInfo, Result};
-use crate::store::operate::{Change, Count, Delivery, Pause, Step};
+use crate::store::operate::{Change, Count, Delivery, Pause, Record, Step};
 use crate::store::{DeliveryId, DeliveryStatus, PurgeRequest};
 use crate::text::ascii_json;
 
@@ -48,6 +48,8 @@ impl Admin {
             planned_at: plan.at.min(now),
             action: plan.action,
             planned: plan.count.map_or(0, Count::number),
+            deletes: plan.deletes,
+            stopped: None,
             actor: kept(&actor.name),
             continued_by: None,
             reason: kept(reason),
@@ -58,7 +60,7 @@ impl Admin {
             last_due_at: None,
             tried: Vec::new(),
         };
-        self.walk(progress, 0).await
+        self.walk(progress, None).await
     }
 
     /// Does the rest of an action that was interrupted. One that is finished is returned as it is.
@@ -76,7 +78,31 @@ impl Admin {
             return Ok(progress.shown(&record));
         }
         progress.continued_by = Some(kept(&actor.name));
-        self.walk(progress, record.steps).await
+        self.walk(progress, Some(record)).await
+    }
+
+    /// Ends an action where it is, be it interrupted or at work. What it has done stays. One that is
+    /// finished is returned as it is.
+    ///
+    /// # Errors
+    /// As [`Admin::continue_action`].
+    ///
+    /// # Cancel safety
+    /// It is ended or it is not.
+    pub async fn abandon_action(&self, number: u64, actor: &Actor) -> Result<ActionRecord> {
+        self.admit(actor)?;
+        let why = format!("{} abandoned it", kept(&actor.name));
+        self.stop(self.record(number).await?, why).await
+    }
+
+    async fn stop(&self, mut record: Record, why: String) -> Result<ActionRecord> {
+        while !record.is_finished {
+            let mut progress = Progress::of(&record)?;
+            (progress.place, progress.stopped) = (None, Some(why.clone()));
+            progress.updated_at = self.now().await?;
+            record = self.step(&progress, record.steps, NOTHING).await?;
+        }
+        Ok(Progress::of(&record)?.shown(&record))
     }
 
     fn admit(&self, actor: &Actor) -> Result {
@@ -88,35 +114,43 @@ impl Admin {
         Ok(())
     }
 
-    async fn walk(&self, mut progress: Progress, mut steps_before: u32) -> Result<ActionRecord> {
+    /// `record` is none before the first step.
+    async fn walk(
+        &self,
+        mut progress: Progress,
+        mut record: Option<Record>,
+    ) -> Result<ActionRecord> {
         loop {
-            let refusal = match self.refusal(&progress.action).await? {
-                Some(refusal) if steps_before == 0 => return Err(refusal),
-                refusal => refusal,
-            };
-            progress.updated_at = self.now().await?;
-            let change = match refusal {
+            if let Some(refusal) = self.refusal(&progress.action).await? {
                 // It ends where it is, or it would wait to be continued for ever.
-                Some(_) => NOTHING,
-                None => self.next_change(&mut progress).await?,
-            };
-            let step = Step {
-                plan: progress.plan.clone(),
-                steps_before,
-                body: ascii_json(&progress),
-                change,
-                is_last: progress.place.is_none(),
-                now: progress.updated_at,
-            };
-            let record = self.store()?.step(&step).await?;
-            if let Some(refusal) = refusal {
+                if let Some(record) = record {
+                    self.stop(record, "a worker has the handler again".into())
+                        .await?;
+                }
                 return Err(refusal);
             }
-            (progress, steps_before) = (Progress::of(&record)?, record.steps);
-            if record.is_finished {
-                return Ok(progress.shown(&record));
+            progress.updated_at = self.now().await?;
+            let change = self.next_change(&mut progress).await?;
+            let steps_before = record.map_or(0, |record| record.steps);
+            let after = self.step(&progress, steps_before, change).await?;
+            progress = Progress::of(&after)?;
+            if after.is_finished {
+                return Ok(progress.shown(&after));
             }
+            record = Some(after);
         }
+    }
+
+    async fn step(&self, progress: &Progress, steps_before: u32, change: Change) -> Result<Record> {
+        let step = Step {
+            plan: progress.plan.clone(),
+            steps_before,
+            body: ascii_json(progress),
+            change,
+            is_last: progress.place.is_none(),
+            now: progress.updated_at,
+        };
+        self.store()?.step(&step).await
     }
 
     /// The next change; `progress` becomes what it is once that is made.

@@ -154,6 +154,11 @@ impl Action {
     }
 }
 
+/// Who deletes more than a hundred types their number instead of a yes.
+pub(super) fn to_type(deletes: u64) -> Option<u64> {
+    (deletes > 100).then_some(deletes)
+}
+
 /// As [`parse_duration`](crate::clock::parse_duration) reads it.
 fn in_one_unit(span: Duration) -> String {
     let millis = span.as_millis();

@@ -44,6 +44,7 @@ mod records;
 mod redaction;
 mod refusals;
 mod selection;
+mod warnings;
 mod why;
 pub mod words;
 mod workers;

@@ -344,7 +344,7 @@ fn interrupted(action: &ActionRecord, now: Timestamp) -> Option<Need> {
             "Action {} of {} was interrupted",
             action.number, action.actor
         ),
-        detail: format!("{}.", action.outcome),
+        detail: format!("{}. Continue it, or abandon it.", action.outcome),
         remedy: None,
         command: Command::new("actions continue").argument(action.number).0,
     })

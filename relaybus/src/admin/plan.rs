@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::action::{Action, DeadLetters};
+use super::action::{Action, DeadLetters, to_type};
 use super::errors::pattern_in;
 use super::handle::Admin;
-use super::selection::BATCH;
 use super::why::Why;
 use super::words::{counted, number, span, time};
 use crate::clock::Timestamp;
@@ -30,6 +29,9 @@ pub struct Plan {
     pub action: Action,
     /// What it would change; zero when there is nothing to do, `None` when only doing it tells.
     pub count: Option<Count>,
+    /// How many dead letters or waiting deliveries it would delete for good, at least.
+    #[serde(default)]
+    pub deletes: u64,
     /// What it is about: `4,812 dead letters of billing.invoice: tax service answered 503`.
     pub summary: String,
     /// How it goes about it.
@@ -39,12 +41,10 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The number that a person types instead of a yes: that of over a hundred dead letters to be deleted.
+    /// The number that a person types instead of a yes: that of over a hundred deliveries to be deleted.
     #[must_use]
     pub fn number_to_type(&self) -> Option<u64> {
-        let count = self.count?.number();
-        let deletes = matches!(self.action, Action::Discard { .. } | Action::Purge { .. });
-        (deletes && count > 100).then_some(count)
+        to_type(self.deletes)
     }
 
     fn has_nothing_to_do(&mut self, why: impl Into<String>) {
@@ -74,6 +74,7 @@ impl Admin {
             at,
             action: action.clone(),
             count: Some(Count::Exact(1)),
+            deletes: 0,
             summary: String::new(),
             notes: Vec::new(),
             warnings: Vec::new(),
@@ -86,11 +87,12 @@ impl Admin {
             } => {
                 let count = self.plan_selection(&mut plan, selection, *first).await?;
                 plan_spread(&mut plan, count, spread.unwrap_or_default());
+                self.warn_of_overtaking(&mut plan, selection, count).await?;
                 self.warn_of_standstill(&mut plan, &selection.handler)
                     .await?;
             }
             Action::Discard { selection } => {
-                self.plan_selection(&mut plan, selection, None).await?;
+                plan.deletes = self.plan_selection(&mut plan, selection, None).await?;
                 plan.warnings
                     .push("They are deleted for good, and never handled".into());
             }
@@ -110,18 +112,6 @@ impl Admin {
             }
         }
         Ok(plan)
-    }
-
-    async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
-        if self.is_paused(handler).await? {
-            plan.warnings.push(format!(
-                "{handler} is paused: nothing runs until it is resumed"
-            ));
-        } else if !self.has_worker(handler).await? {
-            plan.warnings
-                .push(format!("No worker runs {handler} at the moment"));
-        }
-        Ok(())
     }
 
     async fn plan_selection(
@@ -270,56 +260,9 @@ impl Admin {
         plan.warnings.push(format!(
             "{to} may have run later events of their keys, and their idempotency keys change"
         ));
-        let line = self
-            .store()?
-            .page(&Listing::Unfinished(from.clone()), None, BATCH)
-            .await?
-            .items;
-        let sample: Vec<_> = line
-            .iter()
-            .take(100)
-            .map(|one| one.id.event_id().clone())
-            .collect();
-        let events = self.events(&sample).await?;
-        let had = events
-            .iter()
-            .filter(|event| event.handlers.contains(to))
-            .count();
-        if had > 0 {
-            let of = sample.len();
-            plan.warnings.push(format!(
-                "{to} has had {had} of the first {of} already: these are deleted, not run"
-            ));
-        }
-        let workers = self.workers().await?;
-        if let Some(taker) = workers.iter().find_map(|worker| worker.report_of(to))
-            && let Some(foreign) = line
-                .iter()
-                .find(|one| !taker.policy.events.contains(&one.event_type))
-        {
-            plan.warnings.push(format!(
-                "{to} does not take {}: these become dead letters",
-                foreign.event_type
-            ));
-        }
+        self.warn_of_losses(plan, from, to).await?;
         self.warn_of_pauses(plan, from, to).await?;
         self.warn_of_standstill(plan, to).await
-    }
-
-    /// A pause stays with its handler, so what it has held back would run.
-    async fn warn_of_pauses(&self, plan: &mut Plan, from: &HandlerId, to: &HandlerId) -> Result {
-        let pauses = self.pauses().await?;
-        let targets = || pauses.iter().map(|pause| &pause.target);
-        let lost = targets()
-            .filter(|target| target.handler == *from)
-            .map(|target| target.key.as_ref())
-            .filter(|key| !targets().any(|target| target.covers(to, *key)));
-        let warning = |key| match key {
-            Some(key) => format!("The key {key} is paused in {from} and not in {to}"),
-            None => format!("{from} is paused and {to} is not"),
-        };
-        plan.warnings.extend(lost.map(warning));
-        Ok(())
     }
 
     async fn plan_end(&self, plan: &mut Plan, owner: &str) -> Result {
@@ -363,6 +306,7 @@ fn plan_purge(plan: &mut Plan, completed: Option<Duration>, dead: Option<Duratio
             )
         }),
     ];
+    plan.deletes = letters;
     plan.count = match (letters, completed) {
         (0, Some(_)) => None,
         (0, None) => Some(Count::Exact(0)),

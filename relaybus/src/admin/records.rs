@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::action::Action;
+use super::action::{Action, to_type};
 use super::handle::Admin;
 use super::words::{number, time};
 use crate::clock::Timestamp;
@@ -33,10 +33,20 @@ pub struct ActionRecord {
     pub count: u64,
     /// Whether nothing is left to do; else [`Admin::continue_action`] does the rest.
     pub is_finished: bool,
+    /// How many of the deliveries that its plan would delete may still be there; 0 once it is finished.
+    pub left_to_delete: u64,
     /// What came of it: `4,812 requeued, the last is due at 14:41:12`.
     pub outcome: String,
     /// The first ten that a requeue selected, for [`Admin::trial`].
     pub tried: Vec<DeliveryId>,
+}
+
+impl ActionRecord {
+    /// The number that a person types to continue it, as for [its plan](super::Plan::number_to_type).
+    #[must_use]
+    pub fn number_to_type(&self) -> Option<u64> {
+        to_type(self.left_to_delete)
+    }
 }
 
 /// What has become of the first deliveries of a requeue.
@@ -80,6 +90,11 @@ pub(super) struct Progress {
     pub(super) action: Action,
     /// What the plan counted.
     pub(super) planned: u64,
+    #[serde(default)]
+    pub(super) deletes: u64,
+    /// Why it has ended with work left.
+    #[serde(default)]
+    pub(super) stopped: Option<String>,
     pub(super) actor: String,
     pub(super) continued_by: Option<String>,
     pub(super) reason: String,
@@ -103,8 +118,14 @@ impl Progress {
     }
 
     pub(super) fn shown(self, record: &Record) -> ActionRecord {
+        let left_to_delete = match self.action {
+            _ if record.is_finished => 0,
+            Action::Discard { .. } => self.deletes.saturating_sub(self.selected),
+            _ => self.deletes,
+        };
         ActionRecord {
             number: record.number,
+            left_to_delete,
             outcome: self.outcome(record),
             at: self.at,
             updated_at: self.updated_at,
@@ -124,6 +145,9 @@ impl Progress {
             _ if record.count == 0 => "Nothing changed".to_owned(),
             Action::Requeue { .. } => format!("{count} requeued"),
             Action::Discard { .. } => format!("{count} discarded"),
+            Action::HandOver { ref to, .. } if self.deletes > 0 => {
+                format!("{count} handed over, or deleted where {to} had had them")
+            }
             Action::HandOver { .. } => format!("{count} handed over"),
             Action::Purge { .. } => format!("{count} purged"),
             Action::RunNow { .. } | Action::Deliver { .. } => "It is due now".to_owned(),
@@ -132,6 +156,13 @@ impl Progress {
             Action::Resume(_) => "Resumed".to_owned(),
             Action::EndSession { .. } => "The session has ended".to_owned(),
         };
+        if let Some(why) = &self.stopped {
+            let split = match self.action {
+                Action::HandOver { .. } => ", so a key may be split between both handlers",
+                _ => "",
+            };
+            return format!("{done}; the rest was left because {why}{split}");
+        }
         match self.last_due_at.filter(|due_at| *due_at > self.updated_at) {
             _ if !record.is_finished => format!("{done} so far"),
             Some(due_at) => format!(

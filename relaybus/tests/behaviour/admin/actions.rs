@@ -109,6 +109,22 @@ async fn a_hand_over_warns_of_what_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_hand_over_that_deletes_dead_letters_asks_as_a_discard_does() {
+    let shop = Shop::new();
+    shop.publish_many("old#a", 600, "dies no").await;
+    shop.publish_many("old#both", 101, "dies no").await;
+    shop.publish_many("new#both", 101, "dies no").await;
+    shop.drain("old").await;
+    let plan = shop.plan(hand_over("old", "new")).await;
+    says(&plan.warnings, "new has had 101 of the first 701 already");
+    assert_eq!(plan.number_to_type(), Some(101));
+    says(
+        &shop.confirm(&plan).await.outcome,
+        "or deleted where new had had them",
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_resume_tells_when_another_pause_remains() {
     let shop = Shop::new();
     for text in [None, Some("k")] {
@@ -221,4 +237,8 @@ async fn a_hand_over_ends_where_it_is_when_the_old_handler_comes_back() {
     assert!(refused.unwrap_err().to_string().contains("still has `old`"));
     let record = shop.admin.action(1).await.unwrap();
     assert_eq!((record.count, record.is_finished), (500, true));
+    says(
+        &record.outcome,
+        "500 handed over; the rest was left because a worker has the handler again",
+    );
 }

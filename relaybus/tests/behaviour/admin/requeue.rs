@@ -1,7 +1,7 @@
 //! Actions on many dead letters: what they select, their pace and order, and doing them twice or in parts.
 
 use relaybus::MemoryStore;
-use relaybus::admin::{Action, Actor, Admin, Count, DeadLetters, NeedKind};
+use relaybus::admin::{Action, Actor, Admin, Count, DeadLetters, Level, NeedKind};
 use relaybus::clock::Timestamp;
 use relaybus::event::EventType;
 use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
@@ -174,7 +174,10 @@ async fn an_interrupted_action_is_continued_by_anybody_at_its_pace() {
     let need = interrupted().await.unwrap();
     assert_eq!(
         (&*need.detail, &*need.command),
-        ("500 requeued so far.", "relaybus actions continue 1")
+        (
+            "500 requeued so far. Continue it, or abandon it.",
+            "relaybus actions continue 1"
+        )
     );
     // These die again, behind the end of the selection.
     shop.drain("h").await;
@@ -220,4 +223,69 @@ async fn two_who_carry_out_one_plan_at_once_do_it_once() {
     assert_eq!((one.count, &one), (1_100, &other));
     assert_eq!(shop.admin.actions(None, 5).await.unwrap(), [one]);
     assert_eq!(shop.dead().await.len(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_action_that_is_abandoned_ends_where_it_is() {
+    let shop = Shop::new();
+    shop.publish_many("h#d", 1_600, "dies no").await;
+    shop.drain("h").await;
+    let selection = dead_of("h");
+    let (plan, admin, actor) = (
+        shop.plan(Action::Discard { selection }).await,
+        slow(&shop),
+        maria(),
+    );
+    let (ended, abandoned) = tokio::join!(admin.act(plan, &actor, ""), async {
+        pass(ms(2_500)).await;
+        assert_eq!(
+            shop.admin.action(1).await.unwrap().number_to_type(),
+            Some(1_100)
+        );
+        let reader = shop.admin.clone().at_most(Level::Read);
+        reader.abandon_action(1, &actor).await.unwrap_err();
+        shop.admin
+            .abandon_action(1, &Actor::new("jonas"))
+            .await
+            .unwrap()
+    });
+    assert_eq!(ended.unwrap(), abandoned);
+    let left = 1_600 - abandoned.count;
+    assert!(left > 0 && abandoned.number_to_type().is_none());
+    says(
+        &abandoned.outcome,
+        "discarded; the rest was left because jonas abandoned it",
+    );
+    assert_eq!(
+        shop.admin.continue_action(1, &actor).await.unwrap(),
+        abandoned
+    );
+    assert_eq!(shop.dead().await.len() as u64, left);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plan_warns_when_it_would_overtake_a_dead_letter_of_its_key() {
+    let shop = Shop::new();
+    for (delivery, does) in [
+        ("h#k:1", "dies slow"),
+        ("h#k:2", "dies down"),
+        ("h#j:1", "dies down"),
+    ] {
+        shop.publish(delivery, does).await;
+    }
+    shop.drain("h").await;
+    let kind_of = async |delivery| {
+        let kind = shop.explain(delivery).await.delivery.unwrap().error_id;
+        Action::requeue(dead_of("h").error(kind.unwrap()))
+    };
+    let warnings = shop.plan(kind_of("h#k:2").await).await.warnings;
+    says(&warnings, "1 of them would overtake an older dead letter");
+    for action in [
+        kind_of("h#k:1").await,
+        Action::requeue(dead_of("h")).first(2),
+    ] {
+        let plan = shop.plan(action).await;
+        assert_eq!(plan.warnings, ["No worker runs h at the moment"]);
+        says(&plan.notes, "later events of their keys may have run");
+    }
 }

@@ -1,0 +1,145 @@
+//! What a plan warns of: work that would be lost, that would run out of order, or that nobody would run.
+
+use std::collections::HashSet;
+
+use super::action::DeadLetters;
+use super::deliveries::EVENTS_AT_ONCE;
+use super::handle::Admin;
+use super::plan::Plan;
+use super::selection::BATCH;
+use super::words::number;
+use crate::error::Result;
+use crate::handler_id::HandlerId;
+use crate::store::operate::{Delivery, EventSearch, Listing};
+
+/// Deliveries of a list that a warning is about, as many as a count has.
+const LOOKED_AT: usize = 10_000;
+
+impl Admin {
+    pub(super) async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
+        if self.is_paused(handler).await? {
+            plan.warnings.push(format!(
+                "{handler} is paused: nothing runs until it is resumed"
+            ));
+        } else if !self.has_worker(handler).await? {
+            plan.warnings
+                .push(format!("No worker runs {handler} at the moment"));
+        }
+        Ok(())
+    }
+
+    /// A requeue keeps the order among the `count` that it selects, and knows nothing of the others.
+    pub(super) async fn warn_of_overtaking(
+        &self,
+        plan: &mut Plan,
+        selection: &DeadLetters,
+        count: u64,
+    ) -> Result {
+        let all = DeadLetters::of(selection.handler.clone()).range();
+        let (mut left_dead, mut selected, mut keyed, mut overtaking) = (HashSet::new(), 0, 0, 0);
+        for letter in self.beginning_of(&Listing::DeadInOrder(all)).await? {
+            if selected < count && selection.has(&letter) {
+                selected += 1;
+                keyed += u64::from(letter.key.is_some());
+                overtaking += u64::from(letter.key.is_some_and(|key| left_dead.contains(&key)));
+            } else {
+                left_dead.extend(letter.key);
+            }
+        }
+        if keyed > 0 {
+            plan.notes
+                .push("later events of their keys may have run".into());
+        }
+        if overtaking > 0 {
+            plan.warnings.push(format!(
+                "{} of them would overtake an older dead letter of the same key: requeue all of the key instead",
+                number(overtaking)
+            ));
+        } else if selected < count && !left_dead.is_empty() {
+            plan.warnings
+                .push("They may overtake older dead letters of the same keys".into());
+        }
+        Ok(())
+    }
+
+    /// A hand-over deletes what `to` has had, and `to` buries what it does not take.
+    pub(super) async fn warn_of_losses(
+        &self,
+        plan: &mut Plan,
+        from: &HandlerId,
+        to: &HandlerId,
+    ) -> Result {
+        let dead = Listing::Dead(DeadLetters::of(from.clone()).range());
+        let mut line = self
+            .beginning_of(&Listing::Unfinished(from.clone()))
+            .await?;
+        line.extend(self.beginning_of(&dead).await?);
+        for some in line.chunks(EVENTS_AT_ONCE) {
+            let ids: Vec<_> = some.iter().map(|one| one.id.event_id().clone()).collect();
+            let events = self
+                .store()?
+                .events(EventSearch::Ids(&ids), ids.len())
+                .await?;
+            let had = events
+                .items
+                .iter()
+                .filter(|event| event.handlers.contains(to));
+            plan.deletes += had.count() as u64;
+        }
+        if plan.deletes > 0 {
+            let (had, of) = (number(plan.deletes), number(line.len() as u64));
+            plan.warnings.push(format!(
+                "{to} has had {had} of the first {of} already: these are deleted for good, not run"
+            ));
+        }
+        let workers = self.workers().await?;
+        if let Some(taker) = workers.iter().find_map(|worker| worker.report_of(to))
+            && let Some(foreign) = line
+                .iter()
+                .find(|one| !taker.policy.events.contains(&one.event_type))
+        {
+            plan.warnings.push(format!(
+                "{to} does not take {}: these become dead letters",
+                foreign.event_type
+            ));
+        }
+        Ok(())
+    }
+
+    /// A pause stays with its handler, so what it has held back would run.
+    pub(super) async fn warn_of_pauses(
+        &self,
+        plan: &mut Plan,
+        from: &HandlerId,
+        to: &HandlerId,
+    ) -> Result {
+        let pauses = self.pauses().await?;
+        let targets = || pauses.iter().map(|pause| &pause.target);
+        let lost = targets()
+            .filter(|target| target.handler == *from)
+            .map(|target| target.key.as_ref())
+            .filter(|key| !targets().any(|target| target.covers(to, *key)));
+        let warning = |key| match key {
+            Some(key) => format!("The key {key} is paused in {from} and not in {to}"),
+            None => format!("{from} is paused and {to} is not"),
+        };
+        plan.warnings.extend(lost.map(warning));
+        Ok(())
+    }
+
+    async fn beginning_of(&self, listing: &Listing) -> Result<Vec<Delivery>> {
+        let (mut found, mut after) = (Vec::new(), None);
+        loop {
+            let page = self.store()?.page(listing, after.as_deref(), BATCH).await?;
+            // Ten thousand errors may be large, and no warning quotes one.
+            found.extend(page.items.into_iter().map(|mut delivery| {
+                (delivery.error, delivery.failures) = (None, Vec::new());
+                delivery
+            }));
+            after = page.next;
+            if after.is_none() || found.len() >= LOOKED_AT {
+                return Ok(found);
+            }
+        }
+    }
+}
