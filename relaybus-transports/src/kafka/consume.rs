@@ -35,6 +35,7 @@ use super::close::Client;
 use super::connection::{Connection, Way};
 use super::dead_letters::DeadLetters;
 use super::error::{INVALID_MESSAGE, check_topic, closed, join_timeout, unusable};
+use super::lost_cluster::until_lost;
 use super::message::message_of;
 use super::rebalance::{InHand, Member, Partition, Stall, Status};
 use crate::shared::background::{pause, spawn, within};
@@ -46,7 +47,7 @@ use crate::shared::invalid::Invalid;
 /// How long all partitions wait for the dead letters of one. Pausing it throws away what was fetched.
 const PAUSE_AFTER: Duration = Duration::from_secs(1);
 
-type Consumer = Client<StreamConsumer<Member>>;
+type Consumer = Arc<Client<StreamConsumer<Member>>>;
 
 /// What is left to do for a partition that is paused.
 type Paused<'c> = BoxFuture<'c, ()>;
@@ -120,7 +121,7 @@ impl Subscription {
     fn join(&self) -> Result<Consumer> {
         let member = Member::new(self.connection.health.clone(), self.status.clone());
         let client = self.config.create_with_context(member).map_err(unusable)?;
-        let consumer = Consumer::new(client, &self.connection.life);
+        let consumer: Consumer = Arc::new(Client::new(client, &self.connection.life));
         let topics: Vec<&str> = self.topics.iter().map(String::as_str).collect();
         consumer.subscribe(&topics).map_err(unusable)?;
         Ok(consumer)
@@ -148,6 +149,7 @@ impl Subscription {
         let options = &self.connection.options;
         let mut stream = consumer.stream();
         let mut paused = FuturesUnordered::new();
+        let mut lost = pin!(until_lost(consumer, &self.config, self.topics.first()));
         loop {
             let mut in_hand = None;
             let mut noted = poll_fn(|context| {
@@ -161,6 +163,7 @@ impl Subscription {
             let polled = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => break,
+                error = &mut lost => return Some(error),
                 Some(()) = paused.next() => continue,
                 polled = gather(&mut noted, options.batch_size, bytes_of) => polled,
             };
@@ -208,13 +211,14 @@ impl Subscription {
         if within(PAUSE_AFTER, &mut finishing).await.is_some() {
             return None;
         }
-        let Ok(until_revoked) = consumer.context().pause(&**consumer, &partition) else {
+        let client: &StreamConsumer<Member> = consumer;
+        let Ok(until_revoked) = consumer.context().pause(client, &partition) else {
             finishing.await;
             return None;
         };
         Some(Box::pin(async move {
             if Abortable::new(finishing, until_revoked).await == Ok(Some(())) {
-                consumer.context().resume(&**consumer, &partition);
+                consumer.context().resume(client, &partition);
             }
         }))
     }

@@ -22,6 +22,7 @@ mod consume;
 mod dead_letters;
 mod error;
 mod health;
+mod lost_cluster;
 mod message;
 mod options;
 mod producer;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rdkafka::admin::{NewTopic, TopicReplication};
+use rdkafka::consumer::{BaseConsumer, Consumer};
 use relaybus::transport::Transport;
 use relaybus_servers::Kafka;
 use relaybus_transports::kafka::KafkaTransport;
@@ -137,7 +138,42 @@ async fn a_broker_that_does_not_answer() {
     let mut kafka = Kafka::start().unwrap();
     lets_a_sender_start_and_no_consumer(&kafka).await;
     gets_no_copies_from_retries(&mut kafka).await;
+    is_found_again_after_it_has_named_no_brokers(&mut kafka).await;
     does_not_hold_up_a_close(&mut kafka).await;
+}
+
+/// A broker is fenced for a moment when it thaws; one whose heartbeats are too rare is for seconds. That the
+/// consumer does not bootstrap again happens by chance, and here by a setting.
+async fn is_found_again_after_it_has_named_no_brokers(kafka: &mut Kafka) {
+    let cluster = Cluster(kafka.brokers());
+    let topic = cluster.topic(2, &[]).await;
+    let options = cluster
+        .member("fenced")
+        .publish_timeout(SHORT)
+        .set("topic.metadata.refresh.interval.ms", "100")
+        .consumer_set("metadata.recovery.strategy", "none")
+        .consumer_set("session.timeout.ms", "3000");
+    let (both, heard) = listening(options, &topic).await;
+    let load = Load::start(&both, &topic);
+    kafka
+        .restart_with("broker.heartbeat.interval.ms=5000")
+        .unwrap();
+    until("it names no brokers", || {
+        let asker: BaseConsumer = cluster.client().create().unwrap();
+        let answer = asker.fetch_metadata(Some(&topic), SHORT);
+        answer.is_ok_and(|answer| answer.brokers().is_empty())
+    })
+    .await;
+    // sleep: one more turn from fenced to fenced, which the consumer cannot miss.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    kafka
+        .restart_with("broker.heartbeat.interval.ms=250")
+        .unwrap();
+    goes_on(&heard).await;
+    let sent = load.end().await;
+    heard.until(sent).await;
+    assert_in_order(&heard.ids(), sent);
+    both.close().await.unwrap();
 }
 
 async fn lets_a_sender_start_and_no_consumer(kafka: &Kafka) {

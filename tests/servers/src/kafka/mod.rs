@@ -26,6 +26,7 @@ pub const PASSWORD: &str = "open-sesame";
 const VERSION: &str = "4.4.0";
 const AUTHORIZER: &str =
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const PROPERTIES: &str = "server.properties";
 const CLUSTER_ID: &str = "cmVsYXlidXMtdGVzdHMtMQ";
 
 /// A running broker. It ends with the value.
@@ -34,7 +35,7 @@ pub struct Kafka {
     process: Process,
     proxy: Proxy,
     ports: Ports,
-    _folder: Folder,
+    folder: Folder,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +103,7 @@ impl Kafka {
             mutual: free_port()?,
         };
         let proxy = Proxy::start(&address(ports.behind_proxy))?;
-        let file = folder.path().join("server.properties");
+        let file = folder.path().join(PROPERTIES);
         fs::write(&file, properties(kind, ports, proxy.port(), folder.path())?)?;
 
         let mut format = java("kafka.tools.StorageTool")?;
@@ -126,7 +127,7 @@ impl Kafka {
             process,
             proxy,
             ports,
-            _folder: folder,
+            folder,
         })
     }
 
@@ -168,6 +169,16 @@ impl Kafka {
     pub fn restart(&mut self) -> Result<()> {
         self.process.restart()?;
         self.process.wait_until(|| listens(self.ports.plain))
+    }
+
+    /// Restarts it with this line at the end of its settings, where it overrides the earlier ones.
+    ///
+    /// # Errors
+    /// When it does not answer.
+    pub fn restart_with(&mut self, setting: &str) -> Result<()> {
+        let file = self.folder.path().join(PROPERTIES);
+        fs::write(&file, format!("{}{setting}\n", fs::read_to_string(&file)?))?;
+        self.restart()
     }
 
     /// Changes the rights of `guest`: `--add --operation Write --topic orders`.
