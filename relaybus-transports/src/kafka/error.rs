@@ -55,6 +55,7 @@ fn advice(code: Code) -> &'static str {
         Code::InvalidTimestamp => {
             "check the event's time against the topic's `message.timestamp.*` settings"
         }
+        Code::Inconsistent => "it has no offset and may not be written, so it is sent again",
         _ => "see the broker's log if it goes on",
     }
 }

@@ -88,7 +88,12 @@ impl Producer {
 /// The broker's answer to a queued record.
 pub(super) fn answer_of(delivered: <DeliveryFuture as Future>::Output) -> Result<(), Code> {
     let answer = delivered.map_err(|_| Code::PurgeQueue)?;
-    answer.map(drop).map_err(|(error, _)| code_of(&error))
+    let delivery = answer.map_err(|(error, _)| code_of(&error))?;
+    // Without an offset it is the client's guess, and not the broker's word: see `send.rs`.
+    if delivery.offset < 0 {
+        return Err(Code::Inconsistent);
+    }
+    Ok(())
 }
 
 fn code_of(error: &KafkaError) -> Code {

@@ -8,6 +8,9 @@
 //! - *A batch is refused, and the next one is on the wire.* The broker refuses that for its sequence
 //!   number, but only if it knows the producer in that partition: from a stranger it takes any number.
 //!   So the first record of a run is confirmed before the others are queued in the same producer.
+//! - *The same, where the refused batch would be retried,* as while a topic is being created. The client
+//!   concludes from the second's success that the first was written, and reports it as delivered. Such a
+//!   report has no offset, and counts as a failure.
 //! - *A refusal names every record of its batch.* A record is buried only when it was refused alone.
 //!   One that is larger than the topic's batches goes alone from the start, and stops no producer.
 //! - *A retry finds records of its earlier attempt queued,* perhaps in another producer. It waits for

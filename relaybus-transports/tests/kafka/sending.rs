@@ -5,7 +5,9 @@ use std::io::Write;
 use std::process::Stdio;
 
 use rdkafka::Message as _;
+use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{FutureProducer, FutureRecord};
+use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use relaybus::Envelope;
 use relaybus::clock::Timestamp;
 use relaybus::codec::{Binding, CloudEvents, Codec, Message, Refusal};
@@ -136,6 +138,21 @@ async fn nothing_lands_behind_a_refused_record_be_it_the_first_of_its_producer_o
         sender.close().await.unwrap();
     }
     assert_eq!(cluster.ids(&topic).await, ["0-0", "0-1", "2-0"]);
+}
+
+/// A real broker does that when a partition comes to life between two requests, which is a matter of chance.
+#[tokio::test]
+async fn a_record_that_was_turned_away_is_not_confirmed_by_the_success_of_the_next() {
+    let broker = MockCluster::new(1).unwrap();
+    broker.create_topic("orders", 1, 1).unwrap();
+    broker.broker_round_trip_time(1, MOMENT * 5).unwrap();
+    let not_yet = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION;
+    broker.request_errors(RDKafkaApiKey::Produce, &[not_yet]);
+    let cluster = Cluster(broker.bootstrap_servers());
+    let sender = connected(cluster.options().producer_set("batch.num.messages", "1")).await;
+    assert!(route(&sender, "orders", &runs(3, 0..3)).await.is_empty());
+    assert_in_order(&cluster.ids("orders").await, 9);
+    sender.close().await.unwrap();
 }
 
 #[tokio::test]
