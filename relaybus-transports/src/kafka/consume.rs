@@ -169,7 +169,15 @@ impl Subscription {
             };
             let (records, failure) = up_to_a_failure(polled);
             if !records.is_empty() {
-                paused.extend(self.settle(consumer, records).await?);
+                let mut settling = pin!(self.settle(consumer, records));
+                // A user's callback for a paused partition may hold what the store waits for.
+                let more = loop {
+                    tokio::select! {
+                        more = &mut settling => break more?,
+                        Some(()) = paused.next() => {}
+                    }
+                };
+                paused.extend(more);
                 *restarts = options.restart_backoff;
             }
             if failure.is_some() {

@@ -21,8 +21,9 @@ use crate::shared::invalid::Invalid;
 
 /// What becomes of a record that is no event, or whose event the inbox refuses for good.
 ///
-/// A copy or a callback that fails is repeated until it succeeds, and its partition waits for it. After a
-/// crash it may be repeated although it succeeded.
+/// A copy or a callback that fails is repeated until it succeeds, and its partition waits for it.
+/// Those of different partitions run side by side. A crash or a rebalance may cut one off anywhere, and it is
+/// then repeated although it may have succeeded.
 #[derive(Clone)]
 pub struct OnInvalid(Policy);
 

@@ -31,8 +31,8 @@ const KEPT_FOR: Duration = Duration::from_secs(600);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// How often the first in line looks whether its topic has been answered.
 const ROOM_INTERVAL: Duration = Duration::from_millis(50);
-/// So many topics can hang before a queue is full.
-const SHARES: usize = 4;
+/// A topic's share is one of so many. What its running sends have queued comes on top.
+const SHARES: usize = 8;
 
 /// A part of a producer's queue.
 #[derive(Clone, Copy, Default)]

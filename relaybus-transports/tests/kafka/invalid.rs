@@ -2,12 +2,15 @@
 
 use std::sync::{Arc, Mutex};
 
+use futures_util::future::BoxFuture;
 use rdkafka::message::{Header, Headers, OwnedHeaders};
 use rdkafka::producer::FutureRecord;
 use rdkafka::{Message as _, Offset};
+use relaybus::Result;
 use relaybus::codec::PlainJson;
-use relaybus::transport::Transport;
+use relaybus::transport::{Receive, ReceiveOutcome, Received, Transport};
 use relaybus_transports::kafka::{KafkaOptions, OnInvalid};
+use tokio::sync::Notify;
 
 use crate::kit::*;
 
@@ -179,6 +182,59 @@ async fn a_partition_that_waits_is_given_up_and_taken_again_without_a_gap() {
     until("it goes on", || first.is_consuming()).await;
     first.close().await.unwrap();
     assert!(!cluster.records(&dead).await.is_empty());
+}
+
+/// An inbox that needs what the callback holds, as when both write to one SQLite file.
+#[derive(Debug)]
+struct Shared {
+    inbox: Listener,
+    /// The store asks; the callback has let go.
+    signals: Arc<[Notify; 2]>,
+}
+
+impl Receive for Shared {
+    fn receive_all<'a>(
+        &'a self,
+        transport: &'a str,
+        batch: Vec<Received>,
+    ) -> BoxFuture<'a, Result<Vec<Result<ReceiveOutcome>>>> {
+        Box::pin(async move {
+            self.signals[0].notify_one();
+            self.signals[1].notified().await;
+            self.inbox.receive_all(transport, batch).await
+        })
+    }
+
+    fn invalid(&self, transport: &str, destination: &str, reason: &str) {
+        Receive::invalid(&self.inbox, transport, destination, reason);
+    }
+}
+
+#[tokio::test]
+async fn a_slow_callback_goes_on_while_the_store_waits_for_it() {
+    let cluster = Cluster::shared();
+    let (stuck, flowing) = (cluster.topic(1, &[]).await, cluster.topic(1, &[]).await);
+    cluster.put(FutureRecord::to(&stuck).payload(b"junk")).await;
+    let (heard, signals) = (Listener::new(PATIENCE), Arc::<[Notify; 2]>::default());
+    let theirs = signals.clone();
+    let callback = OnInvalid::call(move |_| {
+        let signals = theirs.clone();
+        async move {
+            signals[0].notified().await;
+            signals[1].notify_one();
+            Ok(())
+        }
+    });
+    let both = connected(cluster.member(&stuck).on_invalid(callback)).await;
+    let inbox = Shared {
+        inbox: heard.clone(),
+        signals,
+    };
+    subscribe(&both, &[&stuck, &flowing], inbox).await.unwrap();
+    until("the callback has it", || heard.invalid().len() == 1).await;
+    send_all(&both, &flowing, &[event("e1", None)]).await;
+    heard.until(1).await;
+    both.close().await.unwrap();
 }
 
 #[tokio::test]

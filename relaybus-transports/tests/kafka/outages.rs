@@ -173,7 +173,8 @@ async fn is_found_again_after_it_has_named_no_brokers(kafka: &mut Kafka) {
     let sent = load.end().await;
     heard.until(sent).await;
     assert_in_order(&heard.ids(), sent);
-    both.close().await.unwrap();
+    let closed = tokio::time::timeout(PATIENCE * 2 / 3, both.close()).await;
+    closed.expect("the replaced consumer is destroyed").unwrap();
 }
 
 async fn lets_a_sender_start_and_no_consumer(kafka: &Kafka) {

@@ -84,7 +84,7 @@ impl<B: Broker> Run<B> {
             Harm::DestinationDeleted(service) => {
                 self.until_settled().await?;
                 self.broker.delete(service).await?;
-                // Kafka answers before its brokers have stopped taking records.
+                // Its consumers and producers hear of it meanwhile.
                 pause(OUTAGE / 2).await;
                 self.publish(portion).await?;
                 pause(OUTAGE / 2).await;

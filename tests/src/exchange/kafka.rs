@@ -111,6 +111,16 @@ impl Broker for OnKafka {
         {
             deleted.map_err(|(_, error)| error)?;
         }
+        // The controller answers before the broker has stopped taking records.
+        let is_there = || {
+            admin
+                .inner()
+                .fetch_watermarks(service, 0, PATIENCE / 60)
+                .is_ok()
+        };
+        while is_there() {
+            super::run::pause(Duration::from_millis(100)).await;
+        }
         Ok(())
     }
 
