@@ -1,5 +1,6 @@
 //! The commands that only read.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use relaybus::Error;
@@ -285,32 +286,35 @@ pub(super) async fn dead(
     out.show(&errors, text)
 }
 
-/// Who saves may discard next: what dies meanwhile is in neither.
+/// Who saves may discard next. A death is dated before its commit, so only equal numbers tell that none came between.
 pub(super) async fn save(
     admin: &Admin,
-    mut selection: DeadLetters,
+    selection: DeadLetters,
     out: &Output,
 ) -> Result<(), Failure> {
-    let now = admin.now().await?;
-    selection.until = Some(selection.until.map_or(now, |until| until.min(now)));
-    print_letters(admin, selection.clone(), out).await?;
-    if !out.is_json {
+    let (selection, saved) = (selection.until(admin.now().await?), Cell::new(0));
+    let print = async |page: &[Delivery]| {
+        saved.set(saved.get() + page.len());
+        let letters = admin.with_events(page).await?;
+        letters.iter().try_for_each(|one| out.json(one))
+    };
+    each_letter(admin, selection.clone(), out, print).await?;
+    if !out.is_json && !out.is_closed.get() {
+        let saved = saved.get();
         eprintln!(
-            "Hidden fields are saved only with `--unhidden`. This discards no more than was saved:"
+            "{saved} saved. To discard them, use the same store, and see that the plan has this number:"
         );
         eprintln!("  {}", Action::Discard { selection }.command());
     }
     Ok(())
 }
 
-async fn print_letters(admin: &Admin, selection: DeadLetters, out: &Output) -> Result<(), Failure> {
-    let print = async |page: &[Delivery]| {
-        admin
-            .with_events(page)
-            .await?
-            .iter()
-            .try_for_each(|one| out.json(one))
-    };
+async fn each_letter(
+    admin: &Admin,
+    selection: DeadLetters,
+    out: &Output,
+    print: impl AsyncFn(&[Delivery]) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     if let Some(event) = selection.event.clone() {
         let found = admin
             .explain(&DeliveryId::new(selection.handler.clone(), event))

@@ -113,6 +113,11 @@ fn an_interrupted_discard_is_abandoned_and_what_was_saved_is_discarded() {
 
     let hint = evening.sh(0, "relaybus dead save billing.invoice >saved");
     assert_eq!(evening.sh(0, "wc -l <saved").trim(), "620");
+    assert!(hint.starts_with("620 saved"), "{hint}");
+    assert_eq!(
+        evening.sh(0, "relaybus dead save billing.invoice | true"),
+        ""
+    );
     evening.bury_more(1);
     until(|| (evening.dead() == 621).then_some(()).ok_or(hint.clone()));
     evening.sh(0, &format!("{} --yes", hint.lines().last().unwrap()));

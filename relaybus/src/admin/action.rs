@@ -253,10 +253,10 @@ impl DeadLetters {
         self
     }
 
-    /// Only what was dead at this time.
+    /// Only what was dead at this time, or at the earlier one that it has already.
     #[must_use]
     pub fn until(mut self, until: Timestamp) -> Self {
-        self.until = Some(until);
+        self.until = Some(self.until.map_or(until, |earlier| earlier.min(until)));
         self
     }
 

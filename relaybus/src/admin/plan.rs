@@ -64,7 +64,7 @@ impl Admin {
     pub async fn plan(&self, mut action: Action) -> Result<Plan> {
         let at = self.now().await?;
         if let Action::Requeue { selection, .. } | Action::Discard { selection } = &mut action {
-            selection.until = Some(selection.until.map_or(at, |until| until.min(at)));
+            *selection = selection.clone().until(at);
         }
         if let Some(refusal) = self.refusal(&action).await? {
             return Err(refusal);

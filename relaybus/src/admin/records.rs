@@ -121,6 +121,8 @@ impl Progress {
         let left_to_delete = match self.action {
             _ if record.is_finished => 0,
             Action::Discard { .. } => self.deletes.saturating_sub(self.selected),
+            // Dead letters go first.
+            Action::Purge { .. } => self.deletes.saturating_sub(record.count),
             _ => self.deletes,
         };
         ActionRecord {

@@ -10,10 +10,7 @@ use super::selection::BATCH;
 use super::words::number;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
-use crate::store::operate::{Delivery, EventSearch, Listing};
-
-/// Deliveries of a list that a warning is about, as many as a count has.
-const LOOKED_AT: usize = 10_000;
+use crate::store::operate::{COUNTED, Delivery, EventSearch, Listing};
 
 impl Admin {
     pub(super) async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
@@ -35,17 +32,29 @@ impl Admin {
         selection: &DeadLetters,
         count: u64,
     ) -> Result {
+        let is_without_key = selection.event.is_some()
+            && self
+                .selected(selection, None)
+                .await?
+                .items
+                .iter()
+                .all(|one| one.key.is_none());
+        if count == 0 || is_without_key {
+            return Ok(());
+        }
         let all = DeadLetters::of(selection.handler.clone()).range();
         let (mut left_dead, mut selected, mut keyed, mut overtaking) = (HashSet::new(), 0, 0, 0);
-        for letter in self.beginning_of(&Listing::DeadInOrder(all)).await? {
-            if selected < count && selection.has(&letter) {
+        self.look_through(&Listing::DeadInOrder(all), |letter| {
+            if selection.has(&letter) {
                 selected += 1;
                 keyed += u64::from(letter.key.is_some());
                 overtaking += u64::from(letter.key.is_some_and(|key| left_dead.contains(&key)));
             } else {
                 left_dead.extend(letter.key);
             }
-        }
+            selected < count
+        })
+        .await?;
         if keyed > 0 {
             plan.notes
                 .push("later events of their keys may have run".into());
@@ -70,12 +79,16 @@ impl Admin {
         to: &HandlerId,
     ) -> Result {
         let dead = Listing::Dead(DeadLetters::of(from.clone()).range());
-        let mut line = self
-            .beginning_of(&Listing::Unfinished(from.clone()))
+        let mut line = Vec::new();
+        for listing in [Listing::Unfinished(from.clone()), dead] {
+            self.look_through(&listing, |one| {
+                line.push((one.id.event_id().clone(), one.event_type));
+                true
+            })
             .await?;
-        line.extend(self.beginning_of(&dead).await?);
+        }
         for some in line.chunks(EVENTS_AT_ONCE) {
-            let ids: Vec<_> = some.iter().map(|one| one.id.event_id().clone()).collect();
+            let ids: Vec<_> = some.iter().map(|(id, _)| id.clone()).collect();
             let events = self
                 .store()?
                 .events(EventSearch::Ids(&ids), ids.len())
@@ -94,13 +107,12 @@ impl Admin {
         }
         let workers = self.workers().await?;
         if let Some(taker) = workers.iter().find_map(|worker| worker.report_of(to))
-            && let Some(foreign) = line
+            && let Some((_, foreign)) = line
                 .iter()
-                .find(|one| !taker.policy.events.contains(&one.event_type))
+                .find(|(_, name)| !taker.policy.events.contains(name))
         {
             plan.warnings.push(format!(
-                "{to} does not take {}: these become dead letters",
-                foreign.event_type
+                "{to} does not take {foreign}: these become dead letters"
             ));
         }
         Ok(())
@@ -127,19 +139,20 @@ impl Admin {
         Ok(())
     }
 
-    async fn beginning_of(&self, listing: &Listing) -> Result<Vec<Delivery>> {
-        let (mut found, mut after) = (Vec::new(), None);
-        loop {
+    /// Shows `goes_on` the deliveries of a list until it says no, and no more than a count has.
+    async fn look_through(
+        &self,
+        listing: &Listing,
+        mut goes_on: impl FnMut(Delivery) -> bool + Send,
+    ) -> Result {
+        let mut after = None;
+        for _ in 0..COUNTED / BATCH as u64 {
             let page = self.store()?.page(listing, after.as_deref(), BATCH).await?;
-            // Ten thousand errors may be large, and no warning quotes one.
-            found.extend(page.items.into_iter().map(|mut delivery| {
-                (delivery.error, delivery.failures) = (None, Vec::new());
-                delivery
-            }));
             after = page.next;
-            if after.is_none() || found.len() >= LOOKED_AT {
-                return Ok(found);
+            if !page.items.into_iter().all(&mut goes_on) || after.is_none() {
+                break;
             }
         }
+        Ok(())
     }
 }
