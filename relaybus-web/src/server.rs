@@ -104,6 +104,7 @@ impl Server {
         });
         let router = Router::new()
             .route("/sign-in", sign_in.layer(from_fn(guard::finish)))
+            .route(&format!("{base}/"), get(Redirect::to(&base)))
             .nest(&base, router(access))
             .fallback((
                 StatusCode::UNAUTHORIZED,

@@ -134,7 +134,7 @@ async fn act(
         return Ok(Outcome::Found);
     }
     if matches!(record.action, Action::Requeue { first: Some(_), .. }) && !out.is_json {
-        follow(admin, &record, out).await?;
+        return follow(admin, &record, out).await;
     }
     Ok(Outcome::Clean)
 }
@@ -202,7 +202,7 @@ fn confirm(
     }
 }
 
-async fn follow(admin: &Admin, record: &ActionRecord, out: &Output) -> Result<(), Failure> {
+async fn follow(admin: &Admin, record: &ActionRecord, out: &Output) -> Result<Outcome, Failure> {
     for _ in 0..LOOKS {
         if admin.trial(record).await?.waiting == 0 {
             break;
@@ -211,7 +211,13 @@ async fn follow(admin: &Admin, record: &ActionRecord, out: &Output) -> Result<()
             .sleep(Duration::from_millis(250))
             .await;
     }
-    out.text(&Text::of(admin.trial(record).await?.to_string()))
+    let trial = admin.trial(record).await?;
+    out.text(&Text::of(trial.to_string()))?;
+    Ok(if trial.failing + trial.dead > 0 {
+        Outcome::Found
+    } else {
+        Outcome::Clean
+    })
 }
 
 /// Who sits here, by their own word: the database decides what they may.

@@ -85,7 +85,7 @@ pub(super) async fn ask(
             let found = admin.explain(&admin.resolve(&named.id).await?).await?;
             out.show(&found, views::explanation(&found))?;
             match found.why {
-                Why::Done { .. } => {}
+                Why::Done { actions } if actions.is_empty() => {}
                 Why::Running { lease_until, .. } if lease_until > found.read_at => {}
                 _ => return Ok(Outcome::Found),
             }

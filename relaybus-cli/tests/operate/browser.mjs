@@ -119,6 +119,7 @@ async function live() {
   const stranger = await (await browser.newContext()).newPage();
   for (const address of [link, base]) assert.equal((await stranger.goto(address)).status(), 401);
 
+  assert.equal((await page.goto(`${base}/`)).url(), base);
   await page.keyboard.press("?");
   await page.getByText("this help").waitFor();
   await Promise.all([page.waitForNavigation(), page.keyboard.type("gd")]);

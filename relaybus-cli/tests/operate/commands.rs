@@ -100,6 +100,12 @@ fn the_evening_is_mended_on_sqlite() {
 }
 
 #[test]
+fn a_trial_that_fails_again_says_so_by_its_exit_code() {
+    let line = "relaybus dead requeue billing.invoice --first 2 --yes";
+    assert!(Evening::on_sqlite().sh(1, line).contains("0 done"));
+}
+
+#[test]
 fn an_interrupted_discard_is_abandoned_and_what_was_saved_is_discarded() {
     let evening = Evening::on_sqlite();
     evening.bury_more(1_000);

@@ -202,8 +202,7 @@ impl Why {
 const DONE: &str = "It was handled, unless it was deleted as a dead letter";
 const UNKNOWN: &str =
     "There is no such event: it was rolled back or purged, or is in another database";
-const NOT_ADDRESSED: &str =
-    "The event was stored for other handlers: its publisher did not know this one";
+const NOT_ADDRESSED: &str = "The event was stored for other handlers: its publisher did not know this one, or its name is mistyped";
 const LATE: &str = "It is due, and a free worker should have taken it: if this stays so while its handler's queue \
     stands still, it is a fault of relaybus";
 

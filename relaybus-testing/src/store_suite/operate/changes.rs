@@ -289,7 +289,7 @@ pub async fn an_operators_purge_begins_at_the_beginning<F: StoreFactory>(f: &F) 
     rig.append([event("young").to(&["other"])], day(9)).await;
     let mut request = PurgeRequest::new(2);
     request.completed_before = Some(day(5));
-    let earlier = step(Change::Purge(request.clone()), day(9));
+    let earlier = step(Change::Purge(request), day(9));
     assert_eq!(rig.admin().step(&earlier).await.unwrap().count, 0);
     let mut worker = rig.worker(&["h"], day(0)).await;
     worker.drain(day(0)).await;
