@@ -71,7 +71,7 @@
 //!   its transaction.
 //! - *In order* for events of one key and one handler: one at a time, in commit order. Nothing is
 //!   said across keys or handlers. An event that was published with a delay is outside of the
-//!   order, unless [`Publish::in_order`](publish::Publish::in_order) keeps it inside.
+//!   order, unless [`Publish::in_order`] keeps it inside.
 //! - It does **not** make calls to other systems happen once: give them
 //!   [`HandlerContext::idempotency_key`].
 //!
@@ -161,3 +161,24 @@ pub use relaybus_macros::{allow_external_call, lint_transactions, transaction};
 pub use retry::RetryPolicy;
 pub use store::AnyTransaction;
 pub use transport::Route;
+
+// Release 0.1.0 exported these names from the crate root, so they stay. They are hidden because
+// their modules document them, and `#[deprecated]` has no effect on a re-export.
+#[doc(hidden)]
+#[allow(deprecated, reason = "the name is re-exported, not used")]
+pub use crate::{
+    bus::{
+        BusTransaction, Health, HealthStatus, RelayBusBuilder, RetentionOptions, StopResult,
+        Subscribe, TransactionScope, UnroutedEvents,
+    },
+    catalog::{Catalog, CatalogView, HandlerResult, MemberOf, Module},
+    clock::{Clock, IntoDuration, SystemClock, Timestamp, VirtualClock, parse_duration},
+    event::{EventId, EventType, Headers, KeyValue, OrderingKey, RawPayload},
+    observe::{ErrorInfo, Interest, Observer, Stage},
+    publish::{Publish, PublishAll},
+    registry::{FromDelivery, HandlerCall, HandlerId, HandlerOutput, Needs, Parts},
+    retry::{Attempts, RetryOverrides},
+    store::{AnyStore, EventStore},
+    trace::{TraceContext, TraceSpan, Tracer, trace_context_of},
+    transport::{Inbox, ReceiveOutcome, Received, Transport},
+};

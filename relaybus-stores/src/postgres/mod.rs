@@ -176,6 +176,7 @@ impl EventStore for PostgresStore {
         "postgres"
     }
 
+    #[allow(deprecated, reason = "older programs read `isolation_levels`")]
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
@@ -184,6 +185,7 @@ impl EventStore for PostgresStore {
         capabilities.concurrent_writers = true;
         capabilities.reports_commits = self.inner.wakeups.hears_others();
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
+        capabilities.isolation_levels = true;
         capabilities.handler_transactions = Some(self.inner.shares.most_handlers);
         capabilities
     }

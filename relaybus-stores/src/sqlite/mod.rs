@@ -309,6 +309,7 @@ impl EventStore for SqliteStore {
         "sqlite"
     }
 
+    #[allow(deprecated, reason = "older programs read `isolation_levels`")]
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
@@ -317,6 +318,7 @@ impl EventStore for SqliteStore {
         capabilities.reports_commits = self.inner.can_watch;
         // Every transaction runs as if it were alone, so each level is kept.
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
+        capabilities.isolation_levels = true;
         capabilities
     }
 

@@ -7,6 +7,10 @@ use relaybus::store::{ClaimRequest, HandlerSlots, Settled, TurnRequest, Verdict}
 use super::StoreFactory;
 use super::kit::{LEASE, LOOKS, Rig, after_the_lease, again, at, event, handler, ids, sorted_ids};
 
+// The name of this case in release 0.1.0.
+#[doc(hidden)]
+pub use self::a_clock_that_goes_back_holds_nothing_up as a_clock_that_goes_back_loses_nothing;
+
 /// What is due stays due when the clock goes back, and comes once. What was delayed waits for
 /// the clock as it is.
 pub async fn a_clock_that_goes_back_holds_nothing_up<F: StoreFactory>(f: &F) {

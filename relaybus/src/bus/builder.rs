@@ -221,6 +221,12 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
+    /// The former name of [`RelayBusBuilder::handler`].
+    #[deprecated(since = "0.3.0", note = "renamed to `handler`")]
+    pub fn subscribe(self, handler: Handler) -> Self {
+        self.handler(handler)
+    }
+
     /// Registers the methods of a catalog's handler trait, under the ids `<prefix>.on_<event>`. The
     /// instance is provided too: one a type, shared by all its handlers.
     pub fn catalog_handlers<C, T>(self, handlers: Arc<T>, options: CatalogOptions) -> Self
@@ -230,6 +236,16 @@ impl<S: EventStore> RelayBusBuilder<S> {
     {
         self.provide_once(handlers)
             .with_given(options.given::<C>(C::ENTRIES))
+    }
+
+    /// The former name of [`RelayBusBuilder::catalog_handlers`].
+    #[deprecated(since = "0.3.0", note = "renamed to `catalog_handlers`")]
+    pub fn subscribe_catalog<C, T>(self, handlers: Arc<T>, options: CatalogOptions) -> Self
+    where
+        C: HandledBy<T>,
+        T: Send + Sync + 'static,
+    {
+        self.catalog_handlers::<C, T>(handlers, options)
     }
 
     /// As [`RelayBusBuilder::catalog_handlers`], for the transactional handler trait: each
@@ -247,6 +263,21 @@ impl<S: EventStore> RelayBusBuilder<S> {
     {
         self.provide_once(handlers)
             .with_given(options.given::<C>(C::ENTRIES))
+    }
+
+    /// The former name of [`RelayBusBuilder::catalog_handlers_in_transaction`].
+    #[deprecated(since = "0.3.0", note = "renamed to `catalog_handlers_in_transaction`")]
+    pub fn subscribe_catalog_in_transaction<C, T, H>(
+        self,
+        handlers: Arc<T>,
+        options: CatalogOptions,
+    ) -> Self
+    where
+        C: HandledBy<T, InTransaction<H>>,
+        T: Send + Sync + 'static,
+        S::Family: Lends<H>,
+    {
+        self.catalog_handlers_in_transaction::<C, T, H>(handlers, options)
     }
 
     fn with_given(mut self, given: Vec<Given>) -> Self {
@@ -332,6 +363,16 @@ impl<S: EventStore> RelayBusBuilder<S> {
             destinations,
         });
         self
+    }
+
+    /// The former name of [`RelayBusBuilder::receive_from`].
+    #[deprecated(since = "0.3.0", note = "renamed to `receive_from`")]
+    pub fn subscription<D: Into<String>>(
+        self,
+        transport: impl Into<String>,
+        destinations: impl IntoIterator<Item = D>,
+    ) -> Self {
+        self.receive_from(transport, destinations)
     }
 
     /// An observer. May be called several times.

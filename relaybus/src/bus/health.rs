@@ -12,7 +12,7 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo, Result};
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::{EventQuery, EventStore, Statistics};
+use crate::store::{DeliveryQuery, EventQuery, EventStore, Statistics};
 use crate::task;
 
 /// Whether the bus works.
@@ -122,10 +122,19 @@ impl Engine {
 
     /// Reads as little as there is of a store that has failed: whether it answers again.
     pub(super) async fn try_the_store(&self) {
-        let query = EventQuery::all().limit(1);
+        let read = async {
+            match self.store.list_events(&EventQuery::all().limit(1)).await {
+                // A custom store does not have to implement `list_events`.
+                Err(error) if error.code() == "RELAYBUS_CONFIGURATION" => {
+                    let query = DeliveryQuery::all().limit(1);
+                    self.store.list_deliveries(&query, self.now()).await.is_ok()
+                }
+                events => events.is_ok(),
+            }
+        };
         let answers = tokio::select! {
             biased;
-            read = self.store.list_events(&query) => read.is_ok(),
+            answers = read => answers,
             () = self.clock.sleep(PATIENCE) => false,
         };
         if answers {

@@ -29,7 +29,9 @@ pub use crate::engine::{
 };
 pub use builder::RelayBusBuilder;
 pub use closure::Handler;
-pub use health::{Health, HealthStatus};
+#[allow(deprecated, reason = "the name is re-exported, not used")]
+pub use closure::Subscribe;
+pub use health::{Health, HealthStatus, OverdueHandler};
 pub use scope::TransactionScope;
 #[doc(hidden)]
 pub use scope::{rerun_transaction, run_transaction, run_transaction_at};

@@ -256,7 +256,7 @@ async fn open<S: EventStore>(
     store: &S,
     level: Option<IsolationLevel>,
 ) -> Result<S::Transaction> {
-    let strictest = store.capabilities().strictest_isolation;
+    let strictest = store.capabilities().effective_isolation();
     if level > strictest {
         let name = store.name();
         return Err(Error::configuration(

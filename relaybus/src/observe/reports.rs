@@ -7,7 +7,8 @@ use super::{AttemptInfo, Stage};
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, ErrorInfo};
-use crate::event::EventType;
+use crate::event::{EventId, EventType, Headers};
+use crate::registry::HandlerId;
 use crate::store::Statistics;
 use crate::store::operate::Queue;
 use crate::transport::ReceiveOutcome;
@@ -50,6 +51,18 @@ pub struct HandlerStarted<'a> {
     pub latency: Duration,
     /// Time since the event was stored.
     pub stored_latency: Duration,
+    /// The handler or route.
+    #[deprecated(since = "0.3.0", note = "use `attempt.handler`")]
+    pub handler: &'a HandlerId,
+    /// The type of the event.
+    #[deprecated(since = "0.3.0", note = "use `attempt.event.event_type`")]
+    pub event_type: &'a EventType,
+    /// The id of the event.
+    #[deprecated(since = "0.3.0", note = "use `attempt.event.id`")]
+    pub event_id: &'a EventId,
+    /// Whether the attempt belongs to a route.
+    #[deprecated(since = "0.3.0", note = "use `attempt.is_route()`")]
+    pub route: bool,
 }
 
 /// Report of a handler or route that still runs after a lease's time, and again each time it has
@@ -84,6 +97,18 @@ pub struct HandlerFinished<'a> {
     pub duration: Duration,
     /// Why it failed.
     pub error: Option<&'a Error>,
+    /// The handler or route.
+    #[deprecated(since = "0.3.0", note = "use `attempt.handler`")]
+    pub handler: &'a HandlerId,
+    /// The type of the event.
+    #[deprecated(since = "0.3.0", note = "use `attempt.event.event_type`")]
+    pub event_type: &'a EventType,
+    /// The id of the event.
+    #[deprecated(since = "0.3.0", note = "use `attempt.event.id`")]
+    pub event_id: &'a EventId,
+    /// Whether the attempt belongs to a route.
+    #[deprecated(since = "0.3.0", note = "use `attempt.is_route()`")]
+    pub route: bool,
 }
 
 /// Report of a send.
@@ -120,6 +145,12 @@ pub struct ReceiveFinished<'a> {
     pub duration: Duration,
     /// What became of it, or why it failed.
     pub outcome: Result<ReceiveOutcome, &'a Error>,
+    /// The service that published the event.
+    #[deprecated(since = "0.3.0", note = "use `event.source`")]
+    pub source: &'a str,
+    /// The headers of the event.
+    #[deprecated(since = "0.3.0", note = "use `event.headers`")]
+    pub headers: &'a Headers,
 }
 
 impl fmt::Debug for ReceiveFinished<'_> {

@@ -1,6 +1,8 @@
 //! The builders that `publish` and `publish_all` return. Awaiting one writes the events.
 
+use std::fmt;
 use std::marker::PhantomData;
+use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -21,6 +23,9 @@ use crate::store::{AppendOutcome, EventStore, HandleOf};
 use crate::trace;
 
 /// What became of an event that was published.
+///
+/// A receipt can stand in for its [`EventId`]: it dereferences to the id, displays as the id,
+/// compares with an id and converts into one.
 ///
 /// ```
 /// # use relaybus::{memory::MemoryStore, Event, RelayBus, Result};
@@ -49,6 +54,39 @@ impl PublishReceipt {
     #[must_use]
     pub fn is_known(&self) -> bool {
         self.is_known
+    }
+}
+
+impl Deref for PublishReceipt {
+    type Target = EventId;
+
+    fn deref(&self) -> &EventId {
+        &self.id
+    }
+}
+
+impl fmt::Display for PublishReceipt {
+    /// Writes the event's id.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.id, f)
+    }
+}
+
+impl PartialEq<EventId> for PublishReceipt {
+    fn eq(&self, id: &EventId) -> bool {
+        self.id == *id
+    }
+}
+
+impl PartialEq<PublishReceipt> for EventId {
+    fn eq(&self, receipt: &PublishReceipt) -> bool {
+        *self == receipt.id
+    }
+}
+
+impl From<PublishReceipt> for EventId {
+    fn from(receipt: PublishReceipt) -> Self {
+        receipt.id
     }
 }
 
@@ -236,8 +274,8 @@ macro_rules! publish_settings {
             }
         }
 
-        impl<S: EventStore> std::fmt::Debug for $publish<'_, S> {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        impl<S: EventStore> fmt::Debug for $publish<'_, S> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.debug_struct(stringify!($publish))
                     .field("settings", &self.settings)
                     .finish_non_exhaustive()

@@ -22,3 +22,7 @@ pub use extract::{FromDelivery, Handle, Needs, Part, Parts, Payload, SameEvent};
 pub use list::HandlerList;
 pub use output::{HandlerError, HandlerOutput, boxed};
 pub use state::{State, States};
+
+// Release 0.1.0 called this trait `Handler`.
+#[doc(hidden)]
+pub use entry::Consumer as Handler;

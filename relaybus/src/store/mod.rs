@@ -106,7 +106,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use crate::clock::Timestamp;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// What a store can and cannot do. Each `false` has a contract case that shows the
 /// weaker behaviour.
@@ -128,11 +128,19 @@ pub struct Capabilities {
     /// Transactions of handlers that can be open at once, where the store has such a limit:
     /// more of them wait.
     pub handler_transactions: Option<usize>,
+    /// Whether [`EventStore::begin`] accepts every isolation level. When this is `true`, it takes
+    /// precedence over `strictest_isolation`.
+    #[deprecated(
+        since = "0.3.0",
+        note = "set `strictest_isolation`, and read `effective_isolation()`"
+    )]
+    pub isolation_levels: bool,
 }
 
 impl Capabilities {
     /// A store that can do nothing of it; set what it can.
     #[must_use]
+    #[allow(deprecated, reason = "every field needs a value")]
     pub const fn none() -> Self {
         Self {
             durable: false,
@@ -142,6 +150,19 @@ impl Capabilities {
             reports_commits: false,
             strictest_isolation: None,
             handler_transactions: None,
+            isolation_levels: false,
+        }
+    }
+
+    /// The strictest isolation level that the store accepts, whether it declares that with
+    /// `strictest_isolation` or with the deprecated `isolation_levels`.
+    #[must_use]
+    #[allow(deprecated, reason = "older stores set only the deprecated field")]
+    pub const fn effective_isolation(&self) -> Option<IsolationLevel> {
+        if self.isolation_levels {
+            Some(IsolationLevel::Serializable)
+        } else {
+            self.strictest_isolation
         }
     }
 }
@@ -304,10 +325,19 @@ pub trait EventStore: Send + Sync + 'static {
     /// Stored events, with or without deliveries, until they are purged: a page at a time, in the
     /// order of their ids. Those of ids that a bus made are in the order in which it published
     /// them. Others have an order of the store's own.
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
     fn list_events<'a>(
         &'a self,
         query: &'a EventQuery,
-    ) -> impl Future<Output = Result<EventPage>> + Send + 'a;
+    ) -> impl Future<Output = Result<EventPage>> + Send + 'a {
+        let _ = query;
+        std::future::ready(Err(Error::configuration(format!(
+            "the {} store cannot list events: implement `EventStore::list_events` for it",
+            self.name()
+        ))))
+    }
 
     /// Makes dead deliveries pending again, with all their attempts. One answer for each; only
     /// dead ones change.
