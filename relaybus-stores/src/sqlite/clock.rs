@@ -37,7 +37,7 @@ use crate::background::passed_since;
 /// due by itself soon.
 const SMALL_STEP: Duration = Duration::from_secs(1);
 
-/// How long a session looks again after it found something.
+/// How long a session keeps checking after the clock went back, or after it last found a late delivery.
 const LOOK_AGAIN: Duration = Duration::from_secs(600);
 
 /// What a session has seen of the wall clock.
@@ -97,11 +97,17 @@ impl Inner {
                     .with("retries", went_back)
             };
             let late = self.read(&self.sql.fixed.late, binds(soon)).await?;
-            let is_late = rows(&late).first().map_or(Ok(false), |row| row.try_get(0));
-            if self.column(is_late)? {
+            let flag = |column: usize| {
+                let row = rows(&late).first();
+                self.column(row.map_or(Ok(false), |row| row.try_get::<bool, _>(column)))
+            };
+            let (is_late, has_late_followers) = (flag(0)?, flag(1)?);
+            if went_back || is_late || has_late_followers {
+                clock.look_until = Some(request.steady.after(LOOK_AGAIN));
+            }
+            if is_late {
                 let text = &self.sql.fixed.bring_forward;
                 self.write_one("follow the clock", text, binds(now)).await?;
-                clock.look_until = Some(request.steady.after(LOOK_AGAIN));
             }
         }
         Ok(())

@@ -210,6 +210,7 @@ macro_rules! store_cases {
                 a_clock_that_goes_back_holds_nothing_up
                 a_worker_that_comes_later_waits_for_no_clock
                 a_retry_waits_for_no_clock
+                a_key_continues_when_the_clock_goes_back_during_its_handler
                 a_clock_that_jumps_ahead_ends_no_lease
                 a_clock_that_goes_back_stretches_no_lease
                 a_clock_that_goes_back_keeps_leases

@@ -2,7 +2,9 @@
 //! leases stay fenced.
 
 use relaybus::clock::Timestamp;
-use relaybus::store::{ClaimRequest, HandlerSlots, Settled, TurnRequest, Verdict};
+use relaybus::store::{
+    ClaimRequest, Claimed, Completed, HandlerSlots, RunPart, Settled, TurnRequest, Verdict,
+};
 
 use super::StoreFactory;
 use super::kit::{LEASE, LOOKS, Rig, after_the_lease, again, at, event, handler, ids, sorted_ids};
@@ -72,6 +74,42 @@ pub async fn a_retry_waits_for_no_clock<F: StoreFactory>(f: &F) {
     );
     worker.expect_nothing(at(3_600)).await;
     assert_eq!(ids(&worker.drain(at(3_100)).await), ["e1", "e2"]);
+    rig.close().await;
+}
+
+/// The clock goes back an hour while a key's second delivery is running, and the handler runs for another
+/// quarter of an hour. The rest of the key follows without waiting for the clock to catch up.
+pub async fn a_key_continues_when_the_clock_goes_back_during_its_handler<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    let drafts = ["e1", "e2", "e3", "e4"].map(|id| event(id).key("k"));
+    rig.append(drafts, at(3_600)).await;
+    let mut worker = rig.worker(&["h"], at(3_600)).await;
+    let first = worker.claim_event("e1", at(3_600)).await;
+    assert_eq!(worker.complete(&first, at(3_600)).await, Settled::Applied);
+    let second = worker.claim_event("e2", at(3_600)).await;
+    let sweep = |seconds: i64| {
+        let mut request = jumped(at(seconds), at(3_600 + seconds));
+        request.renew = Some(request.steady.after(LEASE));
+        request
+    };
+    for seconds in (0..900).step_by(25) {
+        worker.send(&sweep(seconds)).await.expect("a turn");
+    }
+    let slots = [HandlerSlots::new(handler("h"), 10)];
+    let mut claimed: Vec<Claimed> = vec![second];
+    let mut rest: Vec<Claimed> = Vec::new();
+    for _ in 0..3 * LOOKS {
+        let completed: Vec<Completed> = claimed
+            .iter()
+            .map(|one| Completed::new(one.lease.clone(), RunPart::Last))
+            .collect();
+        let request = sweep(900).completing(&completed);
+        let request = request.claiming(ClaimRequest::new(&slots, 10, 1));
+        let runs = worker.send(&request).await.expect("a turn").runs;
+        claimed = runs.into_iter().flat_map(|run| run.deliveries).collect();
+        rest.extend(claimed.iter().cloned());
+    }
+    assert_eq!(ids(&rest), ["e3", "e4"]);
     rig.close().await;
 }
 

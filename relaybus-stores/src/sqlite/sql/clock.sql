@@ -2,12 +2,14 @@
 -- though its event was stored without a delay; with `retries`, whatever was claimed before.
 
 -- name: late
--- Whether there is any. Walks over what is due later, without a lock.
+-- Whether any such delivery can be brought forward now, and whether one waits behind a delivery that is still running.
+-- Scans what is due later, without a lock.
 SELECT EXISTS (SELECT 1 FROM {ready} r WHERE r.due_at > :now AND r.session IS NULL
     AND (r.due_at <= :was_due OR (:retries AND r.claims > 0) OR r.due_at <= (SELECT e.created_at FROM {events} e WHERE e.seq = r.seq)))
   OR EXISTS (SELECT 1 FROM {waiting} w WHERE w.due_at > :now
     AND (w.due_at <= :was_due OR (:retries AND w.claims > 0) OR w.due_at <= (SELECT e.created_at FROM {events} e WHERE e.seq = w.seq))
-    AND NOT EXISTS (SELECT 1 FROM {ready} h WHERE h.handler = w.handler AND h.key = w.key AND h.session IS NOT NULL));
+    AND NOT EXISTS (SELECT 1 FROM {ready} h WHERE h.handler = w.handler AND h.key = w.key AND h.session IS NOT NULL)),
+  EXISTS (SELECT 1 FROM {waiting} w WHERE w.due_at > :now AND w.due_at <= (SELECT e.created_at FROM {events} e WHERE e.seq = w.seq));
 
 -- name: bring_forward
 BEGIN IMMEDIATE;
