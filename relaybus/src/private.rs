@@ -3,6 +3,7 @@
 pub use std;
 
 pub use core;
+pub use inventory;
 pub use serde;
 
 pub use crate::bus::{TransactionScope, rerun_transaction, run_transaction, run_transaction_at};
@@ -45,27 +46,3 @@ pub use std::primitive::{bool, str, usize};
 pub use std::result::Result as Outcome;
 pub use std::sync::Arc;
 pub use std::time::Duration;
-
-/// The parts of the `inventory` crate that generated code uses.
-pub mod inventory {
-    pub use ::inventory::{iter, submit as submit_unguarded};
-
-    pub use crate::__submit as submit;
-}
-
-/// Registers a value with `inventory`, without lint warnings in the calling crate.
-///
-/// `inventory::submit!` expands to `cfg` conditions on the operating system, and the compiler
-/// checks those in the crate where the macro expands. Whenever `inventory` names a system that is
-/// newer than the user's compiler, as 0.3.27 does with `qnx`, every handler would cause a warning.
-/// The lint can only be allowed on an item that encloses the expansion.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __submit {
-    ($($value:tt)*) => {
-        #[allow(unexpected_cfgs, reason = "`inventory` may name systems that this compiler lacks")]
-        const _: () = {
-            $crate::__private::inventory::submit_unguarded! { $($value)* }
-        };
-    };
-}
