@@ -1,5 +1,4 @@
 //! Changes of a payload and of an event, and what is said about each.
-// tidy: long because it is a table
 
 use std::collections::BTreeMap;
 
