@@ -33,6 +33,8 @@ mod culprits;
 mod desk;
 #[path = "postgres/endings.rs"]
 mod endings;
+#[path = "shared/finalize.rs"]
+mod finalize;
 #[path = "postgres/handles.rs"]
 mod handles;
 #[path = "postgres/kit.rs"]
@@ -75,5 +77,7 @@ mod siblings;
 mod signs;
 #[path = "postgres/transactions.rs"]
 mod transactions;
+#[path = "postgres/upgrade.rs"]
+mod upgrade;
 #[path = "postgres/wakeups.rs"]
 mod wakeups;

@@ -30,6 +30,8 @@ mod data;
 mod faults;
 #[path = "sqlite/files.rs"]
 mod files;
+#[path = "shared/finalize.rs"]
+mod finalize;
 #[path = "sqlite/kit.rs"]
 mod kit;
 #[path = "sqlite/operators.rs"]

@@ -77,6 +77,13 @@ pub(crate) enum Command {
         /// Print their SQL instead.
         #[arg(long)]
         print: bool,
+        /// Print the steps of an online upgrade for your own migration tool, and change nothing (PostgreSQL).
+        #[arg(long, conflicts_with = "print")]
+        print_steps: bool,
+        /// Also stop older releases from starting, which rules out a rollback. Fails while one of their workers
+        /// is running. Processes that only publish are not detected: upgrade them first.
+        #[arg(long, conflicts_with_all = ["print", "print_steps"])]
+        finalize: bool,
     },
     /// Serve the dashboard, and print a link that signs in.
     Web(Web),

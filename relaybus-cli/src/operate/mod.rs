@@ -74,8 +74,12 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
         },
         Command::Top { read_only } => top::run(store::capped(open().await?, read_only)).await?,
         Command::Web(arguments) => web::serve(arguments, options, out).await?,
-        Command::Setup { print: true } => out.write(&store::schema(options)?)?,
-        Command::Setup { print: false } => store::set_up(options, out).await?,
+        Command::Setup { print: true, .. } => out.write(&store::schema(options)?)?,
+        Command::Setup {
+            print_steps: true, ..
+        } => out.write(&store::upgrade_steps(options)?)?,
+        Command::Setup { finalize: true, .. } => store::finalize(options, out).await?,
+        Command::Setup { .. } => store::set_up(options, out).await?,
     }
     Ok(Outcome::Clean)
 }

@@ -69,6 +69,51 @@ pub(super) async fn set_up(options: &Options, out: &Output) -> Result<(), Failur
     )
 }
 
+pub(super) async fn finalize(options: &Options, out: &Output) -> Result<(), Failure> {
+    match place(options)? {
+        Place::Sqlite(builder) => builder.build().await?.finalize_upgrade().await?,
+        #[cfg(feature = "postgres")]
+        Place::Postgres(builder) => builder.build()?.finalize_upgrade().await?,
+        #[cfg(feature = "mongodb")]
+        Place::MongoDb(builder, address) => {
+            builder.connect(address).await?.finalize_upgrade().await?
+        }
+    }
+    out.show(
+        &serde_json::json!({ "ready": true, "finalized": true }),
+        Text::of("The upgrade is finalized. Do not start older releases on this store."),
+    )
+}
+
+/// The online upgrade as a script for `psql`.
+pub(super) fn upgrade_steps(options: &Options) -> Result<String> {
+    let place: Place = place(options)?;
+    #[cfg(feature = "postgres")]
+    if let Place::Postgres(builder) = &place {
+        return Ok(builder.upgrade_steps()?.iter().map(step_script).collect());
+    }
+    drop(place);
+    Err(Error::configuration(
+        "`--print-steps` is for PostgreSQL only: run `relaybus setup` to upgrade this store",
+    ))
+}
+
+#[cfg(feature = "postgres")]
+fn step_script(step: &relaybus_stores::postgres::UpgradeStep) -> String {
+    let (revision, sql) = (step.revision, &step.sql);
+    let mut script: String = if step.in_transaction {
+        format!("-- Revision {revision}\nBEGIN;\n{sql};\nCOMMIT;\n")
+    } else {
+        format!("-- Revision {revision}, outside a transaction\n{sql};\n")
+    };
+    if !step.new_tables.is_empty() {
+        let tables: String = step.new_tables.join(", ");
+        script +=
+            &format!("-- GRANT SELECT, INSERT, UPDATE, DELETE ON {tables} TO your_service_role;\n");
+    }
+    script + "\n"
+}
+
 pub(super) fn schema(options: &Options) -> Result<String> {
     match place(options)? {
         Place::Sqlite(builder) => builder.schema_sql(),

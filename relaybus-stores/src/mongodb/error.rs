@@ -29,6 +29,7 @@ pub(super) fn cause(error: &Error) -> Option<&DriverError> {
 /// What an append does, for messages.
 pub(super) const STORING: &str = "store events";
 
+pub(super) const UNAUTHORIZED: i32 = 13;
 pub(super) const NO_COLLECTION: i32 = 26;
 pub(super) const NO_INDEX: i32 = 27;
 pub(super) const TOOK_TOO_LONG: i32 = 50;

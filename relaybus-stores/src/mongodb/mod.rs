@@ -40,6 +40,7 @@ mod lease;
 mod operate;
 mod options;
 mod purge;
+mod revision;
 mod settle;
 mod setup;
 mod upgrade;
@@ -110,6 +111,23 @@ impl MongoStore {
     #[must_use]
     pub fn client(&self) -> &Client {
         self.db().client()
+    }
+
+    /// Finalizes an upgrade: raises the collections' minimum reader, so that older releases can no longer start.
+    /// Release 0.2.0 does not read that number on MongoDB, and can still start.
+    ///
+    /// This step is optional and rules out a rollback. It runs `setup` first. Processes that only publish
+    /// have no session and are not detected, so confirm that they are upgraded before you call it.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` while a worker of an older release is running, and the errors of `setup`.
+    ///
+    /// # Cancel safety
+    /// The upgrade is either finalized or not, and the call can be repeated.
+    pub async fn finalize_upgrade(&self) -> Result<()> {
+        self.setup().await?;
+        crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
+        self.inner.raise_minimum_reader().await
     }
 
     /// The database of the store's collections.

@@ -13,6 +13,7 @@ use relaybus::{Error, Result};
 use super::connection::server::PATIENCE;
 use super::error::{NO_COLLECTION, code_in, malformed};
 use super::inner::Inner;
+use crate::revision::{MINIMUM_READER, REVISION};
 
 /// The counter of a key is deleted after a week without an event. The next one starts from the
 /// clock, far beyond it.
@@ -23,35 +24,64 @@ const BUILD_LIMIT: Duration = Duration::from_secs(3_600);
 impl Inner {
     pub(super) async fn setup(&self) -> Result<()> {
         self.server.hello().await?;
+        let marker = self.schema_marker().await?;
+        if marker.is_some_and(|marker| marker.revision > REVISION) {
+            return self.add_missing_indexes().await;
+        }
         let outdated = self.outdated_indexes().await?;
         if !outdated.is_empty() {
             self.add_error_ids().await?;
         }
         for (collection, indexes) in self.layout() {
-            // It creates the collection too, which transactions that did so would conflict about.
-            let create = doc! { "createIndexes": collection, "indexes": indexes };
-            self.server
-                .to("create the collections")
-                .within(BUILD_LIMIT)
-                .write(create)
-                .await?;
+            self.create_indexes(collection, indexes).await?;
         }
-        self.drop_indexes(outdated).await
+        self.drop_indexes(outdated).await?;
+        if marker.is_some_and(|marker| marker.revision < REVISION) {
+            self.raise_marker(MINIMUM_READER).await?;
+        }
+        Ok(())
+    }
+
+    /// Under a newer revision, existing indexes keep their definitions. An optional one may still be missing.
+    async fn add_missing_indexes(&self) -> Result<()> {
+        for (collection, wanted) in self.layout() {
+            let missing = self.missing_indexes(collection, wanted).await?;
+            if !missing.is_empty() {
+                self.create_indexes(collection, missing).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Also creates the collection, which would make concurrent transactions conflict if they did it.
+    async fn create_indexes(&self, collection: &str, indexes: Vec<Document>) -> Result<()> {
+        let create = doc! { "createIndexes": collection, "indexes": indexes };
+        let mut commands = self.server.to("create the collections").within(BUILD_LIMIT);
+        commands.write(create).await.map(|_| ())
+    }
+
+    async fn missing_indexes(
+        &self,
+        collection: &str,
+        mut wanted: Vec<Document>,
+    ) -> Result<Vec<Document>> {
+        let found = self.indexes(collection).await?;
+        wanted.retain(|index| {
+            let mut found = found.iter().filter_map(Bson::as_document);
+            !found.any(|found| {
+                ["name", "unique"]
+                    .iter()
+                    .all(|part| found.get(part) == index.get(part))
+            })
+        });
+        Ok(wanted)
     }
 
     pub(super) async fn verify(&self) -> Result<()> {
         self.server.require_fit().await?;
+        self.schema_marker().await?;
         for (collection, wanted) in self.layout() {
-            let found = self.indexes(collection).await?;
-            let is_there = |index: &Document| {
-                let mut found = found.iter().filter_map(Bson::as_document);
-                found.any(|found| {
-                    ["name", "unique"]
-                        .iter()
-                        .all(|part| found.get(part) == index.get(part))
-                })
-            };
-            if let Some(index) = wanted.iter().find(|index| !is_there(index)) {
+            if let Some(index) = self.missing_indexes(collection, wanted).await?.first() {
                 return Err(Error::configuration(format!(
                     "the collection `{collection}` lacks its index `{}`: call `setup` first, or leave it to `start`",
                     index.get_str("name").unwrap_or_default()

@@ -54,6 +54,7 @@ mod schema;
 mod settle;
 mod setup;
 mod sql;
+mod upgrade;
 mod wakeups;
 
 use std::sync::Arc;
@@ -79,7 +80,7 @@ pub use options::{
     DEFAULT_CONNECTIONS, DEFAULT_PURGE_BATCH, DEFAULT_TABLE_PREFIX, DEFAULT_TAKEOVER_MARGIN,
     PostgresStoreBuilder, WakeUpMode,
 };
-pub use schema::DEFAULT_SCHEMA;
+pub use schema::{DEFAULT_SCHEMA, UpgradeStep};
 
 use connection::transaction::require_open;
 use inner::Inner;
@@ -129,6 +130,22 @@ impl PostgresStore {
     #[must_use]
     pub fn prepares_statements(&self) -> bool {
         self.inner.prepared()
+    }
+
+    /// Finalizes an upgrade: raises the tables' minimum reader, so that older releases can no longer start.
+    ///
+    /// This step is optional and rules out a rollback. It runs `setup` first. Processes that only publish
+    /// have no session and are not detected, so confirm that they are upgraded before you call it.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` while a worker of an older release is running, and the errors of `setup`.
+    ///
+    /// # Cancel safety
+    /// The upgrade is either finalized or not, and the call can be repeated.
+    pub async fn finalize_upgrade(&self) -> Result<()> {
+        self.setup().await?;
+        crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
+        self.located(self.inner.raise_minimum_reader().await)
     }
 
     /// Every text the store sends, by name, for the test of their plans.

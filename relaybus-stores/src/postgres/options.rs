@@ -10,7 +10,9 @@ use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
 
 use super::args::learn_types;
 use super::connection::pooler::Way;
-use super::schema::{DEFAULT_SCHEMA, STEPS, schema_sql};
+use super::schema::{
+    DEFAULT_SCHEMA, REVISIONS, Revision, Step, UpgradeStep, schema_sql, upgrade_steps,
+};
 use super::sql::{LONGEST_SUFFIX, Names};
 
 /// Prefix of the tables without one of your own.
@@ -68,7 +70,7 @@ pub struct PostgresStoreBuilder {
     pub(super) wake_up: WakeUpMode,
     pub(super) margin: Duration,
     /// What brings tables of older versions to this one.
-    pub(super) steps: Vec<&'static str>,
+    pub(super) revisions: Vec<Revision>,
     connections: u32,
 }
 
@@ -83,7 +85,7 @@ impl PostgresStoreBuilder {
             prepared: true,
             wake_up: WakeUpMode::default(),
             margin: DEFAULT_TAKEOVER_MARGIN,
-            steps: STEPS.to_vec(),
+            revisions: REVISIONS.iter().map(|steps| steps.to_vec()).collect(),
             connections: DEFAULT_CONNECTIONS,
         }
     }
@@ -155,18 +157,35 @@ impl PostgresStoreBuilder {
     /// More versions behind this one, for the test of upgrades.
     #[doc(hidden)]
     pub fn upgraded_by(mut self, steps: &'static [&'static str]) -> Self {
-        self.steps.extend(steps);
+        self.revisions
+            .extend(steps.iter().map(|sql| vec![Step::Alter(sql)]));
         self
     }
 
-    /// The statements that create the tables or upgrade older ones, one text, for your own
-    /// migration tool. Run it as one transaction.
+    /// The SQL that creates the tables, for your own migration tool. Run it as one transaction.
+    ///
+    /// It also upgrades older tables, but blocks publishers and workers until it commits. For tables that
+    /// are in use, run [`upgrade_steps`](Self::upgrade_steps) instead.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` when the schema or the prefix is not valid.
     pub fn schema_sql(&self) -> Result<String> {
         self.check()?;
-        Ok(schema_sql(&self.names(), self.history, &self.steps))
+        Ok(schema_sql(&self.names(), self.history, &self.revisions))
+    }
+
+    /// The steps that upgrade existing tables while they are in use, for your own migration tool. `setup`
+    /// runs the same steps.
+    ///
+    /// Run them in order, as the tables' owner. Every step can be repeated, and steps of revisions that the
+    /// tables already have can be skipped. A step waits at most 200 ms for a lock that would block publishers,
+    /// and then fails with SQLSTATE `55P03`. After any failure, start again at the revision's first step.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` when the schema or the prefix is not valid.
+    pub fn upgrade_steps(&self) -> Result<Vec<UpgradeStep>> {
+        self.check()?;
+        Ok(upgrade_steps(&self.names(), &self.revisions))
     }
 
     pub(super) fn names(&self) -> Names {

@@ -1,52 +1,248 @@
-//! The texts that create the tables and bring older ones to this version.
+//! The schema as a list of revisions, and the SQL that applies them.
 //!
-//! A step of an upgrade is a text that may run again (`IF NOT EXISTS`), because it is part of what
-//! `schema_sql` gives to other tools, and that workers of the version before survive: processes are
-//! replaced one after the other.
+//! `sql/schema.sql` creates revision 1, and each entry of [`REVISIONS`] leads to the next revision. Every
+//! step only adds to the schema and may run again, so workers of the previous release keep running and an
+//! interrupted upgrade can resume.
+//!
+//! Each step has two forms. [`schema_sql`] applies all steps in one transaction, which suits empty tables.
+//! [`Step::online`] is for tables in use.
 
 use super::sql::Names;
+use crate::revision::MINIMUM_READER;
 
-/// Schema of the tables without one of your own.
+/// The schema that holds the tables unless you choose another.
 pub const DEFAULT_SCHEMA: &str = "public";
-/// What brings the tables from one version to the next, beginning with that of `sql/schema.sql`.
-pub(super) const STEPS: &[&str] = &[
-    // What an event takes in memory, in bytes, where that is much: see `append/texts`. The key whose
-    // lock is a session's sign of life. By whose clock its lease is measured, as a number, how far
-    // `lease_expires_at` is ahead of that clock in microseconds, and how long the lease is in
-    // milliseconds: each turn writes the row anew, so it is kept small. Sessions of the version
-    // before have none. Keys of transactions that have many: nothing of that outlives a crash, so
-    // nothing of it is logged.
-    "ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS size integer; \
-     ALTER TABLE {sessions} ADD COLUMN IF NOT EXISTS life bigint, ADD COLUMN IF NOT EXISTS clock integer, \
-     ADD COLUMN IF NOT EXISTS ahead bigint NOT NULL DEFAULT 0, ADD COLUMN IF NOT EXISTS lease integer; \
-     CREATE UNLOGGED TABLE IF NOT EXISTS {busy_keys} (slot integer PRIMARY KEY, owner xid8 NOT NULL)",
-    include_str!("sql/version_3.sql").trim_ascii_end(),
+/// The revision that `sql/schema.sql` creates.
+const FIRST_REVISION: i64 = 1;
+/// While a statement waits for a table lock, publishers and workers queue behind it.
+const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '200ms'";
+
+/// The steps from one revision to the next.
+pub(super) type Revision = Vec<Step>;
+
+/// One change to the schema.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    /// A catalog change that locks at most one existing table, briefly. The code does not run without it.
+    Alter(&'static str),
+    /// An index. The code runs without it, but its queries are slower.
+    Index {
+        /// The placeholder for its name, such as `{moved}`.
+        name: &'static str,
+        /// What follows `ON` in `CREATE INDEX`.
+        on: &'static str,
+        /// Fills the indexed column before the build, so a valid index proves that the backfill is complete.
+        backfill: Option<Backfill>,
+    },
+}
+
+/// An update of existing rows.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Backfill {
+    /// As one statement.
+    at_once: &'static str,
+    /// As a `DO` block that commits after each batch, and skips rows that are done or locked.
+    in_batches: &'static str,
+}
+
+/// Gives delayed deliveries without a key an `updated_at`, by which operators' lookups find them.
+const MOVED: Backfill = Backfill {
+    at_once: "UPDATE {deliveries} d SET updated_at = e.created_at FROM {events} e \
+        WHERE e.id = d.event_id AND d.updated_at IS NULL AND d.key IS NULL AND d.available_at <> e.created_at",
+    in_batches: include_str!("sql/backfill_moved.sql").trim_ascii_end(),
+};
+
+const fn index(name: &'static str, on: &'static str) -> Step {
+    Step::Index {
+        name,
+        on,
+        backfill: None,
+    }
+}
+
+/// Revisions 2 and later. Put indexes in a revision of their own, after the columns: a process starts as
+/// soon as the last revision with a [`Step::Alter`] is applied.
+pub(super) const REVISIONS: &[&[Step]] = &[
+    &[
+        // The memory that a large event takes, in bytes: see `append/texts`.
+        Step::Alter("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS size integer"),
+        // `life` is the key of the session's liveness lock, `clock` identifies the clock that measures its
+        // lease, `ahead` is how far `lease_expires_at` is ahead of that clock in microseconds, and `lease`
+        // is the lease in milliseconds. Every turn rewrites the row, so the columns are narrow.
+        Step::Alter(
+            "ALTER TABLE {sessions} ADD COLUMN IF NOT EXISTS life bigint, ADD COLUMN IF NOT EXISTS clock integer, \
+             ADD COLUMN IF NOT EXISTS ahead bigint NOT NULL DEFAULT 0, ADD COLUMN IF NOT EXISTS lease integer",
+        ),
+        // Unlogged, because the keys of open transactions mean nothing after a crash.
+        Step::Alter(
+            "CREATE UNLOGGED TABLE IF NOT EXISTS {busy_keys} (slot integer PRIMARY KEY, owner xid8 NOT NULL)",
+        ),
+    ],
+    &[
+        Step::Alter(
+            "ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS error_id integer, ADD COLUMN IF NOT EXISTS failures text[]",
+        ),
+        Step::Alter(include_str!("sql/version_3.sql").trim_ascii_end()),
+    ],
+    // Release 0.2.0 built these indexes as part of revision 3, so its tables already have them.
+    // `dead > false` and `dead < true` mean `dead` and `NOT dead`. No other index has these predicates,
+    // so a statement that uses them gets this index whatever the table's statistics say.
+    &[
+        Step::Index {
+            name: "{moved}",
+            on: "{deliveries} (event_id) WHERE updated_at IS NOT NULL",
+            backfill: Some(MOVED),
+        },
+        index(
+            "{failing}",
+            "{deliveries} (handler, available_at, id) WHERE attempts > 0 AND dead < true AND key IS NOT NULL",
+        ),
+        index(
+            "{dead_kinds}",
+            "{deliveries} (handler, coalesce(error_id, 0), updated_at, id) INCLUDE (error_id) WHERE dead > false",
+        ),
+        index(
+            "{dead_order}",
+            "{deliveries} (handler, coalesce(sequence, id), id) WHERE dead > false",
+        ),
+    ],
 ];
-/// The version that `sql/schema.sql` makes.
-pub(super) const FIRST_VERSION: i64 = 1;
 
-/// The version of the tables that code with these steps reads and writes.
-pub(super) fn version_after(steps: &[&str]) -> i64 {
-    FIRST_VERSION + i64::try_from(steps.len()).unwrap_or(0)
+/// One step of an online schema upgrade, for your own migration tool.
+///
+/// [`PostgresStoreBuilder::upgrade_steps`](super::PostgresStoreBuilder::upgrade_steps) lists them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UpgradeStep {
+    /// The schema revision that this step belongs to.
+    pub revision: i64,
+    /// The SQL to run.
+    pub sql: String,
+    /// `true` if the SQL must run in a transaction of its own, `false` if it must run outside any transaction.
+    pub in_transaction: bool,
+    /// The qualified names of the tables that this step creates. The service's role needs `SELECT`, `INSERT`,
+    /// `UPDATE` and `DELETE` on them.
+    pub new_tables: Vec<String>,
 }
 
-/// The steps that tables of version `from` need, and the marker behind them.
-pub(super) fn upgrade_sql(names: &Names, steps: &[&str], from: i64) -> String {
-    let done = usize::try_from(from - FIRST_VERSION).unwrap_or(0);
-    let mut text: String = steps
-        .iter()
-        .skip(done)
-        .map(|step| format!("{step};\n"))
-        .collect();
-    text.push_str(&format!(
-        "UPDATE {{meta}} SET value = {0} WHERE name = 'version' AND value < {0};\n",
-        version_after(steps)
-    ));
-    names.fill(&text)
+impl UpgradeStep {
+    fn transactional(revision: i64, sql: &str) -> Self {
+        let new_tables = sql.split("TABLE IF NOT EXISTS ").skip(1);
+        Self {
+            revision,
+            sql: format!("{LOCK_TIMEOUT};\n{sql}"),
+            in_transaction: true,
+            new_tables: new_tables
+                .filter_map(|rest| rest.split(' ').next().map(str::to_owned))
+                .collect(),
+        }
+    }
+
+    fn standalone(revision: i64, sql: String) -> Self {
+        Self {
+            revision,
+            sql,
+            in_transaction: false,
+            new_tables: Vec::new(),
+        }
+    }
+
+    /// Records that `revision` is complete. Release 0.1.0 can restart until the first revision that is recorded.
+    pub(super) fn record(names: &Names, revision: i64) -> Option<Self> {
+        let sql = names.fill(&record_sql(revision));
+        (revision >= MINIMUM_READER).then(|| Self::transactional(revision, &sql))
+    }
 }
 
-/// The statements that create the tables, or bring older ones to this version.
-pub(super) fn schema_sql(names: &Names, history: bool, steps: &[&str]) -> String {
+impl Step {
+    fn at_once(self) -> String {
+        match self {
+            Self::Alter(sql) => format!("{sql};\n"),
+            Self::Index { name, on, backfill } => {
+                let backfill = backfill.map(|backfill| format!("{};\n", backfill.at_once));
+                let backfill = backfill.unwrap_or_default();
+                format!("{backfill}CREATE INDEX IF NOT EXISTS {name} ON {on};\n")
+            }
+        }
+    }
+
+    /// The statements that apply this step while the tables are in use.
+    pub(super) fn online(self, names: &Names, revision: i64) -> Vec<UpgradeStep> {
+        let transactional = |sql: &str| UpgradeStep::transactional(revision, &names.fill(sql));
+        let standalone = |sql: &str| UpgradeStep::standalone(revision, names.fill(sql));
+        match self {
+            Self::Alter(sql) => vec![transactional(sql)],
+            Self::Index { name, on, backfill } => {
+                // An interrupted concurrent build leaves an invalid index, which `IF NOT EXISTS` would accept.
+                let drop_invalid = transactional(&format!(
+                    "DO $$ BEGIN IF {} THEN DROP INDEX {{schema}}.{name}; END IF; END $$",
+                    index_exists(name, "NOT indisvalid")
+                ));
+                let build = format!("CREATE INDEX CONCURRENTLY IF NOT EXISTS {name} ON {on}");
+                let backfill = backfill.map(|backfill| standalone(backfill.in_batches));
+                let rest = [drop_invalid, standalone(&build)];
+                backfill.into_iter().chain(rest).collect()
+            }
+        }
+    }
+
+    /// A query that returns whether the step is already applied. It spares a role that does not own the
+    /// tables from DDL that it may not run.
+    pub(super) fn is_applied_sql(self, names: &Names) -> Option<String> {
+        match self {
+            Self::Alter(_) => None,
+            Self::Index { name, .. } => {
+                Some(names.fill(&format!("SELECT {}", index_exists(name, "indisvalid"))))
+            }
+        }
+    }
+}
+
+fn index_exists(name: &str, condition: &str) -> String {
+    format!(
+        "EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass('{{schema}}.{name}') AND {condition})"
+    )
+}
+
+fn record_sql(revision: i64) -> String {
+    format!(
+        "INSERT INTO {{meta}} AS m (name, value) VALUES ('version', {MINIMUM_READER}), ('revision', {revision}) \
+         ON CONFLICT (name) DO UPDATE SET value = EXCLUDED.value WHERE m.value < EXCLUDED.value"
+    )
+}
+
+/// Each revision with its number.
+pub(super) fn numbered(revisions: &[Revision]) -> impl Iterator<Item = (i64, &Revision)> {
+    (FIRST_REVISION + 1..).zip(revisions)
+}
+
+/// The revision of code that knows these revisions.
+pub(super) fn latest(revisions: &[Revision]) -> i64 {
+    let last = numbered(revisions).last();
+    last.map_or(FIRST_REVISION, |(number, _)| number)
+}
+
+/// The oldest revision of the tables that such code runs on.
+pub(super) fn required(revisions: &[Revision]) -> i64 {
+    let alters = |steps: &Revision| steps.iter().any(|step| matches!(step, Step::Alter(_)));
+    let last = numbered(revisions)
+        .filter(|(_, steps)| alters(steps))
+        .last();
+    last.map_or(FIRST_REVISION, |(number, _)| number)
+}
+
+/// All online steps from revision 1 on.
+pub(super) fn upgrade_steps(names: &Names, revisions: &[Revision]) -> Vec<UpgradeStep> {
+    let mut all: Vec<UpgradeStep> = Vec::new();
+    for (number, steps) in numbered(revisions) {
+        all.extend(steps.iter().flat_map(|step| step.online(names, number)));
+        all.extend(UpgradeStep::record(names, number));
+    }
+    all
+}
+
+/// The statements that create the tables, or upgrade older ones, in one transaction.
+pub(super) fn schema_sql(names: &Names, history: bool, revisions: &[Revision]) -> String {
     let mut text = String::new();
     if names.schema != DEFAULT_SCHEMA {
         text.push_str("CREATE SCHEMA IF NOT EXISTS {schema};\n");
@@ -55,5 +251,20 @@ pub(super) fn schema_sql(names: &Names, history: bool, steps: &[&str]) -> String
     if history {
         text.push_str(include_str!("sql/history.sql"));
     }
-    names.fill(&text) + &upgrade_sql(names, steps, FIRST_VERSION)
+    text.extend(revisions.iter().flatten().map(|step| step.at_once()));
+    text.push_str(&record_sql(latest(revisions)));
+    names.fill(&text) + ";\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{REVISIONS, Revision, latest, required};
+    use crate::revision::{MINIMUM_READER, REVISION};
+
+    #[test]
+    fn the_list_ends_at_the_revision_of_the_code_and_needs_no_more_than_the_previous_release() {
+        let revisions: Vec<Revision> = REVISIONS.iter().map(|steps| steps.to_vec()).collect();
+        assert_eq!(latest(&revisions), REVISION);
+        assert_eq!(required(&revisions), MINIMUM_READER);
+    }
 }

@@ -1,17 +1,8 @@
-//! Creating and checking the tables.
+//! Creating and checking the tables. `upgrade` brings older tables up to date.
 //!
-//! Everything happens in one transaction under a transaction-scoped advisory lock whose number
-//! comes from the schema's name, so that any number of processes can start at once, and through
-//! any pooler. When the version marker is there, nothing is touched: a running store never
-//! meets a table lock.
-//!
-//! # Upgrades
-//!
-//! Tables of an older version are brought to this one in place, step by step, in the same
-//! transaction, which keeps what is in them. A step is a text that may run again (`IF NOT
-//! EXISTS`), because it is part of what `schema_sql` gives to other tools, and that workers of
-//! the version before survive: processes are replaced one after the other. Tables of a newer
-//! version are refused.
+//! Missing tables are created in one transaction, under a transaction-scoped advisory lock that is derived
+//! from the schema's name. Any number of processes can therefore start at once, through any pooler. When
+//! the tables are current, `setup` only reads, so it never makes a running store wait for a table lock.
 
 use std::sync::Arc;
 
@@ -23,33 +14,29 @@ use super::args::{Binds, key_number};
 use super::background::to_its_end;
 use super::error::store_error;
 use super::inner::Inner;
-use super::schema::{FIRST_VERSION, schema_sql, upgrade_sql, version_after};
-use super::sql::Names;
+use super::schema::{latest, required, schema_sql};
+use crate::revision::Marker;
 
-/// First number of the lock of a setup.
+/// The first key of the advisory lock under which tables are created.
 const SETUP_LOCK: i32 = 0x7262_7573;
-/// How long a step of an upgrade waits for those who work on the tables; nobody else
-/// gets on meanwhile.
-const UPGRADE_LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '5s'";
-/// Those that hold every text. The second one takes it as it comes.
+/// The encodings that can store any text. `SQL_ASCII` stores the bytes unchanged.
 const ENCODINGS: [&str; 2] = ["UTF8", "SQL_ASCII"];
 
 impl Inner {
-    fn wanted_version(&self) -> i64 {
-        version_after(&self.builder.steps)
-    }
-
     pub(super) async fn setup(self: &Arc<Self>) -> Result<()> {
         let inner = Arc::clone(self);
-        let ended = to_its_end(async move { inner.setup_in_transaction().await }).await;
-        ended.ok_or_else(|| Error::store("the runtime ended during the setup", None))?
+        let ended = to_its_end(async move {
+            if inner.marker().await?.is_none() || !inner.has_history().await? {
+                inner.create_missing_tables().await?;
+            }
+            inner.upgrade().await
+        });
+        let ended = ended.await;
+        ended.ok_or_else(|| Error::store("the runtime shut down during `setup`", None))?
     }
 
-    async fn setup_in_transaction(&self) -> Result<()> {
+    async fn create_missing_tables(&self) -> Result<()> {
         let failed = |error| store_error("set the store up", error);
-        if self.version().await? == Some(self.wanted_version()) && self.has_history().await? {
-            return Ok(());
-        }
         let mut tx = self.work().await?.begin().await.map_err(failed)?;
         let lock = super::args::key_slot(key_number(&self.names.schema));
         sqlx::query("SELECT pg_advisory_xact_lock($1, $2)")
@@ -59,83 +46,83 @@ impl Inner {
             .execute(&mut *tx)
             .await
             .map_err(failed)?;
-        let found = self.refuse_others(&mut tx).await?;
-        if let Some(from) = found.filter(|from| *from < self.wanted_version()) {
-            sqlx::raw_sql(UPGRADE_LOCK_TIMEOUT)
-                .execute(&mut *tx)
-                .await
-                .map_err(failed)?;
-            let steps = upgrade_sql(&self.names, &self.builder.steps, from);
-            sqlx::raw_sql(AssertSqlSafe(steps))
-                .execute(&mut *tx)
-                .await
-                .map_err(failed)?;
-            tracing::info!(
-                from,
-                to = self.wanted_version(),
-                "the tables of the store are upgraded"
-            );
-        }
-        // What is there is not created again: `IF NOT EXISTS` would lock the events behind the
-        // deliveries, and publishers lock them the other way round.
-        let missing = match found {
-            None => schema_sql(&self.names, self.builder.history, &self.builder.steps),
-            Some(_) if self.builder.history => self.names.fill(include_str!("sql/history.sql")),
-            Some(_) => String::new(),
+        // Existing tables are not created again: `IF NOT EXISTS` would lock them in an order that can
+        // deadlock with publishers.
+        let missing = if !self.has_own_tables(&mut tx).await? {
+            schema_sql(&self.names, self.builder.history, &self.builder.revisions)
+        } else if self.builder.history {
+            self.names.fill(include_str!("sql/history.sql"))
+        } else {
+            String::new()
         };
         sqlx::raw_sql(AssertSqlSafe(missing))
             .execute(&mut *tx)
             .await
             .map_err(failed)?;
-        tx.commit().await.map_err(failed)?;
-        if found.is_some() {
-            self.name_errors().await?;
-        }
-        Ok(())
+        tx.commit().await.map_err(failed)
     }
 
-    /// Checks that the tables are there and of this version.
+    /// Checks that the tables exist and that this code can use them.
     pub(super) async fn verify(&self) -> Result<()> {
-        match self.version().await? {
-            Some(version) if version == self.wanted_version() => {}
-            Some(other) => {
-                return Err(wrong_version(&self.names, other, self.wanted_version()));
-            }
-            None => {
-                return Err(Error::configuration(format!(
-                    "the tables `{}.{}*` are not there: call `setup`, or run the text of `schema_sql`",
-                    self.names.schema, self.names.prefix
-                )));
-            }
+        let found = self.existing_marker().await?.revision;
+        let required = required(&self.builder.revisions);
+        if found < required {
+            return Err(Error::configuration(format!(
+                "{} have schema revision {found}, and this program needs {required}: call `setup`, or run the SQL of `upgrade_steps` or `schema_sql`",
+                self.tables()
+            )));
         }
         if self.has_history().await? {
             return Ok(());
         }
         Err(Error::configuration(format!(
-            "the table {} of the completion history is not there: call `setup`, or give `completion_history(false)`",
+            "the completion history's table {} does not exist: call `setup`, or set `completion_history(false)`",
             self.names.table("completed_deliveries")
         )))
     }
 
-    async fn version(&self) -> Result<Option<i64>> {
-        let failed = |error| store_error("read the version of the tables", error);
-        // Asked first, so that a new installation leaves no error in the server's log.
+    fn tables(&self) -> String {
+        format!("the tables `{}.{}*`", self.names.schema, self.names.prefix)
+    }
+
+    pub(super) async fn existing_marker(&self) -> Result<Marker> {
+        self.marker().await?.ok_or_else(|| {
+            Error::configuration(format!(
+                "{} do not exist: call `setup`, or run the SQL of `schema_sql`",
+                self.tables()
+            ))
+        })
+    }
+
+    /// The revision of the tables, if they exist. Fails if this code is too old for them.
+    async fn marker(&self) -> Result<Option<Marker>> {
+        // Checked first, so that a new installation leaves no error in the server's log.
         if !self.has_table("meta").await? {
             return Ok(None);
         }
-        for row in self
-            .ask(
-                "read the version of the tables",
-                &self.sql.settings,
-                Binds::default(),
-            )
-            .await?
-        {
-            if row.try_get::<String, _>(0).map_err(failed)? == "version" {
-                return row.try_get(1).map(Some).map_err(failed);
-            }
-        }
-        Ok(None)
+        let settings = self.settings().await?;
+        let value = |wanted: &str| {
+            let found = settings.iter().find(|(name, _)| name == wanted);
+            found.map(|(_, value)| *value)
+        };
+        let Some(version) = value("version") else {
+            return Ok(None);
+        };
+        let marker = Marker::new(version, value("revision"));
+        marker.require_reader(latest(&self.builder.revisions), &self.tables())?;
+        Ok(Some(marker))
+    }
+
+    /// The rows of `meta`.
+    pub(super) async fn settings(&self) -> Result<Vec<(String, i64)>> {
+        const READING: &str = "read the version of the tables";
+        let rows = self.ask(READING, &self.sql.settings, Binds::default());
+        let rows = rows.await?;
+        let settings = rows
+            .iter()
+            .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+        let settings: sqlx::Result<Vec<(String, i64)>> = settings.collect();
+        settings.map_err(|error| store_error(READING, error))
     }
 
     async fn has_history(&self) -> Result<bool> {
@@ -153,17 +140,17 @@ impl Inner {
         let encoding: String = row.try_get(1).map_err(failed)?;
         if !ENCODINGS.contains(&&*encoding) {
             return Err(Error::configuration(format!(
-                "the database has the encoding {encoding}, which cannot hold the texts of all events: create one with the encoding UTF8"
+                "the database has the encoding {encoding}, which cannot store every event's text: create one with the encoding UTF8"
             )));
         }
         row.try_get(0).map_err(failed)
     }
 
-    /// Refuses tables of another layout under these names, before anything is changed; else the
-    /// version of those that are there.
-    async fn refuse_others(&self, connection: &mut PgConnection) -> Result<Option<i64>> {
+    /// Whether the store's tables exist. Rejects tables with another layout under the same names, before
+    /// anything is changed.
+    async fn has_own_tables(&self, connection: &mut PgConnection) -> Result<bool> {
         let names = &self.names;
-        let failed = |error| store_error("look at the tables that are there", error);
+        let failed = |error| store_error("inspect the existing tables", error);
         let rows = sqlx::query(
             "SELECT c.relname::text, array_to_string(ARRAY(SELECT a.attname FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum), ', ') \
              FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relkind IN ('r', 'p', 'v', 'f') AND starts_with(c.relname::text, $2)",
@@ -192,14 +179,7 @@ impl Inner {
             ))
             .persistent(self.prepared());
             let row = row.fetch_optional(connection).await.map_err(failed)?;
-            return match row.map(|row| row.try_get::<i64, _>(0)) {
-                None => Ok(None),
-                Some(Ok(version)) if (FIRST_VERSION..=self.wanted_version()).contains(&version) => {
-                    Ok(Some(version))
-                }
-                Some(Ok(other)) => Err(wrong_version(names, other, self.wanted_version())),
-                Some(Err(error)) => Err(failed(error)),
-            };
+            return Ok(row.is_some());
         }
         let Some((table, columns)) = found.iter().find(|(table, _)| {
             matches!(
@@ -207,7 +187,7 @@ impl Inner {
                 "events" | "deliveries" | "lanes" | "handlers" | "sessions"
             )
         }) else {
-            return Ok(None);
+            return Ok(false);
         };
         let whose = if has("lanes") || has("key_sequences") {
             "the layout of the TypeScript edition"
@@ -215,20 +195,8 @@ impl Inner {
             "another layout"
         };
         Err(Error::configuration(format!(
-            "`{}.{}{table}` is there with {whose} (columns {columns}): choose another `schema` or `table_prefix`, nothing was changed",
+            "`{}.{}{table}` already exists with {whose} (columns {columns}): choose another `schema` or `table_prefix`, nothing was changed",
             names.schema, names.prefix
         )))
     }
-}
-
-fn wrong_version(names: &Names, found: i64, wanted: i64) -> Error {
-    let then = if (FIRST_VERSION..wanted).contains(&found) {
-        "call `setup`, or run the text of `schema_sql`"
-    } else {
-        "use a relaybus that knows them"
-    };
-    Error::configuration(format!(
-        "the tables `{}.{}*` are of version {found}, this code works with version {wanted}: {then}",
-        names.schema, names.prefix
-    ))
 }

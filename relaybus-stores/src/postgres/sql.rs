@@ -98,7 +98,7 @@ impl Names {
     }
 }
 
-const FILES: [&str; 8] = [
+const FILES: [&str; 9] = [
     include_str!("sql/append.sql"),
     include_str!("sql/turn.sql"),
     include_str!("sql/settle.sql"),
@@ -107,6 +107,7 @@ const FILES: [&str; 8] = [
     include_str!("sql/purge.sql"),
     include_str!("sql/questions.sql"),
     include_str!("sql/step.sql"),
+    include_str!("sql/revision.sql"),
 ];
 
 statements! {
@@ -215,6 +216,8 @@ statements! {
         sessions_with;
         lock_handed;
         hand_over;
+        record_session;
+        raise_minimum_reader;
     }
 }
 

@@ -195,6 +195,22 @@ impl SqliteStore {
             .map_err(|error| self.inner.error("open a connection", error))
     }
 
+    /// Finalizes an upgrade: raises the tables' minimum reader, so that older releases can no longer start.
+    ///
+    /// This step is optional and rules out a rollback. It runs `setup` first. Processes that only publish
+    /// have no session and are not detected, so confirm that they are upgraded before you call it.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` while a worker of an older release is running, and the errors of `setup`.
+    ///
+    /// # Cancel safety
+    /// The upgrade is either finalized or not, and the call can be repeated.
+    pub async fn finalize_upgrade(&self) -> Result<()> {
+        self.setup().await?;
+        crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
+        self.inner.raise_minimum_reader().await
+    }
+
     /// What the store has sent to SQLite so far.
     #[doc(hidden)]
     #[must_use]

@@ -11,8 +11,9 @@
 //!
 //! Under the names of our tables there must be our tables (`tables`).
 //!
-//! Setup is one transaction of `IF NOT EXISTS` statements: any number of processes may run it at
-//! once. Tables of earlier versions are upgraded in it, whatever they hold.
+//! Setup is one transaction of `IF NOT EXISTS` statements, so any number of processes may run it at
+//! once. It also adds the columns that tables of an earlier version lack; `upgrade` then fills them in
+//! batches. Tables of a newer revision are left untouched.
 
 use std::path::Path;
 
@@ -21,18 +22,17 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{ConnectOptions, Connection, Executor, Row};
 
 use super::args::Binds;
-use super::connection::call::{Call, rows, run};
+use super::connection::call::{Call, run};
 use super::error::{refuse_inside, store_error};
 use super::inner::Inner;
 use super::options::{self, SqliteStoreBuilder};
 use super::sql::Sql;
-use super::tables::{Missing, Objects, compare, expected, found};
-use super::upgrade::{upgrade, upgrade_from};
+use super::tables::{Missing, Objects, accept_additions, compare, expected, found};
+use super::upgrade::{alter_tables, marker_of, upgrade_from};
+use crate::revision::{MINIMUM_READER, Marker, REVISION};
 
 /// Marks a file that this store created: `RBus`.
 const APPLICATION_ID: i64 = 0x5242_7573;
-/// Version of the tables, kept in `meta`.
-const SCHEMA_VERSION: &str = "3";
 
 impl SqliteStoreBuilder {
     /// The SQL that makes the tables in a file that has none of them, for migrations of your own.
@@ -44,7 +44,7 @@ impl SqliteStoreBuilder {
         self.check()?;
         let sql = Sql::new(&self.prefix, self.history);
         Ok(format!(
-            "{}\n\nINSERT OR IGNORE INTO {}meta (name, value) VALUES ('schema_version', '{SCHEMA_VERSION}');\n",
+            "{}\n\nINSERT OR IGNORE INTO {}meta (name, value) VALUES ('schema_version', '{MINIMUM_READER}'), ('revision', '{REVISION}');\n",
             sql.setup.schema.text(),
             self.prefix
         ))
@@ -75,7 +75,7 @@ pub(super) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Resu
         id,
         encoding,
         found,
-        version,
+        marker,
     } = kind.map_err(failed)?;
     if encoding != "UTF-8" {
         return Err(Error::configuration(format!(
@@ -89,27 +89,27 @@ pub(super) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Resu
             path.display()
         )));
     }
-    if let Some(version) = &version
-        && upgrade_from(sql, version).is_some()
-    {
-        return match missing {
-            Missing::Allowed => Ok(()),
-            Missing::Refused => Err(Error::configuration(format!(
-                "the tables in `{}` have version `{version}`, this program works with `{SCHEMA_VERSION}`: call `setup`, or leave it to `start`",
-                path.display()
-            ))),
-        };
-    }
-    if let Some(version) = version.filter(|version| version != SCHEMA_VERSION) {
-        return Err(Error::configuration(format!(
-            "the tables in `{}` have version `{version}`, this program knows `{SCHEMA_VERSION}`: upgrade the program",
-            path.display()
-        )));
+    let place = format!("the tables in `{}`", path.display());
+    if let Some(marker) = marker {
+        marker.require_reader(REVISION, &place)?;
+        if upgrade_from(sql, marker).is_some() {
+            return match missing {
+                Missing::Allowed => Ok(()),
+                Missing::Refused => Err(Error::configuration(format!(
+                    "{place} have version `{}`, and this program needs `{MINIMUM_READER}`: call `setup`, or leave it to `start`",
+                    marker.revision
+                ))),
+            };
+        }
     }
     if found.is_empty() && missing == Missing::Allowed {
         return Ok(());
     }
-    compare(path, &found, &expected(sql).await.map_err(failed)?, missing)
+    let mut expected = expected(sql).await.map_err(failed)?;
+    if marker.is_some_and(|marker| marker.revision > REVISION) {
+        accept_additions(&found, &mut expected);
+    }
+    compare(path, &found, &expected, missing)
 }
 
 fn unreadable(path: &Path) -> String {
@@ -124,8 +124,7 @@ struct Kind {
     id: i64,
     encoding: String,
     found: Objects,
-    /// Of our tables, where they say so.
-    version: Option<String>,
+    marker: Option<Marker>,
 }
 
 /// In one transaction: another process may be upgrading the tables at this moment.
@@ -137,21 +136,13 @@ async fn kind_of(connection: &mut SqliteConnection, sql: &Sql) -> Result<Kind, s
         .try_get(0)?;
     let encoding = connection.fetch_one("PRAGMA encoding").await?.try_get(0)?;
     let found = found(connection, sql).await?;
-    let version = version_of(connection, sql).await;
+    let marker = marker_of(connection, sql).await;
     Ok(Kind {
         id,
         encoding,
         found,
-        version,
+        marker,
     })
-}
-
-/// The version of the tables that are there. A table of the name that is another's has no such
-/// columns; it is refused by them.
-async fn version_of(connection: &mut SqliteConnection, sql: &Sql) -> Option<String> {
-    let call = Call::new(&sql.setup.version, Binds::default());
-    let outcomes = run(connection, call).await.ok()?;
-    rows(&outcomes).first()?.try_get(0).ok()
 }
 
 impl Inner {
@@ -165,7 +156,8 @@ impl Inner {
         let _ = connection.close().await;
         created.map_err(|error| self.error("create the tables", error))?;
         self.remember_file();
-        self.verify().await
+        self.verify().await?;
+        self.backfill().await
     }
 
     async fn create(&self, connection: &mut SqliteConnection) -> Result<(), sqlx::Error> {
@@ -184,16 +176,21 @@ impl Inner {
         if mine {
             texts.push(format!("PRAGMA application_id = {APPLICATION_ID};"));
         }
-        if let Some(version) = version_of(connection, &self.sql).await {
-            upgrade(connection, &self.sql, &version).await?;
+        let marker = marker_of(connection, &self.sql).await;
+        if let Some(marker) = marker {
+            alter_tables(connection, &self.sql, marker).await?;
         }
-        texts.push(setup.schema.text().to_owned());
+        if marker.is_none_or(|marker| marker.revision <= REVISION) {
+            texts.push(setup.schema.text().to_owned());
+        }
         for text in texts {
             let text = sqlx::raw_sql(sqlx::AssertSqlSafe(text));
             connection.execute(text).await?;
         }
-        let version = Binds::default().with("version", SCHEMA_VERSION);
-        run(connection, Call::new(&setup.set_version, version)).await?;
+        let numbers = Binds::default()
+            .with("minimum_reader", MINIMUM_READER)
+            .with("revision", REVISION);
+        run(connection, Call::new(&setup.raise_marker, numbers)).await?;
         let created = connection.execute("COMMIT").await;
         drop(pass);
         created.map(|_| ())

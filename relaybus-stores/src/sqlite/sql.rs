@@ -68,14 +68,18 @@ statements! {
     /// Those that make the tables, and look at files and connections.
     Setup {
         connection_state;
+        end_backfill;
+        finalize;
+        old_deliveries;
         old_errors;
         own_tables;
+        raise_marker;
         schema;
         set_error_ids;
-        set_version;
+        set_moved;
+        settings;
         upgrade_from_1 = upgrade + first;
         upgrade_from_2 = upgrade;
-        version;
     }
 }
 

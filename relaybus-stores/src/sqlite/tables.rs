@@ -72,6 +72,19 @@ pub(super) async fn expected(sql: &Sql) -> Result<Objects, sqlx::Error> {
     Ok(objects)
 }
 
+/// Adapts `expected` to tables of a newer revision, which may have more columns, and other definitions of
+/// their views, triggers and indexes.
+pub(super) fn accept_additions(found: &Objects, expected: &mut Objects) {
+    for (name, ours) in expected {
+        let Some(theirs) = found.get(name).filter(|theirs| theirs.kind == ours.kind) else {
+            continue;
+        };
+        if ours.kind != "table" || theirs.is.starts_with(&format!("{}, ", ours.is)) {
+            ours.is.clone_from(&theirs.is);
+        }
+    }
+}
+
 /// Refuses what is there under a name of ours and is not ours.
 pub(super) fn compare(
     path: &Path,

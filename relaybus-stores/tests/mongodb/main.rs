@@ -21,10 +21,13 @@ mod counters;
 mod crashes;
 mod data;
 mod fail_points;
+#[path = "../shared/finalize.rs"]
+mod finalize;
 mod kit;
 mod many_keys;
 mod proxy;
 mod questions;
+mod revision;
 mod setup;
 mod steps;
 mod takeover;

@@ -23,21 +23,10 @@ use sqlx::{AssertSqlSafe, ConnectOptions};
 
 /// The address of the server: the variable, or what `cargo xtask services up` started.
 pub fn url() -> String {
-    if let Ok(url) = std::env::var("RELAYBUS_TEST_POSTGRES_URL")
-        && !url.is_empty()
-    {
-        return url;
-    }
-    let user = std::env::var("USER")
-        .or_else(|_| std::env::var("LOGNAME"))
-        .unwrap_or_else(|_| "tests".to_owned());
-    let file = std::env::temp_dir().join(format!("relaybus-postgres-{user}/data/postmaster.pid"));
-    let port = std::fs::read_to_string(&file)
-        .ok()
-        .and_then(|text| text.lines().nth(3).map(str::to_owned));
-    let port = port
-        .expect("no PostgreSQL: run `cargo xtask services up`, or set RELAYBUS_TEST_POSTGRES_URL");
-    format!("postgres://postgres@127.0.0.1:{port}/postgres")
+    let service = relaybus_servers::postgres::SERVICE;
+    relaybus_servers::variable(service.variable)
+        .or_else(|| service.status().unwrap())
+        .expect("no PostgreSQL: run `cargo xtask services up`, or set RELAYBUS_TEST_POSTGRES_URL")
 }
 
 pub fn options() -> PgConnectOptions {

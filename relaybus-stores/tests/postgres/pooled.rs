@@ -306,3 +306,25 @@ async fn many_share_few_sessions() {
     first.close().await.unwrap();
     let _ = LEASE;
 }
+
+#[tokio::test]
+async fn indexes_are_built_concurrently_through_the_pooler() {
+    let schema = Schema::new();
+    let store = builder(false, &schema.name).build().unwrap();
+    store.setup().await.unwrap();
+    let tables = format!("{}.relaybus_", schema.name);
+    let mut direct = kit::connect().await;
+    let downgrade = format!(
+        "DROP INDEX {tables}deliveries_moved; UPDATE {tables}meta SET value = 2 WHERE name = 'version'"
+    );
+    let downgrade = sqlx::raw_sql(sqlx::AssertSqlSafe(downgrade));
+    downgrade.execute(&mut direct).await.unwrap();
+    store.setup().await.unwrap();
+    let valid = format!(
+        "SELECT indisvalid FROM pg_index WHERE indexrelid = '{tables}deliveries_moved'::regclass"
+    );
+    let valid = sqlx::query_scalar::<_, bool>(sqlx::AssertSqlSafe(valid));
+    assert!(valid.fetch_one(&mut direct).await.unwrap());
+    works(&store, "a").await;
+    store.close().await.unwrap();
+}

@@ -220,8 +220,8 @@ async fn stores_share_a_schema_by_their_prefixes() {
     }
 }
 
-/// The version of the tables.
-const VERSION: i64 = 3;
+/// The schema revision of this code.
+const REVISION: i64 = 4;
 
 /// Two versions after this one, as later releases will have them.
 const STEPS: [&str; 2] = [
@@ -229,9 +229,9 @@ const STEPS: [&str; 2] = [
     "CREATE INDEX IF NOT EXISTS later ON {events} (region)",
 ];
 
-async fn version(connection: &mut PgConnection, schema: &Schema) -> i64 {
+async fn revision(connection: &mut PgConnection, schema: &Schema) -> i64 {
     let text = format!(
-        "SELECT value FROM {}.relaybus_meta WHERE name = 'version'",
+        "SELECT value FROM {}.relaybus_meta WHERE name = 'revision'",
         schema.name
     );
     sqlx::query(AssertSqlSafe(text))
@@ -251,13 +251,13 @@ async fn older_tables_are_upgraded_in_place_by_many_at_once() {
         .await
         .unwrap();
     let mut connection = connect().await;
-    assert_eq!(version(&mut connection, &schema).await, VERSION);
+    assert_eq!(revision(&mut connection, &schema).await, REVISION);
     let later: Vec<PostgresStore> = (0..10)
         .map(|_| schema.builder().upgraded_by(&STEPS).build().unwrap())
         .collect();
     let error = later[0].verify().await.unwrap_err().to_string();
     assert!(
-        error.contains(&format!("of version {VERSION}")) && error.contains("call `setup`"),
+        error.contains(&format!("schema revision {REVISION}")) && error.contains("call `setup`"),
         "{error}"
     );
     let setups: Vec<_> = (0..50)
@@ -269,7 +269,7 @@ async fn older_tables_are_upgraded_in_place_by_many_at_once() {
     for setup in setups {
         setup.await.unwrap().unwrap();
     }
-    assert_eq!(version(&mut connection, &schema).await, VERSION + 2);
+    assert_eq!(revision(&mut connection, &schema).await, REVISION + 2);
     let regions = format!(
         "SELECT count(*) FROM {}.relaybus_events WHERE region = 'somewhere'",
         schema.name
@@ -282,17 +282,22 @@ async fn older_tables_are_upgraded_in_place_by_many_at_once() {
             .get::<i64, _>(0),
         1
     );
-    // A process of the version before that runs still goes on; one that starts is refused.
+    // The previous release keeps running and can restart, and its `setup` lowers no number.
     let mut worker = Worker::new(&old, &["h"], at(1)).await;
     assert_eq!(ids(&worker.claim(10, at(1)).await), ["before"]);
     worker.close(at(1)).await;
-    for refused in [old.setup().await, old.verify().await] {
-        let error = refused.unwrap_err().to_string();
-        assert!(
-            error.contains(&format!("of version {}", VERSION + 2))
-                && error.contains("relaybus that knows them"),
-            "{error}"
-        );
+    old.setup().await.unwrap();
+    old.verify().await.unwrap();
+    assert_eq!(revision(&mut connection, &schema).await, REVISION + 2);
+    let finalize = format!(
+        "UPDATE {}.relaybus_meta SET value = {} WHERE name = 'version'",
+        schema.name,
+        REVISION + 2
+    );
+    run(&mut connection, finalize).await;
+    for rejected in [old.setup().await, old.verify().await] {
+        let error = rejected.unwrap_err().to_string();
+        assert!(error.contains("upgrade the program"), "{error}");
     }
     let mut worker = Worker::new(&later[1], &["h"], at(2)).await;
     assert_eq!(ids(&worker.claim(10, at(2)).await), ["before"]);
@@ -325,23 +330,23 @@ async fn the_text_of_the_tables_upgrades_too() {
     ] {
         run(&mut connection, format!("BEGIN; {ddl} COMMIT")).await;
     }
-    assert_eq!(version(&mut connection, &schema).await, VERSION + 2);
+    assert_eq!(revision(&mut connection, &schema).await, REVISION + 2);
     let store = later.build().unwrap();
     store.verify().await.unwrap();
     works(&store, "e").await;
     store.close().await.unwrap();
 }
 
-/// An upgrade that fails in its middle changes nothing.
+/// An upgrade that fails halfway keeps its completed revisions, and the previous release keeps working.
 #[tokio::test]
-async fn an_upgrade_is_whole_or_none() {
+async fn a_failed_upgrade_records_only_complete_revisions() {
     const BROKEN: [&str; 2] = [STEPS[0], "ALTER TABLE {events} ADD COLUMN payload text"];
     let schema = Schema::new();
     let old = schema.builder().build().unwrap();
     old.setup().await.unwrap();
     let later = schema.builder().upgraded_by(&BROKEN).build().unwrap();
     later.setup().await.unwrap_err();
-    assert_eq!(version(&mut connect().await, &schema).await, VERSION);
+    assert_eq!(revision(&mut connect().await, &schema).await, REVISION + 1);
     old.verify().await.unwrap();
     works(&old, "e").await;
     later.close().await.unwrap();

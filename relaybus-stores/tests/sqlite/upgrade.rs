@@ -5,6 +5,8 @@ use std::path::Path;
 use relaybus::store::EventStore;
 use relaybus::store::operate::{Count, Counting, ErrorId};
 use relaybus_stores::SqliteStore;
+use sqlx::ConnectOptions;
+use sqlx::sqlite::SqliteConnectOptions;
 
 use crate::kit::{ID_OF_X, Worker, at, delivery_of, execute, fresh, handler, open};
 
@@ -97,4 +99,84 @@ async fn looking_at_a_missing_file_leaves_nothing_behind() {
     }
     store.close().await.unwrap();
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+}
+
+async fn number(path: &Path, query: &'static str) -> i64 {
+    let options = SqliteConnectOptions::new().filename(path);
+    let mut connection = options.connect().await.unwrap();
+    let found = sqlx::query_scalar(query).fetch_one(&mut connection).await;
+    found.unwrap()
+}
+
+const MINIMUM_READER: &str =
+    "SELECT CAST(value AS INTEGER) FROM relaybus_meta WHERE name = 'schema_version'";
+const REVISION: &str = "SELECT CAST(value AS INTEGER) FROM relaybus_meta WHERE name = 'revision'";
+
+#[tokio::test]
+async fn an_interrupted_backfill_keeps_its_batches_and_resumes() {
+    const WITHOUT_ID: &str = "SELECT count(*) FROM relaybus_dead WHERE error_id = 0";
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("bus.db");
+    make_version_2(&path).await;
+    let interrupt = "CREATE TRIGGER interrupt BEFORE UPDATE ON relaybus_dead WHEN OLD.seq > 2000 \
+        BEGIN SELECT RAISE(ABORT, 'interrupted'); END";
+    execute(&path, interrupt.to_owned()).await;
+    let store = open(&path).await;
+    store.setup().await.unwrap_err();
+    assert_eq!(number(&path, WITHOUT_ID).await, 1_500);
+    store.verify().await.unwrap();
+
+    execute(&path, "DROP TRIGGER interrupt".to_owned()).await;
+    store.setup().await.unwrap();
+    assert_eq!(number(&path, WITHOUT_ID).await, 0);
+    let pending = "SELECT count(*) FROM relaybus_meta WHERE name = 'backfill'";
+    assert_eq!(number(&path, pending).await, 0);
+}
+
+#[tokio::test]
+async fn additions_are_accepted_only_under_a_newer_revision_and_left_untouched() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("bus.db");
+    let store = open(&path).await;
+    store.setup().await.unwrap();
+    let additions = "ALTER TABLE relaybus_events ADD COLUMN tenant TEXT; ALTER TABLE relaybus_ready ADD COLUMN priority INTEGER; \
+        DROP INDEX relaybus_dead_at; CREATE INDEX relaybus_dead_at ON relaybus_dead (died_at, seq)";
+    execute(&path, additions.to_owned()).await;
+    let error = store.verify().await.unwrap_err().to_string();
+    assert!(error.contains("not of this store"), "{error}");
+
+    let newer = "UPDATE relaybus_meta SET value = '10' WHERE name = 'revision'";
+    execute(&path, newer.to_owned()).await;
+    let store = open(&path).await;
+    store.setup().await.unwrap();
+    assert_eq!(number(&path, REVISION).await, 10);
+    assert_eq!(number(&path, MINIMUM_READER).await, 3);
+    let batch = fresh(1, 3, |_| Some("k".to_owned()), at(0));
+    store.append_alone(&batch).await.unwrap();
+    let mut worker = Worker::new(&store, at(0)).await;
+    assert_eq!(worker.drain(10, at(0)).await.len(), 3);
+
+    let removal = "ALTER TABLE relaybus_reports DROP COLUMN body";
+    execute(&path, removal.to_owned()).await;
+    let error = store.verify().await.unwrap_err().to_string();
+    assert!(error.contains("`relaybus_reports`"), "{error}");
+}
+
+#[tokio::test]
+async fn only_older_sessions_prevent_a_finalization() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("bus.db");
+    let store = open(&path).await;
+    store.setup().await.unwrap();
+    let forget = "DELETE FROM relaybus_meta WHERE name LIKE 'session:%'";
+    crate::finalize::only_older_sessions_prevent_it(
+        &store,
+        async || store.finalize_upgrade().await,
+        async || execute(&path, forget.to_owned()).await,
+        async || number(&path, MINIMUM_READER).await,
+    )
+    .await;
+    Worker::new(&store, at(0)).await;
+    let records = "SELECT count(*) FROM relaybus_meta WHERE name LIKE 'session:%'";
+    assert_eq!(number(&path, records).await, 1, "ended sessions leave none");
 }

@@ -28,6 +28,7 @@ pub(crate) struct Server {
     pub(crate) pauses: String,
     pub(crate) actions: String,
     pub(crate) reports: String,
+    pub(crate) meta: String,
     pub(crate) clock: ServerClock,
     /// The latest write of this process that was confirmed.
     written: Mutex<Option<bson::Timestamp>>,
@@ -45,6 +46,7 @@ impl Server {
             pauses: format!("{prefix}pauses"),
             actions: format!("{prefix}actions"),
             reports: format!("{prefix}reports"),
+            meta: format!("{prefix}meta"),
             db,
             clock: ServerClock::default(),
             written: Mutex::default(),

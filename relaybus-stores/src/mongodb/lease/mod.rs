@@ -38,7 +38,7 @@ impl Inner {
         let document = doc! {
             "_id": &session.owner, "t": session.number, "own": session.pairs(),
             "x": session.ends.as_micros(), "ls": Timestamp::EPOCH.after(session.lease).as_micros(),
-            "ck": takeover::own_clock(), "r": opened,
+            "ck": takeover::own_clock(), "r": opened, "rv": crate::revision::REVISION,
             "hs": request.handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
         };
         commands

@@ -1,12 +1,3 @@
--- What operators need. `dead > false` and `dead < true` are `dead` and `NOT dead` in words that no other index has:
--- a statement that uses them gets no other one, whatever the server believes of the table.
-ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS error_id integer, ADD COLUMN IF NOT EXISTS failures text[];
-UPDATE {deliveries} d SET updated_at = e.created_at FROM {events} e
-  WHERE e.id = d.event_id AND d.updated_at IS NULL AND d.key IS NULL AND d.available_at <> e.created_at;
-CREATE INDEX IF NOT EXISTS {moved} ON {deliveries} (event_id) WHERE updated_at IS NOT NULL;
-CREATE INDEX IF NOT EXISTS {failing} ON {deliveries} (handler, available_at, id) WHERE attempts > 0 AND dead < true AND key IS NOT NULL;
-CREATE INDEX IF NOT EXISTS {dead_kinds} ON {deliveries} (handler, coalesce(error_id, 0), updated_at, id) INCLUDE (error_id) WHERE dead > false;
-CREATE INDEX IF NOT EXISTS {dead_order} ON {deliveries} (handler, coalesce(sequence, id), id) WHERE dead > false;
 CREATE TABLE IF NOT EXISTS {pauses} (
   handler smallint NOT NULL,
   tenant integer NOT NULL DEFAULT 0,

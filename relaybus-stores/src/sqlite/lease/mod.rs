@@ -84,6 +84,7 @@ impl Inner {
             .with("clock", clock)
             .with("ended", ended)
             .with("owner", owner.as_str())
+            .with("revision", crate::revision::REVISION)
             .with("expires_at", expires_at)
             .with(
                 "handlers",

@@ -15,11 +15,13 @@ SELECT owner FROM {sessions} WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name =
 
 -- name: open_session
 -- `clock` names the clock that leases are measured by. Sessions of another one have ended, if their processes do not
--- show that they live: `ended` has those; see `clock.rs`.
+-- show that they live: `ended` has those; see `clock.rs`. A row in `meta` records the schema revision of the session's code.
 BEGIN IMMEDIATE;
 UPDATE {sessions} SET expires_at = min(expires_at, 0) WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name = 'clock' AND value = :clock)
   AND owner IN (SELECT value FROM json_each(:ended));
 INSERT INTO {meta} (name, value) VALUES ('clock', :clock) ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE value <> excluded.value;
+DELETE FROM {meta} WHERE name GLOB 'session:*' AND substr(name, 9) NOT IN (SELECT rtrim(owner, ' ') FROM {sessions});
+INSERT OR REPLACE INTO {meta} (name, value) VALUES ('session:' || rtrim(:owner, ' '), CAST(:revision AS TEXT));
 INSERT INTO {sessions} (owner, expires_at, handlers) VALUES (:owner, :expires_at, :handlers) RETURNING id;
 COMMIT;
 

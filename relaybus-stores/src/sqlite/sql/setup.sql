@@ -9,11 +9,17 @@ SELECT lower(s.name), s.type, CASE s.type
   ELSE coalesce(s.sql, '') END
 FROM sqlite_schema s WHERE lower(substr(s.name, 1, length(:prefix))) = :prefix;
 
--- name: version
-SELECT value FROM {meta} WHERE name = 'schema_version';
+-- name: settings
+SELECT name, value FROM {meta};
 
--- name: set_version
-INSERT INTO {meta} (name, value) VALUES ('schema_version', :version) ON CONFLICT (name) DO UPDATE SET value = excluded.value;
+-- name: raise_marker
+INSERT INTO {meta} (name, value) VALUES ('schema_version', CAST(:minimum_reader AS TEXT)), ('revision', CAST(:revision AS TEXT))
+ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE CAST(value AS INTEGER) < CAST(excluded.value AS INTEGER);
+
+-- name: finalize
+BEGIN IMMEDIATE;
+{>raise_marker}
+COMMIT;
 
 -- name: upgrade
 -- From version 2 or, with the part `first`, 1; before the schema is made: views go with their triggers, and are made anew.
@@ -31,15 +37,35 @@ ALTER TABLE {waiting} ADD COLUMN failures TEXT;
 ALTER TABLE {dead} ADD COLUMN failures TEXT;
 ALTER TABLE {dead} ADD COLUMN error_id INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE {sessions} ADD COLUMN handlers TEXT;
-UPDATE {ready} SET moved = 1
-WHERE key IS NULL AND claims = 0 AND due_at <> (SELECT created_at FROM {events} e WHERE e.seq = {ready}.seq);
+INSERT OR REPLACE INTO {meta} (name, value) VALUES ('backfill', '1');
+
+-- name: old_deliveries
+-- The next batch of `ready`, and whether each row is a delayed delivery without a key that lacks its `moved` flag.
+SELECT handler, due_at, seq, key IS NULL AND claims = 0 AND moved IS NULL
+  AND due_at IS NOT (SELECT created_at FROM {events} e WHERE e.seq = r.seq)
+FROM {ready} r WHERE (handler, due_at, seq) > (:handler, :due_at, :seq) ORDER BY handler, due_at, seq LIMIT 1000;
+
+-- name: set_moved
+-- `rows` is a JSON list of `[handler, due time, seq]`.
+BEGIN IMMEDIATE;
+UPDATE {ready} SET moved = 1 WHERE (handler, due_at, seq) IN (SELECT value ->> 0, value ->> 1, value ->> 2 FROM json_each(:rows));
+COMMIT;
 
 -- name: old_errors
-SELECT seq, handler, coalesce(last_error, '') FROM {dead} WHERE (seq, handler) > (:seq, :handler) ORDER BY seq, handler LIMIT 1000;
+SELECT seq, handler, coalesce(last_error, '') FROM {dead}
+WHERE (seq, handler) > (:seq, :handler) AND error_id = 0 ORDER BY seq, handler LIMIT 1000;
 
 -- name: set_error_ids
--- `rows` is a JSON list of `[seq, handler, error id]`.
-UPDATE {dead} SET error_id = j.value ->> 2 FROM json_each(:rows) j WHERE seq = j.value ->> 0 AND handler = j.value ->> 1;
+-- `rows` is a JSON list of `[seq, handler, error id]`. A delivery that was dead-lettered again meanwhile keeps its new id.
+BEGIN IMMEDIATE;
+UPDATE {dead} SET error_id = j.value ->> 2 FROM json_each(:rows) j
+WHERE seq = j.value ->> 0 AND handler = j.value ->> 1 AND +error_id = 0;
+COMMIT;
+
+-- name: end_backfill
+BEGIN IMMEDIATE;
+DELETE FROM {meta} WHERE name = 'backfill';
+COMMIT;
 
 -- name: connection_state
 -- What a statement can change on a connection and a rollback does not undo.

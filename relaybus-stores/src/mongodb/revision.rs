@@ -1,0 +1,64 @@
+//! The schema revision of the collections: one document in `meta`, and the field `rv` of each session.
+
+use mongodb::bson::{RawDocument, doc};
+use relaybus::Result;
+
+use super::connection::commands::Query;
+use super::error::{UNAUTHORIZED, code_in};
+use super::inner::Inner;
+use crate::revision::{MINIMUM_READER, Marker, REVISION};
+
+const READING: &str = "read the schema revision";
+
+impl Inner {
+    /// The revision of the collections; those of release 0.2.0 have no document. Fails if this code is too
+    /// old for them.
+    ///
+    /// Returns `None` if the user may not read `meta`, so that a role with privileges on each of the
+    /// collections of release 0.2.0 keeps working.
+    pub(super) async fn schema_marker(&self) -> Result<Option<Marker>> {
+        let query = Query::on(&self.server.meta, doc! { "_id": "schema" });
+        let found = match self.server.to(READING).ask(vec![query]).await {
+            Err(error) if code_in(&error) == Some(UNAUTHORIZED) => return Ok(None),
+            found => found?,
+        };
+        let field = |name: &str| number(found.first()?, name);
+        let version = field("version").unwrap_or(MINIMUM_READER);
+        let marker = Marker::new(version, field("revision"));
+        let place = format!("the collections beside `{}`", self.server.meta);
+        marker.require_reader(REVISION, &place)?;
+        Ok(Some(marker))
+    }
+
+    /// Records this code's revision and a minimum reader, unless higher numbers are stored.
+    pub(super) async fn raise_marker(&self, minimum_reader: i64) -> Result<()> {
+        let raise = doc! { "$max": { "version": minimum_reader, "revision": REVISION } };
+        let update = doc! { "q": { "_id": "schema" }, "u": raise, "upsert": true };
+        let command = doc! { "update": &self.server.meta, "updates": [update] };
+        let mut commands = self.server.to("record the schema revision");
+        commands.write(command).await.map(|_| ())
+    }
+
+    pub(super) async fn raise_minimum_reader(&self) -> Result<()> {
+        self.raise_marker(REVISION).await
+    }
+
+    /// The revision that each session has recorded, by owner.
+    pub(super) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
+        let query =
+            Query::on(&self.server.sessions, doc! {}).then(doc! { "$project": { "rv": 1 } });
+        let sessions = self.server.to(READING).ask(vec![query]).await?;
+        let recorded = sessions.iter().filter_map(|session| {
+            Some((
+                session.get_str("_id").ok()?.to_owned(),
+                number(session, "rv")?,
+            ))
+        });
+        Ok(recorded.collect())
+    }
+}
+
+fn number(document: &RawDocument, name: &str) -> Option<i64> {
+    let value = document.get(name).ok()??;
+    value.as_i64().or(value.as_i32().map(i64::from))
+}

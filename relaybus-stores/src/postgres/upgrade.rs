@@ -1,0 +1,214 @@
+//! Upgrading tables that are in use.
+//!
+//! Invariant: no publisher or worker waits for the upgrade longer than one lock timeout (see `schema`), and
+//! the recorded revision never includes an unfinished step.
+//!
+//! Interleavings:
+//! - *A long transaction uses a table.* The `ALTER TABLE` times out, which frees everyone queued behind
+//!   it, and is retried with backoff.
+//! - *Several processes start at once.* One takes the upgrade lock. The others poll for it: a blocked lock
+//!   statement would hold a snapshot, and a concurrent index build waits for older snapshots. They start
+//!   as soon as the tables are usable, without waiting for indexes.
+//! - *The upgrading process dies.* Its lock ends with its connection. The next `setup` repeats the
+//!   unfinished revision, and rebuilds an index that was left invalid.
+//! - *The backfill updates a delivery that a worker has claimed.* The row moves, and the worker finds it
+//!   again by its index entry, as after a table rewrite (see `settle`). The backfill skips locked rows.
+//!
+//! The upgrade lock is transaction-scoped and held by an idle transaction on a connection of its own,
+//! so it also works through a pooler in transaction mode.
+
+use std::time::Duration;
+
+use relaybus::{Error, Result};
+use sqlx::postgres::PgConnection;
+use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Row, Transaction};
+
+use super::args::{Binds, key_number, key_slot};
+use super::error::{sqlstate, store_error};
+use super::inner::Inner;
+use super::schema::{Step, UpgradeStep, latest, numbered, required};
+use super::sql::BEGIN;
+use crate::background::{instant, passed_since, pause};
+use crate::revision::REVISION;
+
+const UPGRADING: &str = "upgrade the tables";
+/// The first key of the upgrade lock. It differs from that of `setup`, for which older releases block.
+const UPGRADE_LOCK: i32 = 0x7262_7570;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
+/// How long one step is retried before `setup` fails.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
+/// A lock timeout, a deadlock, a serialization failure, and a table that another session created first.
+const RETRYABLE: [&str; 4] = ["55P03", "40P01", "40001", "23505"];
+/// A missing privilege and a read-only server.
+const NOT_PERMITTED: [&str; 2] = ["42501", "25006"];
+
+impl Inner {
+    /// Returns when the tables are current, or when they are usable and another process is upgrading them.
+    pub(super) async fn upgrade(&self) -> Result<()> {
+        let revisions = &self.builder.revisions;
+        loop {
+            if self.existing_marker().await?.revision >= latest(revisions) {
+                return Ok(());
+            }
+            let lock = self.try_upgrade_lock().await?;
+            let from = self.existing_marker().await?.revision;
+            if let Some(lock) = lock {
+                let upgraded = self.apply_revisions(from).await;
+                // A failed rollback means a lost connection, which also releases the lock.
+                let _ = lock.rollback().await;
+                return upgraded;
+            }
+            if from >= required(revisions) {
+                return Ok(());
+            }
+            pause(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn try_upgrade_lock(&self) -> Result<Option<Transaction<'static, Postgres>>> {
+        let failed = |error| store_error(UPGRADING, error);
+        let mut tx = self.work().await?.begin_with(BEGIN).await.map_err(failed)?;
+        let key = key_slot(key_number(&self.names.table("")));
+        // A simple query leaves no portal open, whose snapshot an index build would wait for.
+        let text = format!(
+            "SET LOCAL idle_in_transaction_session_timeout = 0; \
+             SELECT set_config(name, '0', true) FROM pg_settings WHERE name = 'transaction_timeout'; \
+             SELECT pg_try_advisory_xact_lock({UPGRADE_LOCK}, {key})"
+        );
+        if is_true(&mut tx, text).await.map_err(failed)? {
+            return Ok(Some(tx));
+        }
+        tx.rollback().await.map(|()| None).map_err(failed)
+    }
+
+    async fn apply_revisions(&self, from: i64) -> Result<()> {
+        let failed = |error| store_error(UPGRADING, error);
+        let revisions = &self.builder.revisions;
+        // Detached, so that the settings below never return to the pool.
+        let mut connection = self.work().await?.acquire().await.map_err(failed)?.detach();
+        if self.way.reach().settings {
+            let unlimited = "SELECT set_config(name, '0', false) FROM pg_settings \
+                WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout')";
+            connection.execute(unlimited).await.map_err(failed)?;
+        }
+        for (revision, steps) in numbered(revisions).filter(|(number, _)| *number > from) {
+            tracing::info!(revision, "upgrading the tables");
+            match self.apply_revision(&mut connection, revision, steps).await {
+                Ok(()) => {}
+                Err(error)
+                    if revision > required(revisions) && has_code(&error, &NOT_PERMITTED) =>
+                {
+                    tracing::warn!(
+                        revision,
+                        %error,
+                        "the tables are usable, but this connection may not finish their upgrade: run `relaybus setup` as their owner"
+                    );
+                    return Ok(());
+                }
+                Err(error) => return Err(failed(error)),
+            }
+        }
+        let _ = connection.close().await;
+        self.name_errors().await
+    }
+
+    async fn apply_revision(
+        &self,
+        connection: &mut PgConnection,
+        revision: i64,
+        steps: &[Step],
+    ) -> sqlx::Result<()> {
+        for step in steps {
+            if let Some(query) = step.is_applied_sql(&self.names)
+                && is_true(connection, query).await?
+            {
+                continue;
+            }
+            run_with_retries(connection, &step.online(&self.names, revision)).await?;
+        }
+        let record = UpgradeStep::record(&self.names, revision);
+        run_with_retries(connection, record.as_slice()).await
+    }
+
+    /// Records the revision of this code for a session that has just opened, and removes the records of
+    /// sessions that have ended. A missing record only delays a finalization, so a failure is logged.
+    pub(super) async fn record_session_revision(&self, owner: &str) {
+        const RECORDING: &str = "record the session's schema revision";
+        let binds = Binds::default()
+            .bind("owner", owner)
+            .bind("revision", REVISION);
+        if let Err(error) = self.ask(RECORDING, &self.sql.record_session, binds).await {
+            tracing::debug!(%error, "the session's schema revision was not recorded");
+        }
+    }
+
+    /// The revision that each session has recorded, by owner.
+    pub(super) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
+        let settings = self.settings().await?.into_iter();
+        Ok(settings
+            .filter_map(|(name, value)| Some((name.strip_prefix("session:")?.to_owned(), value)))
+            .collect())
+    }
+
+    pub(super) async fn raise_minimum_reader(&self) -> Result<()> {
+        if self.existing_marker().await?.revision < REVISION {
+            return Err(Error::configuration(
+                "the upgrade cannot be finalized before it is complete: wait for the process that is upgrading the tables, or run `relaybus setup` as their owner",
+            ));
+        }
+        let binds = Binds::default().bind("revision", REVISION);
+        let statement = &self.sql.raise_minimum_reader;
+        self.ask("finalize the upgrade", statement, binds).await?;
+        Ok(())
+    }
+}
+
+/// Runs the statements of one step. A retry starts at the first, which removes an invalid index.
+async fn run_with_retries(
+    connection: &mut PgConnection,
+    statements: &[UpgradeStep],
+) -> sqlx::Result<()> {
+    let (began, mut backoff) = (instant(), POLL_INTERVAL);
+    loop {
+        match run(connection, statements).await {
+            Err(error) if has_code(&error, &RETRYABLE) && passed_since(began) < RETRY_TIMEOUT => {
+                tracing::warn!(
+                    %error,
+                    "an upgrade step is blocked by another transaction and will be retried: look for long transactions in `pg_stat_activity`"
+                );
+                pause(backoff).await;
+                backoff = (backoff * 2).min(MAX_BACKOFF);
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn run(connection: &mut PgConnection, statements: &[UpgradeStep]) -> sqlx::Result<()> {
+    for statement in statements {
+        let sql = sqlx::raw_sql(AssertSqlSafe(statement.sql.clone()));
+        if statement.in_transaction {
+            let mut tx = connection.begin_with(BEGIN).await?;
+            match tx.execute(sql).await {
+                Ok(_) => tx.commit().await?,
+                Err(error) => return tx.rollback().await.and(Err(error)),
+            }
+        } else {
+            connection.execute(sql).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The value in the last row that `text` returns.
+async fn is_true(connection: &mut PgConnection, text: String) -> sqlx::Result<bool> {
+    let rows = connection
+        .fetch_all(sqlx::raw_sql(AssertSqlSafe(text)))
+        .await?;
+    rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get(0)
+}
+
+fn has_code(error: &sqlx::Error, codes: &[&str]) -> bool {
+    sqlstate(error).is_some_and(|code| codes.contains(&code.as_str()))
+}

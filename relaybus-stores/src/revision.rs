@@ -1,0 +1,108 @@
+//! Schema revisions: which stored layouts this code may use. The rule is the same for every store.
+//!
+//! A store keeps two numbers. The *revision* counts the upgrade steps that have been applied. The
+//! *minimum reader* is the oldest revision of the code that may start on the store. `setup` only adds
+//! to the schema and raises the revision, so the previous release keeps running and can restart.
+//! Only `finalize_upgrade` raises the minimum reader. No operation lowers either number.
+//!
+//! | Revision | Release | Adds |
+//! | --- | --- | --- |
+//! | 1 | 0.1.0 | the first tables |
+//! | 2, 3 | 0.2.0 | liveness locks, pauses, the audit log, reports |
+//! | 4 | 0.3.0 | the revision itself; each session records the revision of its code |
+
+use relaybus::clock::{Clock, SystemClock, Timestamp};
+use relaybus::store::EventStore;
+use relaybus::{Error, Result};
+
+/// The revision of this code.
+pub(crate) const REVISION: i64 = 4;
+/// The minimum reader that `setup` writes. Release 0.2.0 starts only if it finds exactly this number.
+pub(crate) const MINIMUM_READER: i64 = 3;
+
+/// The two numbers that a store keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Marker {
+    pub(crate) minimum_reader: i64,
+    pub(crate) revision: i64,
+}
+
+impl Marker {
+    /// Interprets the stored values. Releases up to 0.2.0 kept only `version`, which served as both numbers.
+    pub(crate) fn new(version: i64, revision: Option<i64>) -> Self {
+        let revision = revision.filter(|_| version >= MINIMUM_READER);
+        Self {
+            minimum_reader: version,
+            revision: revision.map_or(version, |revision| revision.max(version)),
+        }
+    }
+
+    /// Rejects a store that code of revision `own` is too old for. `place` names its tables or collections.
+    pub(crate) fn require_reader(self, own: i64, place: &str) -> Result<()> {
+        if self.minimum_reader <= own {
+            return Ok(());
+        }
+        Err(Error::configuration(format!(
+            "{place} have version `{}`, which is newer than this program's schema revision `{own}`: upgrade the program to a newer relaybus",
+            self.minimum_reader
+        )))
+    }
+}
+
+/// Rejects a finalization while a session of older code is alive.
+///
+/// `recorded` reads the revision that each session has recorded, by owner. Releases up to 0.2.0 record none.
+pub(crate) async fn require_no_older_session(
+    store: &impl EventStore,
+    recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
+) -> Result<()> {
+    let admin = store
+        .operate()
+        .ok_or_else(|| Error::configuration("this store cannot list its sessions"))?;
+    let now = store.server_time().await?;
+    let now = now.unwrap_or_else(|| SystemClock::default().now());
+    let monotonic = Timestamp::EPOCH.after(SystemClock::default().monotonic());
+    let sessions = admin.sessions(now, monotonic).await?;
+    // Read second, so that a session which opens in between is not mistaken for an older one.
+    let recorded = recorded.await?;
+    let is_current = |name: &str| {
+        let mut recorded = recorded.iter();
+        recorded.any(|(owner, revision)| owner == name && *revision >= REVISION)
+    };
+    let older: Vec<String> = sessions
+        .iter()
+        .filter(|session| session.expires_at > now && !is_current(&session.owner))
+        .map(|session| format!("`{}`", session.owner.escape_debug()))
+        .collect();
+    if older.is_empty() {
+        return Ok(());
+    }
+    Err(Error::configuration(format!(
+        "the upgrade cannot be finalized while workers of an older release are running ({}): upgrade or stop them, then try again",
+        older.join(", ")
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Marker;
+
+    #[test]
+    fn the_revision_is_the_version_unless_a_later_one_is_recorded() {
+        for (version, recorded, revision) in [
+            (1, None, 1),
+            (2, Some(4), 2),
+            (3, None, 3),
+            (3, Some(9), 9),
+            (5, Some(4), 5),
+        ] {
+            assert_eq!(Marker::new(version, recorded).revision, revision);
+        }
+    }
+
+    #[test]
+    fn only_the_minimum_reader_rejects_older_code() {
+        assert!(Marker::new(4, Some(9)).require_reader(4, "x").is_ok());
+        assert!(Marker::new(5, Some(9)).require_reader(4, "x").is_err());
+    }
+}

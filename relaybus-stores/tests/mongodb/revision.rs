@@ -1,0 +1,83 @@
+//! The schema revision: collections of the previous release, of a newer one, and finalizing an upgrade.
+
+use mongodb::bson::{Document, doc};
+use relaybus::store::EventStore;
+use relaybus_stores::MongoStore;
+
+use crate::kit::{Place, collection};
+use crate::proxy::Fault;
+
+/// The minimum reader and the revision.
+async fn marker(store: &MongoStore) -> (i64, i64) {
+    let found = collection(store, "relaybus_meta").find_one(doc! {}).await;
+    let found = found.unwrap().unwrap();
+    let number = |name: &str| found.get_i64(name).unwrap();
+    (number("version"), number("revision"))
+}
+
+async fn set(store: &MongoStore, fields: Document) {
+    let meta = collection(store, "relaybus_meta");
+    let update = meta.update_one(doc! {}, doc! { "$set": fields });
+    update.await.unwrap();
+}
+
+#[tokio::test]
+async fn collections_without_a_marker_are_usable_and_get_one_from_setup() {
+    let place = Place::new();
+    let store = place.store().await;
+    collection(&store, "relaybus_meta").drop().await.unwrap();
+    store.verify().await.unwrap();
+    tokio::try_join!(store.setup(), store.setup(), store.setup()).unwrap();
+    assert_eq!(marker(&store).await, (3, 4));
+}
+
+#[tokio::test]
+async fn a_user_without_privileges_on_the_marker_still_starts() {
+    let place = Place::new();
+    let (store, proxy) = place.proxied().await;
+    proxy.harm(|name, command| {
+        (command.get_str(name).ok() == Some("relaybus_meta")).then_some(Fault::Held(13))
+    });
+    store.setup().await.unwrap();
+    store.verify().await.unwrap();
+    let error = store.finalize_upgrade().await.unwrap_err().to_string();
+    assert!(error.contains("record the schema revision"), "{error}");
+}
+
+#[tokio::test]
+async fn a_newer_revision_is_left_untouched_until_it_is_finalized() {
+    let place = Place::new();
+    let store = place.store().await;
+    set(&store, doc! { "revision": 9_i64 }).await;
+    let outbox = collection(&store, "relaybus_outbox");
+    outbox.drop_index("dead").await.unwrap();
+    let redefined = doc! { "name": "dead", "key": { "x": 1, "tenant": 1 } };
+    let create = doc! { "createIndexes": "relaybus_outbox", "indexes": [redefined] };
+    store.db().run_command(create).await.unwrap();
+    store.setup().await.unwrap();
+    store.verify().await.unwrap();
+    assert_eq!(marker(&store).await, (3, 9));
+
+    set(&store, doc! { "version": 9_i64 }).await;
+    for rejected in [store.setup().await, store.verify().await] {
+        let error = rejected.unwrap_err().to_string();
+        assert!(error.contains("upgrade the program"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn only_older_sessions_prevent_a_finalization() {
+    let place = Place::new();
+    let store = place.store().await;
+    let sessions = collection(&store, "relaybus_sessions");
+    crate::finalize::only_older_sessions_prevent_it(
+        &*store,
+        async || store.finalize_upgrade().await,
+        async || {
+            let forget = sessions.update_many(doc! {}, doc! { "$unset": { "rv": 1 } });
+            forget.await.unwrap();
+        },
+        async || marker(&store).await.0,
+    )
+    .await;
+}

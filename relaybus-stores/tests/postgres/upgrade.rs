@@ -1,0 +1,226 @@
+//! Upgrades of tables that are in use: one test for each interleaving of `postgres/upgrade.rs`.
+
+use relaybus::store::{AppendBatch, EventStore, Settled, Settlement, Verdict};
+use sqlx::{AssertSqlSafe, Connection, PgConnection};
+use tokio::task::JoinHandle;
+
+use crate::desk::{Desk, open};
+use crate::kit::{Worker, at, connect, event, options};
+
+const DROP_INDEXES: &str = "DROP INDEX @deliveries_moved, @deliveries_failing, @deliveries_dead_kinds, @deliveries_dead_order";
+/// As release 0.2.0 leaves the marker.
+const NO_REVISION: &str = "DELETE FROM @meta WHERE name = 'revision'";
+/// A transaction that has read the deliveries, and keeps its snapshot.
+const LONG_READER: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM @deliveries";
+const BUILDING: &str = "wait_event = 'virtualxid' AND query LIKE 'CREATE INDEX CONCURRENTLY%'";
+
+async fn downgrade_to_revision_1(desk: &Desk) {
+    desk.run(&format!(
+        "{DROP_INDEXES}; {NO_REVISION}; UPDATE @meta SET value = 1 WHERE name = 'version';
+         ALTER TABLE @deliveries DROP size, DROP error_id, DROP failures;
+         ALTER TABLE @sessions DROP life, DROP clock, DROP ahead, DROP lease;
+         DROP TABLE @busy_keys, @pauses, @actions, @reports"
+    ))
+    .await;
+}
+
+/// Publishes as release 0.1.0 does: `count` delayed events, numbered from `first`.
+fn publish_delayed(first: i64, count: i64) -> String {
+    let numbers = format!("generate_series({first}, {first} + {count} - 1) n");
+    format!(
+        "INSERT INTO @events (id, created_at, handlers, type, source, payload)
+           SELECT int8send(n), now(), '{{1}}', 't', 's', '1' FROM {numbers};
+         INSERT INTO @deliveries (id, available_at, lane, handler, event_id)
+           SELECT -n, now() + interval '1 day', 0, 1, int8send(n) FROM {numbers}"
+    )
+}
+
+async fn number(desk: &Desk, query: &str) -> i64 {
+    let query = query.replace('@', &format!("{}.relaybus_", desk.schema.name));
+    let found = sqlx::query_scalar(AssertSqlSafe(query));
+    found.fetch_one(&mut connect().await).await.unwrap()
+}
+
+async fn marker(desk: &Desk, name: &str) -> i64 {
+    let query = format!("SELECT value FROM @meta WHERE name = '{name}'");
+    number(desk, &query).await
+}
+
+/// The valid and the invalid indexes of the deliveries.
+async fn indexes(desk: &Desk) -> (i64, i64) {
+    let all = "SELECT count(*) FROM pg_index WHERE indrelid = '@deliveries'::regclass";
+    (
+        number(desk, &format!("{all} AND indisvalid")).await,
+        number(desk, &format!("{all} AND NOT indisvalid")).await,
+    )
+}
+
+fn start_setup(desk: &Desk) -> JoinHandle<relaybus::Result<()>> {
+    let store = desk.store.clone();
+    tokio::spawn(async move { store.setup().await })
+}
+
+async fn end(reader: PgConnection) {
+    reader.close().await.unwrap();
+}
+
+/// A concurrent index build waits for the snapshots of the whole database, so a test with a long reader would
+/// delay the others' builds, and be delayed by them.
+static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+#[tokio::test]
+async fn a_long_reader_delays_the_upgrade_but_not_publishers() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let desk = Desk::new().await;
+    downgrade_to_revision_1(&desk).await;
+    desk.run(&publish_delayed(1, 4_500)).await;
+    let reader = desk.run(LONG_READER).await;
+    let setup = start_setup(&desk);
+    for round in 0..3 {
+        // The publisher queues behind a waiting `ALTER TABLE`, which must give way while the reader stays.
+        desk.until(1, "wait_event = 'relation' AND query LIKE '%ALTER TABLE%'")
+            .await;
+        desk.run(&publish_delayed(10_000 + round, 1)).await;
+    }
+    assert!(!setup.is_finished());
+    assert_eq!(marker(&desk, "version").await, 1);
+
+    end(reader).await;
+    setup.await.unwrap().unwrap();
+    assert_eq!(marker(&desk, "version").await, 3);
+    assert_eq!(marker(&desk, "revision").await, 4);
+    assert_eq!(indexes(&desk).await, (9, 0));
+    let filled = "SELECT count(*) FROM @deliveries WHERE updated_at IS NOT NULL";
+    assert_eq!(number(&desk, filled).await, 4_503);
+    let transactions = "SELECT count(DISTINCT xmin::text) FROM @deliveries";
+    assert_eq!(number(&desk, transactions).await, 3, "batches of 2,000");
+}
+
+#[tokio::test]
+async fn others_start_during_an_index_build_and_an_interrupted_build_is_repeated() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let desk = Desk::new().await;
+    desk.run(&format!("{DROP_INDEXES}; {NO_REVISION}")).await;
+    let reader = desk.run(LONG_READER).await;
+    let setup = start_setup(&desk);
+    desk.until(1, BUILDING).await;
+
+    let other = open(&desk.schema);
+    other.setup().await.unwrap();
+    other.verify().await.unwrap();
+    desk.publish("e", None, "h").await;
+    let mut worker = Worker::new(&other, &["h"], at(0)).await;
+    let claimed = worker.claim(1, at(0)).await;
+    assert_eq!(worker.complete(&claimed[0], at(0)).await, Settled::Applied);
+    worker.close(at(0)).await;
+    let error = other.finalize_upgrade().await.unwrap_err().to_string();
+    assert!(error.contains("before it is complete"), "{error}");
+
+    desk.run(&format!(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+         WHERE application_name = '{}' AND query LIKE 'CREATE INDEX CONCURRENTLY%'",
+        desk.schema.name
+    ))
+    .await;
+    setup.await.unwrap().unwrap_err();
+    assert_eq!(indexes(&desk).await, (5, 1));
+    end(reader).await;
+    other.setup().await.unwrap();
+    assert_eq!(indexes(&desk).await, (9, 0));
+    assert_eq!(marker(&desk, "revision").await, 4);
+}
+
+#[tokio::test]
+async fn a_worker_settles_deliveries_that_the_backfill_has_moved() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let desk = Desk::new().await;
+    let delayed = ["done", "retried"].map(|id| event(id, None, &["h"], at(0)));
+    let batch = AppendBatch::new(delayed.to_vec(), at(0));
+    desk.store.append_alone(&batch).await.unwrap();
+    desk.run(&format!(
+        "UPDATE @deliveries SET available_at = available_at + interval '1 min'; {DROP_INDEXES}; {NO_REVISION}"
+    ))
+    .await;
+    let mut worker = Worker::new(&desk.store, &["h"], at(60)).await;
+    let claimed = worker.claim(2, at(60)).await;
+
+    desk.store.setup().await.unwrap();
+    let filled = "SELECT count(*) FROM @deliveries WHERE updated_at IS NOT NULL";
+    assert_eq!(number(&desk, filled).await, 2);
+    assert_eq!(worker.complete(&claimed[0], at(60)).await, Settled::Applied);
+    let release = Settlement::new(claimed[1].lease.clone(), Verdict::Release);
+    assert_eq!(worker.settle(release, at(60)).await, Settled::Applied);
+    assert_eq!(number(&desk, "SELECT count(*) FROM @deliveries").await, 1);
+}
+
+#[tokio::test]
+async fn the_listed_steps_replace_setup_and_can_be_repeated() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let desk = Desk::new().await;
+    downgrade_to_revision_1(&desk).await;
+    let steps = desk.schema.builder().upgrade_steps().unwrap();
+    for step in steps.iter().chain(&steps) {
+        if step.in_transaction {
+            // The server wraps several statements of one query in a transaction.
+            assert!(step.sql.starts_with("SET LOCAL lock_timeout"));
+        }
+        desk.run(&step.sql).await;
+    }
+    desk.store.verify().await.unwrap();
+    assert_eq!(marker(&desk, "revision").await, 4);
+    assert_eq!(indexes(&desk).await, (9, 0));
+    let new_tables: Vec<&String> = steps.iter().flat_map(|step| &step.new_tables).collect();
+    let expected = ["busy_keys", "pauses", "actions", "reports"]
+        .map(|table| format!("\"{}\".\"relaybus_{table}\"", desk.schema.name));
+    assert_eq!(new_tables, Vec::from_iter(&expected));
+}
+
+/// Teams that run their own migrations upgrade the program without touching the tables.
+#[tokio::test]
+async fn tables_of_the_previous_release_need_no_privilege_beyond_reading_meta() {
+    let desk = Desk::new().await;
+    let (schema, role) = (&desk.schema.name, format!("run_{}", desk.schema.name));
+    desk.run(&format!(
+        "{NO_REVISION}; CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {schema} TO {role};
+         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO {role};
+         GRANT USAGE ON ALL SEQUENCES IN SCHEMA {schema} TO {role};
+         REVOKE INSERT, UPDATE, DELETE ON @meta FROM {role}"
+    ))
+    .await;
+    let builder = relaybus_stores::PostgresStore::with_options(options().username(&role));
+    let store = builder.schema(schema).build().unwrap();
+    store.verify().await.unwrap();
+    store.setup().await.unwrap();
+    desk.publish("e", None, "h").await;
+    let mut worker = Worker::new(&store, &["h"], at(0)).await;
+    assert_eq!(worker.claim(1, at(0)).await.len(), 1);
+    worker.close(at(0)).await;
+
+    desk.run(&format!("GRANT INSERT, UPDATE ON @meta TO {role}"))
+        .await;
+    store.setup().await.unwrap();
+    assert_eq!(marker(&desk, "revision").await, 4);
+    store.close().await.unwrap();
+    desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
+        .await;
+}
+
+#[tokio::test]
+async fn only_older_sessions_prevent_a_finalization() {
+    let desk = Desk::new().await;
+    crate::finalize::only_older_sessions_prevent_it(
+        &desk.store,
+        async || desk.store.finalize_upgrade().await,
+        async || {
+            drop(
+                desk.run("DELETE FROM @meta WHERE name LIKE 'session:%'")
+                    .await,
+            )
+        },
+        async || marker(&desk, "version").await,
+    )
+    .await;
+    Worker::new(&desk.store, &["h"], at(0)).await;
+    let records = "SELECT count(*) FROM @meta WHERE name LIKE 'session:%'";
+    assert_eq!(number(&desk, records).await, 1, "ended sessions leave none");
+}
