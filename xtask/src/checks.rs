@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 
 use crate::steps::Steps;
 use crate::test_command::{finished, of_everything, succeeded};
-use crate::{Outcome, features, fuzz, packages, workspace};
+use crate::{Outcome, features, fuzz, new_user, packages, workspace};
 
 /// Runs them and sums them up.
 ///
@@ -47,6 +47,7 @@ pub(crate) fn run() -> Outcome {
         )
     });
     steps.step("features", |_| features::run(&config));
+    steps.step("new user", |_| new_user::run());
     steps.step("packages", |_| packages::run());
     steps.step("fuzz", |_| fuzz::briefly());
     steps.finish().map(|_| String::new())
@@ -86,7 +87,7 @@ impl Beside {
         let status = self.child.wait()?;
         println!("{}", String::from_utf8_lossy(&fs::read(&self.log)?));
         if status.success() {
-            Ok("lints, docs, features, packages, fuzz".to_owned())
+            Ok("lints, docs, features, new user, packages, fuzz".to_owned())
         } else {
             Err(format!("`cargo xtask check` ended with {status}").into())
         }

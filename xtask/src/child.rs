@@ -4,7 +4,9 @@
 //! no input: a step that waits for a person would wait for ever on a build server.
 
 use std::error::Error;
+use std::fs::File;
 use std::io::{self, Read, Write};
+use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
@@ -39,6 +41,19 @@ pub(crate) struct Digest {
 /// When the child cannot be started, leaves processes behind (they are stopped), or something holds
 /// its output open.
 pub(crate) fn run(command: &mut Command) -> Result<Finished, Box<dyn Error>> {
+    run_into(command, io::stdout())
+}
+
+/// As [`run`], but writes stdout and stderr to the file `log`.
+pub(crate) fn run_logged(command: &mut Command, log: &Path) -> Result<Finished, Box<dyn Error>> {
+    let file = File::create(log)?;
+    run_into(command.stderr(file.try_clone()?), file)
+}
+
+fn run_into(
+    command: &mut Command,
+    output: impl Write + Send + 'static,
+) -> Result<Finished, Box<dyn Error>> {
     let mark = Mark::unique();
     mark.put_on(command);
     let mut child = command
@@ -53,7 +68,7 @@ pub(crate) fn run(command: &mut Command) -> Result<Finished, Box<dyn Error>> {
         })?;
     let (sender, receiver) = mpsc::channel();
     if let Some(stdout) = child.stdout.take() {
-        std::thread::spawn(move || sender.send(copy(stdout, io::stdout())));
+        std::thread::spawn(move || sender.send(copy(stdout, output)));
     }
     let status = child.wait()?;
     let early = receiver.recv_timeout(leftovers::GRACE);

@@ -1,17 +1,16 @@
-//! `cargo xtask test`: everything a change must pass, the quick checks first.
+//! `cargo xtask test`: the full suite, with the quick checks first.
 //!
-//! Tests, doc tests and benchmarks come from one build, of all members with all features: each other
-//! choice would compile the clients of the servers again.
+//! It consists of plain `cargo test`, the suites that need servers or more features (`suites`), and the
+//! checks that run beside those (`checks`).
 
 use std::fs;
 use std::process::Command;
 
-use relaybus_servers::{Running, SERVICES, halves, postgres, variable};
-
+use crate::child::Finished;
 use crate::steps::Steps;
 use crate::tally::Tally;
 use crate::{
-    Outcome, bench, checks, child, licences, newest, quickstart, services, tidy, workspace,
+    Outcome, bench, checks, child, licences, quickstart, services, suites, tidy, workspace,
 };
 
 /// How much to run.
@@ -19,41 +18,43 @@ use crate::{
 pub(crate) enum Extent {
     /// Everything.
     Whole,
+    /// Everything except plain `cargo test`, which the caller has run.
+    Remaining,
     /// Without formatting, lints, style, licences, docs and the fuzzer.
     Quick,
-    /// The tests that need no server.
+    /// Only plain `cargo test`.
     Embedded,
 }
 
-/// Runs the steps and sums them up.
+/// Runs the steps and prints a summary.
 ///
 /// # Errors
 ///
 /// When a step failed.
 pub(crate) fn run(extent: Extent) -> Outcome {
     let mut steps = Steps::default();
+    let has_checks = matches!(extent, Extent::Whole | Extent::Remaining);
     services::announce();
     steps.step("toolchain", |_| toolchain());
-    if extent == Extent::Embedded {
-        steps.step("tests", embedded_tests);
-        return steps.finish();
-    }
-    if extent == Extent::Whole {
+    if has_checks {
         steps.step("format", |_| {
             succeeded(workspace::cargo().args(["fmt", "--all", "--", "--check"]))
         });
         steps.step("tidy", |_| tidy::run());
         steps.step("licences", |_| licences::run());
     }
-    steps.step("build", |_| {
-        succeeded(of_everything("test").args(TARGETS).arg("--no-run"))
-    });
-    let checks = (extent == Extent::Whole).then(checks::Beside::start);
-    steps.step("tests", all_tests);
-    steps.step("newest postgres", newest_postgres_tests);
-    steps.step("doc tests", |tally| {
-        tests(of_everything("test").arg("--doc"), tally)
-    });
+    if extent != Extent::Remaining {
+        steps.step("cargo test", |tally| {
+            let ended = child::run(workspace::cargo().args(["test", "--no-fail-fast"]))?;
+            counted(ended, tally)
+        });
+    }
+    if extent == Extent::Embedded {
+        return steps.finish();
+    }
+    let checks = has_checks.then(checks::Beside::start);
+    steps.step("build", |_| succeeded(&mut suites::build()?));
+    steps.step("suites", suites::run);
     steps.step("quickstart", |_| quickstart::run());
     steps.step("bench", |_| bench::smoke());
     if let Some(checks) = checks {
@@ -61,9 +62,6 @@ pub(crate) fn run(extent: Extent) -> Outcome {
     }
     steps.finish()
 }
-
-/// Everything but doc tests.
-const TARGETS: [&str; 4] = ["--lib", "--bins", "--tests", "--examples"];
 
 pub(crate) fn of_everything(verb: &str) -> Command {
     let mut command = workspace::cargo();
@@ -95,28 +93,8 @@ fn channel(toolchain_file: &str) -> Option<&str> {
     line.split('"').nth(1)
 }
 
-fn embedded_tests(tally: &mut Tally) -> Outcome {
-    // The example on PostgreSQL would switch on the tests of that store.
-    let arguments = ["test", "--workspace", "--exclude", "shop"];
-    tests(workspace::cargo().args(arguments), tally)
-}
-
-/// With the servers that the environment names, or those of this run. Tests that harm a server start
-/// their own.
-fn all_tests(tally: &mut Tally) -> Outcome {
-    postgres::install()?;
-    postgres::install_pooler()?;
-    let servers = Running::start(SERVICES)?;
-    tests(
-        of_everything("test")
-            .args(TARGETS)
-            .envs(servers.variables()),
-        tally,
-    )
-}
-
-fn tests(command: &mut Command, tally: &mut Tally) -> Outcome {
-    let ended = child::run(command.arg("--no-fail-fast"))?;
+/// Adds the tests of a finished `cargo test` to the tally. Fails if a test failed or was ignored.
+pub(crate) fn counted(ended: Finished, tally: &mut Tally) -> Outcome {
     let note = format!(
         "{} passed, {} failed",
         ended.output.tally.passed, ended.output.tally.failed
@@ -132,26 +110,6 @@ fn tests(command: &mut Command, tally: &mut Tally) -> Outcome {
         );
     }
     Ok(note)
-}
-
-/// The store's tests on the newest server, where one can be had.
-fn newest_postgres_tests(tally: &mut Tally) -> Outcome {
-    let (server, version) = match newest::start() {
-        Ok(found) => found,
-        Err(error) if newest::is_asked_for() => return Err(error),
-        Err(error) => {
-            let asked = newest::ASKED;
-            return Ok(format!(
-                "left out: {error}; set {asked}=1 to make that a failure"
-            ));
-        }
-    };
-    let mut command = of_everything("test");
-    command
-        .args(["--test", "postgres"])
-        .env(postgres::SERVICE.variable, server.address())
-        .env(halves::SWAP, variable(halves::SWAP).map_or("1", |_| ""));
-    tests(&mut command, tally).map(|note| format!("{version}: {note}"))
 }
 
 pub(crate) fn succeeded(command: &mut Command) -> Outcome {
