@@ -1,8 +1,8 @@
-//! The event that is being handled, as far as what its handler publishes must know: its
-//! correlation, and itself as the cause.
+//! Propagates the correlation id and causation id from the event being handled to the events that its handler
+//! publishes.
 //!
-//! It goes with the task, so that a handler passes nothing on, whatever bus it publishes through. A
-//! task that the handler spawns has none.
+//! The event is kept in a task-local, so the handler does not have to pass anything along, whichever bus it publishes
+//! through. Tasks that the handler spawns do not inherit it.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -1,9 +1,8 @@
-//! The clock: the only place of the crate that reads time or waits for it.
+//! Time: the [`Clock`] trait, timestamps and duration parsing.
 //!
-//! Everything the bus knows about time comes through [`Clock`]: wall time for what people see and
-//! for when something is due, monotonic time for what lasts (leases, deadlines, measurements), and
-//! timers. A test therefore owns time by passing its own clock, and a whole simulation runs under
-//! tokio's paused clock. Clippy's `disallowed-methods` keeps the rest of the crate honest.
+//! The bus reads time only through [`Clock`]. It uses wall-clock time for timestamps and due times, monotonic time for
+//! leases, deadlines and measurements, and the clock's timers for waiting. A test can therefore control time by passing
+//! its own clock, and a whole simulation can run under tokio's paused clock.
 #![allow(
     clippy::disallowed_methods,
     reason = "this module is the one place that may read clocks and start timers"
@@ -20,7 +19,7 @@ pub use crate::duration::{IntoDuration, parse_duration};
 
 /// A point in time: microseconds since the Unix epoch, UTC.
 ///
-/// Stores keep it as an integer. It prints as RFC 3339 with microseconds.
+/// Stores keep it as an integer. It is displayed in RFC 3339 format with microseconds.
 ///
 /// ```
 /// use relaybus::clock::Timestamp;
@@ -36,12 +35,12 @@ pub use crate::duration::{IntoDuration, parse_duration};
 pub struct Timestamp(i64);
 
 impl Timestamp {
-    /// The latest representable point: "never due".
+    /// The latest representable timestamp. As a due time, it means "never due".
     pub const MAX: Self = Self(i64::MAX);
     /// The Unix epoch.
     pub const EPOCH: Self = Self(0);
 
-    /// A timestamp from microseconds since the Unix epoch.
+    /// Creates a timestamp from microseconds since the Unix epoch.
     #[must_use]
     pub const fn from_micros(micros: i64) -> Self {
         Self(micros)
@@ -59,7 +58,7 @@ impl Timestamp {
         self.0.div_euclid(1000)
     }
 
-    /// This point plus `duration`, capped at [`Timestamp::MAX`].
+    /// Returns this timestamp plus `duration`, saturating at [`Timestamp::MAX`].
     #[must_use]
     pub fn after(self, duration: Duration) -> Self {
         Self(
@@ -68,7 +67,7 @@ impl Timestamp {
         )
     }
 
-    /// This point minus `duration`, capped at the earliest representable point.
+    /// Returns this timestamp minus `duration`, saturating at the earliest representable timestamp.
     #[must_use]
     pub fn before(self, duration: Duration) -> Self {
         Self(
@@ -77,7 +76,7 @@ impl Timestamp {
         )
     }
 
-    /// The time from `earlier` to this point; zero when `earlier` is not earlier.
+    /// Returns the time elapsed from `earlier` to this timestamp, or zero if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
@@ -116,7 +115,7 @@ const MAX_PRINTABLE_MICROS: u64 = 253_402_300_799_000_000;
 impl FromStr for Timestamp {
     type Err = crate::Error;
 
-    /// Reads RFC 3339 in UTC (`2026-01-01T00:00:00Z`).
+    /// Parses an RFC 3339 timestamp in UTC, such as `2026-01-01T00:00:00Z`.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         humantime::parse_rfc3339(text).map(Self::from).map_err(|_| {
             crate::Error::configuration(format!(
@@ -126,26 +125,25 @@ impl FromStr for Timestamp {
     }
 }
 
-/// Wall time, monotonic time and timers of a bus.
+/// The source of wall-clock time, monotonic time and timers for a bus.
 ///
-/// Implement it to own time in a test; [`SystemClock`] is the default.
+/// The default is [`SystemClock`]. Implement this trait to control time in a test.
 pub trait Clock: Send + Sync + 'static {
-    /// The wall time that is stored with events and deliveries. It may jump, forwards and back.
+    /// Returns the wall-clock time, which is stored with events and deliveries. It may jump forward or backward.
     fn now(&self) -> Timestamp;
 
-    /// Time since a fixed point. It only passes: it neither jumps nor goes back, whatever the
-    /// wall clock does.
+    /// Returns the monotonic time since a fixed origin. It never jumps or goes backward, even if the wall clock does.
     ///
-    /// Leases are measured by it, so everybody who works on one in-memory store or one SQLite file
-    /// must count from the same point. [`SystemClock`] does on Linux and Android, in all processes
-    /// of a machine; elsewhere two processes count from different points when the wall clock was
-    /// set between their starts. A clock around it forwards this method.
+    /// Leases are measured with this time, so all workers that share one in-memory store or one SQLite file must use
+    /// the same origin. On Linux and Android, [`SystemClock`] uses the same origin in all processes of a machine. On
+    /// other systems, two processes use different origins if the wall clock jumped between their starts. A clock that
+    /// wraps another clock should forward this method.
     fn monotonic(&self) -> Duration;
 
-    /// Resolves after `duration` of this clock's time.
+    /// Returns a future that completes after `duration` has passed on this clock.
     ///
-    /// Defaults to a real timer, so that a clock which only fakes `now` leaves polling and
-    /// heartbeats running.
+    /// The default implementation uses a real timer, so polling and heartbeats keep running with a clock that only
+    /// fakes `now`.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         Box::pin(tokio::time::sleep(duration))
     }
@@ -153,7 +151,7 @@ pub trait Clock: Send + Sync + 'static {
 
 /// The operating system's clock and tokio's timers.
 ///
-/// Under tokio's paused time (`tokio::time::pause`) its monotonic part and its timers are virtual.
+/// When tokio's time is paused (`tokio::time::pause`), this clock's monotonic time and timers are virtual.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock {
     _private: (),
@@ -220,10 +218,10 @@ fn uptime() -> Duration {
         .unwrap_or_default()
 }
 
-/// A clock that moves only with tokio's time: wall time is a fixed start plus the virtual
-/// time that passed.
+/// A test clock that follows tokio's time. Its wall-clock time is a fixed start time plus the time elapsed on tokio's
+/// clock.
 ///
-/// With tokio's paused time a whole bus runs as fast as the machine can, reproducibly.
+/// With tokio's time paused, the bus runs reproducibly and never waits for real time to pass.
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap().block_on(async {
@@ -241,7 +239,7 @@ pub struct VirtualClock {
 }
 
 impl VirtualClock {
-    /// A clock that shows `start` now and from then on follows tokio's time.
+    /// Creates a clock whose wall-clock time begins at `start` and then advances with tokio's time.
     #[must_use]
     pub fn starting_at(start: Timestamp) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! What a handler is told about the delivery it runs.
+//! The context that a handler receives with each delivery.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -13,7 +13,7 @@ use crate::handler_id::HandlerId;
 use crate::registry::{State, States};
 use crate::store::{Claimed, DeliveryId, Lease, LeaseToken};
 
-/// The delivery that a handler runs: its attempt, its identity and its cancellation.
+/// Information about the delivery that a handler is processing: its ids, the attempt number and a cancellation token.
 pub struct HandlerContext {
     lease: Lease,
     key: Option<OrderingKey>,
@@ -63,49 +63,51 @@ impl HandlerContext {
         self.key.as_ref()
     }
 
-    /// The delivery's name.
+    /// The delivery's id, which consists of the handler id and the event id.
     #[must_use]
     pub fn delivery_id(&self) -> DeliveryId {
         self.lease.delivery_id()
     }
 
-    /// A text that is the same for every attempt of this delivery and of no other: send it to
-    /// systems that deduplicate.
+    /// A string that is unique to this delivery and the same in all of its attempts. Pass it to external systems that
+    /// deduplicate requests by idempotency key.
+    #[doc(alias = "deduplication")]
     #[must_use]
     pub fn idempotency_key(&self) -> String {
         self.delivery_id().to_string()
     }
 
-    /// The number of this attempt, from 1.
+    /// The number of this attempt, starting at 1.
     ///
-    /// It is one more than [`HandlerContext::max_attempts`] in the last run of a delivery whose
-    /// workers died in all attempts before: that one has the process to itself.
+    /// The number can exceed [`HandlerContext::max_attempts`] by one. When worker crashes have used up a delivery's
+    /// attempts, it gets one last attempt while nothing else runs in the process.
     #[must_use]
     pub fn attempt(&self) -> u32 {
         self.attempt
     }
 
-    /// The limit of attempts; `None` without one.
+    /// The handler's attempt limit, or `None` if attempts are unlimited.
     #[must_use]
     pub fn max_attempts(&self) -> Option<u32> {
         self.max_attempts
     }
 
-    /// Whether a failure of this attempt would bury the delivery.
+    /// Whether the delivery will be dead-lettered if this attempt fails.
     #[must_use]
     pub fn is_last_attempt(&self) -> bool {
         self.max_attempts.is_some_and(|max| self.attempt >= max)
     }
 
-    /// Whether the delivery may have run before: an earlier claim of it ended
-    /// without completing it.
+    /// Whether the handler may already have run for this delivery, because an earlier claim ended without completing
+    /// it.
     #[must_use]
     pub fn redelivered(&self) -> bool {
         self.lease.token.claims > 0
     }
 
-    /// The fencing token of this claim. Its last part rises with every claim of this delivery, so a
-    /// system that remembers the highest one it saw can refuse an older run.
+    /// The fencing token of this claim. Its last field, `claims`, increases each time the delivery is claimed. An
+    /// external system that remembers the highest value it has seen can therefore reject requests from an older
+    /// attempt.
     #[must_use]
     pub fn fencing_token(&self) -> LeaseToken {
         self.lease.token
@@ -117,9 +119,11 @@ impl HandlerContext {
         self.stored_at
     }
 
-    /// A value that was given to the bus with `provide`, or the bus: `context.state::<RelayBus>()`.
-    /// For the methods of catalogs and for closures, whose arguments are fixed; others take
-    /// `State<T>`, whose absence stops the bus from starting.
+    /// Returns the value of type `T` that was registered with the builder's `provide` method. The bus itself is always
+    /// available, as `context.state::<RelayBus>()`.
+    ///
+    /// Use this in catalog handler methods and in closures, which have fixed argument lists. Other handlers should take
+    /// a `State<T>` argument, because a missing value is then reported when the bus is built.
     ///
     /// ```
     /// # use relaybus::{AnyTransaction, catalog, catalog::HandlerResult, Envelope, Event, HandlerContext, RelayBus};
@@ -141,14 +145,15 @@ impl HandlerContext {
     /// ```
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when none of this type was provided.
+    /// Returns `RELAYBUS_CONFIGURATION` if no value of this type was provided.
     pub fn state<T: Send + Sync + 'static>(&self) -> Result<State<T>> {
         self.states.state()
     }
 
-    /// Cancelled when the handler's time is up, its lease is lost or the bus stops. The handler's
-    /// future is dropped then; hand this to what the handler spawned, or look at it in a handler
-    /// that blocks its thread.
+    /// Returns a token that is cancelled when the handler times out, its lease is lost, or the bus shuts down.
+    ///
+    /// The bus drops the handler's future at that point, so most handlers do not need the token. Pass it to tasks that
+    /// the handler spawns, or check it in a handler that blocks its thread.
     #[must_use]
     pub fn cancellation(&self) -> CancellationToken {
         self.token

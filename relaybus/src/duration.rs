@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 
-/// Reads a duration written as a whole number and a unit: `ms`, `s`, `m`, `h` or `d`.
+/// Parses a duration written as a whole number followed by a unit: `ms`, `s`, `m`, `h` or `d`.
 ///
 /// ```
 /// use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 /// ```
 ///
 /// # Errors
-/// `RELAYBUS_CONFIGURATION` when the text is no such duration or too long to represent.
+/// Returns `RELAYBUS_CONFIGURATION` if the string has another format or the duration is too large to represent.
 pub fn parse_duration(text: &str) -> Result<Duration> {
     parse(text).ok_or_else(|| {
         Error::configuration(format!(
@@ -39,16 +39,16 @@ fn parse(text: &str) -> Option<Duration> {
     number.checked_mul(millis).map(Duration::from_millis)
 }
 
-/// What an option that takes a duration accepts: a [`Duration`], or text such as `"250ms"`.
+/// A value that duration options accept: a [`Duration`], or a string such as `"250ms"`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a duration",
     label = "write text with a unit, such as `\"30s\"`, or a `std::time::Duration`"
 )]
 pub trait IntoDuration {
-    /// The duration.
+    /// Converts the value to a [`Duration`].
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when text is not a duration.
+    /// Returns `RELAYBUS_CONFIGURATION` if the value is a string that is not a valid duration.
     fn into_duration(self) -> Result<Duration>;
 }
 

@@ -1,4 +1,4 @@
-//! The envelope: an event with everything that is stored and sent beside its payload.
+//! The envelope: an event's payload together with its metadata.
 
 use std::sync::Arc;
 
@@ -18,11 +18,11 @@ impl RawPayload {
         Self(text.into())
     }
 
-    /// JSON text from elsewhere.
+    /// Validates and wraps JSON text from an external source.
     ///
     /// # Errors
-    /// `RELAYBUS_INVALID_ENVELOPE` when it is not valid JSON or has a character that not every
-    /// store can keep: NUL or a lone surrogate.
+    /// Returns `RELAYBUS_INVALID_ENVELOPE` if the text is not valid JSON, or if it contains a NUL character or a lone
+    /// surrogate, which some stores cannot hold.
     pub fn new(text: impl Into<Arc<str>>) -> Result<Self> {
         let text = text.into();
         serde_json::from_str::<serde::de::IgnoredAny>(&text).map_err(|error| {
@@ -43,35 +43,36 @@ impl RawPayload {
     }
 }
 
-/// An event on its way: its payload and everything beside it.
+/// An event's payload together with its metadata: id, type, source, ordering key, headers and timestamp.
 ///
-/// `P` is the typed payload in a handler; stores and transports move `Envelope<RawPayload>`.
+/// In a handler, `P` is the typed payload. Stores and transports work with `Envelope<RawPayload>`.
+#[doc(alias("message", "metadata"))]
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Envelope<P = RawPayload> {
-    /// The identity of the event.
+    /// The event's unique id.
     pub id: EventId,
-    /// The name of its type.
+    /// The name of the event's type, such as `order.placed.v1`.
     pub event_type: EventType,
-    /// The service that published it.
+    /// The name of the service that published the event.
     pub source: Arc<str>,
-    /// The ordering key, if it has an order.
+    /// The ordering key, or `None` if the event is unordered.
     pub key: Option<OrderingKey>,
     /// The payload.
     pub payload: P,
     /// The headers.
     pub headers: Headers,
-    /// Groups the events of one business transaction. Without one that the publisher gave, it is
-    /// that of the event whose handler published this one, and elsewhere this event's own id.
+    /// Groups the events of one business transaction. Unless the publisher sets it, an event published by a handler
+    /// inherits the correlation id of the event being handled, and any other event uses its own id.
     pub correlation_id: Arc<str>,
-    /// The event or command that caused this one.
+    /// The id of the event or command that caused this event.
     pub causation_id: Option<Arc<str>>,
-    /// When it happened, by the publisher's clock.
+    /// When the event occurred, according to the publisher.
     pub occurred_at: Timestamp,
 }
 
 impl<P> Envelope<P> {
-    /// An envelope with the parts that every event has; set the others on the value.
+    /// Creates an envelope with the required fields. Set the optional fields on the returned value.
     pub fn new(
         id: EventId,
         event_type: EventType,
@@ -108,7 +109,7 @@ impl<P> Envelope<P> {
         }
     }
 
-    /// The same envelope around another payload.
+    /// Returns a copy of this envelope with a different payload.
     pub fn with_payload<Q>(&self, payload: Q) -> Envelope<Q> {
         Envelope {
             id: self.id.clone(),
@@ -125,11 +126,10 @@ impl<P> Envelope<P> {
 }
 
 impl Envelope<RawPayload> {
-    /// The envelope with its payload decoded and validated.
+    /// Decodes and validates the payload, and returns a typed envelope.
     ///
     /// # Errors
-    /// `RELAYBUS_EVENT_VALIDATION` when the payload does not decode as `E` or
-    /// `E::validate` refuses it.
+    /// Returns `RELAYBUS_EVENT_VALIDATION` if the payload cannot be decoded as `E`, or if `E::validate` rejects it.
     pub fn decode<E: Event>(&self) -> Result<Envelope<E>> {
         let invalid = |reason: String, source| Error::EventValidation {
             event_type: self.event_type.clone(),
@@ -159,8 +159,8 @@ fn position_of(error: &serde_json::Error) -> String {
     .to_lowercase()
 }
 
-/// What the decoder says, without the place, which is told already, and without the value it met:
-/// errors are stored and logged, and a payload is nobody's business there.
+/// Returns the decoder's message without the position, which is reported separately, and without the offending value.
+/// Errors are stored and logged, so they must not contain payload data.
 fn fault_of(error: &serde_json::Error) -> crate::BoxError {
     let text = error.to_string();
     let place = format!(" at line {} column {}", error.line(), error.column());
@@ -186,9 +186,8 @@ fn without_value(text: &str) -> String {
     text.to_owned()
 }
 
-/// Refuses JSON text with a NUL (`\u0000`) or a lone surrogate escape. Not every store can
-/// keep them, and one answer for all stores means that a payload which was accepted here
-/// can move anywhere.
+/// Rejects JSON text that contains a NUL (`\u0000`) or a lone surrogate escape. Some stores cannot hold these, and
+/// applying one rule everywhere means that an accepted payload can move to any store.
 pub(crate) fn check_storable(json: &str) -> std::result::Result<(), &'static str> {
     if json.contains('\0') {
         return Err("its text has a NUL character: strip or encode it");

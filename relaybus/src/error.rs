@@ -1,8 +1,7 @@
-//! Every error of the core, each with the stable code that alerts and retry rules branch on.
+//! The crate's error type. Each error has a stable code for use in alerts and retry rules.
 //!
-//! One enum a crate boundary. Messages say what happened and what to do; the cause is kept as
-//! `source` and is not repeated in the message. [`Error::code`] and [`Error::is_retryable`] name
-//! every variant, so that a new variant decides both.
+//! A message says what happened and how to fix it. The underlying cause is kept as `source` and is not repeated in the
+//! message. [`Error::code`] and [`Error::is_retryable`] match on every variant, so a new variant has to define both.
 
 use std::time::Duration;
 
@@ -10,136 +9,137 @@ pub(crate) use crate::error_info::ErrorInfo;
 use crate::event::{EventId, EventType};
 use crate::handler_id::HandlerId;
 
-/// A boxed error of a handler, a store or a user's closure.
+/// A boxed error returned by a handler, a store or a user-supplied closure.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;
 
-/// The result of this crate; the error defaults to [`Error`].
+/// This crate's result type. The value defaults to `()` and the error to [`Error`].
 pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 
-/// What can go wrong in relaybus.
+/// The error type of relaybus. Use [`Error::code`] to identify an error in alerts and logs.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Somebody who may only look or read tried an action.
+    /// A user with view-only or read-only access tried to perform an admin action.
     #[error("`{actor}` may not act here: ask somebody who may")]
     Forbidden {
-        /// Their name.
+        /// The user's name.
         actor: String,
     },
 
-    /// Invalid options, an invalid key or an application that cannot start as configured.
+    /// An option or argument is invalid, or the bus cannot start with its current configuration.
     #[error("{message}")]
     Configuration {
-        /// What is wrong and what to do.
+        /// The problem and how to fix it.
         message: String,
     },
-    /// A route of a catalog gives a wire name to an event that it does not route.
+    /// A catalog route defines a wire name for an event type that the route does not send.
     #[error("{message}")]
     UnknownCatalogEvent {
-        /// What is wrong and what to do.
+        /// The problem and how to fix it.
         message: String,
     },
-    /// A route of a catalog sends an event to a destination that another route already sends it to.
+    /// A catalog route sends an event type to a destination that another route already sends it to.
     #[error("{message}")]
     DuplicateRouteEvent {
-        /// What is wrong and what to do.
+        /// The problem and how to fix it.
         message: String,
     },
     /// An event type has two wire names on a transport, or two event types share one.
     #[error("{message}")]
     WireTypeCollision {
-        /// What is wrong and what to do.
+        /// The problem and how to fix it.
         message: String,
     },
     /// Wire names were declared for a transport that cannot map type names.
     #[error("{message}")]
     WireTypesUnsupported {
-        /// What is wrong and what to do.
+        /// The problem and how to fix it.
         message: String,
     },
-    /// A call ran outside the transaction it belongs in: a publish through a connection without
-    /// one, or, where one transaction at a time can write, a call that opens another inside it and
-    /// would wait for itself.
+    /// A call was made outside the transaction that it belongs in. Either an event was published on a connection with
+    /// no open transaction, or a call tried to open a second transaction inside the first and would have deadlocked
+    /// waiting for it.
     #[error("{message}")]
     TransactionRequired {
-        /// What was called, and what to do.
+        /// The call that failed and how to fix it.
         message: String,
     },
-    /// A transaction ran past its time budget and was rolled back.
+    /// A transaction exceeded its timeout and was rolled back.
     #[error(
         "the transaction ran past its budget of {budget:?} and was rolled back: move slow calls out of it"
     )]
     TransactionTimeout {
-        /// The budget.
+        /// The timeout that was exceeded.
         budget: Duration,
-        /// The database's own error, when it ended the transaction.
+        /// The database's error, if the database ended the transaction.
         #[source]
         source: Option<BoxError>,
     },
-    /// A transaction was asked to join one of another isolation level.
+    /// A function tried to join a running transaction that has a different isolation level than the function requires.
     #[error(
         "the running transaction has isolation level `{running}`, `{wanted}` was asked for: open it at that level"
     )]
     TransactionIsolationConflict {
-        /// The level that was asked for.
+        /// The requested isolation level.
         wanted: &'static str,
-        /// The level of the running transaction.
+        /// The isolation level of the running transaction.
         running: &'static str,
     },
-    /// A handler asked for the dead letters at once.
+    /// A handler failed permanently. The delivery is dead-lettered immediately, without further attempts.
     #[error("the handler gave up without a retry: {message}")]
     NonRetryable {
-        /// The handler's words.
+        /// The reason that the handler gave.
         message: String,
         /// The handler's error.
         #[source]
         source: Option<BoxError>,
     },
-    /// A payload does not decode as its event, or its event's `validate` refused it.
+    /// A payload cannot be serialized or decoded as its event type, or the event's `validate` method rejected it.
     #[error("the payload of `{event_type}` is not valid: {reason}")]
     EventValidation {
         /// The type of the event.
         event_type: EventType,
-        /// Why: the kind of fault and where it is, never the payload.
+        /// The kind of problem and its position. It never contains payload data.
         reason: String,
         /// The decoder's or validator's error.
         #[source]
         source: Option<BoxError>,
     },
-    /// An event was published or received under an id that is known with another type of event.
-    /// Nothing was stored, and a transaction that it was published in can go on.
+    /// An event was published or received with an id that already belongs to an event of a different type. Nothing was
+    /// stored, and the publisher's transaction can continue.
     #[error(
         "the id `{id}` belongs to an event of type `{stored}`, so this `{refused}` was not stored: give each event an id of its own, such as `{refused}:{id}`"
     )]
     EventIdConflict {
-        /// The id that both have.
+        /// The id that both events have.
         id: EventId,
-        /// The type of the event that has the id.
+        /// The type of the event that is already stored.
         stored: EventType,
-        /// The type of the event that was refused.
+        /// The type of the rejected event.
         refused: EventType,
     },
-    /// A delivery is of an event type that its handler does not take: the type was renamed, or the
-    /// handler's id was another's before. It went to the dead letters without an attempt.
+    /// A delivery has an event type that its handler does not accept. This happens when the event type was renamed, or
+    /// when the handler reuses the id of an earlier handler. The delivery was dead-lettered without running the
+    /// handler.
     #[error(
         "handler `{handler}` takes {}, and this delivery is of type `{event_type}`: if that is an earlier name, write `formerly = \"{event_type}\"` in the event's `#[event(..)]` and requeue the delivery, else give the handler an id of its own",
         listed(.takes)
     )]
     EventTypeMismatch {
-        /// The handler.
+        /// The handler's id.
         handler: HandlerId,
-        /// The types that it takes.
+        /// The event types that the handler accepts.
         takes: Vec<EventType>,
-        /// The type of the event.
+        /// The type of the delivery's event.
         event_type: EventType,
     },
     /// A message received from a broker is not a valid event.
     #[error("the received message is not a valid event: {reason}")]
     InvalidEnvelope {
-        /// Why.
+        /// Why the message is invalid.
         reason: String,
     },
-    /// The worker no longer owns the delivery it was processing.
+    /// The worker lost the lease on the delivery that it was processing, so another worker may now own the delivery.
     #[error("the lease of the delivery was lost while its handler ran: it runs again elsewhere")]
     LeaseLost,
     /// A handler did not finish within its timeout.
@@ -148,23 +148,25 @@ pub enum Error {
         /// The timeout.
         timeout: Duration,
     },
-    /// The bus stopped before the handler finished; its delivery was released.
+    /// The bus shut down before the handler finished. The delivery was released so that it can run again.
     #[error("the bus stopped before the handler finished: its delivery was released")]
     DispatcherStopped,
-    /// The workers of a delivery died in all the runs that it may have: it is not run again.
+    /// Worker crashes have used up all of a delivery's attempts, so it is dead-lettered without running again. The
+    /// event may be a poison message: an event that crashes the worker that handles it.
+    #[doc(alias = "poison message")]
     #[error(
         "the delivery's workers ended {attempts} times without an answer, which uses up its {max_attempts} attempts"
     )]
     AttemptsExhausted {
-        /// Attempts charged so far.
+        /// The number of attempts counted so far.
         attempts: u32,
-        /// The handler's limit.
+        /// The handler's attempt limit.
         max_attempts: u32,
     },
-    /// A method was called in a state that does not allow it.
+    /// A method was called while the bus was in a state that does not allow it, such as starting a stopped bus.
     #[error("{message}")]
     Lifecycle {
-        /// What was called, the state, and what to do.
+        /// The call that failed, the state of the bus, and how to fix it.
         message: String,
     },
     /// `drain` still found due deliveries after its maximum number of batches.
@@ -172,32 +174,32 @@ pub enum Error {
         "deliveries were still due after {batches} batches: a handler may publish what it handles"
     )]
     DrainIncomplete {
-        /// The batches that ran.
+        /// The number of batches that ran.
         batches: usize,
     },
-    /// A handler panicked; its attempt failed.
+    /// A handler panicked, which counts as a failed attempt.
     #[error("the handler panicked: {message}")]
     HandlerPanicked {
-        /// The panic's text.
+        /// The panic message.
         message: String,
     },
-    /// A hook of an observer panicked; it changed nothing else.
+    /// An observer hook panicked. Event processing is not affected.
     #[error("an observer hook panicked: {message}")]
     ObserverPanicked {
-        /// The panic's text.
+        /// The panic message.
         message: String,
     },
-    /// A handler returned an error of its own.
+    /// A handler returned an application error.
     #[error("the handler failed")]
     Handler {
         /// The handler's error.
         #[source]
         source: BoxError,
     },
-    /// The store could not do what it was asked.
+    /// A store operation failed.
     #[error("{message}")]
     Store {
-        /// What failed, and what to do.
+        /// The operation that failed and how to fix it.
         message: String,
         /// Whether the same call may succeed later.
         retryable: bool,
@@ -205,10 +207,10 @@ pub enum Error {
         #[source]
         source: Option<BoxError>,
     },
-    /// The store's session of this worker ended: another worker took its work over.
+    /// This worker's session with the store has ended, and another worker has taken over its deliveries.
     #[error("the worker's session with the store has ended: it opens a new one")]
     SessionLost,
-    /// The database refused to serialize the transaction; the whole of it may be run again.
+    /// The database aborted the transaction with a serialization failure. The whole transaction can be retried.
     #[error(
         "the database could not serialize the transaction: run it again, as `transaction_at` does"
     )]
@@ -220,20 +222,20 @@ pub enum Error {
     /// A transport could not send an event.
     #[error("{message}")]
     Transport {
-        /// What failed.
+        /// A description of the failure.
         message: String,
         /// The code of the transport's error, such as `RELAYBUS_KAFKA_PUBLISH_TIMEOUT`.
         code: &'static str,
         /// Whether the same send may succeed later.
         retryable: bool,
-        /// The client's error.
+        /// The broker client's error.
         #[source]
         source: Option<BoxError>,
     },
 }
 
 impl Error {
-    /// A [`Error::Configuration`].
+    /// Creates an [`Error::Configuration`].
     pub fn configuration(message: impl Into<String>) -> Self {
         Self::Configuration {
             message: message.into(),
@@ -249,15 +251,14 @@ impl Error {
         }
     }
 
-    /// A [`Error::Lifecycle`].
+    /// Creates an [`Error::Lifecycle`].
     pub fn lifecycle(message: impl Into<String>) -> Self {
         Self::Lifecycle {
             message: message.into(),
         }
     }
 
-    /// A [`Error::Store`] that a later call may not meet again (connection lost, database
-    /// busy, disk full).
+    /// Creates an [`Error::Store`] for a transient failure, such as a lost connection, a busy database or a full disk.
     pub fn store_retryable(message: impl Into<String>, source: impl Into<BoxError>) -> Self {
         Self::Store {
             message: message.into(),
@@ -266,7 +267,7 @@ impl Error {
         }
     }
 
-    /// A [`Error::Store`] that a later call will meet again.
+    /// Creates an [`Error::Store`] for a permanent failure, which retrying the call will not fix.
     pub fn store(message: impl Into<String>, source: Option<BoxError>) -> Self {
         Self::Store {
             message: message.into(),
@@ -275,13 +276,15 @@ impl Error {
         }
     }
 
-    /// A [`Error::NonRetryable`]: the delivery goes to the dead letters at once.
+    /// Creates an [`Error::NonRetryable`]. Return it from a handler to dead-letter the delivery immediately, without
+    /// further attempts.
     ///
     /// ```
     /// # use relaybus::Error;
     /// let error = Error::non_retryable("the account is closed");
     /// assert_eq!(error.code(), "RELAYBUS_NON_RETRYABLE");
     /// ```
+    #[doc(alias("dead_letter", "permanent"))]
     pub fn non_retryable(message: impl Into<String>) -> Self {
         Self::NonRetryable {
             message: message.into(),
@@ -289,7 +292,7 @@ impl Error {
         }
     }
 
-    /// The stable, machine-readable code; never renamed or reused.
+    /// Returns the machine-readable error code, such as `RELAYBUS_CONFIGURATION`. Codes are never renamed or reused.
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
@@ -328,7 +331,7 @@ impl Error {
         causes(error).find_map(|error| error.downcast_ref())
     }
 
-    /// Whether a handler that failed with this error is tried again.
+    /// Whether a delivery is retried when its handler fails with this error. If not, it is dead-lettered immediately.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {
@@ -369,7 +372,7 @@ impl Error {
 }
 
 impl Error {
-    /// The name of the error's class; stable, like the code.
+    /// Returns the name of the error's class, such as `ConfigurationError`. Like the code, the name never changes.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {

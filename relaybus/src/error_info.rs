@@ -1,17 +1,17 @@
-//! What is kept of an error once its attempt is over: in the store, in hooks and in reports.
+//! The serializable summary of an error, used by stores, observer hooks and reports.
 
 use crate::error::{Error, causes};
 
-/// What is kept of an error: the `last_error` of a delivery, as JSON, and the `error`
-/// of observer hooks.
+/// A serializable summary of an error. It is stored as JSON in a delivery's `last_error` and is passed to observer
+/// hooks.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ErrorInfo {
-    /// [`Error::name`], such as `HandlerTimeoutError`; `Error` for a handler's or
-    /// driver's own error.
+    /// The [`Error::name`], such as `HandlerTimeoutError`. It is `Error` for an error that came from a handler or a
+    /// database driver.
     pub name: String,
-    /// The message with its causes, joined by `: `.
+    /// The error message followed by the messages of its causes, separated by `: `.
     pub message: String,
-    /// The stable code; only errors of relaybus have one.
+    /// The [`Error::code`]. It is `None` for errors that did not come from relaybus.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
 }
@@ -20,7 +20,7 @@ pub struct ErrorInfo {
 const MAX_ERROR_BYTES: usize = 4096;
 
 impl ErrorInfo {
-    /// What is kept of `error`.
+    /// Creates the summary of `error`.
     ///
     /// ```
     /// # use relaybus::{Error, observe::ErrorInfo};
@@ -47,15 +47,14 @@ impl ErrorInfo {
         }
     }
 
-    /// What a store kept, such as the `last_error` of a delivery; `None` when the text is
-    /// not of this form.
+    /// Parses a stored summary, such as a delivery's `last_error`. Returns `None` if the text has another format.
     #[must_use]
     pub fn from_json(text: &str) -> Option<Self> {
         serde_json::from_str(text).ok()
     }
 
-    /// This as JSON text, the form a store keeps. It is ASCII, which a database of any encoding
-    /// takes: a text that it refused would be sent again and again.
+    /// Serializes the summary to the JSON format that stores use. Non-ASCII characters are escaped, so that a database
+    /// with any encoding accepts the text. Otherwise a rejected write would be retried forever.
     #[must_use]
     pub fn to_json(&self) -> String {
         crate::text::ascii_json(self)

@@ -1,12 +1,12 @@
-//! The name of a handler: stored with every delivery, so pinned by its owner.
+//! The handler id, which is stored with every delivery and must therefore stay the same across releases.
 
 use crate::error::{Error, Result};
 use crate::text::{Text, text_newtype};
 
 text_newtype! {
-    /// The name under which a handler's deliveries are stored, such as `shipping.ship`.
+    /// The id under which a handler's deliveries are stored, such as `shipping.ship`.
     ///
-    /// A route's is `relaybus.transport:<transport>:<destination>`.
+    /// The id of a route has the form `relaybus.transport:<transport>:<destination>`.
     HandlerId
 }
 
@@ -16,11 +16,11 @@ const MAX_HANDLER_ID: usize = 255;
 crate::text::deserialize_with!(HandlerId, HandlerId::new);
 
 impl HandlerId {
-    /// A handler id.
+    /// Validates and creates a handler id.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when the text is empty, longer than 255 bytes, or has a `#` or a
-    /// control character.
+    /// Returns `RELAYBUS_CONFIGURATION` if the id is empty, is longer than 255 bytes, or contains a `#` or a control
+    /// character.
     pub fn new(id: impl Into<String>) -> Result<Self> {
         let id = id.into();
         if id.is_empty()
@@ -35,7 +35,8 @@ impl HandlerId {
         Ok(Self(id.into()))
     }
 
-    /// An id known at compile time, which the macros have checked.
+    /// Creates an id from a static string without validating it. The macros use this for ids that they have checked at
+    /// compile time.
     #[must_use]
     pub const fn from_static(id: &'static str) -> Self {
         Self(Text::Static(id))

@@ -1,13 +1,13 @@
 //! The headers of an event: string names and values, kept as the JSON text the producer wrote.
 //!
-//! Nothing parses them until somebody asks for one: a dispatch that reads no header pays nothing.
+//! Headers are parsed on first access, so dispatching an event whose headers are never read costs nothing extra.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use crate::error::{Error, Result};
 
-/// The headers of an event. Cloning is cheap.
+/// An event's headers: string names with string values. Cloning is cheap.
 ///
 /// ```
 /// use relaybus::event::Headers;
@@ -25,11 +25,11 @@ struct Inner {
 }
 
 impl Headers {
-    /// Headers from names and values, in the order given; a later value of a name replaces
-    /// the earlier one.
+    /// Creates headers from name-value pairs, keeping their order. If a name occurs more than once, the last value
+    /// wins.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when a name is empty or a name or value contains NUL.
+    /// Returns `RELAYBUS_CONFIGURATION` if a name is empty, or if a name or value contains a NUL character.
     pub fn new<N, V>(pairs: impl IntoIterator<Item = (N, V)>) -> Result<Self>
     where
         N: Into<String>,
@@ -67,7 +67,7 @@ impl Headers {
         })))
     }
 
-    /// Headers that come back from a store as the JSON text that [`Headers::as_json`] gave it.
+    /// Restores headers from the JSON text that [`Headers::as_json`] produced. Stores use this when they read an event.
     #[must_use]
     pub fn stored(text: String) -> Self {
         if text == "{}" {
@@ -86,13 +86,13 @@ impl Headers {
         self.0.as_ref().map_or("{}", |inner| &inner.text)
     }
 
-    /// Whether there is none.
+    /// Whether there are no headers.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// The value of a header.
+    /// Returns the value of the header with this name, if there is one.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.pairs()
@@ -101,17 +101,18 @@ impl Headers {
             .map(|(_, value)| value.as_str())
     }
 
-    /// All headers, in the order they were written.
+    /// Iterates over all headers in the order they were written.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.pairs()
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// These headers and `more`; a name of `more` replaces the one here.
+    /// Returns a copy of these headers with `more` added. A header in `more` replaces an existing header with the same
+    /// name.
     ///
     /// # Errors
-    /// As [`Headers::new`].
+    /// Returns the same errors as [`Headers::new`].
     pub fn with<N, V>(&self, more: impl IntoIterator<Item = (N, V)>) -> Result<Self>
     where
         N: Into<String>,

@@ -1,4 +1,4 @@
-//! Panics of code that is not the bus's own: caught where it is called, and made errors.
+//! Catches panics in user code and converts them to errors.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};

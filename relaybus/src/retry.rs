@@ -1,15 +1,15 @@
-//! Retries: capped exponential backoff with full jitter.
+//! Retry policies: capped exponential backoff with full jitter.
 //!
-//! A pure function of the policy, the number of failed attempts and a random number;
-//! it knows no clock.
+//! The delay before a retry depends only on the policy, the number of failed attempts and a random number.
 
 use std::time::Duration;
 
 use crate::error::{Error, Result};
 
-/// How often and how far apart a failed delivery is tried again.
+/// How many times a failed delivery is attempted, and how long it waits between attempts.
 ///
-/// Defaults: 10 attempts, 1 s initial delay, factor 2, at most 10 min.
+/// The default is 10 attempts. The backoff starts at 1 second and doubles after each failure, up to 10 minutes. The
+/// actual delay is a random time between zero and the backoff (full jitter).
 ///
 /// ```
 /// use std::time::Duration;
@@ -19,30 +19,33 @@ use crate::error::{Error, Result};
 /// assert_eq!(policy.ceiling(3), Duration::from_secs(4));
 /// assert_eq!(policy.ceiling(1000), Duration::from_secs(600));
 /// ```
+#[doc(alias("backoff", "jitter"))]
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RetryPolicy {
-    /// Attempts in all, the first included; `None` retries without end.
+    /// The maximum number of attempts, including the first. `None` retries forever.
     ///
-    /// Lower it when few retries wait: a delivery that has used up just as many attempts runs once
-    /// more, with nothing beside it in its process, because it looks like one whose workers died.
+    /// Lower this limit only while few deliveries are waiting for a retry. A waiting delivery that has used exactly as
+    /// many attempts as the new limit looks as if it had crashed its workers. It therefore gets one last attempt,
+    /// during which nothing else runs in its process.
+    #[doc(alias("max_attempts", "max_retries"))]
     pub attempts: Option<u32>,
-    /// Longest delay before the second attempt.
+    /// The upper bound of the delay before the second attempt.
     pub initial_delay: Duration,
-    /// What the longest delay is multiplied by after each further failure. At least 1.
+    /// The factor by which the upper bound of the delay grows after each further failure. Must be at least 1.
     pub factor: f64,
-    /// The cap of the delay.
+    /// The maximum delay between two attempts.
     pub max_delay: Duration,
 }
 
-/// Attempts of a handler without a policy of its own.
+/// The default attempt limit of a handler.
 pub const DEFAULT_ATTEMPTS: u32 = 10;
-/// First delay without a policy.
+/// The default for [`RetryPolicy::initial_delay`].
 pub const DEFAULT_INITIAL_DELAY: Duration = Duration::from_secs(1);
-/// Growth without a policy.
+/// The default for [`RetryPolicy::factor`].
 pub const DEFAULT_FACTOR: f64 = 2.0;
-/// Longest delay without a policy.
+/// The default for [`RetryPolicy::max_delay`] for handlers.
 pub const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(600);
-/// Longest delay of a route without a policy.
+/// The default for [`RetryPolicy::max_delay`] for routes.
 pub const DEFAULT_ROUTE_MAX_DELAY: Duration = Duration::from_secs(300);
 
 impl Default for RetryPolicy {
@@ -57,7 +60,8 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// The policy of a route without one: no limit of attempts, 1 s, factor 2, at most 5 min.
+    /// Returns the default policy for routes: unlimited attempts, with a backoff that starts at 1 second and doubles up
+    /// to 5 minutes.
     #[must_use]
     pub fn route_default() -> Self {
         Self {
@@ -67,7 +71,7 @@ impl RetryPolicy {
         }
     }
 
-    /// This policy with what `overrides` sets.
+    /// Returns this policy with the fields that are set in `overrides` replaced.
     #[must_use]
     pub fn overridden(self, overrides: &RetryOverrides) -> Self {
         Self {
@@ -82,11 +86,11 @@ impl RetryPolicy {
         }
     }
 
-    /// Checks the policy; `whose` names it in the message.
+    /// Checks that the policy is valid. `whose` is put at the start of the error message to identify the policy.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` for no attempts, a factor that is not a finite number of at least
-    /// 1, or a cap below the initial delay.
+    /// Returns `RELAYBUS_CONFIGURATION` if `attempts` is zero, `factor` is not a finite number of at least 1,
+    /// `initial_delay` is below 1 ms, or `max_delay` is below `initial_delay`.
     pub fn validate(&self, whose: &str) -> Result<()> {
         let refuse = |what: String| Err(Error::configuration(format!("{whose}: {what}")));
         if self.attempts == Some(0) {
@@ -113,7 +117,8 @@ impl RetryPolicy {
         Ok(())
     }
 
-    /// The longest delay after `failures` failed attempts (1 after the first).
+    /// Returns the upper bound of the delay after `failures` failed attempts. Pass 1 for the delay after the first
+    /// failure.
     #[must_use]
     pub fn ceiling(&self, failures: u32) -> Duration {
         let exponent = f64::from(failures.saturating_sub(1));
@@ -128,8 +133,8 @@ impl RetryPolicy {
         }
     }
 
-    /// The delay after `failures` failed attempts: uniformly between zero and the ceiling ("full
-    /// jitter"), for a random number in `0.0..1.0`.
+    /// Returns the delay after `failures` failed attempts. `random` is a number in `0.0..1.0` that selects a delay
+    /// between zero and [`RetryPolicy::ceiling`] (full jitter).
     #[must_use]
     pub fn delay(&self, failures: u32, random: f64) -> Duration {
         let ceiling = self.ceiling(failures);
@@ -145,23 +150,24 @@ impl RetryPolicy {
             .min(ceiling)
     }
 
-    /// Whether another attempt is allowed after `failures` failed ones.
+    /// Whether the attempt limit allows another attempt after `failures` failed attempts.
     #[must_use]
     pub fn allows_another(&self, failures: u32) -> bool {
         self.attempts.is_none_or(|attempts| failures < attempts)
     }
 }
 
-/// How many attempts.
+/// An attempt limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attempts {
-    /// At most this many, the first included.
+    /// At most this many attempts, including the first.
     Limited(u32),
-    /// Without end.
+    /// Retry forever.
     Unlimited,
 }
 
-/// What a handler sets of the retry policy; the rest comes from the bus.
+/// Retry settings for one handler or route. Fields that are `None` keep the value from the bus's retry policy or, for a
+/// route, from [`RetryPolicy::route_default`].
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct RetryOverrides {
     /// See [`RetryPolicy::attempts`].
@@ -175,7 +181,7 @@ pub struct RetryOverrides {
 }
 
 impl RetryOverrides {
-    /// Nothing set.
+    /// Overrides nothing.
     pub const NONE: Self = Self {
         attempts: None,
         initial_delay: None,

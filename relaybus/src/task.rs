@@ -1,7 +1,7 @@
-//! Tasks and chance: the only place of the crate that spawns, and that draws random numbers.
+//! Task spawning and random numbers. No other module of the crate does either.
 //!
-//! Random numbers come from one generator a bus, seeded by the user when a run must be
-//! reproducible; identifiers are drawn from it too.
+//! Each bus has one random generator, which also supplies generated ids. The user can seed it to make a run
+//! reproducible.
 #![allow(
     clippy::disallowed_methods,
     reason = "this module is the one place that may spawn tasks and create random generators"

@@ -69,13 +69,14 @@ macro_rules! text_newtype {
         pub struct $name(pub(crate) $crate::text::Text);
 
         impl $name {
-            /// One that comes back from a store: it was checked before it went there.
+            /// Wraps a value read back from a store. It is not validated again, because it was validated before it was
+            /// stored.
             #[must_use]
             pub fn stored(text: String) -> Self {
                 Self(text.into())
             }
 
-            /// The text.
+            /// Returns the value as a string slice.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0

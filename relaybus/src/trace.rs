@@ -1,4 +1,4 @@
-//! Tracing hooks, and the W3C trace context that an event carries in its headers.
+//! Distributed tracing: the [`Tracer`] hooks, and the W3C trace context that an event carries in its headers.
 
 use std::fmt;
 
@@ -9,26 +9,26 @@ use crate::handler_id::HandlerId;
 use crate::headers::Headers;
 use crate::panics::guarded_sync;
 
-/// Header of the W3C trace context.
+/// The name of the W3C `traceparent` header.
 pub const TRACEPARENT: &str = "traceparent";
-/// Header of the W3C trace state.
+/// The name of the W3C `tracestate` header.
 pub const TRACESTATE: &str = "tracestate";
 
-/// A W3C trace context: which trace and span an event was published in.
+/// A W3C trace context, which identifies the trace and span in which an event was published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceContext {
-    /// The trace, 32 lower-case hexadecimal digits.
+    /// The trace id, as 32 lower-case hexadecimal digits.
     pub trace_id: String,
-    /// The parent span, 16 lower-case hexadecimal digits.
+    /// The id of the parent span, as 16 lower-case hexadecimal digits.
     pub parent_id: String,
-    /// The flags; bit 0 says that the trace is sampled.
+    /// The trace flags. Bit 0 is set if the trace is sampled.
     pub flags: u8,
-    /// The vendors' state, as received.
+    /// The vendor-specific `tracestate` value, as received.
     pub state: Option<String>,
 }
 
 impl TraceContext {
-    /// Reads a `traceparent` header (W3C Trace Context, section 3.2); `None` when it is not valid.
+    /// Parses a `traceparent` header (W3C Trace Context, section 3.2). Returns `None` if the header is invalid.
     ///
     /// ```
     /// use relaybus::trace::TraceContext;
@@ -85,20 +85,20 @@ impl fmt::Display for TraceContext {
     }
 }
 
-/// The trace context that headers carry.
+/// Reads the trace context from an event's headers. Returns `None` if they have no valid `traceparent` header.
 #[must_use]
 pub fn trace_context_of(headers: &Headers) -> Option<TraceContext> {
     TraceContext::parse(headers.get(TRACEPARENT)?, headers.get(TRACESTATE))
 }
 
-/// Opens spans around publishing, sending and handling.
+/// Creates tracing spans for publishing events, sending them to a broker and handling them.
 pub trait Tracer: Send + Sync + 'static {
-    /// A publish of these event types begins. The span's headers are stored with the events;
-    /// headers that the caller passed win.
+    /// Starts a span for publishing events of these types. The span's headers are stored with the events. Headers that
+    /// the publisher sets take precedence.
     fn publish(&self, event_types: &[EventType]) -> Box<dyn TraceSpan>;
 
-    /// A route sends an event to a messaging system, such as `kafka`. The span's headers go on the
-    /// wire in place of the stored ones.
+    /// Starts a span for a route sending an event to a messaging system such as `kafka`. In the outgoing message, the
+    /// span's headers replace stored headers with the same names.
     fn send(
         &self,
         system: &str,
@@ -106,7 +106,7 @@ pub trait Tracer: Send + Sync + 'static {
         event: &Envelope<RawPayload>,
     ) -> Box<dyn TraceSpan>;
 
-    /// A handler begins to run.
+    /// Starts a span for one attempt of a handler.
     fn process(
         &self,
         handler: &HandlerId,
@@ -115,21 +115,20 @@ pub trait Tracer: Send + Sync + 'static {
     ) -> Box<dyn TraceSpan>;
 }
 
-/// A span that a [`Tracer`] opened. Dropping it without [`TraceSpan::finish`] ends it as cancelled.
+/// A span that a [`Tracer`] started. Dropping it without calling [`TraceSpan::finish`] ends it as cancelled.
 pub trait TraceSpan: Send + Sync {
-    /// Headers that carry the span's context.
+    /// Returns the headers that propagate this span's context.
     fn headers(&self) -> Vec<(String, String)>;
 
-    /// Runs `poll` with this span as the current one. A handler is polled inside it, so that what
-    /// it starts joins the trace.
+    /// Calls `poll` with this span as the current span. The bus polls the handler this way, so spans that the handler
+    /// starts belong to the same trace.
     fn in_scope(&self, poll: &mut dyn FnMut());
 
     /// Ends the span.
     fn finish(self: Box<Self>, error: Option<&Error>);
 }
 
-/// Ends a span. What it tells of has happened, whatever the tracer makes of it: a panic here is no
-/// failure of that.
+/// Ends a span. The traced operation has already finished, so a panic in the tracer is ignored.
 pub(crate) fn finish(span: Option<Box<dyn TraceSpan>>, error: Option<&Error>) {
     let finish = |span: Box<dyn TraceSpan>| {
         guarded_sync(|| {

@@ -1,8 +1,8 @@
-//! Looking again after a commit that the bus cannot see.
+//! Polls the store after a publish whose commit the bus cannot observe.
 //!
-//! A publish in a caller's own transaction commits at a time only the caller knows. Unless the
-//! store reports commits, the dispatcher is woken 25, 100 and 250 ms after the latest publish; what
-//! commits later is found by the poll.
+//! When an event is published in the caller's own transaction, the bus does not know when that transaction commits.
+//! Unless the store reports commits, the bus wakes the dispatcher 25, 100 and 250 ms after the latest publish. The
+//! regular poll finds events that commit later.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,18 +13,18 @@ use crate::clock::Clock;
 use crate::store::Watchers;
 use crate::task;
 
-/// When to look, counted from the latest publish.
+/// When to wake the dispatcher, measured from the latest publish.
 const LOOKS: [Duration; 3] = [
     Duration::from_millis(25),
     Duration::from_millis(100),
     Duration::from_millis(250),
 ];
 
-/// The looks that are still to come, of one series at a time.
+/// The wake-ups that are still scheduled. At most one series of wake-ups is active.
 #[derive(Debug, Default)]
 pub(crate) struct Looks {
     series: Mutex<Option<Series>>,
-    /// The next look has come closer.
+    /// Notified when the next wake-up has moved to an earlier time.
     sooner: Notify,
 }
 
@@ -51,10 +51,10 @@ impl Looks {
         self.series.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts from a publish at `now`, and answers whether nobody looks yet.
+    /// Restarts the series for a publish at `now`. Returns true if no series was active, so the caller must start the
+    /// task.
     ///
-    /// A look that is sooner than the publish's own first stays, so that publishing all the
-    /// time puts none off.
+    /// An earlier wake-up that is already scheduled is kept, so continuous publishing never postpones a wake-up.
     fn published(&self, now: Duration) -> bool {
         let first = now + LOOKS[0];
         let mut series = self.lock();

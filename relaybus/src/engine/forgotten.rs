@@ -1,8 +1,8 @@
-//! Handlers that are linked into the program and that a bus does not have.
+//! Detects handlers that are linked into the binary but not registered with the bus.
 //!
-//! Deliveries are made when an event is published, for the handlers that the publishing bus knows.
-//! A handler that was written and not registered would miss its events without a word; so the bus
-//! names it when it starts, and where its event has nobody.
+//! Deliveries are created at publish time, for the handlers that the publishing bus has registered. An unregistered
+//! handler would silently miss its events. The bus therefore logs a warning about it, either at startup or when an
+//! event of its type is published and has no other handler.
 
 use super::Engine;
 use crate::error::Error;
@@ -53,8 +53,8 @@ impl Engine {
         ))
     }
 
-    /// Tells of handlers whose events others take, so that nothing else would show that they get
-    /// none. The others are told of when their event is published.
+    /// Warns about unregistered handlers whose event type has other handlers, because nothing else would reveal that
+    /// they receive no events. Other unregistered handlers are reported when their event is published.
     pub(crate) fn warn_about_forgotten_handlers(&self) {
         for entry in self.forgotten() {
             let taken = entry.events.iter().find(|event| {

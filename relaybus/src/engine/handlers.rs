@@ -1,4 +1,4 @@
-//! The handlers of a bus, ready to run: looked up by event and by id.
+//! The registered handlers of a bus, indexed by event type and by id.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -59,8 +59,8 @@ impl fmt::Debug for HandlerSpec {
 }
 
 impl HandlerSpec {
-    /// Whether the deliveries of a key go on without waiting for their completions: each is durable
-    /// by the handler's own commit, or the handler asked not to wait.
+    /// Whether the next delivery of a key may start before the dispatcher has written the previous completion. This is
+    /// true if the handler's own commit makes each completion durable, or if the handler uses `Order::Replay`.
     pub(crate) fn is_chained(&self) -> bool {
         self.transactional || self.order == Order::Replay
     }
@@ -80,23 +80,23 @@ impl Kind {
     }
 }
 
-/// A handler as a list for people shows it.
+/// A description of a registered handler or route, as returned by [`RelayBus::handlers`](crate::RelayBus::handlers).
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct HandlerInfo {
-    /// Its id.
+    /// The handler's id.
     pub id: HandlerId,
-    /// The type of event; a route or a consumer of a catalog is listed once a type.
+    /// The event type. A route or catalog consumer with several event types is listed once per type.
     pub event_type: EventType,
-    /// Whether it is a route.
+    /// Whether this is a route, which sends events to a broker.
     pub route: bool,
-    /// Whether it runs in a transaction that completes its delivery.
+    /// Whether the handler runs in a transaction that also completes its delivery.
     pub transactional: bool,
-    /// Its retry policy.
+    /// The effective retry policy.
     pub retry: RetryPolicy,
-    /// Its timeout.
+    /// The effective timeout, if there is one.
     pub timeout: Option<Duration>,
-    /// Most runs of it at once.
+    /// The handler's own concurrency limit, if it has one.
     pub concurrency: Option<usize>,
 }
 

@@ -1,14 +1,13 @@
-//! Transactions at an isolation level: how they are recognized, and what they hold back
-//! until they committed.
+//! Tracks transactions that were opened with an explicit isolation level, and defers their notifications until they
+//! commit.
 //!
-//! The level of a running transaction cannot be read from its handle, which may be the database
-//! client's own connection. So the task that runs the transaction carries a mark with the level and
-//! the addresses of everything the transaction lends; the transaction does not move while its work
-//! runs, so an address that matches is that transaction.
+//! A transaction's isolation level cannot be read from its handle, which may be the database client's own connection.
+//! The task that runs the transaction therefore carries a marker with the level and the addresses of all handles that
+//! the transaction lends out. The transaction does not move in memory while its closure runs, so a matching address
+//! identifies it.
 //!
-//! A transaction at a level may be run again. What its publishes announce (the observers'
-//! `publish_finished`, the wake-up) waits in the mark until the run that counts has committed, and
-//! is gone with a run that did not.
+//! Such a transaction may be retried. The notifications for its publishes (the observers' `publish_finished` hook and
+//! the dispatcher's wake-up) are deferred until it commits, and are discarded if it rolls back.
 
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};

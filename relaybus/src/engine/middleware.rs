@@ -1,7 +1,7 @@
 //! Middleware: `tower` layers around every handler.
 //!
-//! Without a layer a handler is called directly. With layers each attempt becomes a [`HandlerCall`]
-//! that travels through them, and its own future with it.
+//! Without layers, the bus calls a handler directly. With layers, each attempt becomes a [`HandlerCall`] request that
+//! passes through them.
 
 use std::any::Any;
 use std::fmt;
@@ -20,11 +20,11 @@ use crate::panics::guarded_sync;
 use crate::registry::{Parts, States};
 use crate::store::AnyTransaction;
 
-/// One attempt on its way through the layers: what a layer may look at, and the call itself.
+/// The request that `tower` middleware layers receive for one attempt of a handler.
 pub struct HandlerCall {
-    /// The event.
+    /// The event, with its payload not yet decoded.
     pub event: Arc<Envelope<RawPayload>>,
-    /// The delivery.
+    /// The context of the delivery.
     pub context: HandlerContext,
     spec: Arc<HandlerSpec>,
     states: Arc<States>,

@@ -1,8 +1,7 @@
-//! The engine: what publishing, attempts, the dispatcher and the bus stand on, and everything of it
-//! that does not depend on the type of the store.
+//! The engine: the state that publishing, attempts, the dispatcher and the bus share.
 //!
-//! It knows none of those that stand on it. It is one non-generic piece, so that the crates of users
-//! compile none of it again.
+//! The engine does not depend on those modules or on the type of the store. Because it is not generic, it is compiled
+//! once in this crate rather than again in every application.
 
 mod after_commit;
 mod forgotten;
@@ -58,7 +57,7 @@ pub(crate) type IdMaker = Arc<dyn Fn() -> EventId + Send + Sync>;
 /// The shared state of a bus.
 pub(crate) struct Engine {
     pub(crate) store: AnyStore,
-    /// Its place among the buses on this store.
+    /// This bus's membership among the buses that share the store. The last one to leave closes the store.
     pub(crate) sharer: Sharer,
     pub(crate) options: BusOptions,
     pub(crate) handlers: Handlers,
@@ -70,7 +69,7 @@ pub(crate) struct Engine {
     pub(crate) observers: Observers,
     pub(crate) tracer: Option<Arc<dyn Tracer>>,
     pub(crate) middleware: Option<Middleware>,
-    /// Wakes those of the running bus.
+    /// Wakes the dispatchers of the running bus.
     pub(crate) dispatchers: Watchers,
     /// The store wakes the dispatcher itself, after each commit that stored something due.
     pub(crate) hears_commits: AtomicBool,
@@ -94,8 +93,8 @@ impl fmt::Debug for Engine {
 }
 
 impl Engine {
-    /// The time by which deliveries are due: the store's own where it has a clock, else the wall
-    /// time of this machine.
+    /// The time that decides whether a delivery is due: the store's time if it has its own clock, and otherwise this
+    /// machine's wall-clock time.
     pub(crate) fn now(&self) -> Timestamp {
         if self.store_time.is_known() {
             self.store_time.now(self.clock.monotonic())
@@ -104,8 +103,8 @@ impl Engine {
         }
     }
 
-    /// As [`Engine::now`], for who is not told the store's time with each turn: asks for it when
-    /// that was long ago.
+    /// Like [`Engine::now`], but first queries the store's time if the last reading is stale. For callers that do not
+    /// receive the store's time with each dispatch cycle.
     pub(crate) async fn asked_now(&self) -> Result<Timestamp> {
         let sent = self.clock.monotonic();
         if !self.store_time.is_fresh(sent)
@@ -116,8 +115,8 @@ impl Engine {
         Ok(self.now())
     }
 
-    /// How long a delivery waits after a crash, as after a failure. Of handlers that this process
-    /// does not have, the policy is not known.
+    /// The backoff for a delivery whose worker crashed, which is the same as after a failed attempt. Uses the default
+    /// policy for handlers that this process does not have.
     pub(crate) fn after_crash(&self, handler: &HandlerId, attempts: u32) -> Duration {
         let retry = self
             .handlers
@@ -127,8 +126,8 @@ impl Engine {
         retry.delay(attempts, self.chance.unit())
     }
 
-    /// Waits before a transaction runs again that has met another in so many runs. The longest wait
-    /// doubles with each. Chance takes a part of it, so that those who met do not meet again.
+    /// Sleeps before retrying a transaction that has had `runs` conflicts. The upper bound doubles with each conflict,
+    /// and jitter keeps the conflicting transactions from colliding again.
     pub(crate) fn pause_after_conflict(&self, runs: u32) -> impl Future<Output = ()> {
         const FIRST: Duration = Duration::from_millis(5);
         const LAST: Duration = Duration::from_millis(500);
@@ -137,8 +136,7 @@ impl Engine {
             .sleep(longest.min(LAST).mul_f64(self.chance.unit()))
     }
 
-    /// Something was committed through this bus. Wakes the dispatcher where the store does not: it
-    /// knows what is due.
+    /// Called after a commit through this bus. Wakes the dispatcher, unless the store does so itself.
     pub(crate) fn committed(&self) {
         if !self.hears_commits.load(Ordering::Relaxed) {
             self.dispatchers.wake();
@@ -158,8 +156,7 @@ impl Engine {
         }
     }
 
-    /// Looks for due deliveries a few times, because what was just published commits at a time
-    /// the bus cannot see.
+    /// Schedules a few polls after a publish in a transaction whose commit the bus cannot observe.
     pub(crate) fn look_after_commit(&self) {
         let reported = self
             .store_reports_commits

@@ -1,56 +1,57 @@
-//! Options of the bus, their defaults, and their checks.
+//! The bus's options, with their defaults and validation.
 
 use std::time::Duration;
 
 use crate::duration::IntoDuration;
 
-/// Service name that is recorded on events without one.
+/// The default service name that is recorded on published events.
 pub const DEFAULT_SOURCE: &str = "relaybus";
-/// Time budget of a `bus.transaction`.
+/// The default timeout for `bus.transaction`.
 pub const DEFAULT_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Handlers that run at once.
+/// The default for [`DispatcherOptions::concurrency`].
 pub const DEFAULT_CONCURRENCY: usize = 10;
-/// Idle wait between claims.
+/// The default for [`DispatcherOptions::poll_interval`].
 pub const DEFAULT_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Length of a lease.
+/// The default for [`DispatcherOptions::lease`].
 pub const DEFAULT_LEASE: Duration = Duration::from_secs(30);
-/// Longest `stop`.
+/// The default for [`DispatcherOptions::shutdown_timeout`].
 pub const DEFAULT_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Completions that finish within this time are written together.
+/// The default for [`DispatcherOptions::completion_window`].
 pub const DEFAULT_COMPLETION_WINDOW: Duration = Duration::from_millis(2);
-/// Most completions that are written together.
+/// The default for [`DispatcherOptions::completion_batch`].
 pub const DEFAULT_COMPLETION_BATCH: usize = 200;
-/// Most deliveries of one key that a claim hands out together.
+/// The default for [`DispatcherOptions::run_length`].
 pub const DEFAULT_RUN_LENGTH: usize = 20;
-/// Requests that wait for one transport at once.
+/// The default for [`DispatcherOptions::send_concurrency`].
 pub const DEFAULT_SEND_CONCURRENCY: usize = 600;
-/// Most events of one key that a route claims together.
+/// The default for [`DispatcherOptions::send_run_length`].
 pub const DEFAULT_SEND_RUN_LENGTH: usize = 90;
-/// Bytes of the events that are claimed and have not ended.
+/// The default for [`DispatcherOptions::bytes_in_flight`].
 pub const DEFAULT_BYTES_IN_FLIGHT: usize = 32 * 1024 * 1024;
-/// How long events are kept after their deliveries completed.
+/// The default for [`RetentionOptions::completed`]: how long events are kept after their deliveries have completed.
 pub const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Cleanup cadence.
+/// The default for [`RetentionOptions::interval`].
 pub const DEFAULT_RETENTION_INTERVAL: Duration = Duration::from_secs(3600);
-/// Rows deleted by one store call of a purge.
+/// The maximum number of rows that one store call deletes during retention cleanup.
 pub const DEFAULT_PURGE_BATCH: usize = 1000;
 
 /// What to do with an event that has no handler and no route.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UnroutedEvents {
-    /// Store it, and log a warning once for its type. The default.
+    /// Stores the event and logs one warning per event type. This is the default.
     #[default]
     Warn,
-    /// Refuse to publish it.
+    /// Rejects the publish with `RELAYBUS_CONFIGURATION`.
     Reject,
 }
 
-/// How handlers are dispatched.
+/// Options for the dispatcher, which claims due deliveries from the store and runs their handlers.
 ///
 /// ```
 /// use relaybus::DispatcherOptions;
 /// let options = DispatcherOptions::default().concurrency(200).batch_size(50).lease("60s");
 /// ```
+#[doc(alias("worker", "WorkerOptions"))]
 #[derive(Clone, Debug)]
 pub struct DispatcherOptions {
     pub(crate) enabled: bool,
@@ -91,107 +92,117 @@ impl Default for DispatcherOptions {
 }
 
 impl DispatcherOptions {
-    /// Whether this process runs handlers. Defaults to true.
+    /// Sets whether this process runs handlers and routes. Disable it in a process that only publishes. Defaults to
+    /// true.
     #[must_use]
     pub fn enabled(mut self, enabled: bool) -> Self {
         self.enabled = enabled;
         self
     }
 
-    /// Handlers that run at once. Defaults to 10.
+    /// Sets the maximum number of handlers that run at the same time. Defaults to 10.
+    #[doc(alias("parallelism", "workers"))]
     #[must_use]
     pub fn concurrency(mut self, concurrency: usize) -> Self {
         self.concurrency = concurrency;
         self
     }
 
-    /// Most runs claimed by one store call; never more than the concurrency, which is the default.
+    /// Sets the maximum number of runs that one store call claims. A run is a single delivery, or consecutive
+    /// deliveries with the same ordering key. Defaults to `concurrency`, which is also the upper limit.
     #[must_use]
     pub fn batch_size(mut self, batch_size: usize) -> Self {
         self.batch_size = Some(batch_size);
         self
     }
 
-    /// Idle wait between claims; retries are picked up on this cadence. Defaults to 1 s.
+    /// Sets how often an idle dispatcher polls the store for due deliveries. Retries that have become due are found by
+    /// this poll. Defaults to 1 second.
     #[must_use]
     pub fn poll_interval(mut self, interval: impl IntoDuration) -> Self {
         self.poll_interval = self.duration("poll_interval", interval);
         self
     }
 
-    /// Length of a lease, renewed every third. Defaults to 30 s.
+    /// Sets how long this worker's lease on its claimed deliveries lasts. The worker renews the lease each time a third
+    /// of it has passed. If the lease expires, other workers can take over the deliveries. Defaults to 30 seconds.
+    #[doc(alias("visibility timeout", "heartbeat"))]
     #[must_use]
     pub fn lease(mut self, lease: impl IntoDuration) -> Self {
         self.lease = self.duration("lease", lease);
         self
     }
 
-    /// Longest `stop` in all; handlers are cancelled and released at four fifths of it.
-    /// Defaults to 30 s.
+    /// Sets the maximum duration of a graceful shutdown with [`RelayBus::stop`](crate::RelayBus::stop). Handlers that
+    /// are still running after four fifths of this time are cancelled, and their deliveries are released. Defaults to
+    /// 30 seconds.
+    #[doc(alias("graceful shutdown", "grace period"))]
     #[must_use]
     pub fn shutdown_timeout(mut self, timeout: impl IntoDuration) -> Self {
         self.shutdown_timeout = self.duration("shutdown_timeout", timeout);
         self
     }
 
-    /// Deliveries that finish within this time are completed with one store call; zero completes
-    /// one by one. Defaults to 2 ms.
+    /// Sets how long the dispatcher collects successful deliveries before it marks them as completed in one store call.
+    /// Zero writes each completion separately. Defaults to 2 ms.
     #[must_use]
     pub fn completion_window(mut self, window: impl IntoDuration) -> Self {
         self.completion_window = self.duration("completion_window", window);
         self
     }
 
-    /// Most deliveries completed in one store call. Defaults to 200.
+    /// Sets the maximum number of deliveries that one store call marks as completed. Defaults to 200.
     #[must_use]
     pub fn completion_batch(mut self, batch: usize) -> Self {
         self.completion_batch = batch;
         self
     }
 
-    /// Most consecutive deliveries of one key that a claim hands to one worker. Defaults to 20; 1
-    /// claims each by itself.
+    /// Sets the maximum number of consecutive deliveries with the same ordering key that a worker claims together. With
+    /// 1, each delivery is claimed separately. Defaults to 20.
     #[must_use]
     pub fn run_length(mut self, length: usize) -> Self {
         self.run_length = length;
         self
     }
 
-    /// Sessions with the store through which handlers are claimed and completed. Defaults to 1.
+    /// Sets the number of store sessions that this bus uses to claim and complete deliveries. Defaults to 1.
     ///
-    /// The statements of one session go one after another, so they use one core of a database server.
-    /// Raise it when handlers are faster than that; SQLite has one writer and gains nothing. The
-    /// sessions divide `concurrency`, `bytes_in_flight` and the limits of single handlers between
-    /// them, and are to each other what workers in two processes are.
+    /// A session sends its statements one at a time, so it uses at most one core of the database server. Add sessions
+    /// when that limits throughput. SQLite has a single writer and does not benefit.
+    ///
+    /// `concurrency`, `bytes_in_flight` and per-handler concurrency limits are divided among the sessions. The store
+    /// treats each session like a worker in a separate process.
     #[must_use]
     pub fn sessions(mut self, sessions: usize) -> Self {
         self.sessions = sessions;
         self
     }
 
-    /// Requests that wait for one transport at once. They take nothing of `concurrency`, and one
-    /// of several destinations has half of them at most. Defaults to 600.
+    /// Sets the maximum number of send requests in flight per transport. Sends do not count toward `concurrency`. If a
+    /// transport has several destinations, each can use at most half of this limit. Defaults to 600.
     #[must_use]
     pub fn send_concurrency(mut self, requests: usize) -> Self {
         self.send_concurrency = requests;
         self
     }
 
-    /// Most consecutive events of one key that a route claims together, and sends in one request where
-    /// its transport [takes runs](crate::transport::Transport::takes_runs). Defaults to 90; with 1 each
-    /// is sent when the store knows that the one before is done.
+    /// Sets the maximum number of consecutive events with the same ordering key that a route claims together. If the
+    /// transport [supports it](crate::transport::Transport::takes_runs), they are sent in one request. With 1, each
+    /// event is sent only after the store has recorded the previous one as completed. Defaults to 90.
     #[must_use]
     pub fn send_run_length(mut self, length: usize) -> Self {
         self.send_run_length = length;
         self
     }
 
-    /// Bytes of payload and headers that events may have together while they are claimed and have
-    /// not ended. Defaults to 32 MiB. The routes of each transport have as many again.
+    /// Limits the total size of the payloads and headers of claimed, unfinished events. Defaults to 32 MiB. The routes
+    /// of each transport have a separate limit of the same size.
     ///
-    /// Nothing more is claimed once they are reached, so they are passed by one event at most.
-    /// Only a handler that runs nothing still gets one event then: no handler waits for the large
-    /// events of another.
+    /// The dispatcher stops claiming when it reaches the limit, so a claim exceeds it by at most one event. As an
+    /// exception, a handler with nothing in flight can still claim one event, so that one handler's large events cannot
+    /// starve the others.
+    #[doc(alias("backpressure", "memory limit"))]
     #[must_use]
     pub fn bytes_in_flight(mut self, bytes: usize) -> Self {
         self.bytes_in_flight = bytes;
@@ -286,7 +297,8 @@ const MAX_CONCURRENCY: usize = 100_000;
 /// No store divides the work of a handler into fewer parts than this.
 const MAX_SESSIONS: usize = 32;
 
-/// How long finished work is kept.
+/// How long the store keeps completed events and dead letters before the bus deletes them.
+#[doc(alias("cleanup", "ttl"))]
 #[derive(Clone, Debug)]
 pub struct RetentionOptions {
     pub(crate) completed: Option<Duration>,
@@ -307,29 +319,33 @@ impl Default for RetentionOptions {
 }
 
 impl RetentionOptions {
-    /// Delete events this long after their last delivery completed; also how long an event id is
-    /// known. Defaults to 7 days.
+    /// Sets how long an event is kept after its last delivery has completed. This is also the deduplication window for
+    /// event ids. Defaults to 7 days.
+    ///
+    /// An expired event is deleted by the next cleanup, so it can remain for up to one [`RetentionOptions::interval`]
+    /// longer.
+    #[doc(alias = "deduplication window")]
     #[must_use]
     pub fn completed(mut self, after: impl IntoDuration) -> Self {
         self.completed = self.duration("completed", after);
         self
     }
 
-    /// Keep completed events for ever.
+    /// Keeps completed events forever.
     #[must_use]
     pub fn keep_completed(mut self) -> Self {
         self.completed = None;
         self
     }
 
-    /// Delete dead letters after this. Defaults to keeping them.
+    /// Sets how long dead letters are kept. By default, they are kept forever.
     #[must_use]
     pub fn dead(mut self, after: impl IntoDuration) -> Self {
         self.dead = self.duration("dead", after);
         self
     }
 
-    /// How often to clean up. Defaults to 1 h.
+    /// Sets how often the bus deletes expired events and dead letters. Defaults to 1 hour.
     #[must_use]
     pub fn interval(mut self, interval: impl IntoDuration) -> Self {
         self.interval = self

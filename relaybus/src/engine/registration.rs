@@ -1,4 +1,4 @@
-//! Handlers and routes as the builder was given them: checked together, and made ready to run.
+//! Validates the handlers and routes that were registered with the builder, and prepares them to run.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

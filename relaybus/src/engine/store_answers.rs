@@ -1,8 +1,8 @@
-//! Whether the store answers: what readiness is made of beside the bus itself.
+//! Tracks whether the store is reachable, for the readiness check.
 //!
-//! Whoever hears of the store says so: the dispatcher with each turn, a health check. Where nobody
-//! has heard of it for a while, a store on another machine is asked for its time; a store on this
-//! one has none, and is asked for something else once it has failed.
+//! The dispatcher records the result of each dispatch cycle here, and so does the health check. If there has been no
+//! result for a while, a background task probes a remote store by querying its time. A local store has no clock to
+//! query, so the task probes it with a small read, and only after a failure.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
 
-/// What was last heard of the store.
+/// The result of the most recent call to the store.
 #[derive(Debug, Default)]
 pub(crate) struct StoreAnswers {
     /// Microseconds of the monotonic clock at the last answer.

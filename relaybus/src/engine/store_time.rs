@@ -1,15 +1,15 @@
-//! The time of a store that has a clock of its own, as this process knows it.
+//! Estimates the current time of a store that has its own clock.
 //!
-//! A store on another machine has another clock, and deliveries are due by that one. Each answer
-//! that tells its time bounds how far it is ahead of our monotonic clock: it was read after the
-//! question was sent and before the answer came. Bounds that agree are drawn together. Bounds that
-//! do not show that the store's clock was set, and the new ones count at once.
+//! For a remote store, the store's clock decides when deliveries are due. Each response that includes the store's time
+//! gives a lower and an upper bound for its offset from the local monotonic clock, because the store read its clock
+//! between the request and the response. Overlapping bounds are intersected. Bounds that do not overlap mean that the
+//! store's clock jumped, and the new bounds replace the old ones.
 //!
-//! So the wall clock of this machine does not matter, and a step of the store's is noticed with the
-//! next answer, once a poll interval at least.
+//! The local wall clock therefore does not matter. A jump of the store's clock is detected with the next response,
+//! within one poll interval.
 //!
-//! The time that is given is the latest that the store's clock may show: what was stored
-//! before it is due.
+//! The estimate is the latest time that the store's clock could show, so a delivery that was just stored is never
+//! mistaken for one that is not due yet.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

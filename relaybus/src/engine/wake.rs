@@ -1,4 +1,5 @@
-//! Wake-ups: a hint that something may be due, merged until somebody looks. The poll is the truth.
+//! Wake-ups: hints that a delivery may be due. Several wake-ups merge into one until the dispatcher takes it. Polling
+//! guarantees progress if a hint is lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

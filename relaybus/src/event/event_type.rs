@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 use crate::text::{Text, text_newtype};
 
 text_newtype! {
-    /// The name of an event type: 1 to 255 characters of `A-Za-z0-9 . _ : / -`.
+    /// The name of an event type, such as `order.placed.v1`. It has 1 to 255 characters from `A-Za-z0-9 . _ : / -`.
     ///
     /// ```
     /// use relaybus::event::EventType;
@@ -20,10 +20,10 @@ pub(crate) const MAX_EVENT_TYPE: usize = 255;
 crate::text::deserialize_with!(EventType, EventType::new);
 
 impl EventType {
-    /// A type name known at compile time. In a `const` the compiler refuses an invalid one.
+    /// Creates an event type from a static string. In a `const` context, an invalid name is a compile error.
     ///
     /// # Panics
-    /// When `name` breaks the grammar.
+    /// Panics if `name` is not a valid event type name.
     #[must_use]
     #[allow(
         clippy::panic,
@@ -37,8 +37,8 @@ impl EventType {
         Self(Text::Static(name))
     }
 
-    /// The name, when it was known at compile time: always, for [`crate::Event::TYPE`].
-    /// Empty otherwise.
+    /// Returns the name if it was created from a static string, which is always the case for [`crate::Event::TYPE`].
+    /// Otherwise returns an empty string.
     #[must_use]
     pub const fn static_name(&self) -> &'static str {
         match &self.0 {
@@ -47,10 +47,10 @@ impl EventType {
         }
     }
 
-    /// A type name known at run time.
+    /// Validates and creates an event type at run time.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when `name` breaks the grammar.
+    /// Returns `RELAYBUS_CONFIGURATION` if `name` is not a valid event type name.
     pub fn new(name: impl Into<String>) -> Result<Self> {
         let name = name.into();
         if is_valid(name.as_bytes()) {

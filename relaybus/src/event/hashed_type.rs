@@ -2,16 +2,18 @@
 
 use super::{Event, EventType};
 
-/// An event type with its hash, which constants compare before the text: a contract over 500 events
-/// and 1,000 handlers is half a million comparisons.
+/// An event type name with a precomputed hash, for compile-time contract checks.
+///
+/// The checks compare hashes before names to keep compilation fast: a contract with 500 events and 1,000 handlers needs
+/// half a million comparisons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HashedType {
     /// The event type.
     pub name: &'static str,
-    /// Its 64-bit FNV-1a hash.
+    /// The 64-bit FNV-1a hash of the name.
     pub hash: u64,
-    /// Earlier names of it.
+    /// Former names of the event type.
     pub formerly: &'static [EventType],
 }
 
@@ -25,7 +27,7 @@ impl HashedType {
         }
     }
 
-    /// The type of `E`.
+    /// Returns the hashed type name of the event `E`.
     #[must_use]
     pub const fn of<E: Event>() -> Self {
         Self {
@@ -34,7 +36,7 @@ impl HashedType {
         }
     }
 
-    /// Whether both are the same type.
+    /// Whether `self` and `other` name the same event type.
     #[must_use]
     pub const fn is(&self, other: &Self) -> bool {
         self.hash == other.hash && same(self.name, other.name)

@@ -4,10 +4,12 @@ use crate::error::{Error, Result};
 use crate::text::text_newtype;
 
 text_newtype! {
-    /// The identity of an event, on which publishing and receiving are idempotent.
+    /// The unique id of an event. Publishing and receiving are idempotent: events are deduplicated by this id.
     ///
-    /// The bus makes version 7 UUIDs: they rise with time, which keeps a store's index small. A
-    /// caller may use any text of its own, quotes and line breaks included.
+    /// By default, the bus generates version 7 UUIDs. They increase over time, which keeps the store's index compact. A
+    /// publisher can supply its own id instead, which may contain any character except NUL, including quotes and line
+    /// breaks.
+    #[doc(alias = "message id")]
     EventId
 }
 
@@ -17,10 +19,10 @@ const MAX_ID_BYTES: usize = 1024;
 crate::text::deserialize_with!(EventId, EventId::new);
 
 impl EventId {
-    /// An id of the caller's own.
+    /// Validates and creates an event id.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when the text is empty, longer than 1024 bytes or contains NUL.
+    /// Returns `RELAYBUS_CONFIGURATION` if the id is empty, is longer than 1024 bytes, or contains a NUL character.
     pub fn new(id: impl Into<String>) -> Result<Self> {
         let id = id.into();
         if id.is_empty() || id.len() > MAX_ID_BYTES || id.contains('\0') {

@@ -1,4 +1,4 @@
-//! The ordering key: what it may be, and which types a key can be taken from.
+//! Ordering keys, and the types that can be used as one.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use crate::error::{Error, Result};
 use crate::text::text_newtype;
 
 text_newtype! {
-    /// An ordering key: events of one key are handled one at a time per handler, in commit order.
+    /// An ordering key. Each handler processes events with the same key one at a time, in commit order.
+    #[doc(alias("partition key", "message group", "FIFO"))]
     OrderingKey
 }
 
@@ -17,10 +18,10 @@ const MAX_KEY_BYTES: usize = 64 * 1024;
 crate::text::deserialize_with!(OrderingKey, OrderingKey::new);
 
 impl OrderingKey {
-    /// A key.
+    /// Validates and creates an ordering key.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when the text is empty, longer than 64 KiB or contains NUL.
+    /// Returns `RELAYBUS_CONFIGURATION` if the key is empty, is longer than 64 KiB, or contains a NUL character.
     pub fn new(key: impl Into<String>) -> Result<Self> {
         let key = key.into();
         if key.is_empty() {
@@ -38,18 +39,18 @@ impl OrderingKey {
     }
 }
 
-/// A type that an ordering key can be taken from: strings, UUIDs, integers, and options and
-/// references of them.
+/// A type that can be used as an ordering key. It is implemented for strings, UUIDs and integers, and for options of
+/// and references to them.
 ///
-/// `#[event(key = field)]` reads the field through it. An empty string is an error;
-/// `None` is no key.
+/// `#[event(key = field)]` uses this trait to read the field. An empty string is an error, and `None` means that the
+/// event has no key.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be an ordering key",
     label = "not usable as a key",
     note = "a key is a string, a UUID, an integer or an `Option` of one; implement `KeyValue` for a type of your own"
 )]
 pub trait KeyValue {
-    /// The text of the key, or `None` for an event without an order.
+    /// Returns the key as text, or `None` if the event is unordered.
     fn key_text(&self) -> Option<Cow<'_, str>>;
 }
 
@@ -114,10 +115,10 @@ integer_keys!(
     u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize
 );
 
-/// The key of a value, for generated code.
+/// Converts a value to an ordering key. Used by generated code.
 ///
 /// # Errors
-/// As [`OrderingKey::new`].
+/// Returns the same errors as [`OrderingKey::new`].
 pub fn key_of<T: KeyValue + ?Sized>(value: &T) -> Result<Option<OrderingKey>> {
     value
         .key_text()

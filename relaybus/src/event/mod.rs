@@ -1,7 +1,7 @@
-//! The event model: what an event is, its type, its identity and its ordering key.
+//! The event model: the [`Event`] trait, event types, event ids and ordering keys.
 //!
-//! An event is a serde type with a name. `#[derive(Event)]` writes the implementation of [`Event`];
-//! nothing in here does I/O.
+//! An event is a serde type with a stable name. Use `#[derive(Event)]` to implement [`Event`]. Nothing in this module
+//! performs I/O.
 
 mod event_type;
 mod hashed_type;
@@ -43,68 +43,69 @@ use crate::error::BoxError;
 /// assert_eq!(OrderPlaced::TYPE, "order.placed.v1");
 /// ```
 ///
-/// The payload is JSON, and every value that serde can write comes back equal, floats to the last
-/// bit. NaN and infinite floats, which JSON cannot tell, are refused when the event is published.
-/// An `i128` or `u128` beyond 64 bits does not decode behind `#[serde(flatten)]` or in an enum with
-/// `tag` or `untagged`, because serde has no room for it there: send a text.
+/// The payload is stored as JSON. Values round-trip exactly, including floats. JSON cannot represent NaN or infinite
+/// floats, so publishing an event that contains one fails.
+///
+/// Because of a serde limitation, an `i128` or `u128` that does not fit in 64 bits cannot be decoded inside
+/// `#[serde(flatten)]` or inside an enum with `tag` or `untagged`. Use a string for such values.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event",
     label = "not an event",
     note = "derive it: `#[derive(relaybus::Event, serde::Serialize, serde::Deserialize)] #[event(\"order.placed.v1\")]`"
 )]
 pub trait Event: Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// The name that is stored and sent: 1 to 255 characters of `A-Za-z0-9 . _ : / -`, checked
-    /// at compile time.
+    /// The event type's name, which is stored and sent with each event. It has 1 to 255 characters from
+    /// `A-Za-z0-9 . _ : / -` and is checked at compile time.
     const TYPE: EventType;
 
-    /// Earlier names of the type, as `#[event("order.placed.v2", formerly = "order.placed.v1")]`
-    /// says them. Its handlers also take what was stored, and what publishers that are not upgraded
-    /// still send, under one of these.
+    /// Former names of the event type, set with `#[event("order.placed.v2", formerly = "order.placed.v1")]`. The type's
+    /// handlers also accept events with these names, whether they were stored before the rename or come from publishers
+    /// that have not been upgraded.
     ///
     /// Defaults to none.
     const FORMERLY: &'static [EventType] = &[];
 
-    /// Where the ordering key comes from, as `#[event(key = ..)]` says it: `order_id`. People and
-    /// the snapshots of catalogs read it; the key itself is [`Event::ordering_key`]'s. Written by
-    /// hand it belongs to an `ordering_key` of one's own.
+    /// A description of where the ordering key comes from, such as `order_id` for `#[event(key = order_id)]`. It is
+    /// used only in documentation and catalog snapshots; [`Event::ordering_key`] computes the actual key. If you
+    /// implement `ordering_key` yourself, set this constant to match.
     ///
     /// Defaults to none.
     const KEY: Option<&'static str> = None;
 
-    /// The ordering key of this event: events of one key are handled one at a time and
-    /// in commit order.
+    /// Returns this event's ordering key. Each handler processes events with the same key one at a time, in commit
+    /// order.
     ///
     /// Defaults to no key.
     ///
     /// # Errors
-    /// An empty key is an error, and so is one of a text that cannot be stored.
+    /// Returns an error if the key is empty or cannot be stored; see [`OrderingKey::new`].
     fn ordering_key(&self) -> crate::Result<Option<OrderingKey>> {
         Ok(None)
     }
 
-    /// Checks what the type cannot say. It runs when the event is published and
-    /// after it was decoded.
+    /// Checks constraints on the payload that the type system cannot express. The bus calls this method when the event
+    /// is published and again after it is decoded.
     ///
     /// Defaults to accepting everything.
     ///
     /// # Errors
-    /// What is wrong with the payload; it becomes `RELAYBUS_EVENT_VALIDATION`, which
-    /// is never retried.
+    /// Return an error that describes the problem. The bus wraps it in `RELAYBUS_EVENT_VALIDATION`, which is never
+    /// retried.
     fn validate(&self) -> Result<(), BoxError> {
         Ok(())
     }
 }
 
-/// What a function or closure of an attribute makes of an event, for generated code: the closure's
-/// parameter gets its type from here.
+/// Calls `function` with `event`. Generated code uses this so that the compiler can infer the parameter type of a
+/// closure in an `#[event(..)]` attribute.
 pub fn apply<'e, T, A>(event: &'e T, function: impl FnOnce(&'e T) -> A) -> A {
     function(event)
 }
 
-/// The answer of a validation function, for generated code.
+/// Boxes the error of a validation function's result. Used by generated code.
 ///
 /// # Errors
-/// The function's.
+/// Returns the validation function's error.
 pub fn validated<E: Into<BoxError>>(answer: Result<(), E>) -> Result<(), BoxError> {
     answer.map_err(Into::into)
 }

@@ -1,8 +1,7 @@
-//! The inbox: what a transport hands received messages to.
+//! The inbox, which stores the events that a transport receives.
 //!
-//! An event is stored once by its id, with a delivery for each local handler; the transport
-//! acknowledges after that. A message that arrives again finds its id and stores nothing, however
-//! often the broker repeats it.
+//! The inbox stores each event with one delivery per local handler, and the transport then acknowledges the message.
+//! Events are deduplicated by id, so a message that the broker redelivers is not stored again.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,16 +11,16 @@ use futures_util::future::BoxFuture;
 use crate::envelope::Envelope;
 use crate::error::Result;
 
-/// Where received events go. Cloning is cheap.
+/// Stores and deduplicates the events that a transport receives from a broker. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub struct Inbox {
     receiver: Arc<dyn Receive>,
     transport: Arc<str>,
 }
 
-/// Stores what transports receive. The bus does; tests of transports bring their own.
+/// The backend of an [`Inbox`]. The bus implements this trait, and transport tests can supply their own implementation.
 pub trait Receive: fmt::Debug + Send + Sync + 'static {
-    /// Stores events in their order, as [`Inbox::receive_all`] says. `transport` is the name of who
+    /// Stores events in order, as described for [`Inbox::receive_all`]. `transport` is the name of the transport that
     /// received them.
     fn receive_all<'a>(
         &'a self,
@@ -29,22 +28,22 @@ pub trait Receive: fmt::Debug + Send + Sync + 'static {
         batch: Vec<Received>,
     ) -> BoxFuture<'a, Result<Vec<Result<ReceiveOutcome>>>>;
 
-    /// Hears of a message that is no event.
+    /// Reports a message that could not be decoded as an event.
     fn invalid(&self, transport: &str, destination: &str, reason: &str);
 }
 
-/// A received event, and what is known of its message.
+/// An event received from a broker, with the destination that it came from.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Received {
     /// The event.
     pub event: Envelope,
-    /// The topic or queue it came from.
+    /// The topic or queue that the event came from.
     pub destination: Arc<str>,
 }
 
 impl Received {
-    /// An event that came from this topic or queue.
+    /// Creates a received event that came from the topic or queue `destination`.
     pub fn new(event: Envelope, destination: impl Into<Arc<str>>) -> Self {
         Self {
             event,
@@ -53,19 +52,19 @@ impl Received {
     }
 }
 
-/// What became of a received event.
+/// What the inbox did with a received event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReceiveOutcome {
-    /// It was stored, with a delivery for each local handler.
+    /// The event was stored, with one delivery for each local handler.
     Accepted,
-    /// It was there before.
+    /// An event with this id was already stored.
     Duplicate,
-    /// No local handler wants it; nothing was stored.
+    /// No local handler accepts this event type, so the event was not stored.
     Ignored,
 }
 
 impl Inbox {
-    /// An inbox of this receiver, for the transport of this name.
+    /// Creates an inbox that passes the events of the transport named `transport` to `receiver`.
     #[must_use]
     pub fn new(receiver: Arc<dyn Receive>, transport: &str) -> Self {
         Self {
@@ -74,39 +73,39 @@ impl Inbox {
         }
     }
 
-    /// Stores received events once by their ids, in their order and with one commit. The transport
-    /// acknowledges when this has resolved, and hands in nothing that stands behind them before.
+    /// Stores a batch of received events in order and in one commit, deduplicating them by id. The transport must wait
+    /// for this call to finish before it acknowledges the messages or passes in later ones.
     ///
-    /// There is an answer for each event. One that is an error can never be stored
-    /// (`RELAYBUS_INVALID_ENVELOPE`), or its id is known with another type of event
-    /// (`RELAYBUS_EVENT_ID_CONFLICT`): the transport moves its message to the dead letters, and
-    /// acknowledges it with the others.
+    /// Returns one result per event. An error means that the event can never be stored, either because it is invalid
+    /// (`RELAYBUS_INVALID_ENVELOPE`) or because its id belongs to an event of another type
+    /// (`RELAYBUS_EVENT_ID_CONFLICT`). The transport should dead-letter that message and acknowledge it with the
+    /// others.
     ///
     /// # Errors
-    /// Of the moment, and for all of them: the transport hands the same batch in again.
+    /// The outer error is a transient failure of the whole batch. The transport should retry with the same batch.
     ///
     /// # Cancel safety
-    /// Dropping the future may leave the events stored; receiving them again is a duplicate.
+    /// If the future is dropped, the events may still be stored. Receiving them again reports them as duplicates.
     pub async fn receive_all(&self, batch: Vec<Received>) -> Result<Vec<Result<ReceiveOutcome>>> {
         self.receiver.receive_all(&self.transport, batch).await
     }
 
-    /// Stores one received event, as [`Inbox::receive_all`] does. A batch costs one commit, so
-    /// prefer that where messages wait.
+    /// Stores one received event, like [`Inbox::receive_all`]. Prefer `receive_all` when several messages are waiting,
+    /// because a whole batch needs only one commit.
     ///
     /// # Errors
-    /// One that is not retryable ([`crate::Error::is_retryable`]) is about this event: its message
-    /// belongs into the dead letters. Any other is of the moment.
+    /// If the error is not retryable ([`crate::Error::is_retryable`]), this event can never be stored and the transport
+    /// should dead-letter its message. Any other error is transient.
     ///
     /// # Cancel safety
-    /// Dropping the future may leave the event stored; receiving it again is a duplicate.
+    /// If the future is dropped, the event may still be stored. Receiving it again reports it as a duplicate.
     pub async fn receive(&self, received: Received) -> Result<ReceiveOutcome> {
         let answers = self.receive_all(vec![received]).await?;
         let answer = answers.into_iter().next();
         answer.unwrap_or(Ok(ReceiveOutcome::Ignored))
     }
 
-    /// Reports a message that could not even be decoded, so that observers count it.
+    /// Reports a message that could not be decoded, so that observers can count it.
     pub fn invalid(&self, destination: &str, reason: &str) {
         self.receiver.invalid(&self.transport, destination, reason);
     }

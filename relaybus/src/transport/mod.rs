@@ -1,12 +1,13 @@
-//! Transports: how events leave for a broker and arrive from one.
+//! Transports send events to a message broker and receive events from it.
 //!
-//! A route is a handler like any other: its deliveries are claimed, retried and buried the same
-//! way, and it succeeds when the broker has taken responsibility for the message. A subscription
-//! hands what it receives to the [`Inbox`], which stores the event once by its id; only then may
-//! the transport acknowledge.
+//! A [`Route`] sends events. The bus treats it like any other handler: its deliveries are claimed, retried and
+//! dead-lettered in the same way, and a delivery succeeds when the broker confirms the message. A subscription receives
+//! events and passes them to the [`Inbox`], which stores them and deduplicates them by id. The transport may
+//! acknowledge a message only after the inbox has stored it.
 //!
-//! To write one, implement [`Transport`] and hand what arrives to the [`Inbox`]; messages are made and
-//! read by a [codec](crate::codec). The contract suite of `relaybus-testing` tells whether it is right.
+//! To write your own transport, implement [`Transport`], pass received events to the [`Inbox`], and use a
+//! [codec](crate::codec) to encode and decode messages. Check the implementation with the contract test suite in
+//! `relaybus-testing`.
 
 mod inbox;
 mod request;
@@ -23,72 +24,73 @@ use futures_util::future::BoxFuture;
 
 use crate::error::{Error, Result};
 
-/// A connection to a broker. Usable as `dyn Transport`.
+/// A connection to a message broker. The trait can be used as `dyn Transport`.
+#[doc(alias = "broker")]
 pub trait Transport: Send + Sync + 'static {
-    /// The name that routes and subscriptions refer to.
+    /// The name by which routes and subscriptions refer to this transport.
     fn name(&self) -> &str;
 
-    /// The messaging system, for telemetry: `kafka`, `rabbitmq`. Defaults to the name.
+    /// The name of the messaging system for telemetry, such as `kafka` or `rabbitmq`. Defaults to the transport's name.
     fn system(&self) -> &str {
         self.name()
     }
 
-    /// Connects, so that it can publish and says that it is ready. A bus that starts connects all its
-    /// transports, also those that it only sends with, and before it subscribes. Connecting again
-    /// changes nothing.
+    /// Connects to the broker, so that the transport can publish and reports itself as ready. At startup, the bus
+    /// connects all of its transports, including those that only send, before it subscribes. Calling this method again
+    /// must have no effect.
     ///
-    /// Defaults to nothing.
+    /// The default implementation does nothing.
     ///
     /// # Errors
-    /// Whatever keeps the service from starting.
+    /// An error from this method makes the bus fail to start.
     fn connect(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Whether it takes several events of a key at once, and keeps their order however that ends: what
-    /// stands behind an event that failed is not sent, or is sent again behind it.
+    /// Whether the transport can send a run (several consecutive events with the same ordering key) in one request and
+    /// keep their order even if the request fails. If one event fails, the events after it must either not be sent, or
+    /// be sent again after it.
     ///
-    /// Receivers then see the first appearance of each event in the order of commits. After a crash a
-    /// stretch may be repeated, in its order; the inbox drops it.
+    /// Receivers then see the first copy of each event in commit order. After a crash, a sequence of events may be sent
+    /// again in the same order, and the receiver's inbox discards the duplicates.
     ///
-    /// A transport that promises its users no order may say yes too.
+    /// A transport that makes no ordering guarantee may also return true.
     ///
-    /// Defaults to no: then the next event of a key is sent when the store knows that the one before is
-    /// done. The bus asks once, when it is built.
+    /// Defaults to false, which means that the next event of a key is sent only after the store has recorded the
+    /// previous one as completed. The bus calls this method once, when it is built.
     fn takes_runs(&self) -> bool {
         false
     }
 
-    /// Sends events and resolves when the broker has confirmed all of them.
+    /// Sends the request's events and completes when the broker has confirmed all of them.
     ///
-    /// Sends of one key come one at a time, in commit order; a transport must not reorder what it was
-    /// given. Dropping the future is a failed attempt: what was not
-    /// [confirmed](SendRequest::confirm) may have been sent, and is sent again.
+    /// For each ordering key, the bus makes one request at a time, in commit order. The transport must not reorder the
+    /// events. If the future is dropped, the attempt has failed: events that were not [confirmed](SendRequest::confirm)
+    /// may have reached the broker, and will be sent again.
     ///
     /// # Errors
-    /// That of the first event that was not confirmed. One that is not retryable
-    /// ([`crate::Error::is_retryable`]) sends it to the dead letters, so it must be about this event
-    /// and not about its neighbours.
+    /// Return the error of the first unconfirmed event. If the error is not retryable ([`crate::Error::is_retryable`]),
+    /// the bus dead-letters that event, so such an error must not be caused by another event in the request.
     fn publish<'a>(&'a self, request: SendRequest<'a>) -> BoxFuture<'a, Result<()>>;
 
-    /// Starts receiving from `destinations`. What arrives goes to [`Inbox::receive_all`] in its order,
-    /// and is acknowledged only after that resolved.
+    /// Starts receiving from `destinations`. The transport passes events to [`Inbox::receive_all`] in the order they
+    /// arrive, and acknowledges them only after that call has succeeded.
     fn subscribe<'a>(
         &'a self,
         destinations: &'a [String],
         inbox: Inbox,
     ) -> BoxFuture<'a, Result<()>>;
 
-    /// Checks the names under which it is to send and recognize events, and returns what applies
-    /// them. It is called once a bus, before anything connects, when routes or catalogs give names;
-    /// events without one travel under their type.
+    /// Validates the wire names (the names that event types have in broker messages) and returns a function that
+    /// applies them. If routes or catalogs declare wire names, the bus calls this method once, before any transport
+    /// connects. An event type without a wire name is sent under its own name.
     ///
-    /// Defaults to a refusal: only a codec that maps type names can take them.
+    /// The default implementation returns an error, because wire names need a codec that can map type names.
     ///
     /// # Errors
-    /// `RELAYBUS_WIRE_TYPES_UNSUPPORTED` when it cannot map names, has names of another bus
-    /// or is connected already; `RELAYBUS_WIRE_TYPE_COLLISION` when they clash with those
-    /// that its codec has.
+    /// Returns `RELAYBUS_WIRE_TYPES_UNSUPPORTED` if the transport cannot map names, already has names from another bus,
+    /// or is already connected. Returns `RELAYBUS_WIRE_TYPE_COLLISION` if the names conflict with those configured in
+    /// its codec.
     fn declare_wire_types(&self, names: &[WireType]) -> Result<ApplyWireTypes> {
         Err(Error::WireTypesUnsupported {
             message: format!(
@@ -99,13 +101,13 @@ pub trait Transport: Send + Sync + 'static {
         })
     }
 
-    /// Whether it can publish and, once subscribed, receives.
+    /// Whether the transport can publish and, if it has subscriptions, is receiving.
     fn is_ready(&self) -> bool;
 
-    /// Stops receiving, waits for what is in flight and disconnects what the transport connected
-    /// itself. Idempotent.
+    /// Shuts down gracefully: stops receiving, waits for in-flight messages, and closes the connections that the
+    /// transport opened itself. This method must be idempotent.
     fn close(&self) -> BoxFuture<'_, Result<()>>;
 
-    /// Disconnects at once what the transport connected itself.
+    /// Immediately closes the connections that the transport opened itself, without waiting for in-flight messages.
     fn force_close(&self);
 }

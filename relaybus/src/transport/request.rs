@@ -1,4 +1,4 @@
-//! What a transport is asked to send, and how it tells how far it has come.
+//! The send request that a transport receives, and how the transport reports its progress.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -10,14 +10,14 @@ use crate::envelope::Envelope;
 pub struct SendRequest<'a> {
     /// The topic, exchange or queue.
     pub destination: &'a str,
-    /// Consecutive events of one key, in their order. It is one event unless the transport
-    /// [takes runs](super::Transport::takes_runs).
+    /// Consecutive events with the same ordering key, in order. There is exactly one event unless
+    /// [`Transport::takes_runs`](super::Transport::takes_runs) returns true.
     pub events: &'a [&'a Envelope],
     progress: &'a Progress,
 }
 
 impl<'a> SendRequest<'a> {
-    /// A request, as the bus makes it; tests of transports do too.
+    /// Creates a request. The bus does this in production; the constructor is public for transport tests.
     #[must_use]
     pub fn new(destination: &'a str, events: &'a [&'a Envelope], progress: &'a Progress) -> Self {
         Self {
@@ -27,20 +27,20 @@ impl<'a> SendRequest<'a> {
         }
     }
 
-    /// The broker has taken responsibility for the next `count` events, from the first one on. They
-    /// are not sent again, whatever becomes of the others.
+    /// Records that the broker has confirmed the next `count` events of the request, in order. Confirmed events are not
+    /// sent again, even if the rest of the request fails.
     pub fn confirm(&self, count: usize) {
         self.progress.0.fetch_add(count, Ordering::AcqRel);
     }
 }
 
-/// How many events of a request are confirmed. It outlives the send, so that one which is cut off by
-/// its timeout keeps what it has done.
+/// Counts the confirmed events of a [`SendRequest`]. It outlives the send future, so the count survives when a send
+/// times out.
 #[derive(Debug, Default)]
 pub struct Progress(AtomicUsize);
 
 impl Progress {
-    /// Events that are confirmed, counted from the first one.
+    /// The number of confirmed events, counted from the start of the request.
     #[must_use]
     pub fn confirmed(&self) -> usize {
         self.0.load(Ordering::Acquire)

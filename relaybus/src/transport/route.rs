@@ -8,13 +8,13 @@ use crate::event::{Event, EventType, TakenType, TakenTypes};
 use crate::handler_id::HandlerId;
 use crate::retry::{RetryOverrides, RetryPolicy};
 
-/// Time a send may take without a timeout of the route's own.
+/// The default for [`Route::timeout`].
 pub const DEFAULT_ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Sends the events of some types to a destination of a transport.
+/// Sends events of selected types to a destination, such as a topic or an exchange, through a transport.
 ///
-/// All routes to one destination of one transport are one handler, so that the events of a key keep
-/// their order across types; they must therefore agree on retry and timeout.
+/// All routes with the same transport and destination act as one handler, so events with the same ordering key stay in
+/// order across event types. These routes must therefore have the same retry settings and timeout.
 ///
 /// ```
 /// # use relaybus::{Event, transport::Route};
@@ -24,6 +24,7 @@ pub const DEFAULT_ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// assert_eq!(route.handler_id()?.as_str(), "relaybus.transport:kafka:orders");
 /// # Ok::<(), relaybus::Error>(())
 /// ```
+#[doc(alias("relay", "forward"))]
 #[derive(Clone, Debug)]
 pub struct Route {
     pub(crate) transport: String,
@@ -38,7 +39,7 @@ pub struct Route {
 }
 
 impl Route {
-    /// A route to `destination` of the transport named `transport`.
+    /// Creates a route to `destination` on the transport named `transport`. Add event types with [`Route::event`].
     pub fn to(transport: impl Into<String>, destination: impl Into<String>) -> Self {
         Self {
             transport: transport.into(),
@@ -51,8 +52,8 @@ impl Route {
         }
     }
 
-    /// Also sends events of type `E`; those that are stored under an earlier name of it go out
-    /// under the present one.
+    /// Adds the event type `E` to the route. Events that were stored under a former name of `E` are sent under its
+    /// current name.
     #[must_use]
     pub fn event<E: Event>(mut self) -> Self {
         self.events.push(TakenType {
@@ -62,7 +63,7 @@ impl Route {
         self
     }
 
-    /// Also sends events of this type.
+    /// Adds an event type to the route by name.
     #[must_use]
     pub fn event_type(mut self, event_type: EventType) -> Self {
         self.events.push(TakenType {
@@ -72,24 +73,25 @@ impl Route {
         self
     }
 
-    /// Retry settings. Without them: no limit of attempts, 1 s, factor 2, at most 5 min.
+    /// Overrides the route's retry settings. By default, attempts are unlimited, and the backoff starts at 1 second and
+    /// doubles up to 5 minutes.
     #[must_use]
     pub fn retry(mut self, retry: RetryOverrides) -> Self {
         self.retry = retry;
         self
     }
 
-    /// Longest time a send may take. Defaults to 30 s.
+    /// Sets the timeout for one send request. Defaults to 30 seconds.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// The id of the handler that this route is.
+    /// Returns the handler id under which this route's deliveries are stored.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when transport and destination make no valid handler id.
+    /// Returns `RELAYBUS_CONFIGURATION` if the transport name and destination do not form a valid handler id.
     pub fn handler_id(&self) -> Result<HandlerId> {
         route_handler_id(&self.transport, &self.destination)
     }
@@ -102,10 +104,10 @@ impl Route {
 /// How the ids of routes begin, and of no other handler.
 pub(crate) const ROUTE_PREFIX: &str = "relaybus.transport:";
 
-/// The id of the handler that sends to `destination` of `transport`.
+/// Returns the handler id of the route that sends to `destination` on `transport`.
 ///
 /// # Errors
-/// `RELAYBUS_CONFIGURATION` when they make no valid handler id.
+/// Returns `RELAYBUS_CONFIGURATION` if the transport name and destination do not form a valid handler id.
 pub fn route_handler_id(transport: &str, destination: &str) -> Result<HandlerId> {
     HandlerId::new(format!("{ROUTE_PREFIX}{transport}:{destination}"))
 }

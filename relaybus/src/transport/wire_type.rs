@@ -1,16 +1,16 @@
-//! Wire names: the names that some wire formats have for event types.
+//! Wire names: the names that event types have in broker messages, for formats that use their own naming.
 
 use crate::event::EventType;
 
-/// The name under which a transport sends events of one type.
+/// Maps an event type to its wire name: the name that a transport uses for it in broker messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WireType {
     /// The event type.
     pub event_type: EventType,
-    /// Its name on the wire.
+    /// The name used in broker messages.
     pub name: String,
 }
 
-/// Applies wire names that a transport has checked; called once, when nothing else stops the bus
-/// from being built.
+/// A function that applies the wire names that a transport has validated. The bus calls it once, after the rest of its
+/// configuration has passed validation.
 pub type ApplyWireTypes = Box<dyn FnOnce() + Send>;
