@@ -12,7 +12,8 @@ use crate::headers::Headers;
 pub struct RawPayload(Arc<str>);
 
 impl RawPayload {
-    /// JSON text that is known to be valid: it was serialized here, or comes back from a store.
+    /// Wraps JSON text without validating it. Use this only for text that is known to be valid, such as a payload read
+    /// back from a store.
     #[must_use]
     pub fn stored(text: impl Into<Arc<str>>) -> Self {
         Self(text.into())

@@ -1,6 +1,8 @@
-//! A transactional outbox and event bus: events are written in the same transaction as the
-//! data they tell of, every handler runs until it succeeds, in order where order is asked
-//! for, and once in effect.
+//! A transactional outbox and event bus.
+//!
+//! You publish an event in the same database transaction as the data that it describes. After the commit, relaybus
+//! delivers the event to each of its handlers at least once, retries failures, and keeps events with the same ordering
+//! key in order. A transactional handler's database writes take effect exactly once.
 //!
 //! ```
 //! use relaybus::{Envelope, Event, MemoryStore, RelayBus, Result, consumer, handlers};
@@ -33,81 +35,81 @@
 //! # }
 //! ```
 //!
-//! `MemoryStore` is for tests. The crate `relaybus-stores` has the stores for services: SQLite,
-//! PostgreSQL and MongoDB. `relaybus-transports` has Kafka and RabbitMQ.
-//! `relaybus-testing` is the test kit.
+//! `MemoryStore` is for tests. For production, the `relaybus-stores` crate provides SQLite, PostgreSQL and MongoDB
+//! stores. `relaybus-transports` connects the bus to Kafka and RabbitMQ, and `relaybus-testing` has test utilities.
 //!
-//! # Pages
+//! # Manual
 //!
-//! | when you | page |
+//! | Task | Pages |
 //! | --- | --- |
-//! | begin | [first steps](docs::start), [publishing](docs::publishing), [handlers](docs::handlers) |
-//! | test a service | [testing](docs::testing) |
-//! | go live | [production](docs::production), [options](docs::options), [SQLite](docs::sqlite), [PostgreSQL](docs::postgres), [MongoDB](docs::mongodb) |
-//! | are on call | [an evening on call](docs::on_call), [operations](docs::operations), [program](docs::program), [dashboard](docs::dashboard), [telemetry](docs::telemetry) |
-//! | share events between services | [catalogs](docs::catalogs), [brokers](docs::brokers), [Kafka](docs::kafka), [RabbitMQ](docs::rabbitmq) |
-//! | want to know how it works | [guarantees](docs::guarantees), [inside](docs::inside) |
+//! | Get started | [Getting started](docs::start), [Publishing](docs::publishing), [Handlers](docs::handlers) |
+//! | Test a service | [Testing](docs::testing) |
+//! | Deploy to production | [Production checklist](docs::production), [Configuration](docs::options), [SQLite](docs::sqlite), [PostgreSQL](docs::postgres), [MongoDB](docs::mongodb) |
+//! | Operate a service | [Troubleshooting](docs::on_call), [Administration](docs::operations), [CLI](docs::program), [Dashboard](docs::dashboard), [Monitoring](docs::telemetry) |
+//! | Share events between services | [Catalogs](docs::catalogs), [Brokers](docs::brokers), [Kafka](docs::kafka), [RabbitMQ](docs::rabbitmq) |
+//! | Understand the design | [Guarantees](docs::guarantees), [Architecture](docs::inside) |
 //!
-//! # The way of an event
+//! # How an event is delivered
 //!
-//! 1. [`RelayBus::publish`] serializes the event once and writes it, with one delivery for each
-//!    handler or route of its type, into the caller's transaction.
-//! 2. The commit is the caller's. It wakes the dispatcher; the poll is the net below.
-//! 3. The dispatcher claims due deliveries under a lease, runs the handlers, and renews the
-//!    lease while they run.
-//! 4. A handler that succeeds completes its delivery: grouped with others, or in the handler's own
-//!    transaction when it is `transactional`. One that fails is tried again after a backoff with
-//!    jitter, and ends in the dead letters.
-//! 5. A worker that dies leaves its leases; another takes its deliveries over, within seconds where
-//!    the store knows that the process is dead, else when the leases have ended. Every write
-//!    carries the token of its claim, so a worker that lost its lease changes nothing.
+//! 1. [`RelayBus::publish`] serializes the event and writes it in the caller's transaction, together with one delivery
+//!    for each handler or route of its type.
+//! 2. The caller commits, which wakes the dispatcher. The dispatcher also polls the store, in case it misses a wake-up.
+//! 3. The dispatcher claims due deliveries under a lease and runs their handlers. It renews the lease while they run.
+//! 4. When a handler succeeds, its delivery is marked as completed. This write is batched with others or, for a
+//!    `transactional` handler, is part of the handler's own transaction. When a handler fails, the delivery is retried
+//!    with exponential backoff and jitter. After its last attempt, it moves to the dead-letter queue.
+//! 5. If a worker crashes, another worker takes over its deliveries. This happens within seconds if the store can
+//!    detect that the process has died, and otherwise when the lease expires. Every update of a delivery carries the
+//!    claim's fencing token, so a worker that has lost its lease can no longer change the delivery.
 //!
-//! # Guarantees, and their limits
+//! # Guarantees and their limits
 //!
-//! - *Atomic*: an event exists if and only if its transaction committed.
-//! - *Not lost*: a committed event is delivered to every handler that was registered where it was
-//!   published, until the handler succeeds or the delivery is in the dead letters.
-//! - *At least once*; once in effect for a `transactional` handler that writes through
-//!   its transaction.
-//! - *In order* for events of one key and one handler: one at a time, in commit order. Nothing is
-//!   said across keys or handlers. An event that was published with a delay is outside of the
-//!   order, unless [`Publish::in_order`] keeps it inside.
-//! - It does **not** make calls to other systems happen once: give them
-//!   [`HandlerContext::idempotency_key`].
+//! - *Atomic publishing*: an event exists if and only if its transaction committed.
+//! - *No lost events*: a committed event is delivered to every handler that was registered with the publishing bus,
+//!   until the handler succeeds or the delivery is dead-lettered.
+//! - *At-least-once delivery*: a handler may run more than once for the same event. The writes that a `transactional`
+//!   handler makes through its transaction take effect exactly once.
+//! - *Ordering per key*: each handler processes events with the same ordering key one at a time, in commit order. There
+//!   is no order across keys or handlers. An event published with a delay is not ordered, unless you use
+//!   [`Publish::in_order`].
+//! - Calls to external systems are **not** exactly-once. Pass [`HandlerContext::idempotency_key`] to those systems so
+//!   that they can deduplicate requests.
 //!
-//! # Renamed events
+//! # Renaming an event type
 //!
-//! An event is stored under the name of its type, and a handler gets only events of its own: what
-//! waits for a handler whose id was another's before, or whose event was renamed, becomes a dead
-//! letter that says so, without an attempt. To rename an event say what it was called:
-//! `#[event("order.placed.v2", formerly = "order.placed.v1")]`. Its handlers then take both, routes
-//! send both under the new name, and an id that is known under the old one is known. Keep the ids
-//! of handlers and the destinations of routes when you rename.
+//! Events are stored under their type name, and a handler only receives the types that it accepts. A pending delivery
+//! of any other type is dead-lettered without running the handler. This happens if you rename an event type, or give a
+//! new handler the id of an old one.
 //!
-//! Processes of the version before do not know the new name, and what they claim of it becomes a
-//! dead letter. So upgrade the processes that handle the event before those that publish it; where
-//! they are the same, requeue these dead letters once the last old process is gone.
+//! To rename a type safely, declare its former name: `#[event("order.placed.v2", formerly = "order.placed.v1")]`.
+//! Handlers then accept both names, routes send both under the new name, and event ids are deduplicated across both.
+//! Keep the handler ids and route destinations unchanged.
 //!
-//! # Words
+//! Processes that still run the old version do not know the new name, so they dead-letter any such events that they
+//! claim. Upgrade the processes that handle the event before those that publish it. If the same processes do both,
+//! requeue these dead letters after the last old process has stopped.
 //!
-//! | word | meaning |
+//! # Glossary
+//!
+//! | Term | Meaning |
 //! | --- | --- |
-//! | event | a typed fact with a stable name: [`Event`] |
-//! | envelope | an event with its id, key, headers and times: [`Envelope`] |
-//! | delivery | one event for one handler |
-//! | attempt | one run of a delivery's handler |
-//! | ordering key | what the order of events holds within: [`event::OrderingKey`] |
-//! | run | consecutive deliveries of one handler and key, claimed together |
-//! | session | one dispatcher's presence in the store |
-//! | lease, token | the right to a delivery for a while, and the proof of it |
-//! | route | a handler that sends to a broker: [`Route`] |
-//! | dead letter | a delivery that gave up and waits for an operator |
+//! | event | A typed record of something that happened, with a stable type name: [`Event`] |
+//! | envelope | An event's payload together with its id, ordering key, headers and timestamp: [`Envelope`] |
+//! | delivery | The job of passing one event to one handler |
+//! | attempt | One execution of a handler for a delivery |
+//! | ordering key | A value, such as an order id, whose events are handled in order: [`event::OrderingKey`] |
+//! | run | Consecutive deliveries for one handler and ordering key that are claimed together |
+//! | session | A dispatcher's registration in the store, which owns the deliveries that it claims |
+//! | lease | A session's exclusive, time-limited right to process its claimed deliveries |
+//! | fencing token | Identifies one claim of a delivery, so that the store can reject writes from an older claim |
+//! | route | A handler that sends events to a message broker: [`Route`] |
+//! | dead letter | A delivery that has failed permanently and waits for an operator |
 //!
 //! # Features
 //!
-//! - `schema` (off by default): JSON schemas and AsyncAPI documents of catalogs, and snapshots that
-//!   tell which change breaks whom: `catalog::schema`. It needs `schemars` 1; switch it on in the
-//!   crates that have the events.
+//! - `schema` (disabled by default): enables `catalog::schema`, which generates JSON schemas and AsyncAPI documents for
+//!   catalogs, and snapshots that detect breaking changes to events. It requires `schemars` 1. Enable it in the crates
+//!   that define your events.
 
 extern crate self as relaybus;
 

@@ -124,7 +124,7 @@ pub trait TraceSpan: Send + Sync {
     /// starts belong to the same trace.
     fn in_scope(&self, poll: &mut dyn FnMut());
 
-    /// Ends the span.
+    /// Ends the span. `error` is set if the traced operation failed.
     fn finish(self: Box<Self>, error: Option<&Error>);
 }
 

@@ -1,5 +1,5 @@
-//! What a running bus does beside dispatching: cleaning up, reporting, reading the backlog, and asking
-//! a store that nobody has heard of.
+//! The background tasks of a running bus: retention cleanup, worker reports, backlog readings, and a probe that checks
+//! whether the store is reachable.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::observe::{BacklogRead, Interest, Stage};
 use crate::store::{EventStore, PurgeRequest, Purged, Statistics};
 use crate::task::AbortOnDrop;
 
-/// How often it is looked whether anybody has heard of the store.
+/// How often the probe checks whether the store has responded recently.
 const LOOK: Duration = Duration::from_secs(1);
 
 pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
@@ -109,7 +109,7 @@ async fn read_backlog(engine: &Engine) -> Result {
     Ok(())
 }
 
-/// Asks the store while nobody else does.
+/// Probes the store whenever no other call has reached it recently.
 async fn listen(engine: Arc<Engine>) {
     let mut has_clock = true;
     loop {

@@ -1,4 +1,4 @@
-//! From the options to the bus: everything is checked together, before any I/O.
+//! Builds the bus from the builder's options. The whole configuration is validated at once, before any I/O.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -25,13 +25,13 @@ use crate::transport::Transport;
 type Transports = BTreeMap<String, Arc<dyn Transport>>;
 
 impl<S: EventStore> RelayBusBuilder<S> {
-    /// Checks everything together and builds the bus. It does no I/O and starts nothing.
+    /// Validates the whole configuration and builds the bus. This does no I/O and starts no tasks; call
+    /// [`RelayBus::start`] to start the bus.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` naming everything that is wrong: options, handlers, routes. When
-    /// nothing else is, routes of catalogs and wire names have codes of their own:
-    /// `RELAYBUS_ROUTE_DUPLICATE_EVENT`, `RELAYBUS_CATALOG_UNKNOWN_EVENT`,
-    /// `RELAYBUS_WIRE_TYPE_COLLISION` and `RELAYBUS_WIRE_TYPES_UNSUPPORTED`.
+    /// Returns `RELAYBUS_CONFIGURATION` with a list of every problem in the options, handlers and routes. Problems with
+    /// catalog routes and wire names have their own codes: `RELAYBUS_ROUTE_DUPLICATE_EVENT`,
+    /// `RELAYBUS_CATALOG_UNKNOWN_EVENT`, `RELAYBUS_WIRE_TYPE_COLLISION` and `RELAYBUS_WIRE_TYPES_UNSUPPORTED`.
     pub fn build(mut self) -> Result<RelayBus<S>> {
         let (transports, same_names) = named(std::mem::take(&mut self.transports));
         let faults = self.faults_of_options(&transports, same_names);
@@ -98,7 +98,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
 
     fn bus_of(self, handlers: Handlers, transports: Transports, owned: Owned) -> RelayBus<S> {
         let store = Arc::new(self.store);
-        // A clock of its own is a test's, which may play several processes.
+        // A custom clock means a test, which may simulate several processes inside one.
         let company = if self.clock.is_some() {
             Company::default()
         } else {

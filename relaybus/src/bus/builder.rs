@@ -1,4 +1,4 @@
-//! Building a bus: every option, checked together when it is built.
+//! The builder that collects a bus's options, handlers, routes and transports.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +26,8 @@ use crate::task::Chance;
 use crate::trace::Tracer;
 use crate::transport::{Route, Transport};
 
-/// Collects the options of a bus. Everything that is wrong with them is reported together by
-/// [`RelayBusBuilder::build`].
+/// Configures a [`RelayBus`](crate::RelayBus). The setters do not fail; [`RelayBusBuilder::build`] reports all
+/// configuration problems together.
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct RelayBusBuilder<S: EventStore> {
     pub(super) store: S,
@@ -90,7 +90,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
         }
     }
 
-    /// The service's name, recorded on every event. Defaults to `relaybus`.
+    /// Sets the service name that is recorded on every published event. Defaults to `relaybus`.
+    #[doc(alias = "service_name")]
     pub fn source(mut self, source: impl Into<String>) -> Self {
         let source = source.into();
         if source.is_empty() || source.len() > MAX_SOURCE_BYTES || source.contains('\0') {
@@ -103,27 +104,29 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Time budget of every `bus.transaction`; zero for none. Defaults to 5 s.
+    /// Sets the timeout for each `bus.transaction`. A transaction that exceeds it is rolled back. Zero disables the
+    /// timeout. Defaults to 5 seconds.
     pub fn transaction_timeout(mut self, timeout: impl IntoDuration) -> Self {
         let budget = self.duration("transaction_timeout", timeout);
         self.options.transaction_timeout = (!budget.is_zero()).then_some(budget);
         self
     }
 
-    /// What to do with events nobody handles. Defaults to a warning.
+    /// Sets what happens when a published event has no handler and no route. By default, the bus stores the event and
+    /// logs a warning.
     pub fn unrouted_events(mut self, policy: UnroutedEvents) -> Self {
         self.options.unrouted = policy;
         self
     }
 
-    /// Retry policy of handlers. Defaults to 10 attempts, 1 s, factor 2, at most 10
-    /// min, full jitter.
+    /// Sets the default retry policy for handlers. Defaults to 10 attempts, with a backoff that starts at 1 second and
+    /// doubles up to 10 minutes, with full jitter.
     pub fn retry(mut self, retry: RetryPolicy) -> Self {
         self.retry = retry;
         self
     }
 
-    /// Timeout of handlers. Defaults to none.
+    /// Sets the default timeout for each attempt of a handler. By default, handlers have no timeout.
     pub fn handler_timeout(mut self, timeout: impl IntoDuration) -> Self {
         let timeout = self.duration("handler_timeout", timeout);
         if timeout.is_zero() {
@@ -136,40 +139,43 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// How handlers are dispatched.
+    /// Sets the dispatcher's options, such as concurrency, poll interval and lease duration.
     pub fn dispatcher(mut self, dispatcher: DispatcherOptions) -> Self {
         self.options.dispatcher = dispatcher;
         self
     }
 
-    /// How long finished work is kept.
+    /// Sets how long completed events and dead letters are kept.
     pub fn retention(mut self, retention: RetentionOptions) -> Self {
         self.options.retention = retention;
         self
     }
 
-    /// Whether `start` creates what the store needs. Defaults to true.
+    /// Sets whether `start` creates or upgrades the store's schema. If false, `start` only verifies the schema.
+    /// Defaults to true.
+    #[doc(alias("migrate", "migrations"))]
     pub fn setup_store(mut self, setup: bool) -> Self {
         self.options.setup_store = setup;
         self
     }
 
-    /// The version of this service, such as `env!("CARGO_PKG_VERSION")`. Operators see it beside each
-    /// worker, and its start in every chart. Defaults to none.
+    /// Sets the version of this service, such as `env!("CARGO_PKG_VERSION")`. The admin tools show it next to each
+    /// worker, and the dashboard's charts mark when each version started. Defaults to none.
     pub fn version(mut self, version: impl Into<String>) -> Self {
         self.options.version = Some(version.into());
         self
     }
 
-    /// Whether a bus that runs handlers writes its figures into the store every ten seconds, for
-    /// [`Admin`](crate::admin::Admin). Defaults to yes.
+    /// Enables or disables the built-in metrics. When they are enabled, a bus that runs handlers writes its metrics to
+    /// the store every ten seconds, where [`Admin`](crate::admin::Admin) reads them. Defaults to true.
+    #[doc(alias = "metrics")]
     pub fn reports(mut self, reports: bool) -> Self {
         self.options.reports = reports;
         self
     }
 
-    /// Reads the statistics this often while running and reports them to observers.
-    /// Defaults to never.
+    /// Makes the running bus read backlog statistics from the store at this interval and pass them to
+    /// [`Observer::backlog`]. Disabled by default.
     pub fn backlog_interval(mut self, interval: impl IntoDuration) -> Self {
         let interval = self.duration("backlog_interval", interval);
         if interval.is_zero() {
@@ -182,11 +188,11 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Registers every handler that `#[consumer]` and `#[consumers]` wrote in the crates linked
-    /// into this program, and declares their modules.
+    /// Registers every handler that is declared with `#[consumer]` or `#[consumers]` in any crate linked into the
+    /// binary, and declares the modules that they belong to.
     ///
-    /// A crate that nobody names is not linked: write `use the_crate as _;`.
-    /// `relaybus_testing::linked_handlers!` is a test for it.
+    /// Rust does not link a dependency that the code never refers to, so its handlers are not found. Add
+    /// `use the_crate as _;` for such a crate. `relaybus_testing::linked_handlers!` generates a test that checks this.
     pub fn discover_handlers(mut self) -> Self {
         self.given.extend(linked().map(Given::entry));
         inventory::iter::<Contract>
@@ -196,18 +202,19 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Registers the handlers that `handlers![..]` names. Transactional ones must take a
-    /// handle of this store.
+    /// Registers the handlers listed in `handlers![..]`. The compiler checks that each transactional handler takes a
+    /// transaction type that this store provides.
     pub fn handlers(mut self, list: HandlerList<S::Family>) -> Self {
         self.given.extend(list.entries().iter().map(Given::entry));
         self
     }
 
-    /// This bus is not to have these handlers, though they are linked into the program: another
-    /// process or another bus has them. By their ids; `billing.*` is every id that begins so.
+    /// Excludes handlers that are linked into the binary but belong to another process or bus. Pass handler ids. A
+    /// trailing `*` matches a prefix, so `billing.*` excludes every id that starts with `billing.`.
     ///
-    /// Without it, `start` warns of each handler that is linked, not registered, and whose event
-    /// others take: events that this bus publishes have no delivery for it.
+    /// This also silences a warning. `start` warns about each handler that is linked but not registered while its event
+    /// type has other handlers, because events published through this bus get no delivery for that handler.
+    #[doc(alias = "exclude")]
     pub fn leave_out(mut self, handlers: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.options
             .left_out
@@ -227,8 +234,9 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self.handler(handler)
     }
 
-    /// Registers the methods of a catalog's handler trait, under the ids `<prefix>.on_<event>`. The
-    /// instance is provided too: one a type, shared by all its handlers.
+    /// Registers each method of a catalog's handler trait as a handler, with the id `<prefix>.on_<event>`. It also
+    /// provides `handlers` as shared state. There can be one instance per type, and all of the type's handlers share
+    /// it.
     pub fn catalog_handlers<C, T>(self, handlers: Arc<T>, options: CatalogOptions) -> Self
     where
         C: HandledBy<T>,
@@ -248,9 +256,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self.catalog_handlers::<C, T>(handlers, options)
     }
 
-    /// As [`RelayBusBuilder::catalog_handlers`], for the transactional handler trait: each
-    /// method runs in a transaction of the store, whose handle is an `H`, and which also
-    /// completes the delivery.
+    /// Like [`RelayBusBuilder::catalog_handlers`], but for the catalog's transactional handler trait. Each method
+    /// receives a handle of type `H` to a store transaction, which also completes the delivery.
     pub fn catalog_handlers_in_transaction<C, T, H>(
         self,
         handlers: Arc<T>,
@@ -285,8 +292,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// What this service does with the events of a catalog; `start` checks it. May be
-    /// called several times.
+    /// Declares this service's role for a catalog, such as producing or consuming its events. `start` checks that the
+    /// required handlers and routes are registered. Call this once per role.
     ///
     /// ```
     /// # use relaybus::{catalog, catalog::consume, Event, MemoryStore, RelayBus};
@@ -312,12 +319,13 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// A value that handlers may take as `State<T>`; one a type.
+    /// Provides a value that handlers can take as a `State<T>` argument. There can be one value per type.
+    #[doc(alias("with_state", "dependency injection"))]
     pub fn provide<T: Send + Sync + 'static>(self, value: T) -> Self {
         self.provide_shared(Arc::new(value))
     }
 
-    /// As [`RelayBusBuilder::provide`], for a value that is shared already.
+    /// Like [`RelayBusBuilder::provide`], for a value that is already in an `Arc`.
     pub fn provide_shared<T: Send + Sync + 'static>(mut self, value: Arc<T>) -> Self {
         if !self.provided.insert(value) {
             self.fault(format!(
@@ -336,14 +344,15 @@ impl<S: EventStore> RelayBusBuilder<S> {
         }
     }
 
-    /// A transport for routes and subscriptions. It belongs to this bus, which closes it when it
-    /// stops.
+    /// Adds a broker transport for routes and subscriptions to use. The bus owns the transport and closes it on
+    /// shutdown, so a transport cannot be shared between buses.
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
         self.transports.push(transport);
         self
     }
 
-    /// Sends events to a transport: a [`Route`], or the events of a catalog by [`Route::catalog`].
+    /// Adds a route, which sends events to a broker. Pass a [`Route`], or use [`Route::catalog`] to route the events of
+    /// a catalog.
     pub fn route(mut self, route: impl Into<Routes>) -> Self {
         let Routes { routes, fault } = route.into();
         self.routes.extend(routes);
@@ -351,7 +360,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Receives events from destinations of a transport.
+    /// Subscribes to `destinations` (topics or queues) on the transport named `transport`. Received events are stored
+    /// and delivered to this bus's local handlers.
     pub fn receive_from<D: Into<String>>(
         mut self,
         transport: impl Into<String>,
@@ -375,24 +385,25 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self.receive_from(transport, destinations)
     }
 
-    /// An observer. May be called several times.
+    /// Adds an [`Observer`], for example to record metrics. Call this once per observer.
     pub fn observer(mut self, observer: Arc<dyn Observer>) -> Self {
         self.observers.push(observer);
         self
     }
 
-    /// Opens spans around publishing, sending and handling.
+    /// Sets the [`Tracer`] that creates spans for publishing, sending and handling events.
     pub fn tracer(mut self, tracer: Arc<dyn Tracer>) -> Self {
         self.tracer = Some(tracer);
         self
     }
 
-    /// A `tower` layer around every local handler: for limits, measuring, or what each
-    /// handler would do otherwise. The last one added is the outermost. It must run each call
-    /// once and to its end.
+    /// Wraps every local handler in a `tower` middleware layer, for example to limit concurrency or record metrics. The
+    /// layer added last is the outermost. A layer must call the inner service once per request and run that call to
+    /// completion.
     ///
-    /// A layer that limits waits in `poll_ready`, as those of `tower` do: a transactional handler
-    /// opens its transaction behind that, and keeps nobody waiting meanwhile.
+    /// A layer that limits the rate or concurrency should wait in `poll_ready`, as the layers in `tower` do. A
+    /// transactional handler opens its transaction only after the layers are ready, so it holds no connection or lock
+    /// while it waits.
     ///
     /// ```
     /// use relaybus::{MemoryStore, registry::HandlerCall, RelayBus};
@@ -405,6 +416,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// let bus = RelayBus::builder(MemoryStore::new()).layer(tell).build()?;
     /// # Ok::<(), relaybus::Error>(())
     /// ```
+    #[doc(alias = "middleware")]
     pub fn layer<L>(mut self, layer: L) -> Self
     where
         L: Layer<BoxCloneSyncService<HandlerCall, (), Error>>,
@@ -419,26 +431,26 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// The clock. Defaults to the system's.
+    /// Sets the clock. Defaults to [`SystemClock`](crate::clock::SystemClock).
     pub fn clock(mut self, clock: impl Clock) -> Self {
         self.clock = Some(Arc::new(clock));
         self
     }
 
-    /// As [`RelayBusBuilder::clock`], for a clock that is shared with the test that drives it.
+    /// Like [`RelayBusBuilder::clock`], for a clock that is shared with the test that controls it.
     pub fn shared_clock(mut self, clock: Arc<dyn Clock>) -> Self {
         self.clock = Some(clock);
         self
     }
 
-    /// Seeds jitter and identifiers, so that a run can be repeated. Defaults to a
-    /// seed of the moment.
+    /// Seeds the random generator for retry jitter and generated ids, which makes a test run reproducible. Defaults to
+    /// a random seed.
     pub fn seed(mut self, seed: u64) -> Self {
         self.chance = Chance::seeded(seed);
         self
     }
 
-    /// Makes the ids of events. Defaults to version 7 UUIDs.
+    /// Sets the function that generates event ids. Defaults to version 7 UUIDs.
     pub fn event_ids(mut self, make: impl Fn() -> EventId + Send + Sync + 'static) -> Self {
         self.id_maker = Some(Arc::new(make));
         self

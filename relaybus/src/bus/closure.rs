@@ -1,4 +1,4 @@
-//! Handlers that are closures: what `RelayBusBuilder::handler` takes.
+//! Closure handlers, which are registered with `RelayBusBuilder::handler`.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use crate::registry::{
 use crate::retry::RetryOverrides;
 use crate::store::{AnyTransaction, TypeRef};
 
-/// A handler made of a closure, with its settings.
+/// A handler defined by a closure, with its settings. Register it with
+/// [`RelayBusBuilder::handler`](crate::bus::RelayBusBuilder::handler).
 ///
 /// ```
 /// # use relaybus::{Envelope, Event, Handler};
@@ -29,6 +30,7 @@ use crate::store::{AnyTransaction, TypeRef};
 /// })
 /// .concurrency(4);
 /// ```
+#[doc(alias("subscriber", "listener"))]
 pub struct Handler {
     pub(crate) given: Given,
 }
@@ -46,7 +48,7 @@ impl std::fmt::Debug for Handler {
 }
 
 impl Handler {
-    /// The handler `id` runs `handler` for each event of type `E`.
+    /// Creates a handler with the given `id` that calls `handler` for each event of type `E`.
     pub fn new<E, F, Fut>(id: impl Into<String>, handler: F) -> Self
     where
         E: Event,
@@ -74,8 +76,8 @@ impl Handler {
         Self::new(id, handler)
     }
 
-    /// The handler `id` runs `handler` in a transaction of the store, which also
-    /// completes the delivery.
+    /// Creates a transactional handler with the given `id`. `handler` runs in a store transaction that also completes
+    /// the delivery, so its writes and the completion commit together.
     ///
     /// ```
     /// # use relaybus::{AnyTransaction, Envelope, Event, HandlerContext, Handler};
@@ -129,36 +131,37 @@ impl Handler {
         Self { given }
     }
 
-    /// Retry settings; the rest comes from the bus.
+    /// Overrides retry settings for this handler. Settings that are not overridden come from the bus's retry policy.
     #[must_use]
     pub fn retry(mut self, retry: RetryOverrides) -> Self {
         self.given.options.retry = retry;
         self
     }
 
-    /// The handler's future is dropped after this time and the attempt fails.
-    /// Defaults to the bus's.
+    /// Sets the timeout for each attempt. When it expires, the handler's future is dropped and the attempt fails.
+    /// Defaults to the bus's `handler_timeout`.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.given.options.timeout = Some(SetTimeout::After(timeout));
         self
     }
 
-    /// No timeout, whatever the bus's default.
+    /// Disables the timeout for this handler, even if the bus has a `handler_timeout`.
     #[must_use]
     pub fn without_timeout(mut self) -> Self {
         self.given.options.timeout = Some(SetTimeout::Never);
         self
     }
 
-    /// Most runs of it at once in this process. Defaults to the dispatcher's concurrency.
+    /// Limits how many deliveries this handler processes at the same time in this process. Defaults to the dispatcher's
+    /// concurrency.
     #[must_use]
     pub fn concurrency(mut self, concurrency: usize) -> Self {
         self.given.options.concurrency = Some(concurrency);
         self
     }
 
-    /// How runs of one key go on. Defaults to [`Order::Strict`].
+    /// Sets when the next delivery with the same ordering key may start. Defaults to [`Order::Strict`].
     #[must_use]
     pub fn order(mut self, order: Order) -> Self {
         self.given.options.order = order;

@@ -1,4 +1,4 @@
-//! Health and readiness, as a report a service can serve.
+//! Liveness and readiness checks, and a detailed health report that a service can expose.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,68 +15,68 @@ use crate::handler_id::HandlerId;
 use crate::store::{DeliveryQuery, EventQuery, EventStore, Statistics};
 use crate::task;
 
-/// Whether the bus works.
+/// The overall result of a health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HealthStatus {
-    /// It runs, its transports are ready and its store answers.
+    /// The bus is running, its transports are ready and its store is reachable.
     Up,
-    /// Something of it is missing.
+    /// The bus is not running, or its dispatcher, a transport or the store is unavailable.
     Down,
 }
 
-/// A health report.
+/// The report that [`RelayBus::health`] returns. It can be serialized as the body of a health endpoint.
 #[derive(Clone, Debug, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Health {
-    /// The verdict.
+    /// The overall result.
     pub status: HealthStatus,
     /// Whether the bus is running.
     pub running: bool,
-    /// [`RelayBus::is_ready`] after this look.
+    /// The value of [`RelayBus::is_ready`] after this check.
     pub ready: bool,
-    /// How many handlers and routes it has.
+    /// The number of registered handlers and routes.
     pub handlers: usize,
-    /// Counts of deliveries, when the store answered in time.
+    /// Delivery counts by status. `None` if counting failed or took longer than 800 ms, as it can with a large backlog.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub statistics: Option<Statistics>,
-    /// How long the oldest due delivery has waited, in milliseconds.
+    /// How long the oldest due delivery has been waiting, in milliseconds. `None` whenever `statistics` is `None`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_milliseconds: Option<u64>,
-    /// Handlers that have run for longer than a lease's time: they may hang. They do not make
-    /// the bus unhealthy.
+    /// Handlers that have been running for longer than the lease duration and may be stuck. They do not affect
+    /// `status`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub overdue: Vec<OverdueHandler>,
-    /// Why the dispatcher is down: it panicked, and starts again after a wait.
+    /// Set while the dispatcher is down after a panic. The bus restarts the dispatcher after a delay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dispatcher_error: Option<ErrorInfo>,
-    /// Why the store did not answer.
+    /// The store's error, if the store failed or did not respond.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorInfo>,
 }
 
-/// A handler that still runs.
+/// A handler that has been running for longer than the lease duration.
 #[derive(Clone, Debug, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct OverdueHandler {
-    /// Its id.
+    /// The handler's id.
     pub handler: HandlerId,
-    /// The event that it handles.
+    /// The id of the event being handled.
     pub event_id: EventId,
-    /// The ordering key of the event, whose other events wait.
+    /// The event's ordering key. Later events with this key are blocked until the handler finishes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<OrderingKey>,
-    /// The number of the attempt, from 1.
+    /// The attempt number, starting at 1.
     pub attempt: u32,
-    /// How long it has run, in milliseconds.
+    /// How long the handler has been running, in milliseconds.
     pub running_milliseconds: u64,
 }
 
-/// How long a health check waits for the store: a probe wants its answer within a second.
+/// How long a health check waits for the store. Probes expect a response within one second.
 const PATIENCE: Duration = Duration::from_millis(800);
-/// A count that takes longer is given up.
+/// How long a count of the deliveries may continue in the background before it is cancelled.
 const LONGEST_COUNT: Duration = Duration::from_secs(60);
 
 impl Lifecycle {
@@ -100,7 +100,7 @@ impl Lifecycle {
 }
 
 impl Engine {
-    /// Asks the store for a sign of life. Whether it has one to give.
+    /// Probes the store by querying its time. Returns whether the store has a clock of its own.
     pub(super) async fn ask_the_store(&self) -> Result<bool> {
         let sent = self.clock.monotonic();
         let told = tokio::select! {
@@ -120,7 +120,7 @@ impl Engine {
         answer
     }
 
-    /// Reads as little as there is of a store that has failed: whether it answers again.
+    /// Makes the smallest possible read, to check whether a store that failed is working again.
     pub(super) async fn try_the_store(&self) {
         let read = async {
             match self.store.list_events(&EventQuery::all().limit(1)).await {
@@ -177,27 +177,29 @@ fn silent() -> Error {
 }
 
 impl<S: EventStore> RelayBus<S> {
-    /// Whether this process can still do its work: what a *liveness* probe asks, which restarts a
-    /// process that fails it.
+    /// The liveness check: whether this process can still do its work. Use it for a probe that restarts the process on
+    /// failure.
     ///
-    /// A database that is away changes nothing here, because no restart brings it back: the bus
-    /// goes on by itself when it does. False once the dispatcher has ended for good, which only
-    /// another process can help.
+    /// Returns false only if the dispatcher has ended permanently, which needs a restart. A database outage does not
+    /// fail the check: restarting the process would not help, and the bus resumes automatically when the database is
+    /// back.
+    #[doc(alias("liveness", "livez"))]
     #[must_use]
     pub fn is_alive(&self) -> bool {
         !self.lifecycle.has_failed()
     }
 
-    /// Whether it makes sense to send requests here: what a *readiness* probe asks, which holds
-    /// them back for a while.
+    /// The readiness check: whether this process should receive requests. Use it for a probe that takes the process out
+    /// of load balancing on failure.
     ///
-    /// The bus runs, its dispatcher is not down after a panic, every transport can publish and
-    /// receive, and the store answers, as far as is known: the dispatcher hears of it at least once
-    /// a poll interval, and a database on another machine is asked once a second when nobody else
-    /// is heard of it. Answers at once, and asks nobody.
+    /// Returns true if the bus is running, its dispatcher is not down after a panic, every transport can publish and
+    /// receive, and the latest call to the store succeeded. The check returns immediately and does no I/O. Its
+    /// information stays current because the dispatcher calls the store at least once per poll interval, and the bus
+    /// probes a remote database once per second when there are no other calls.
     ///
-    /// Never restart a process for it: all instances of a service lose their database at
-    /// the same moment.
+    /// Do not restart a process that fails this check. A database outage makes every instance of the service fail it at
+    /// the same time.
+    #[doc(alias("readiness", "readyz"))]
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let engine = &self.engine;
@@ -210,14 +212,13 @@ impl<S: EventStore> RelayBus<S> {
                 .all(|transport| transport.is_ready())
     }
 
-    /// Looks at everything that a person wants to know: the bus, its transports and its store.
-    /// Answers within a second, also when the store does not; where counting takes longer, the
-    /// report has no counts.
+    /// Checks the bus, its transports and its store, and returns a detailed report. It returns within one second even
+    /// if the store does not respond. If counting the deliveries takes too long, the report omits the counts.
     ///
-    /// For dashboards and alerts. Probes ask [`RelayBus::is_alive`] and [`RelayBus::is_ready`].
+    /// Use this for dashboards and alerts. For probes, use [`RelayBus::is_alive`] and [`RelayBus::is_ready`].
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// Cancel safe: this method only reads.
     pub fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(async {
             let engine = &self.engine;

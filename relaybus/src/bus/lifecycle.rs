@@ -1,4 +1,4 @@
-//! The life of a bus: where it is in it, and how it starts. How it ends, `stop` tells.
+//! The lifecycle states of a bus, and its startup. Shutdown is in the `stop` module.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,8 +1,8 @@
-//! The bus: what applications hold.
+//! The bus, its builder and its options.
 //!
-//! [`RelayBus<S>`] is a cheap clone over one engine. Typed by its store it takes the store's own
-//! transaction handles; as plain `RelayBus` it is erased, for libraries and registered handlers
-//! that cannot name the store.
+//! [`RelayBus<S>`] is the handle that an application uses to publish events and run handlers. With a concrete store
+//! type `S`, it accepts that store's own transaction types. Plain `RelayBus` erases the store type, for libraries and
+//! handlers that cannot name it.
 
 mod background;
 mod build;
@@ -58,9 +58,11 @@ use crate::store::{
 use crate::transport::{Inbox, ReceiveOutcome, Received};
 use lifecycle::Lifecycle;
 
-/// A transactional outbox and event bus over a store.
+/// A transactional outbox and event bus, backed by a store. It publishes events in your database transactions and
+/// delivers them to handlers and brokers after the commit.
 ///
-/// Cloning is cheap and shares everything.
+/// Cloning is cheap, and all clones refer to the same bus.
+#[doc(alias("outbox", "EventBus"))]
 pub struct RelayBus<S: EventStore = AnyStore> {
     engine: Arc<Engine>,
     lifecycle: Arc<Lifecycle>,
@@ -86,7 +88,7 @@ impl<S: EventStore> std::fmt::Debug for RelayBus<S> {
 }
 
 impl<S: EventStore> RelayBus<S> {
-    /// Builds a bus over `store`.
+    /// Returns a builder for a bus that keeps its events in `store`.
     ///
     /// ```
     /// # async fn example() -> relaybus::Result<()> {
@@ -106,7 +108,7 @@ impl<S: EventStore> RelayBus<S> {
         &self.store
     }
 
-    /// This bus without the type of its store.
+    /// Returns a handle to the same bus with the store's type erased, for code that cannot name the store.
     #[must_use]
     pub fn any(&self) -> RelayBus {
         RelayBus {
@@ -116,26 +118,27 @@ impl<S: EventStore> RelayBus<S> {
         }
     }
 
-    /// A view of this bus that publishes the events of the catalog `C` and no others.
+    /// Returns a view of this bus that can publish only the events of the catalog `C`.
     #[must_use]
     pub fn for_catalog<C: Catalog>(&self) -> CatalogView<C, S> {
         CatalogView::new(self.clone())
     }
 
-    /// Writes an event, with one delivery for each of its handlers and routes, in the
-    /// transaction of `tx`.
+    /// Publishes an event in the caller's transaction `tx`. It writes the event and one delivery for each of its
+    /// handlers and routes. They become visible only if the transaction commits.
     ///
-    /// The transaction is the caller's to open. A connection without one is refused with
-    /// `RELAYBUS_TRANSACTION_REQUIRED`: a transaction that sqlx began is known to be open, for one
-    /// that your own `BEGIN` opened the database is asked. Other clients (PostgreSQL's `PgClient`)
-    /// are not asked: without a transaction they commit the event by itself.
+    /// The caller must have opened the transaction. A connection without one is rejected with
+    /// `RELAYBUS_TRANSACTION_REQUIRED`. The store knows about transactions that sqlx began, and queries the database to
+    /// detect one that you opened with your own `BEGIN` statement. Other clients (PostgreSQL's `PgClient`) are not
+    /// checked: without a transaction, they commit the event on its own.
     ///
-    /// `tx` is `&mut` a transaction or connection. A pool is none: begin a transaction on it, or
-    /// use [`RelayBus::publish_detached`]. Where the compiler says `types differ in mutability`, it
-    /// was given `&pool`.
+    /// `tx` must be a mutable reference to a transaction or a connection. A connection pool is not accepted: begin a
+    /// transaction on it, or use [`RelayBus::publish_detached`]. If the compiler reports `types differ in mutability`,
+    /// you probably passed `&pool`.
     ///
-    /// Returns a builder; nothing happens until it is awaited. When that future is dropped midway,
-    /// the event may or may not be in the transaction: roll back.
+    /// Returns a builder that does nothing until it is awaited. If that future is dropped before it completes, the
+    /// transaction may or may not contain the event, so roll it back.
+    #[doc(alias("emit", "enqueue"))]
     pub fn publish<'a, Transaction, E>(
         &'a self,
         tx: &'a mut Transaction,
@@ -148,7 +151,8 @@ impl<S: EventStore> RelayBus<S> {
         Publish::in_transaction(&self.engine, &self.store, tx, Draft::of(&event))
     }
 
-    /// Writes several events in the transaction of `tx`, with one call to the store.
+    /// Publishes several events in the caller's transaction `tx`, with one call to the store.
+    #[doc(alias = "publish_batch")]
     pub fn publish_all<'a, Transaction>(
         &'a self,
         tx: &'a mut Transaction,
@@ -160,44 +164,47 @@ impl<S: EventStore> RelayBus<S> {
         PublishAll::in_transaction(&self.engine, &self.store, tx, events.into())
     }
 
-    /// Writes an event in a transaction of its own: durable, but not atomic with anything else.
+    /// Publishes an event in its own transaction. The event is durable, but it is not atomic with any other write.
     ///
-    /// Not for inside a transaction. It would be kept when that one rolls back; and where one
-    /// transaction at a time can write (SQLite), or one that holds the same key or id (the others),
-    /// it would wait for it, and is refused with `RELAYBUS_TRANSACTION_REQUIRED`.
+    /// Do not call this inside another transaction, because the event would be kept even if that transaction rolls
+    /// back. The call could also deadlock by waiting for the outer transaction: always on SQLite, which allows one
+    /// writer at a time, and on other stores if the outer transaction holds the same ordering key or event id. In those
+    /// cases it is rejected with `RELAYBUS_TRANSACTION_REQUIRED`.
     ///
-    /// Returns a builder; nothing happens until it is awaited. When that future is dropped midway,
-    /// the event may be stored all the same.
+    /// Returns a builder that does nothing until it is awaited. If that future is dropped before it completes, the
+    /// event may still be stored.
+    #[doc(alias = "autocommit")]
     pub fn publish_detached<E: Event>(&self, event: E) -> Publish<'_, S> {
         Publish::alone(&self.engine, &self.store, Draft::of(&event))
     }
 
-    /// Writes several events in a transaction of their own.
+    /// Publishes several events together in their own transaction. See [`RelayBus::publish_detached`] for the caveats.
     pub fn publish_all_detached(&self, events: impl Into<EventBatch>) -> PublishAll<'_, S> {
         PublishAll::alone(&self.engine, &self.store, events.into())
     }
 
-    /// Stores an event that came from elsewhere, once by its id, for the local
-    /// handlers of its type.
+    /// Stores an event from an external source and delivers it to the local handlers of its type. Events are
+    /// deduplicated by id.
     ///
     /// # Errors
-    /// `RELAYBUS_INVALID_ENVELOPE` when it can never be stored, `RELAYBUS_EVENT_ID_CONFLICT` when
-    /// its id is known with another type of event; else the store's error of the moment.
+    /// Returns `RELAYBUS_INVALID_ENVELOPE` if the event can never be stored, and `RELAYBUS_EVENT_ID_CONFLICT` if its id
+    /// belongs to an event of another type. Other errors come from the store.
     ///
     /// # Cancel safety
-    /// Dropping the future may leave the event stored; receiving it again is a duplicate.
+    /// If the future is dropped, the event may still be stored. Receiving it again reports it as a duplicate.
     pub fn receive(&self, event: Envelope<RawPayload>) -> BoxFuture<'_, Result<ReceiveOutcome>> {
         let inbox = Inbox::new(self.engine.clone(), "");
         Box::pin(async move { inbox.receive(Received::new(event, "")).await })
     }
 
-    /// Checks the declared catalogs and modules, sets up the store, subscribes to the transports
-    /// and begins to dispatch.
+    /// Starts the bus. It checks the declared catalogs and modules, sets up the store, connects and subscribes to the
+    /// transports, and starts dispatching in background tasks.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` listing every event without the handler or route it needs, before
-    /// any I/O. The store's or a transport's; the bus is idle again and can be started once more.
-    /// `RELAYBUS_LIFECYCLE` when it is not idle.
+    /// - `RELAYBUS_CONFIGURATION`, before any I/O, with a list of every declared event that lacks a required handler or
+    ///   route.
+    /// - An error from the store or a transport. The bus is then idle again, and you can retry `start`.
+    /// - `RELAYBUS_LIFECYCLE` if the bus has already been started or stopped.
     ///
     /// # Cancel safety
     /// Dropping the future leaves the bus idle.
@@ -205,58 +212,61 @@ impl<S: EventStore> RelayBus<S> {
         Box::pin(self.lifecycle.start())
     }
 
-    /// Stops within the shutdown timeout: claims nothing more, lets handlers end, hands back what
-    /// is left, closes transports and store. Stopping again returns the same result; while a stop
-    /// is under way it waits for that one. What [`RelayBus::run_once`] and [`RelayBus::drain`] run
-    /// ends in the same way.
+    /// Shuts the bus down gracefully, within the shutdown timeout. The bus stops claiming deliveries, waits for running
+    /// handlers, releases unfinished deliveries, and closes the transports and the store. Running calls to
+    /// [`RelayBus::run_once`] and [`RelayBus::drain`] are shut down in the same way.
+    ///
+    /// If a shutdown is already in progress, this method waits for it. Later calls return the same result.
     ///
     /// # Errors
-    /// `RELAYBUS_LIFECYCLE` while the bus starts, and outside of a tokio runtime: then it goes on.
+    /// Returns `RELAYBUS_LIFECYCLE` if the bus is still starting, or if this is called outside a tokio runtime. The bus
+    /// is not stopped in either case.
     ///
     /// # Cancel safety
-    /// The stop goes on when the future is dropped.
+    /// The shutdown continues if the future is dropped.
+    #[doc(alias("shutdown", "graceful shutdown"))]
     pub fn stop(&self) -> BoxFuture<'_, Result<StopResult>> {
         Box::pin(self.lifecycle.stop(None))
     }
 
-    /// As [`RelayBus::stop`], within `timeout`.
+    /// Like [`RelayBus::stop`], but uses `timeout` instead of the configured shutdown timeout.
     ///
     /// # Errors
-    /// As [`RelayBus::stop`].
+    /// Returns the same errors as [`RelayBus::stop`].
     ///
     /// # Cancel safety
-    /// As [`RelayBus::stop`].
+    /// The shutdown continues if the future is dropped.
     pub fn stop_within(&self, timeout: Duration) -> BoxFuture<'_, Result<StopResult>> {
         Box::pin(self.lifecycle.stop(Some(timeout)))
     }
 
-    /// Looks for due deliveries now. Call it after a commit that the bus cannot see. Harmless
-    /// when nothing runs.
+    /// Makes the dispatcher check for due deliveries now instead of at its next poll. To reduce latency, call this
+    /// after you commit a transaction that the bus did not open. It does nothing if the bus is not running.
     pub fn wake(&self) {
         self.engine.dispatchers.wake();
     }
 
-    /// Claims one batch and runs it to its end; returns the attempts that ended. For tests and
-    /// processes without a dispatcher.
+    /// Claims one batch of due deliveries, runs it to completion, and returns the number of attempts that finished. Use
+    /// it in tests and in processes that have the dispatcher disabled.
     ///
     /// # Errors
-    /// The store's; `RELAYBUS_LIFECYCLE` once the bus stops.
+    /// Returns the store's error, or `RELAYBUS_LIFECYCLE` if the bus is stopping or has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future cancels the running handlers. When they have ended, their deliveries are
-    /// due again, uncharged.
+    /// Dropping the future cancels the running handlers. Their deliveries then become due again, and the cancelled
+    /// attempts do not count toward the attempt limit.
     pub fn run_once(&self) -> BoxFuture<'_, Result<usize>> {
         Box::pin(self.run_batches(Until::OneBatch))
     }
 
-    /// Runs batches until nothing is due; returns the attempts that ended.
+    /// Runs batches of deliveries until none are due, and returns the number of attempts that finished.
     ///
     /// # Errors
-    /// The store's; `RELAYBUS_DRAIN_INCOMPLETE` when something is still due after 10,000 batches;
-    /// `RELAYBUS_LIFECYCLE` once the bus stops.
+    /// Returns the store's error, `RELAYBUS_DRAIN_INCOMPLETE` if deliveries are still due after 10,000 batches, or
+    /// `RELAYBUS_LIFECYCLE` if the bus is stopping or has stopped.
     ///
     /// # Cancel safety
-    /// As [`RelayBus::run_once`].
+    /// Dropping the future has the same effect as for [`RelayBus::run_once`].
     pub fn drain(&self) -> BoxFuture<'_, Result<usize>> {
         Box::pin(self.run_batches(Until::NothingDue))
     }
@@ -272,25 +282,26 @@ impl<S: EventStore> RelayBus<S> {
         .await
     }
 
-    /// What needs a person, why, and the actions that mend it: about all workers of the store.
+    /// Returns the administration API. It lists the problems that need an operator, explains their causes, and provides
+    /// the actions that fix them. It covers all workers that use the store, not only this bus.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(self.engine.store.clone(), self.engine.clock.clone())
     }
 
-    /// The handlers and routes, sorted by id; a route once for each of its event types.
+    /// Returns the registered handlers and routes, sorted by id. A route is listed once for each of its event types.
     #[must_use]
     pub fn handlers(&self) -> Vec<HandlerInfo> {
         self.engine.handlers.list()
     }
 
-    /// Deliveries, oldest event first, a page at a time.
+    /// Returns one page of the deliveries that match `query`, oldest event first.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// Cancel safe: this method only reads.
     pub fn list_deliveries<'a>(
         &'a self,
         query: &'a DeliveryQuery,
@@ -303,26 +314,28 @@ impl<S: EventStore> RelayBus<S> {
         })
     }
 
-    /// Stored events, whoever handles them, until [`RetentionOptions`] deletes them: a page at a
-    /// time, in the order in which they were published, as far as their ids were made by a bus.
+    /// Returns one page of the stored events that match `query`, regardless of their handlers. Events are listed until
+    /// [`RetentionOptions`] expires them. Events whose ids were generated by a bus appear in the order they were
+    /// published.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// Cancel safe: this method only reads.
     pub fn list_events<'a>(&'a self, query: &'a EventQuery) -> BoxFuture<'a, Result<EventPage>> {
         Box::pin(self.engine.store.list_events(query))
     }
 
-    /// Makes dead deliveries pending again, with all their attempts. One answer for each; only
-    /// dead ones change.
+    /// Moves dead letters back to the pending state and resets their attempt count. Returns one result per id.
+    /// Deliveries that are not dead letters are left unchanged.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error.
     ///
     /// # Cancel safety
-    /// Dropping the future may leave some of them requeued; asking again answers which.
+    /// If the future is dropped, some of the deliveries may already be requeued. Repeat the call to find out which.
+    #[doc(alias("redrive", "dead-letter queue", "dlq"))]
     pub fn requeue<'a>(&'a self, ids: &'a [DeliveryId]) -> BoxFuture<'a, Result<Vec<Requeued>>> {
         Box::pin(async move {
             let answers = self.engine.store.requeue(ids, self.engine.now()).await?;
@@ -331,13 +344,13 @@ impl<S: EventStore> RelayBus<S> {
         })
     }
 
-    /// How many deliveries there are, by status.
+    /// Counts the deliveries in the store by status.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// Cancel safe: this method only reads.
     pub fn statistics(&self) -> BoxFuture<'_, Result<Statistics>> {
         Box::pin(async {
             self.engine
@@ -347,13 +360,13 @@ impl<S: EventStore> RelayBus<S> {
         })
     }
 
-    /// Deletes what is past its retention, as the bus does on its own schedule.
+    /// Deletes events and dead letters whose retention period has passed. A running bus also does this periodically.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves the rest for the next time.
+    /// If the future is dropped, the remaining expired data is deleted by the next cleanup.
     pub fn purge_expired(&self) -> BoxFuture<'_, Result<Purged>> {
         Box::pin(self.engine.purge_expired())
     }

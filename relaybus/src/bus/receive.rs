@@ -1,5 +1,5 @@
-//! Receiving: events from elsewhere are stored once by their ids, for local handlers only, so that a
-//! route never sends them back.
+//! Stores events from external sources, deduplicated by id. They get deliveries for local handlers only, so a route
+//! never sends a received event back to the broker.
 
 use futures_util::future::BoxFuture;
 

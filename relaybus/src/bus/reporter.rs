@@ -1,7 +1,7 @@
-//! A worker's reports: every ten seconds, and once more when it stops.
+//! Writes the worker's status and built-in metrics to the store, every ten seconds and once more at shutdown.
 //!
-//! One of the workers also reads the queues for all and merges old figures: the one that wrote the last
-//! reading, or anybody once that is overdue. Where two do, the one that wrote last goes on.
+//! One worker also counts the queues on behalf of all workers and merges old metrics. This is the worker that wrote the
+//! previous count, or any worker once that count is overdue. If two workers do it, the one that wrote last continues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

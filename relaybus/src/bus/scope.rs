@@ -1,4 +1,4 @@
-//! Where a function with `#[transaction]` runs: in a transaction of its own, or in its caller's.
+//! Decides whether a `#[transaction]` function opens its own transaction or joins its caller's.
 
 use std::any::{Any, TypeId, type_name};
 use std::sync::Arc;
@@ -11,13 +11,12 @@ use crate::engine::{Engine, Isolated};
 use crate::error::{Error, Result};
 use crate::store::{AnyTransaction, EventStore, IsolationLevel, Lends, StoreTransaction};
 
-/// What a function with `#[transaction]` takes in place of its handle `&mut H`: a bus
-/// or a transaction.
+/// The argument that callers pass to a `#[transaction]` function for its `&mut H` parameter: either a bus or an open
+/// transaction.
 ///
-/// `&bus` opens a transaction, which commits when the function returns `Ok` and rolls back
-/// otherwise; `&mut *tx` joins the transaction that the handle belongs to. A bus opens for every
-/// handle that its store lends: its own transaction, the database client's connection in it, and
-/// [`AnyTransaction`].
+/// Passing `&bus` opens a new transaction, which commits if the function returns `Ok` and rolls back otherwise. Passing
+/// `&mut *tx` joins the caller's transaction. With a bus, `H` can be any handle type that its store provides: the
+/// store's own transaction, the database client's connection inside it, or [`AnyTransaction`].
 ///
 /// ```
 /// # use relaybus::memory::{MemoryStore, MemoryTransaction};

@@ -1,4 +1,5 @@
-//! Stopping a bus: what runs may end, what does not is cancelled, and then everything is closed.
+//! Graceful shutdown: waits for running handlers, cancels those that take too long, then closes the transports and the
+//! store.
 //!
 //! ```text
 //! stop ------------------------------ 4/5 of the time ------------- deadline
@@ -19,22 +20,23 @@ use crate::observe::Stage;
 use crate::store::EventStore;
 use crate::task;
 
-/// How a stop went.
+/// The result of a shutdown with [`RelayBus::stop`](crate::RelayBus::stop).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StopResult {
-    /// False when the deadline passed before everything had ended.
+    /// Whether the shutdown finished before its timeout. If false, the bus was closed by force.
     pub graceful: bool,
-    /// Deliveries that were still in flight at the deadline. Their lease ends by itself and another
-    /// process runs them again, which costs them an attempt. Those that were handed back in time
-    /// are not counted: they cost nothing and are due at once.
+    /// The number of deliveries that were still in flight when the timeout expired. Another process retries them once
+    /// their lease has expired, and the interrupted attempt counts toward the attempt limit.
+    ///
+    /// Deliveries that were released in time are not included. They are due again immediately and lose no attempt.
     pub abandoned_deliveries: usize,
-    /// How long it took.
+    /// How long the shutdown took.
     pub duration: Duration,
 }
 
-/// Running handlers get four fifths of the stop's time before they are cancelled; one in
-/// this many is left.
+/// The last fifth of the shutdown timeout is reserved for releasing deliveries and closing. Running handlers are
+/// cancelled when it begins.
 const SHARE_AFTER_HANDLERS: u32 = 5;
 
 impl Lifecycle {
@@ -58,7 +60,7 @@ impl Lifecycle {
     }
 }
 
-/// When a stop loses its patience, by the monotonic clock.
+/// The start and the deadlines of a shutdown, in monotonic time.
 #[derive(Clone, Copy)]
 struct Times {
     began: Duration,
@@ -165,7 +167,7 @@ async fn end_dispatcher(
     Some(*dispatcher.in_flight.borrow())
 }
 
-/// Lets the batches end that run by hand. Whether all did.
+/// Waits for running `run_once` and `drain` calls. Returns whether all of them ended before the deadline.
 async fn end_batches(engine: &Engine, batches: &Batches, times: Times) -> bool {
     batches.close();
     if ended_by(engine, batches.all_ended(), times.cancel_at).await {

@@ -1,14 +1,11 @@
-//! The tasks of a running bus, under guard: one that panics says so and starts again,
-//! each time later.
+//! Supervises the bus's tasks: a task that panics is reported and restarted with exponential backoff.
 //!
-//! Handlers, hooks and decoders are caught where they are called. What panics here is a
-//! fault of the bus, of a store or of a clock: it is logged as an error, reported to
-//! [`Observer::failure`](crate::observe::Observer::failure), and while the dispatcher is
-//! down the bus is not ready. What the dispatcher held comes back as after a crash, when
-//! its lease has ended.
+//! Panics in handlers, hooks and decoders are caught where those are called, so a panic here is a bug in the bus, a
+//! store or a clock. It is logged as an error and reported to [`Observer::failure`](crate::observe::Observer::failure).
+//! The bus is not ready while the dispatcher is down. The dispatcher's deliveries are taken over when its lease
+//! expires, as after a crash.
 //!
-//! A panic while waiting ends the task for good: then the bus stays not ready, and only a
-//! new process helps.
+//! A panic during the backoff ends the task permanently. The bus then stays not ready until the process is restarted.
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;

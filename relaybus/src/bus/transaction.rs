@@ -1,5 +1,5 @@
-//! `bus.transaction`: opens, commits or rolls back, holds the time budget, reruns what the database
-//! could not serialize.
+//! Transactions that the bus manages: opening, committing, rolling back, enforcing the timeout, and retrying after
+//! serialization failures.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use crate::store::{
     CommitError, EventStore, IsolationLevel, StoreTransaction, TransactionOptions, inside,
 };
 
-/// An async closure over a transaction, with a nameable future: what lets its future be
-/// required to be `Send`.
+/// An async closure that takes a transaction. This trait names the closure's future, so that a bound can require it to
+/// be `Send`. Async closures implement it automatically.
 pub trait Work<A, R>: AsyncFnOnce(A) -> R + FnOnce(A) -> <Self as Work<A, R>>::Fut {
     /// The closure's future.
     type Fut: Future<Output = R>;
@@ -27,19 +27,19 @@ where
 }
 
 impl<S: EventStore> RelayBus<S> {
-    /// Runs `work` in a transaction: commits when it returns `Ok`, rolls back when it returns
-    /// `Err`, panics, runs past the transaction timeout or is dropped.
+    /// Runs `work` in a transaction and commits if it returns `Ok`. The transaction rolls back if `work` returns `Err`,
+    /// panics or exceeds the transaction timeout, or if the future is dropped.
     ///
-    /// The closure says what it returns: `async |tx| -> Result<(), AppError> { .. }`. Nothing else
-    /// tells the compiler its error, which then asks for type annotations; `bus.transaction::<(),
-    /// AppError>(..)` does too. Any type of error will do that is `From<relaybus::Error>`,
-    /// [`BoxError`](crate::BoxError) among them.
+    /// Write out the closure's return type, as in `async |tx| -> Result<(), AppError> { .. }`, or use
+    /// `bus.transaction::<(), AppError>(..)`. Otherwise the compiler cannot infer the error type and asks for type
+    /// annotations. The error type can be any type that implements `From<relaybus::Error>`, including
+    /// [`BoxError`](crate::BoxError).
     ///
-    /// It is an `async` closure. Of `|tx| async move { .. }` the compiler says that its
-    /// `AsyncFnOnce` is not general enough: such a future cannot borrow `tx`.
+    /// `work` must be an `async` closure. With `|tx| async move { .. }`, the future cannot borrow `tx`, and the
+    /// compiler reports that the implementation of `AsyncFnOnce` is not general enough.
     ///
-    /// Do not call from inside it what opens another transaction: see
-    /// [`RelayBus::publish_detached`].
+    /// Do not call anything that opens another transaction from inside `work`. [`RelayBus::publish_detached`] explains
+    /// why.
     ///
     /// ```
     /// # use relaybus::{memory::MemoryStore, Event, RelayBus, Result};
@@ -56,9 +56,8 @@ impl<S: EventStore> RelayBus<S> {
     /// ```
     ///
     /// # Errors
-    /// What `work` returned; the store's error; `RELAYBUS_TRANSACTION_TIMEOUT`. When the
-    /// answer to the commit is lost, the store's error is returned although the transaction
-    /// may have committed.
+    /// Returns the error from `work`, the store's error, or `RELAYBUS_TRANSACTION_TIMEOUT`. If the response to the
+    /// commit is lost, the store's error is returned even though the transaction may have committed.
     ///
     /// # Cancel safety
     /// Dropping the future rolls back, unless the commit was already sent.
@@ -81,23 +80,25 @@ impl<S: EventStore> RelayBus<S> {
         }
     }
 
-    /// As [`RelayBus::transaction`], at an isolation level. A serialization failure reruns all of
-    /// `work`, at most `attempts` times in all, after random pauses that grow from 5 to 500 ms; what
-    /// it captured is cloned for each run. At [`IsolationLevel::ReadCommitted`] nothing is rerun.
+    /// Like [`RelayBus::transaction`], but at the given isolation level and with retries. After a serialization
+    /// failure, `work` runs again in a new transaction, up to `attempts` times in total. The closure and its captured
+    /// values are cloned for each run. The delay between runs is random, with an upper bound that grows from 5 to 500
+    /// ms. There are no retries at [`IsolationLevel::ReadCommitted`].
     ///
-    /// It may be met by the store, by the commit, or by a statement of `work`: an error of the
-    /// store's own database client is found among the causes of what `work` returned, where
-    /// [`IsSerializationFailure::as_error`] shows them.
+    /// A serialization failure can come from the store, from the commit, or from one of your own statements in `work`.
+    /// To detect the last case, the store searches the error that `work` returned, and its causes, for an error from
+    /// its database client. This requires [`IsSerializationFailure::as_error`] to return the error.
     ///
-    /// What the publishes of a run announce (the observers' `publish_finished`, the wake-up) waits
-    /// until that run has committed, and is never said of one that has not.
+    /// For events published in `work`, the bus calls the observers' `publish_finished` hook and wakes the dispatcher
+    /// only after the commit. It does neither for a run that was rolled back.
     ///
     /// # Errors
-    /// As [`RelayBus::transaction`]; `RELAYBUS_CONFIGURATION` when the store lacks the
-    /// level or `attempts` is 0.
+    /// Returns the same errors as [`RelayBus::transaction`]. Also returns `RELAYBUS_CONFIGURATION` if the store does
+    /// not support the isolation level or `attempts` is 0.
     ///
     /// # Cancel safety
-    /// As [`RelayBus::transaction`].
+    /// Dropping the future rolls back, unless the commit was already sent.
+    #[doc(alias("isolation level", "serializable"))]
     #[allow(
         clippy::manual_async_fn,
         reason = "`Send` is promised here: a spawned task that must find it out inside cannot for every type, `BoxError` among them"
@@ -142,7 +143,7 @@ impl<S: EventStore> RelayBus<S> {
         }
     }
 
-    /// Opens a transaction that is committed by hand. Dropping it rolls it back.
+    /// Opens a transaction that you commit explicitly with [`BusTransaction::commit`]. Dropping it rolls it back.
     ///
     /// ```
     /// # use relaybus::{memory::MemoryStore, Event, RelayBus, Result};
@@ -156,7 +157,7 @@ impl<S: EventStore> RelayBus<S> {
     /// ```
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error.
     ///
     /// # Cancel safety
     /// Dropping the future leaves no transaction open.
@@ -289,7 +290,7 @@ async fn within_budget<R>(engine: &Engine, work: impl Future<Output = R>) -> Res
     }
 }
 
-/// A transaction that [`RelayBus::begin`] opened.
+/// A transaction opened by [`RelayBus::begin`]. It rolls back if it is dropped without a commit.
 pub struct BusTransaction<S: EventStore> {
     inner: S::Transaction,
     engine: Arc<Engine>,
@@ -302,28 +303,28 @@ impl<S: EventStore> std::fmt::Debug for BusTransaction<S> {
 }
 
 impl<S: EventStore> BusTransaction<S> {
-    /// The store's transaction, for publishing and for your own statements.
+    /// Returns the store's transaction, for publishing events and running your own statements.
     pub fn store_transaction(&mut self) -> &mut S::Transaction {
         &mut self.inner
     }
 
-    /// Commits.
+    /// Commits the transaction.
     ///
     /// # Errors
-    /// The store's. When the answer was lost, the transaction may have committed.
+    /// Returns the store's error. If the response to the commit was lost, the transaction may still have committed.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves it open whether the transaction commits.
+    /// If the future is dropped, the transaction may or may not commit.
     pub async fn commit(self) -> Result<()> {
         self.inner.commit().await?;
         self.engine.committed();
         Ok(())
     }
 
-    /// Rolls back and waits for it.
+    /// Rolls the transaction back and waits for the rollback to finish.
     ///
     /// # Errors
-    /// The store's; nothing of the transaction stays in any case.
+    /// Returns the store's error. The transaction's writes are discarded even then.
     ///
     /// # Cancel safety
     /// Dropping the future rolls back too.
@@ -332,7 +333,8 @@ impl<S: EventStore> BusTransaction<S> {
     }
 }
 
-/// Errors that can tell a serialization failure from others.
+/// Implemented by error types that can report whether they are a serialization failure. [`RelayBus::transaction_at`]
+/// uses it to decide whether to retry a transaction.
 ///
 /// ```
 /// # use relaybus::bus::IsSerializationFailure;
@@ -361,15 +363,15 @@ impl<S: EventStore> BusTransaction<S> {
     note = "implement `relaybus::bus::IsSerializationFailure` for `{Self}`, and answer for the database's errors in it too"
 )]
 pub trait IsSerializationFailure {
-    /// Whether the database refused to serialize the transaction, so that running all of it
-    /// again may succeed.
+    /// Whether the database aborted the transaction with a serialization failure, so that retrying the whole
+    /// transaction may succeed.
     fn is_serialization_failure(&self) -> bool;
 
-    /// The error for the store to look at: what its database client calls a serialization failure,
-    /// there or among the causes, counts as well.
+    /// Returns this value as a standard error, so that the store can search it and its causes for a serialization
+    /// failure from its database client.
     ///
-    /// Defaults to none: only [`IsSerializationFailure::is_serialization_failure`] is asked. This
-    /// crate's own error and [`BoxError`](crate::BoxError) give themselves.
+    /// Defaults to `None`, in which case only [`IsSerializationFailure::is_serialization_failure`] is used. This
+    /// crate's error type and [`BoxError`](crate::BoxError) return themselves.
     fn as_error(&self) -> Option<&(dyn std::error::Error + 'static)> {
         None
     }

@@ -1,8 +1,8 @@
-//! Which transports belong to a bus.
+//! Ensures that each transport belongs to only one bus.
 //!
-//! A transport has one connection and one end, and what it receives goes to the bus that
-//! subscribed. If two buses had the same one, the first that stops would close it under the other.
-//! So a bus that is built with a transport of another is refused, until that one has stopped.
+//! A transport has one connection and delivers what it receives to the bus that subscribed. If two buses shared a
+//! transport, the first to stop would close it while the other still used it. Building a bus therefore fails if one of
+//! its transports belongs to another bus that has not stopped.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

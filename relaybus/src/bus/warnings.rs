@@ -1,4 +1,4 @@
-//! What a bus says in the log when it starts: its handlers, and what looks like a mistake.
+//! Startup logging: the registered handlers, and warnings about likely configuration mistakes.
 
 use crate::engine::Engine;
 use crate::error::Result;

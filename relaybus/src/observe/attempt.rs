@@ -1,5 +1,4 @@
-//! What is told of an attempt, the same everywhere: in the span it runs in, in lines of the log,
-//! and in observers' reports.
+//! The fields that describe an attempt. Its tracing span, log lines and observer reports all use the same fields.
 
 use std::fmt;
 
@@ -8,18 +7,18 @@ use crate::handler_id::HandlerId;
 use crate::store::DeliveryId;
 use crate::transport::ROUTE_PREFIX;
 
-/// The attempt that a report is about.
+/// Identifies the attempt that an observer report describes.
 ///
-/// The span that it runs in and lines of the log have the same as fields: `handler`, `event_type`,
+/// The attempt's tracing span and log lines carry the same information in the fields `handler`, `event_type`,
 /// `event_id`, `key`, `attempt` and `correlation_id`.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct AttemptInfo<'a> {
-    /// The handler or route.
+    /// The id of the handler or route.
     pub handler: &'a HandlerId,
-    /// The event, with its id, type, key, correlation and headers.
+    /// The event, including its id, type, ordering key, correlation id and headers.
     pub event: &'a Envelope<RawPayload>,
-    /// The number of the attempt, from 1.
+    /// The attempt number, starting at 1.
     pub number: u32,
 }
 
@@ -36,13 +35,13 @@ impl<'a> AttemptInfo<'a> {
         }
     }
 
-    /// Whether it is a route's, which sends the event to a broker.
+    /// Whether the attempt belongs to a route, which sends the event to a broker.
     #[must_use]
     pub fn is_route(&self) -> bool {
         self.handler.as_str().starts_with(ROUTE_PREFIX)
     }
 
-    /// The name of the delivery.
+    /// The id of the delivery.
     #[must_use]
     pub fn delivery_id(&self) -> DeliveryId {
         DeliveryId::new(self.handler.clone(), self.event.id.clone())
@@ -64,7 +63,7 @@ impl<'a> AttemptInfo<'a> {
 }
 
 impl fmt::Debug for AttemptInfo<'_> {
-    /// Without the payload: reports are written into logs.
+    /// Omits the payload, because reports are often written to logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AttemptInfo")
             .field("handler", &self.handler)

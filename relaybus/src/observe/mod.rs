@@ -1,8 +1,8 @@
-//! Observers: what the bus reports while it works.
+//! Observers: hooks for metrics and logging that the bus calls as it publishes and delivers events.
 //!
-//! Hooks run synchronously, on the task that does the work. A hook nobody is interested in costs
-//! nothing, not even a clock read; a hook that panics is reported to [`Observer::failure`] with
-//! stage `observer`.
+//! Hooks run synchronously on the task that does the work, so keep them fast. The bus skips a hook that no observer is
+//! interested in, and does not even read the clock for it. If a hook panics, the bus reports the panic to
+//! [`Observer::failure`] with the stage `observer`.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,7 +22,7 @@ pub use reports::{
     RetryScheduled, TransportSent,
 };
 
-/// Which hooks an observer wants, joined with `|`.
+/// The set of hooks that an [`Observer`] wants the bus to call. Combine values with `|`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interest(u16);
 
@@ -63,34 +63,34 @@ impl std::ops::BitOr for Interest {
     }
 }
 
-/// Where in the bus an error was caught.
+/// The operation during which the bus caught an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Stage {
-    /// Opening a session or claiming.
+    /// Opening a session or claiming deliveries.
     Claim,
     /// Running a handler.
     Dispatch,
-    /// Completing deliveries.
+    /// Marking deliveries as completed.
     Complete,
-    /// Rescheduling, burying or releasing.
+    /// Scheduling a retry, dead-lettering a delivery or releasing it.
     Settle,
-    /// Renewing the session.
+    /// Renewing the session's lease.
     Renew,
-    /// Purging.
+    /// Deleting expired events and dead letters.
     Purge,
     /// Watching the store for new deliveries, or reading its clock.
     Watch,
-    /// Reading the backlog.
+    /// Reading backlog statistics.
     Backlog,
-    /// A hook panicked.
+    /// Calling an observer hook, which panicked.
     Observer,
-    /// Closing.
+    /// Shutting down.
     Stop,
 }
 
 impl Stage {
-    /// The stage as telemetry writes it.
+    /// The stage's name in logs and metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -108,45 +108,46 @@ impl Stage {
     }
 }
 
-/// Hooks into a bus. Every one defaults to doing nothing; say in [`Observer::interest`]
-/// which you implement.
+/// Hooks that the bus calls as it works, for example to record metrics. Every hook does nothing by default. Override
+/// [`Observer::interest`] to list the hooks that you implement, so that the bus can skip the others.
+#[doc(alias("hooks", "metrics", "instrumentation"))]
 #[allow(
     unused_variables,
     reason = "default hooks do nothing with what they are given"
 )]
 pub trait Observer: Send + Sync + 'static {
-    /// The hooks to call; asked once, when the bus is built. Defaults to all.
+    /// Returns the hooks that the bus should call. The bus calls this once, when it is built. Defaults to all hooks.
     fn interest(&self) -> Interest {
         Interest::ALL
     }
 
-    /// A publish ended.
+    /// Called when a publish has succeeded or failed.
     fn publish_finished(&self, report: &PublishFinished<'_>) {}
-    /// A claim ended.
+    /// Called when the dispatcher has finished a store call that claims deliveries.
     fn claim_finished(&self, report: &ClaimFinished<'_>) {}
-    /// A handler or route begins to run.
+    /// Called when a handler or route starts an attempt.
     fn handler_started(&self, report: &HandlerStarted<'_>) {}
-    /// A handler or route still runs after a long time.
+    /// Called when a handler or route has been running for longer than the lease duration.
     fn handler_overdue(&self, report: &HandlerOverdue<'_>) {}
-    /// A handler or route ended.
+    /// Called when an attempt of a handler or route has succeeded or failed.
     fn handler_finished(&self, report: &HandlerFinished<'_>) {}
-    /// A route's send ended.
+    /// Called when a route has sent an event to the broker, or has failed to send it.
     fn transport_sent(&self, report: &TransportSent<'_>) {}
-    /// A received event was stored, ignored or refused.
+    /// Called when a received event has been stored, ignored or rejected.
     fn receive_finished(&self, report: &ReceiveFinished<'_>) {}
-    /// A transport could not decode a message.
+    /// Called when a transport could not decode a message.
     fn invalid_message(&self, report: &InvalidMessage<'_>) {}
-    /// The backlog was read.
+    /// Called with backlog statistics, at the builder's `backlog_interval`.
     fn backlog(&self, report: &BacklogRead<'_>) {}
-    /// A delivery's completion is durable.
+    /// Called when the store has durably recorded a delivery as completed.
     fn delivery_completed(&self, report: &DeliveryCompleted<'_>) {}
-    /// An attempt failed, and another one follows.
+    /// Called when an attempt has failed and a retry has been scheduled.
     fn retry_scheduled(&self, report: &RetryScheduled<'_>) {}
-    /// A delivery went to the dead letters.
+    /// Called when a delivery has been moved to the dead-letter queue.
     fn delivery_dead(&self, report: &DeliveryDead<'_>) {}
-    /// A lease was lost while its delivery ran.
+    /// Called when the worker lost its lease on a delivery that it was processing.
     fn lease_lost(&self, report: &LeaseLost<'_>) {}
-    /// The bus caught an error.
+    /// Called when the bus has caught an internal error, such as a failed store call.
     fn failure(&self, report: &FailureCaught<'_>) {}
 }
 

@@ -1,4 +1,4 @@
-//! What observers are told, one struct a hook. Fields are only added.
+//! The report types that observer hooks receive, one per hook. New fields may be added, but none are removed.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,35 +13,37 @@ use crate::store::Statistics;
 use crate::store::operate::Queue;
 use crate::transport::ReceiveOutcome;
 
-/// Reports of a publish.
+/// The result of a publish, passed to [`Observer::publish_finished`](super::Observer::publish_finished).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct PublishFinished<'a> {
-    /// The types of the events.
+    /// The types of the published events.
     pub event_types: &'a [EventType],
-    /// How long the store took.
+    /// How long the publish took.
     pub duration: Duration,
-    /// Why it failed.
+    /// The error, if the publish failed.
     pub error: Option<&'a Error>,
 }
 
-/// Report of a claim.
+/// The result of a store call that claims deliveries, passed to
+/// [`Observer::claim_finished`](super::Observer::claim_finished).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ClaimFinished<'a> {
-    /// Runs asked for.
+    /// The maximum number of runs that the dispatcher requested. A run is a single delivery, or consecutive deliveries
+    /// with the same ordering key.
     pub requested: usize,
-    /// Deliveries claimed.
+    /// The number of deliveries that were claimed.
     pub claimed: usize,
-    /// Lanes touched, where the store leases lanes.
+    /// The number of lanes (partitions of a handler's queue) that the claim touched, for stores that lease whole lanes.
     pub lanes: usize,
-    /// How long the store took.
+    /// How long the store call took.
     pub duration: Duration,
-    /// Why it failed.
+    /// The error, if the claim failed.
     pub error: Option<&'a Error>,
 }
 
-/// Report of a handler or route that begins.
+/// The start of an attempt, passed to [`Observer::handler_started`](super::Observer::handler_started).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct HandlerStarted<'a> {
@@ -65,37 +67,37 @@ pub struct HandlerStarted<'a> {
     pub route: bool,
 }
 
-/// Report of a handler or route that still runs after a lease's time, and again each time it has
-/// run twice as long.
+/// A handler or route that is still running after one lease duration. It is reported again each time its running time
+/// doubles.
 ///
-/// It keeps its slot, and the events of its key wait for it. A `timeout` of the handler ends one
-/// that hangs in an `await`. One that blocks its thread cannot be ended from outside: move what
-/// blocks into `tokio::task::spawn_blocking`.
+/// The handler keeps its concurrency slot, and later events with the same ordering key are blocked. If it is stuck in
+/// an `await`, a handler `timeout` ends it. If it blocks its thread, the bus cannot interrupt it, so move blocking work
+/// into `tokio::task::spawn_blocking`.
 ///
-/// The bus works on the runtime of its handlers. Where that has one thread (`flavor =
-/// "current_thread"`), a handler that blocks it stops the bus, its health and this report too,
-/// until it returns; after a lease's time another process takes over. From outside that shows as a
-/// health check without an answer: let your probe have a time limit.
+/// The bus runs on the same tokio runtime as its handlers. On a single-threaded runtime (`flavor = "current_thread"`),
+/// a blocking handler also stalls the bus, its health checks and this report until the handler returns. Another process
+/// takes over its deliveries when the lease expires. The only external symptom is a health check that does not respond,
+/// so give your probe a timeout.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct HandlerOverdue<'a> {
     /// The attempt.
     pub attempt: AttemptInfo<'a>,
-    /// How long it has run.
+    /// How long the handler has been running.
     pub duration: Duration,
-    /// It runs on past its timeout: only code that blocks its thread can.
+    /// Whether the handler is still running after its timeout, which is only possible if it blocks its thread.
     pub blocks_its_thread: bool,
 }
 
-/// Report of a handler or route that ended.
+/// The result of an attempt, passed to [`Observer::handler_finished`](super::Observer::handler_finished).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct HandlerFinished<'a> {
     /// The attempt.
     pub attempt: AttemptInfo<'a>,
-    /// How long it ran.
+    /// How long the attempt took.
     pub duration: Duration,
-    /// Why it failed.
+    /// The error, if the attempt failed.
     pub error: Option<&'a Error>,
     /// The handler or route.
     #[deprecated(since = "0.3.0", note = "use `attempt.handler`")]
@@ -111,7 +113,7 @@ pub struct HandlerFinished<'a> {
     pub route: bool,
 }
 
-/// Report of a send.
+/// The result of sending an event to a broker, passed to [`Observer::transport_sent`](super::Observer::transport_sent).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct TransportSent<'a> {
@@ -119,31 +121,30 @@ pub struct TransportSent<'a> {
     pub attempt: AttemptInfo<'a>,
     /// The transport's name.
     pub transport: &'a str,
-    /// The messaging system.
+    /// The messaging system, such as `kafka`.
     pub system: &'a str,
-    /// The destination.
+    /// The topic, exchange or queue that the event was sent to.
     pub destination: &'a str,
-    /// How long the broker took.
+    /// How long the send request took.
     pub duration: Duration,
-    /// Why it failed.
+    /// The error, if the send failed.
     pub error: Option<&'a Error>,
 }
 
-/// Report of a received event.
+/// The result of receiving an event, passed to [`Observer::receive_finished`](super::Observer::receive_finished).
 #[non_exhaustive]
 pub struct ReceiveFinished<'a> {
-    /// The transport's name; empty for a direct `receive`.
+    /// The transport's name. It is empty for an event passed directly to `RelayBus::receive`.
     pub transport: &'a str,
-    /// The messaging system; empty for a direct `receive`.
+    /// The messaging system, such as `kafka`. It is empty for an event passed directly to `RelayBus::receive`.
     pub system: &'a str,
-    /// Where it came from.
+    /// The topic or queue that the event came from.
     pub destination: &'a str,
-    /// The event, as it was received; [`crate::trace::trace_context_of`] reads the trace
-    /// context of its headers.
+    /// The event as it was received. Use [`crate::trace::trace_context_of`] to read the trace context from its headers.
     pub event: &'a Envelope<RawPayload>,
-    /// How long storing took.
+    /// How long it took to store the batch that contained the event.
     pub duration: Duration,
-    /// What became of it, or why it failed.
+    /// Whether the event was accepted, a duplicate or ignored, or the error that prevented storing it.
     pub outcome: Result<ReceiveOutcome, &'a Error>,
     /// The service that published the event.
     #[deprecated(since = "0.3.0", note = "use `event.source`")]
@@ -154,7 +155,7 @@ pub struct ReceiveFinished<'a> {
 }
 
 impl fmt::Debug for ReceiveFinished<'_> {
-    /// Without the payload: reports are written into logs.
+    /// Omits the payload, because reports are often written to logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ReceiveFinished")
             .field("transport", &self.transport)
@@ -167,35 +168,37 @@ impl fmt::Debug for ReceiveFinished<'_> {
     }
 }
 
-/// Report of a message that is no event.
+/// A broker message that could not be decoded as an event, passed to
+/// [`Observer::invalid_message`](super::Observer::invalid_message).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct InvalidMessage<'a> {
     /// The transport's name.
     pub transport: &'a str,
-    /// The messaging system.
+    /// The messaging system, such as `kafka`.
     pub system: &'a str,
-    /// Where it came from.
+    /// The topic or queue that the message came from.
     pub destination: &'a str,
-    /// What is wrong with it.
+    /// Why the message is invalid.
     pub reason: &'a str,
 }
 
-/// A reading of the backlog.
+/// A snapshot of the backlog, passed to [`Observer::backlog`](super::Observer::backlog).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct BacklogRead<'a> {
-    /// What the store counted.
+    /// Delivery counts by status.
     pub statistics: &'a Statistics,
     /// How long the oldest due delivery has waited.
     pub oldest_age: Duration,
-    /// The handlers that have deliveries, as one of the store's workers last read them for all.
+    /// The queue of each handler that has deliveries. One worker counts the queues on behalf of all workers, so these
+    /// counts may be older than `statistics`.
     pub queues: &'a [Queue],
-    /// When that was.
+    /// When `queues` was counted.
     pub queues_read_at: Timestamp,
 }
 
-/// Report of a delivery that is done.
+/// A delivery that has completed, passed to [`Observer::delivery_completed`](super::Observer::delivery_completed).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct DeliveryCompleted<'a> {
@@ -203,44 +206,46 @@ pub struct DeliveryCompleted<'a> {
     pub attempt: AttemptInfo<'a>,
 }
 
-/// Report of a failed attempt that another one follows.
+/// A failed attempt that will be retried, passed to [`Observer::retry_scheduled`](super::Observer::retry_scheduled).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct RetryScheduled<'a> {
     /// The attempt that failed.
     pub attempt: AttemptInfo<'a>,
-    /// How long after it the next one is due.
+    /// The delay until the next attempt is due.
     pub delay: Duration,
-    /// Why it failed.
+    /// The error of the failed attempt.
     pub error: &'a ErrorInfo,
 }
 
-/// Report of a delivery that went to the dead letters.
+/// A delivery that was moved to the dead-letter queue, passed to
+/// [`Observer::delivery_dead`](super::Observer::delivery_dead).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct DeliveryDead<'a> {
-    /// Its last attempt.
+    /// The delivery's last attempt.
     pub attempt: AttemptInfo<'a>,
-    /// Why it gave up.
+    /// The error that caused the delivery to be dead-lettered.
     pub error: &'a ErrorInfo,
 }
 
-/// Report of a lease that was lost while its delivery ran: another worker runs it, or will.
+/// A delivery whose lease was lost while its handler was running. The delivery will run again, possibly on another
+/// worker.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct LeaseLost<'a> {
-    /// The attempt that counts for nothing.
+    /// The attempt whose result was discarded.
     pub attempt: AttemptInfo<'a>,
 }
 
-/// Report of an error that the bus caught.
+/// An internal error that the bus caught, passed to [`Observer::failure`](super::Observer::failure).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct FailureCaught<'a> {
-    /// Where it was caught.
+    /// The operation during which the error occurred.
     pub stage: Stage,
     /// The error.
     pub error: &'a Error,
-    /// The attempt that met it, where it was one.
+    /// The affected attempt, if the error occurred during one.
     pub attempt: Option<AttemptInfo<'a>>,
 }

@@ -1,9 +1,9 @@
-//! Several events in one call.
+//! A batch of events that are published with one call.
 
 use super::draft::Draft;
 use crate::event::Event;
 
-/// Events to publish together, of one type or several, in order.
+/// An ordered list of events to publish together. The events can have different types.
 ///
 /// ```
 /// # use relaybus::{Event, EventBatch};
@@ -20,31 +20,31 @@ pub struct EventBatch {
 }
 
 impl EventBatch {
-    /// No events yet.
+    /// Creates an empty batch.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds an event.
+    /// Adds an event and returns the batch, for chaining.
     #[must_use]
     pub fn with<E: Event>(mut self, event: E) -> Self {
         self.push(&event);
         self
     }
 
-    /// Adds an event.
+    /// Adds an event to the end of the batch.
     pub fn push<E: Event>(&mut self, event: &E) {
         self.drafts.push(Draft::of(event));
     }
 
-    /// How many events it has.
+    /// The number of events in the batch.
     #[must_use]
     pub fn len(&self) -> usize {
         self.drafts.len()
     }
 
-    /// Whether it has none.
+    /// Whether the batch has no events.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.drafts.is_empty()

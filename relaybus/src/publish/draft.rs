@@ -1,15 +1,15 @@
-//! Drafts: events that are checked and serialized, and have no identity yet.
+//! Drafts: events that have been validated and serialized but do not have an id yet.
 
 use super::finite::is_finite;
 use crate::envelope::{RawPayload, check_storable};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventType, OrderingKey};
 
-/// An event without identity: its type, and what it was serialized to or why it cannot be.
+/// An event that has no id yet: its type, and either its serialized content or the error from producing it.
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub(super) event_type: EventType,
-    /// Earlier names of it.
+    /// Former names of the event type.
     pub(super) formerly: &'static [EventType],
     pub(super) content: Result<Content>,
 }
@@ -17,7 +17,7 @@ pub(crate) struct Draft {
 #[derive(Debug)]
 pub(super) struct Content {
     pub(super) payload: RawPayload,
-    /// The event's own key. A fault of it counts only when no other key was given.
+    /// The event's own ordering key. An error here is reported only if the publisher does not override the key.
     pub(super) key: Result<Option<OrderingKey>>,
 }
 

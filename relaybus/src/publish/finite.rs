@@ -1,13 +1,13 @@
-//! Finds floats that JSON cannot tell. `serde_json` writes NaN and the infinities as `null`: a
-//! handler would get nothing in their place, or an error that comes too late.
+//! Detects floats that JSON cannot represent. `serde_json` writes NaN and infinity as `null`, so without this check the
+//! handler would receive `None`, or fail to decode the event long after it was published.
 //!
-//! Only a payload with a `null` in it is looked at, and nothing is written.
+//! The check runs only for payloads that contain `null`. It walks the value without producing output.
 
 use std::fmt;
 
 use serde::ser::{self, Serialize, Serializer};
 
-/// Whether every float of a value can be told.
+/// Whether every float in `value` is finite.
 pub(super) fn is_finite<T: Serialize>(value: &T) -> bool {
     !matches!(value.serialize(Finder), Err(Found::NotFinite))
 }
@@ -203,7 +203,7 @@ impl ser::SerializeMap for Finder {
     type Error = Found;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, _: &T) -> Answer {
-        // As a key of JSON it would have been refused.
+        // `serde_json` has already rejected a non-finite float that is used as a map key.
         Ok(())
     }
 

@@ -1,8 +1,8 @@
-//! Publishing: from a typed event to rows in the caller's transaction.
+//! Publishing: turns a typed event into rows in the caller's transaction.
 //!
-//! The payload is serialized here, once, and never again. Everything that can be refused
-//! (validation, keys, text no store can keep, unrouted events) is refused before the first
-//! statement, so that the caller's transaction stays usable.
+//! The payload is serialized only once, at this point. The bus checks the event before it sends any statement to the
+//! database, so a rejected event leaves the caller's transaction usable. It rejects events that fail validation, have
+//! an invalid ordering key or contain text that cannot be stored, and, if configured, events with no handler or route.
 
 mod batch;
 mod draft;

@@ -1,4 +1,4 @@
-//! From drafts and settings to what a store appends.
+//! Combines drafts with the publisher's settings into the batch that the store appends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::headers::Headers;
 use crate::store::{AppendBatch, NewEvent};
 use crate::trace::{TRACEPARENT, TRACESTATE};
 
-/// What a publish was asked to set. The first fault is kept and returned when it is awaited.
+/// The settings from a publish builder. The first invalid setting is recorded, and its error is returned when the
+/// builder is awaited.
 #[derive(Debug, Default)]
 pub(crate) struct PublishSettings {
     key: Option<Option<OrderingKey>>,
@@ -98,13 +99,13 @@ impl PublishSettings {
 /// Longest correlation or causation id, in bytes.
 const MAX_RELATED_ID_BYTES: usize = 1024;
 
-/// What goes to the store.
+/// The batch to append, and whether its events are delayed.
 pub(super) struct Prepared {
     pub(super) batch: AppendBatch,
     pub(super) delayed: bool,
 }
 
-/// Turns drafts into a batch. `span_headers` come from the tracer; headers of the caller win.
+/// Turns drafts into a batch. `span_headers` come from the tracer, and the caller's own headers override them.
 pub(super) fn prepare(
     engine: &Engine,
     drafts: Vec<Draft>,

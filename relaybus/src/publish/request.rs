@@ -22,7 +22,7 @@ use crate::observe::{Interest, PublishFinished};
 use crate::store::{AppendOutcome, EventStore, HandleOf};
 use crate::trace;
 
-/// What became of an event that was published.
+/// The result of publishing an event: its id, and whether it was a duplicate.
 ///
 /// A receipt can stand in for its [`EventId`]: it dereferences to the id, displays as the id,
 /// compares with an id and converts into one.
@@ -47,10 +47,12 @@ pub struct PublishReceipt {
 }
 
 impl PublishReceipt {
-    /// Whether an event of this id was stored before, so that nothing was stored now but deliveries
-    /// to handlers that it never had. Only an id that the caller gave can be known.
+    /// Whether the event was a duplicate, because an event with this id was already stored. In that case the publish
+    /// only added deliveries for handlers that had never had one for this event. Only an id that the caller supplied
+    /// can be a duplicate.
     ///
-    /// After a connection that was lost midway, it may be this very publish that stored it.
+    /// If the connection was lost during the publish, the earlier copy may have been stored by this same call.
+    #[doc(alias = "is_duplicate")]
     #[must_use]
     pub fn is_known(&self) -> bool {
         self.is_known
@@ -90,11 +92,11 @@ impl From<PublishReceipt> for EventId {
     }
 }
 
-/// What a publish does once its settings are known. Boxed, so that it is known to be `Send`
-/// wherever it is awaited.
+/// Starts the publish once its settings are final. It is boxed so that the compiler knows it is `Send` wherever it is
+/// awaited.
 type Start<'a, T> = Box<dyn FnOnce(PublishSettings) -> BoxFuture<'a, Result<T>> + Send + 'a>;
 
-/// A publish before and while it runs.
+/// The state of a publish future.
 enum Progress<'a, T> {
     Waiting(Start<'a, T>),
     Running(BoxFuture<'a, Result<T>>),
@@ -119,7 +121,7 @@ impl<'a, T> Progress<'a, T> {
     }
 }
 
-/// A publish that runs when it is awaited.
+/// A builder for publishing one event. Set any options, then await it to write the event.
 #[must_use = "a publish does nothing until it is awaited: add `.await`"]
 pub struct Publish<'a, S: EventStore> {
     settings: PublishSettings,
@@ -158,17 +160,20 @@ impl<'a, S: EventStore> Publish<'a, S> {
         }
     }
 
-    /// The event's id, for idempotent publishing: publishing the same id again stores nothing new
-    /// and runs no handler again, and [`PublishReceipt::is_known`] tells it. An id that is known
-    /// with another type of event is refused with `RELAYBUS_EVENT_ID_CONFLICT`, and the
-    /// transaction can go on.
+    /// Sets the event's id, which makes the publish idempotent. Publishing the same id again does not store a second
+    /// event or run its handlers again, and [`PublishReceipt::is_known`] returns true.
+    ///
+    /// If the id belongs to an event of another type, the publish is rejected with `RELAYBUS_EVENT_ID_CONFLICT`, and
+    /// the transaction can continue.
+    #[doc(alias("idempotency key", "deduplicate"))]
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.settings.id(id.into());
         self
     }
 }
 
-/// Several events published together when it is awaited: one call to the store.
+/// A builder for publishing several events with one call to the store. Set any options, then await it to write the
+/// events.
 #[must_use = "a publish does nothing until it is awaited: add `.await`"]
 pub struct PublishAll<'a, S: EventStore> {
     settings: PublishSettings,
@@ -206,68 +211,67 @@ impl<'a, S: EventStore> PublishAll<'a, S> {
 macro_rules! publish_settings {
     ($publish:ident) => {
         impl<S: EventStore> $publish<'_, S> {
-            /// The ordering key, in place of the event's own.
+            /// Sets the ordering key, overriding the event's own key.
             pub fn key(mut self, key: impl Into<String>) -> Self {
                 self.settings.key(key.into());
                 self
             }
 
-            /// No ordering key, whatever the event's own.
+            /// Publishes without an ordering key, even if the event defines one.
             pub fn without_key(mut self) -> Self {
                 self.settings.without_key();
                 self
             }
 
-            /// Handlers run this much later: a [`Duration`](std::time::Duration), or
-            /// text such as `"5m"`.
+            /// Delays delivery by a [`Duration`](std::time::Duration), or by a string such as `"5m"`.
             ///
-            /// A delayed event keeps its ordering key and leaves the order of it: later events
-            /// of the key do not wait for it, and it may run beside them. [`Self::in_order`]
-            /// keeps it inside.
+            /// A delayed event keeps its ordering key but is not ordered by it. Later events with the same key do not
+            /// wait for the delayed event, and may run at the same time. Use [`Self::in_order`] to keep the order.
+            #[doc(alias = "schedule")]
             pub fn delay(mut self, delay: impl IntoDuration) -> Self {
                 self.settings.delay(delay);
                 self
             }
 
-            /// A delayed event stays in the order of its key. Until it has been handled, a handler
-            /// gets no later event of the key: of any type that it takes, so a consumer of a whole
-            /// catalog waits with all of them.
+            /// Keeps a delayed event in the order of its key. A handler then receives no later event with that key
+            /// until it has handled the delayed event. This applies to all event types that the handler accepts, so a
+            /// consumer of a whole catalog is blocked for that key across all of the catalog's types.
             pub fn in_order(mut self) -> Self {
                 self.settings.in_order();
                 self
             }
 
-            /// A header. A later value of the same name replaces the earlier one.
+            /// Adds a header. Setting the same name again replaces the earlier value.
             pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
                 self.settings.header(name.into(), value.into());
                 self
             }
 
-            /// Groups the events of one business transaction. Defaults to that of the event whose
-            /// handler publishes this one, and elsewhere to the event's own id.
+            /// Sets the correlation id, which groups the events of one business transaction. Inside a handler, it
+            /// defaults to the correlation id of the event being handled. Elsewhere, it defaults to the new event's own
+            /// id.
             pub fn correlation_id(mut self, id: impl Into<String>) -> Self {
                 self.settings.correlation_id(id.into());
                 self
             }
 
-            /// The event or command that caused this one. Defaults to the event whose
-            /// handler publishes it.
+            /// Sets the id of the event or command that caused this event. Inside a handler, it defaults to the id of
+            /// the event being handled.
             pub fn causation_id(mut self, id: impl Into<String>) -> Self {
                 self.settings.causation_id(id.into());
                 self
             }
 
-            /// Caused by `event`: takes over its correlation, and names it as the cause.
+            /// Records `event` as the cause: copies its correlation id, and uses its id as the causation id.
             ///
-            /// In a handler that goes without saying, except in a task that it spawned: the
-            /// bus cannot see whose that is, and what is published there starts a
-            /// correlation of its own.
+            /// The bus does this automatically inside a handler, but not in tasks that the handler spawns. Call this
+            /// method in such a task, or its events will start a new correlation.
             pub fn caused_by<P>(mut self, event: &Envelope<P>) -> Self {
                 self.settings.caused_by(event);
                 self
             }
 
-            /// When it happened. Defaults to now.
+            /// Sets the time at which the event occurred. Defaults to the current time.
             pub fn occurred_at(mut self, at: crate::clock::Timestamp) -> Self {
                 self.settings.occurred_at(at);
                 self
@@ -286,7 +290,7 @@ macro_rules! publish_settings {
 publish_settings!(Publish);
 publish_settings!(PublishAll);
 
-// Futures, and no mere `IntoFuture`: where `.await` is missing the compiler then says so.
+// These implement `Future` rather than only `IntoFuture`, so that the compiler suggests a missing `.await`.
 impl<S: EventStore> Future for Publish<'_, S> {
     type Output = Result<PublishReceipt>;
 

@@ -1,4 +1,4 @@
-//! Where a publish writes: in the caller's transaction, or in one of its own.
+//! The target of a publish: the caller's transaction, or a separate transaction that the store opens.
 
 use std::sync::Arc;
 
@@ -8,15 +8,15 @@ use crate::store::{AppendBatch, Appended, EventStore, Family, HandleOf};
 
 /// Where the events are written.
 pub(super) enum Target<'a, S: EventStore> {
-    /// In the caller's transaction; one at an isolation level holds back what is announced.
+    /// The caller's transaction. If it has an explicit isolation level, notifications are deferred until it commits.
     Handle(
         &'a S,
         <S::Family as Family>::Handle<'a>,
         Option<Arc<Isolated>>,
     ),
-    /// In a transaction of the store's own.
+    /// A separate transaction that the store opens and commits.
     Alone(&'a S),
-    /// In a transaction of another database, which is refused.
+    /// A transaction of another database. The publish is rejected.
     Elsewhere,
 }
 

@@ -1,4 +1,4 @@
-//! What a handler can handle: an event, or a whole catalog.
+//! The trait for a handler's input: a single event type or a whole catalog.
 
 use std::any::Any;
 
@@ -6,8 +6,10 @@ use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
 use crate::event::{Event, HashedType, type_name_of};
 
-/// What a handler handles: an event, or the events of a catalog under one id, so that their order
-/// holds across types. Not implemented by hand.
+/// A type that a handler can consume: an event, or a catalog of events. A catalog consumer has one handler id, so
+/// events with the same ordering key stay in order across types.
+///
+/// The macros provide all implementations. Do not implement this trait yourself.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event",
     label = "not an event",
@@ -15,16 +17,16 @@ use crate::event::{Event, HashedType, type_name_of};
     note = "a consumer of several events names an enum of them with `#[relaybus::catalog]`"
 )]
 pub trait Consumable: Any + Send + Sync + Sized {
-    /// The event type, or the name of the catalog.
+    /// The event type's name, or the catalog's name.
     const SHOWN: &'static str;
-    /// The event types.
+    /// The event types that this type covers.
     const TYPES: &'static [HashedType];
 
-    /// Decodes an event of one of the types.
+    /// Decodes an envelope that has one of these event types.
     ///
     /// # Errors
-    /// `RELAYBUS_EVENT_VALIDATION` when it is of another type, or its payload does not decode
-    /// or is not valid.
+    /// Returns `RELAYBUS_EVENT_VALIDATION` if the event has another type, or if its payload cannot be decoded or fails
+    /// validation.
     fn decode_from(envelope: &Envelope<RawPayload>) -> Result<Envelope<Self>>;
 }
 

@@ -1,4 +1,4 @@
-//! The entry of a handler: everything the bus needs to know, in a constant.
+//! The registry entry: a constant that describes one handler to the bus.
 
 use std::any::Any;
 use std::time::Duration;
@@ -13,39 +13,39 @@ use crate::event::HashedType;
 use crate::retry::RetryOverrides;
 use crate::store::{Family, Lends};
 
-/// Decodes an event into the slot that the handler's arguments take it from: an
-/// `Option<Envelope<E>>`.
+/// A function that decodes an event into a boxed `Option<Envelope<E>>`, from which the handler's event argument is
+/// extracted.
 pub type DecodeFn = fn(&Envelope<RawPayload>) -> Result<Box<dyn Any + Send>>;
 
-/// Takes the handler's arguments from the parts and returns its future.
+/// A function that extracts a handler's arguments from [`Parts`] and returns the handler's future.
 pub type CallFn = for<'p> fn(&mut Parts<'p>) -> Result<BoxFuture<'p, Result<()>>>;
 
-/// A handler as the registry keeps it.
+/// The registry's description of one handler. The `#[consumer]` macro generates it.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Entry {
     /// The handler's id.
     pub id: &'static str,
-    /// The type of its event, or the name of its catalog.
+    /// The name of the handler's event type, or of its catalog.
     pub event: &'static str,
-    /// The types of the events it handles: several for a consumer of a catalog.
+    /// The event types that the handler accepts. A catalog consumer has several.
     pub events: &'static [HashedType],
-    /// What its arguments need.
+    /// The dependencies of the handler's arguments.
     pub needs: &'static [Needs],
-    /// Whether it runs in a transaction that also completes its delivery.
+    /// Whether the handler runs in a transaction that also completes its delivery.
     pub transactional: bool,
-    /// Its own settings.
+    /// The handler's own settings.
     pub options: ConsumerOptions,
-    /// Decodes its event.
+    /// Decodes the handler's event.
     pub decode: DecodeFn,
-    /// Calls it.
+    /// Calls the handler.
     pub call: CallFn,
-    /// Where it is written: `path:line`.
+    /// The handler's source location, as `path:line`.
     pub location: &'static str,
 }
 
 impl Entry {
-    /// The entry of the handler that `H` stands for.
+    /// Returns the entry for the handler that `C` describes.
     #[must_use]
     pub const fn of<C: Consumer>() -> Self {
         Self {
@@ -77,17 +77,17 @@ impl Entry {
 
 inventory::collect!(Entry);
 
-/// The handlers of a type for one catalog, registered together: who registers them does not
-/// know the events.
+/// The handlers that one type implements for one catalog. They are registered as a group, because the macro that
+/// registers them cannot see the catalog's events.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryGroup(pub &'static [Entry]);
 
 inventory::collect!(EntryGroup);
 
-/// Every handler that `#[consumer]` and `#[consumers]` wrote in the crates linked into this
-/// program, in no order.
+/// Returns every handler that is declared with `#[consumer]` or `#[consumers]` in any crate linked into the binary, in
+/// unspecified order.
 ///
-/// A crate that nothing names is not linked: write `use the_crate as _;`.
+/// Rust does not link a dependency that the code never refers to. Add `use the_crate as _;` for such a crate.
 pub fn linked() -> impl Iterator<Item = &'static Entry> {
     let groups = inventory::iter::<EntryGroup>
         .into_iter()
@@ -95,50 +95,53 @@ pub fn linked() -> impl Iterator<Item = &'static Entry> {
     inventory::iter::<Entry>.into_iter().chain(groups)
 }
 
-/// What the macros implement for the companion type of a handler function. Not implemented by hand.
+/// Describes one handler function. The macros generate a companion type for each handler and implement this trait for
+/// it. Do not implement it yourself.
 pub trait Consumer: 'static {
-    /// The event it handles, or the catalog.
+    /// The event or catalog that the handler consumes.
     type Event: Consumable;
-    /// Its id.
+    /// The handler's id.
     const ID: &'static str;
-    /// What its arguments need.
+    /// The dependencies of the handler's arguments.
     const NEEDS: &'static [Needs];
-    /// Whether it runs in a transaction that also completes its delivery.
+    /// Whether the handler runs in a transaction that also completes its delivery.
     const TRANSACTIONAL: bool;
-    /// Its own settings.
+    /// The handler's own settings.
     const OPTIONS: ConsumerOptions;
-    /// Where it is written.
+    /// The handler's source location, as `path:line`.
     const LOCATION: &'static str;
-    /// Takes its arguments and returns its future.
+    /// Extracts the handler's arguments from `parts` and returns its future.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when something it needs is not there.
+    /// Returns `RELAYBUS_CONFIGURATION` if a dependency of an argument is missing.
     fn call<'p>(parts: &mut Parts<'p>) -> Result<BoxFuture<'p, Result<()>>>;
 }
 
-/// What `handlers![..]` can name: a function with `#[consumer]` or a type with `#[consumers]`. Not
-/// implemented by hand.
+/// An item that can be listed in `handlers![..]`: a function with `#[consumer]` or a type with `#[consumers]`. The
+/// macros implement this trait. Do not implement it yourself.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a consumer",
     label = "`#[consumer(..)]` is missing on this function, or `#[consumers]` on the `impl` block of this type"
 )]
 pub trait Consumers: 'static {
-    /// The transaction handles that they take, as nested pairs: `(A, (B, ()))`.
+    /// The transaction handle types that the handlers take, as nested pairs: `(A, (B, ()))`.
     type Handles;
-    /// Its handlers.
+    /// The registry entries of the handlers.
     const ENTRIES: &'static [Entry];
 }
 
-/// A list of nested pairs whose handles the stores of family `F` lend.
+/// Implemented for a list of handle types, written as nested pairs, if stores of the family `F` provide all of them. It
+/// lets the compiler check that transactional handlers match the store.
 pub trait LentBy<F> {}
 impl<F: Family> LentBy<F> for () {}
 impl<F: Lends<H>, H, L: LentBy<F>> LentBy<F> for (H, L) {}
 
-/// Checks a handler at compile time; the message is the compiler's.
+/// Validates a handler's declaration. Generated code calls this in a `const`, so a panic becomes a compile error.
 ///
 /// # Panics
-/// When two arguments take the event, two take a handle, a handle is taken without `transactional`,
-/// or the default id is longer than 255 bytes or has a `#`, as a path with raw names has.
+/// Panics if two arguments take the event, two arguments take a transaction handle, or a handler without
+/// `transactional` takes a handle. Also panics if the default id is longer than 255 bytes or contains a `#`, which a
+/// path with a raw identifier does.
 #[track_caller]
 pub const fn check<C: Consumer>() {
     check_arguments(C::NEEDS, C::TRANSACTIONAL);
@@ -165,30 +168,31 @@ const fn check_default_id(id: &[u8]) {
     }
 }
 
-/// Decodes an event of type `E`: one instance an event type, whatever the number of its handlers.
+/// Decodes an event of type `E` into a type-erased value. It is compiled once per event type, however many handlers the
+/// type has.
 ///
 /// # Errors
-/// `RELAYBUS_EVENT_VALIDATION` when the payload does not decode or is not valid.
+/// Returns `RELAYBUS_EVENT_VALIDATION` if the payload cannot be decoded or fails validation.
 pub fn decode_any<E: Consumable>(envelope: &Envelope<RawPayload>) -> Result<Box<dyn Any + Send>> {
     Ok(Box::new(Some(E::decode_from(envelope)?)))
 }
 
-/// The settings a handler was written with; what it leaves out comes from the bus.
+/// The settings in a handler's declaration. Settings that it does not specify come from the bus.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct ConsumerOptions {
-    /// Its retry settings.
+    /// The handler's retry overrides.
     pub retry: RetryOverrides,
-    /// Its timeout.
+    /// The handler's timeout. `None` uses the bus's default.
     pub timeout: Option<SetTimeout>,
-    /// Most runs of it at once in this process.
+    /// The maximum number of deliveries that the handler processes at the same time in this process.
     pub concurrency: Option<usize>,
-    /// How runs of one key go on.
+    /// When the next delivery with the same ordering key may start.
     pub order: Order,
 }
 
 impl ConsumerOptions {
-    /// Nothing set.
+    /// Overrides nothing: every setting has its default.
     pub const NONE: Self = Self {
         retry: RetryOverrides::NONE,
         timeout: None,
@@ -196,7 +200,7 @@ impl ConsumerOptions {
         order: Order::Strict,
     };
 
-    /// Settings as the macros write them.
+    /// Creates the settings. Used by generated code.
     #[must_use]
     pub const fn new(
         retry: RetryOverrides,
@@ -213,23 +217,24 @@ impl ConsumerOptions {
     }
 }
 
-/// A timeout that was set: some time, or explicitly none.
+/// A handler's explicit timeout setting, which overrides the bus's default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SetTimeout {
     /// The handler's future is dropped after this time and the attempt fails.
     After(Duration),
-    /// No timeout, whatever the bus's default.
+    /// The handler has no timeout, even if the bus has a default.
     Never,
 }
 
-/// How the deliveries of one key follow each other.
+/// When a handler may start the next delivery with the same ordering key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
-    /// The next one starts when the completion of the one before is durable. The default.
+    /// The next delivery starts only after the store has durably recorded the previous one as completed. This is the
+    /// default.
     #[default]
     Strict,
-    /// The next one may start before that. After a crash up to a run's length of events of the key
-    /// run again, in order, from the first that was not durable: for handlers that replace state
-    /// rather than add to it.
+    /// The next delivery may start before the previous completion is durable, which is faster for busy keys. After a
+    /// crash, up to `run_length` events of the key are handled again, in order, starting from the first whose
+    /// completion was not recorded. Use this for handlers that overwrite state rather than add to it.
     Replay,
 }

@@ -1,5 +1,5 @@
-//! Handler arguments: what an argument is, a trait decides, so that aliases, renamed imports and a
-//! user's own extractors work like ours.
+//! Handler arguments. The [`FromDelivery`] trait defines how each argument is extracted, so type aliases, renamed
+//! imports and custom extractors work the same way as the built-in types.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -13,7 +13,7 @@ use crate::envelope::Envelope;
 use crate::error::{Error, Result};
 use crate::store::{AnyTransaction, Family, HandleOf, StoreTransaction, TypeRef};
 
-/// What one delivery gives to its handler's arguments.
+/// The data from which a handler's arguments are extracted: the event, the context, provided state and the transaction.
 pub struct Parts<'p> {
     event: Option<&'p mut (dyn Any + Send)>,
     context: &'p HandlerContext,
@@ -42,29 +42,29 @@ impl<'p> Parts<'p> {
         self.context
     }
 
-    /// A provided value.
+    /// Returns the value of type `T` that was registered with the builder's `provide` method.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when none of this type was provided.
+    /// Returns `RELAYBUS_CONFIGURATION` if no value of this type was provided.
     pub fn state<T: Send + Sync + 'static>(&self) -> Result<State<T>> {
         self.states.state()
     }
 
-    /// A reference to a provided value, for as long as the handler runs.
+    /// Like [`Parts::state`], but returns a reference that is valid while the handler runs.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when none of this type was provided.
+    /// Returns `RELAYBUS_CONFIGURATION` if no value of this type was provided.
     pub fn state_ref<T: Send + Sync + 'static>(&self) -> Result<&'p T> {
         self.states
             .get_ref()
             .ok_or_else(|| missing_state(std::any::type_name::<T>()))
     }
 
-    /// The transaction handle of type `H`, which only one argument takes.
+    /// Takes the transaction handle of type `H`. Only one argument of a handler can take it.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when the handler runs outside a transaction, or the
-    /// store lends no `H`.
+    /// Returns `RELAYBUS_CONFIGURATION` if the handler is not transactional, or if the store provides no handle of type
+    /// `H`.
     pub fn handle<H: 'static>(&mut self) -> Result<&'p mut H> {
         self.transaction
             .take()
@@ -96,34 +96,36 @@ impl fmt::Debug for Parts<'_> {
     }
 }
 
-/// What an argument needs from the application, checked when the bus starts.
+/// The dependency of a handler argument. The bus checks that it is available when the bus is built.
 #[derive(Clone, Copy, Debug)]
 pub enum Needs {
-    /// Nothing.
+    /// The argument has no dependency.
     Nothing,
-    /// The event; one argument takes it.
+    /// The event. Only one argument can take it.
     Event,
-    /// A provided value.
+    /// A value that was registered with the builder's `provide` method.
     State(TypeRef),
-    /// The provided instance whose method the handler is.
+    /// The provided instance that the handler method is called on.
     Instance(TypeRef),
     /// A transaction handle.
     Handle(TypeRef),
 }
 
-/// Kind of an ordinary argument. Keeps implementations of [`FromDelivery`] apart.
+/// Marker for the `Kind` parameter of [`FromDelivery`]: an ordinary argument. The markers keep the trait's
+/// implementations from overlapping.
 #[derive(Debug)]
 pub enum Part {}
-/// Kind of an argument that is the payload itself.
+/// Marker for the `Kind` parameter of [`FromDelivery`]: an argument that is the event's payload.
 #[derive(Debug)]
 pub enum Payload {}
-/// Kind of an argument that is a transaction handle of family `F`.
+/// Marker for the `Kind` parameter of [`FromDelivery`]: an argument that is a transaction handle of the store family
+/// `F`.
 #[derive(Debug)]
 pub struct Handle<F>(PhantomData<F>);
 
 /// A type that a handler of event `E` can take as an argument.
 ///
-/// Implement it for an extractor of your own:
+/// Implement it to write your own extractor:
 ///
 /// ```
 /// use relaybus::{registry::{FromDelivery, Parts}, Result};
@@ -142,18 +144,18 @@ pub struct Handle<F>(PhantomData<F>);
     note = "a dependency of your own is `State<T>`; for anything else implement `FromDelivery` for it"
 )]
 pub trait FromDelivery<'p, E, Kind = Part>: Sized {
-    /// What it needs from the application. Defaults to nothing.
+    /// The argument's dependency, which the bus checks when it is built. Defaults to [`Needs::Nothing`].
     const NEEDS: Needs = Needs::Nothing;
 
-    /// Makes the argument.
+    /// Extracts the argument from the delivery.
     ///
     /// # Errors
-    /// What stops the handler from being called; the attempt fails with it.
+    /// If this returns an error, the handler is not called and the attempt fails with that error.
     fn from_delivery(parts: &mut Parts<'p>) -> Result<Self>;
 }
 
-/// Stands for the equality of the argument's event and the consumer's, to give a mismatch
-/// its own message.
+/// Requires an `Envelope` argument to have the consumer's event type. It exists to give a mismatch a clear compile
+/// error.
 #[diagnostic::on_unimplemented(
     message = "this consumer is for `{E}`, but the argument is an envelope of `{Self}`",
     label = "an envelope of another event"

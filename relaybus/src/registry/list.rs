@@ -1,5 +1,4 @@
-//! A list of handlers by name, from `handlers![..]`: checked against the store's family
-//! by the compiler.
+//! The explicit handler list that `handlers![..]` builds. The compiler checks it against the store's family.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -7,8 +6,8 @@ use std::marker::PhantomData;
 use super::entry::{Consumers, Entry, LentBy};
 use crate::store::Family;
 
-/// Handlers named one by one, all of which fit stores of family `F`: the value of
-/// [`handlers!`](crate::handlers).
+/// A list of handlers that are all compatible with stores of the family `F`. The [`handlers!`](crate::handlers) macro
+/// builds it.
 pub struct HandlerList<F> {
     entries: Vec<Entry>,
     family: PhantomData<fn() -> F>,
@@ -24,14 +23,14 @@ impl<F> Default for HandlerList<F> {
 }
 
 impl<F: Family> HandlerList<F> {
-    /// A list without handlers.
+    /// Creates an empty list.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds the handlers of `H`: one of a function with `#[consumer]`, all of a type
-    /// with `#[consumers]`.
+    /// Adds the handlers of `H`: the single handler of a `#[consumer]` function, or all handlers of a `#[consumers]`
+    /// type.
     pub fn add<H: Consumers>(&mut self)
     where
         H::Handles: LentBy<F>,
@@ -41,7 +40,7 @@ impl<F: Family> HandlerList<F> {
 }
 
 impl<F> HandlerList<F> {
-    /// The handlers, in the order they were named.
+    /// The handlers, in the order they were added.
     #[must_use]
     pub fn entries(&self) -> &[Entry] {
         &self.entries
@@ -65,12 +64,11 @@ impl<F> fmt::Debug for HandlerList<F> {
     }
 }
 
-/// Names handlers one by one, by the paths of functions with `#[consumer]` and of types
-/// with `#[consumers]`.
+/// Builds a list of handlers to register with a bus. Each item is the path of a function with `#[consumer]` or of a
+/// type with `#[consumers]`.
 ///
-/// The list is checked against the store of the bus that takes it. Naming a handler of
-/// another crate also keeps that crate linked: the linker drops the registrations of a crate
-/// that nobody names.
+/// The compiler checks that the handlers are compatible with the bus's store. Listing a handler from another crate also
+/// ensures that the crate is linked. Without any reference to a crate, the linker drops its handler registrations.
 ///
 /// ```
 /// use relaybus::{Event, MemoryStore, RelayBus, consumer, consumers, handlers};

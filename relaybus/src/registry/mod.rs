@@ -1,8 +1,8 @@
-//! The registry: what a handler is, how its arguments are made, and how handlers are collected.
+//! The handler registry: how handlers are described and collected, and how their arguments are extracted.
 //!
-//! The macros write one constant [`Entry`] a handler, without generics: a pointer that decodes the
-//! event and a pointer that builds the handler's future. `inventory` collects the entries of every
-//! linked crate; it promises no order, so the bus sorts them by id and refuses duplicates.
+//! The macros generate one non-generic constant [`Entry`] per handler. It holds a function that decodes the event and a
+//! function that creates the handler's future. The `inventory` crate collects the entries from all linked crates in
+//! unspecified order, so the bus sorts them by id and rejects duplicate ids.
 
 mod consumable;
 mod entry;

@@ -1,4 +1,4 @@
-//! What a handler may return.
+//! The return types that handlers can have.
 
 use std::future::Future;
 
@@ -6,17 +6,17 @@ use futures_util::future::BoxFuture;
 
 use crate::error::{BoxError, Error, Result};
 
-/// What a handler may return: `()`, or `Result<(), E>` with any error.
+/// A type that a handler can return: `()`, or `Result<(), E>` with any error type.
 #[diagnostic::on_unimplemented(
     message = "a consumer cannot return `{Self}`",
     label = "a consumer returns `()` or `Result<(), E>`",
     note = "`E` is any error: a type of your own, `relaybus::Error`, `anyhow::Error`, a boxed error or a text"
 )]
 pub trait HandlerOutput {
-    /// The outcome of the attempt.
+    /// Converts the handler's return value to the result of the attempt.
     ///
     /// # Errors
-    /// The handler's.
+    /// Returns the handler's error.
     fn into_result(self) -> Result<()>;
 }
 
@@ -32,14 +32,14 @@ impl<E: HandlerError> HandlerOutput for std::result::Result<(), E> {
     }
 }
 
-/// What a handler may fail with: whatever converts into a boxed error.
+/// An error type that a handler can return. It is implemented for every type that converts into a [`BoxError`].
 #[diagnostic::on_unimplemented(
     message = "a consumer cannot fail with `{Self}`",
     label = "not an error of a consumer",
     note = "the error of a consumer implements `std::error::Error`, `Send` and `Sync`, or it is a text, a boxed error or an `anyhow::Error`"
 )]
 pub trait HandlerError {
-    /// The error, boxed.
+    /// Converts the error into a [`BoxError`].
     fn into_box(self) -> BoxError;
 }
 
@@ -50,8 +50,8 @@ impl<E: Into<BoxError>> HandlerError for E {
     }
 }
 
-/// Boxes a handler's future; named by generated code with the handler's return type, so that a
-/// wrong one is reported there.
+/// Boxes a handler's future. Generated code passes the handler's return type as `R`, so that the compiler reports an
+/// unsupported type at the handler's signature.
 pub fn boxed<'p, R, F>(future: F) -> BoxFuture<'p, Result<()>>
 where
     R: HandlerOutput,

@@ -1,4 +1,4 @@
-//! Values that handlers ask for by their type.
+//! Shared application state, which handlers request by type.
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use crate::error::{Error, Result};
 
-/// A value of the application that a handler takes as an argument: `mailer: State<Mailer>`.
+/// A handler argument that gives access to shared application state, as in `mailer: State<Mailer>`.
 ///
-/// Give it to the bus with `provide`. The bus itself is always there: `State<RelayBus>`.
+/// Register the value with the builder's `provide` method. The bus itself is always available as `State<RelayBus>`.
 #[derive(Debug)]
 pub struct State<T: ?Sized>(pub Arc<T>);
 
@@ -28,7 +28,7 @@ impl<T: ?Sized> Deref for State<T> {
     }
 }
 
-/// The provided values, one a type.
+/// The values that were registered with the builder's `provide` method, one per type.
 #[derive(Clone, Default)]
 pub struct States(HashMap<TypeId, Arc<dyn Any + Send + Sync>>);
 
@@ -46,7 +46,7 @@ impl States {
         self.0.contains_key(&id)
     }
 
-    /// The value of type `T`.
+    /// Returns the value of type `T`, if one was provided.
     #[must_use]
     pub fn get<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
         self.0.get(&TypeId::of::<T>())?.clone().downcast().ok()
@@ -58,7 +58,7 @@ impl States {
             .ok_or_else(|| missing_state(std::any::type_name::<T>()))
     }
 
-    /// A reference to the value of type `T`.
+    /// Returns a reference to the value of type `T`, if one was provided.
     #[must_use]
     pub fn get_ref<T: Send + Sync + 'static>(&self) -> Option<&T> {
         self.0.get(&TypeId::of::<T>())?.downcast_ref()
