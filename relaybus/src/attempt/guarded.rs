@@ -1,5 +1,5 @@
-//! A handler's future under guard: panics become failed attempts, time is limited,
-//! cancellation drops it.
+//! Runs a handler's future with three protections: a panic becomes a failed attempt, a timeout is enforced, and
+//! cancellation drops the future.
 
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,19 +14,19 @@ use crate::error::Result;
 use crate::panics::{dropped, panicked};
 use crate::trace::TraceSpan;
 
-/// How a guarded future ended without an answer of its own.
+/// Why a guarded future was dropped before it completed.
 #[derive(Debug)]
 pub(crate) enum Interrupted {
-    /// Its time was up.
+    /// The timeout expired.
     TimedOut(Duration),
     /// It was cancelled from outside.
     Cancelled,
 }
 
-/// Polls `future` until it answers, its timeout passes or `cancel` is called. The future is dropped
-/// before this returns, so that a retry can never overlap an abandoned run.
+/// Polls `future` until it completes, its timeout expires or `cancel` fires. The future is dropped before this function
+/// returns, so a retry can never overlap with an abandoned attempt.
 ///
-/// A handler that is ready at its first poll costs no timer.
+/// No timer is created for a handler that completes on its first poll.
 pub(crate) async fn guarded<F>(
     future: F,
     timeout: Option<Duration>,
@@ -59,8 +59,8 @@ where
     }
 }
 
-/// A handler that was cancelled and says so with an error was cancelled: its attempt is not
-/// charged for the stop.
+/// Treats an error that a handler returns after cancellation as a cancellation, so that a shutdown does not count as a
+/// failed attempt.
 fn unless_cancelled(
     answer: Result<()>,
     cancel: &CancellationToken,
@@ -92,7 +92,7 @@ impl<F: Future<Output = Result<()>> + Unpin> Future for Caught<'_, F> {
             }
         }));
         match polled {
-            // A tracer that panics over a handler that has ended takes nothing back.
+            // If the tracer panics after the handler has finished, the handler's result still counts.
             Err(panic) if answer.is_pending() => Poll::Ready(Err(panicked(panic))),
             Err(panic) => {
                 dropped(panic);

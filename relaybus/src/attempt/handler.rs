@@ -1,4 +1,4 @@
-//! The call of a local handler: decoded, through the layers, under guard.
+//! Calls a local handler: decodes the event, passes the call through the middleware, and guards the future.
 
 use std::any::Any;
 use std::sync::{Arc, Mutex};
@@ -41,7 +41,7 @@ impl Attempt<'_> {
         ending_of(self.guard(future).await, self.context, self.cancel)
     }
 
-    /// With layers the handler decodes behind them.
+    /// Decodes the event, unless there is middleware. In that case the innermost service decodes it.
     pub(super) fn decode_unless_layered(&self) -> Result<Box<dyn Any + Send>> {
         if self.engine.middleware.is_some() {
             Ok(Box::new(()))
@@ -50,7 +50,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// The call that goes through the layers, and where its transaction is found again.
+    /// Creates the request for the middleware, and the slot from which the transaction is retrieved afterwards.
     pub(super) fn layered_call(
         &self,
         transaction: Option<AnyTransaction>,
@@ -66,7 +66,7 @@ impl Attempt<'_> {
         (call, transaction)
     }
 
-    /// Waits until the layers take a call, if there are any.
+    /// Waits until the middleware, if there is any, is ready to accept a call.
     pub(super) async fn ready_layers(&self) -> Result<Option<ReadyLayers>, Ending<Error>> {
         let Some(layers) = &self.engine.middleware else {
             return Ok(None);
@@ -102,7 +102,8 @@ impl Attempt<'_> {
     }
 }
 
-/// What a guarded run means for the delivery.
+/// Converts the result of a guarded future to the attempt's ending, and cancels the context's token if the handler was
+/// interrupted.
 pub(super) fn ending_of(
     answer: std::result::Result<Result<()>, Interrupted>,
     context: &HandlerContext,

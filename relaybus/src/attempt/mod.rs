@@ -1,5 +1,8 @@
-//! Running one delivery: decode, middleware, handler, timeout; and the one place that turns its
-//! result into what happens next.
+//! Runs one attempt of a delivery and decides what happens to the delivery next.
+//!
+//! `run` drives the attempt of a local handler, using `handler`, `guarded` and `transactional`. `send` is the
+//! equivalent for routes. Both produce an [`Ending`], which `verdict` turns into a completion, a retry, a dead letter
+//! or a release.
 
 mod guarded;
 mod handler;

@@ -7,42 +7,41 @@ use crate::observe::AttemptInfo;
 use crate::panics::{dropped, guarded_sync};
 use crate::store::{AnyStore, Claimed, EventStore, StoreFault};
 
-/// How an attempt ended. `F` is what is known of a failure: the error itself while the slot has it,
-/// then what is kept.
+/// How an attempt ended. `F` describes a failure: it is the error itself inside the slot, and a [`Failure`] summary
+/// outside it.
 #[derive(Debug)]
 pub(crate) enum Ending<F = Failure> {
     /// The handler succeeded; its completion is still to be written.
     Succeeded,
     /// The handler succeeded and its transaction has committed the completion.
     Committed,
-    /// The answer to the handler's commit was lost and the delivery is gone: its commit did that,
-    /// if the session still stands.
+    /// The response to the handler's commit was lost, and the delivery no longer exists. If the session is still alive,
+    /// the commit succeeded.
     FoundGone,
     /// The handler failed.
     Failed(F),
-    /// The attempt could not be made: the store failed around it. Nothing is charged.
+    /// The store failed before or after the handler ran. The attempt is not counted.
     Impossible(Error),
-    /// The handler succeeded, but the connection of its transaction was lost: by its own
-    /// doing, or the store's.
+    /// The handler succeeded, but its transaction's connection was lost. Either the handler or the database may have
+    /// caused this.
     Broken(Error),
-    /// The handler was cancelled because the bus stops, or was never called. Nothing is charged.
+    /// The handler was cancelled by a shutdown, or was never called. The attempt is not counted.
     Stopped,
-    /// The lease was lost: whatever the handler did, the delivery belongs to somebody else.
+    /// The lease was lost, so another worker may own the delivery regardless of the handler's result.
     LeaseLost,
 }
 
-/// What is kept of the error of a failed attempt.
+/// A summary of the error of a failed attempt.
 ///
-/// The error itself does not leave the slot: it is the handler's own code, and a panic of its texts
-/// or of its drop would otherwise end the dispatcher.
+/// The error itself never leaves the slot. It is user code, and a panic in its `Display` or `Drop` implementation would
+/// otherwise crash the dispatcher.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(super) info: ErrorInfo,
     pub(super) is_retryable: bool,
-    /// The handler was not run: crashes had used up its attempts, or the event was
-    /// not one of its own.
+    /// The handler did not run, because crashes had used up the attempts or it does not accept the event type.
     pub(super) never_ran: bool,
-    /// The error is of the database's doing.
+    /// Set if the database caused the error.
     pub(super) fault: Option<StoreFault>,
 }
 
@@ -73,7 +72,7 @@ impl Failure {
 }
 
 impl Ending<Error> {
-    /// What the answer of a guarded future means.
+    /// Converts the result of a guarded future to an ending.
     pub(super) fn of(
         answer: Result<Result<(), Error>, Interrupted>,
         cancel: &CancelSource,
@@ -86,7 +85,7 @@ impl Ending<Error> {
         }
     }
 
-    /// What the cancellation means for an attempt that it met.
+    /// The ending of a cancelled attempt, which depends on the reason for the cancellation.
     pub(super) fn of_cancelled(cancel: &CancelSource) -> Self {
         if cancel.is_stopping() {
             Self::Stopped
@@ -95,7 +94,7 @@ impl Ending<Error> {
         }
     }
 
-    /// What observers and tracers are told has gone wrong.
+    /// The error to report to observers and tracers.
     pub(super) fn error(&self) -> Option<&Error> {
         match self {
             Self::Succeeded | Self::Committed | Self::FoundGone => None,
@@ -105,7 +104,7 @@ impl Ending<Error> {
         }
     }
 
-    /// The ending without the error, which is dropped.
+    /// Replaces the handler's error with its summary, and drops the error.
     pub(super) fn kept(self, store: &AnyStore) -> Ending {
         match self {
             Self::Failed(error) => Ending::Failed(Failure::kept(error, store)),
@@ -127,7 +126,8 @@ pub(crate) struct Outcome {
     pub(crate) ending: Ending,
 }
 
-/// Whether a handler's error is of the database's doing. Who asked for the dead letters gets them.
+/// Returns the database fault that caused a handler's error, if any. A non-retryable error is never treated as a
+/// database fault, so it is still dead-lettered.
 pub(super) fn fault_of(error: &Error, store: &AnyStore) -> Option<StoreFault> {
     if !error.is_retryable() {
         return None;

@@ -1,4 +1,4 @@
-//! What observers and the handler's meter are told when an attempt starts and when it ends.
+//! Reports the start and the end of an attempt to observers and to the handler's built-in metrics.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use crate::error::Error;
 use crate::observe::{HandlerFinished, HandlerStarted, Interest};
 use crate::store::Claimed;
 
-/// The start of attempts whose duration somebody wants to know.
+/// The start time of an attempt that is being measured.
 #[derive(Clone, Copy)]
 pub(super) struct Started {
     at: Duration,
-    /// What their times count for in the meter.
+    /// The sampling weight of this attempt's timings in the metrics.
     weight: u64,
 }
 
-/// Tells that their attempts start.
+/// Reports that the attempts of these deliveries are starting.
 pub(super) fn started(
     engine: &Engine,
     spec: &HandlerSpec,

@@ -1,4 +1,4 @@
-//! One delivery of a local handler: from its claim to the ending of its attempt.
+//! Runs one attempt of a local handler for a claimed delivery.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -20,8 +20,7 @@ use crate::registry::States;
 use crate::store::{Claimed, RunPart};
 use crate::trace;
 
-/// Runs one delivery to its ending, in a span of its own. The handler's future has been dropped
-/// when this returns.
+/// Runs one attempt in its own tracing span. The handler's future has been dropped when this returns.
 pub(crate) async fn run_delivery(
     engine: &Engine,
     states: &Arc<States>,
@@ -60,8 +59,8 @@ pub(crate) async fn run_delivery(
                     attempt.run().await
                 }
             });
-            // Panics of the handler are caught where it is polled. What is left are those of a tracer,
-            // and of what the handler's future drops: they must not end the slot either.
+            // The handler's own panics are caught where it is polled. This catches panics in the tracer and in
+            // destructors of the handler's future, which must not end the slot either.
             AssertUnwindSafe(work).catch_unwind().await
         };
         let ending = ending.unwrap_or_else(|panic| Ending::Failed(panicked(panic)));
@@ -69,6 +68,6 @@ pub(crate) async fn run_delivery(
         reports::finished(engine, spec, claimed, started, ending.error());
         ending.kept(&engine.store)
     };
-    // Pinned first: the futures have kilobytes, which each wrapper would copy for each delivery.
+    // Pin first: the futures are kilobytes in size, and each wrapper would otherwise copy them for every delivery.
     pin!(attempt).instrument(info.span()).await
 }

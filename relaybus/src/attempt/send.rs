@@ -1,12 +1,12 @@
-//! The attempt of a route: sends consecutive events of a key to its transport, in one request.
+//! Runs one attempt of a route: sends consecutive events of one key to the transport in a single request.
 //!
 //! ```text
 //! e1 e2 e3    e4                       e5 e6
 //! confirmed   has the request's error  go back uncharged, and follow e4
 //! ```
 //!
-//! What the broker has confirmed is not sent again, whatever becomes of the request afterwards: an
-//! error, a timeout, a panic or a stop. A route sends events of any type: it reads none.
+//! Events that the broker has confirmed are not sent again, even if the request then fails, times out, panics or is
+//! cancelled. A route never decodes payloads, so it can send events of any type.
 
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
@@ -31,12 +31,12 @@ use crate::store::Claimed;
 use crate::trace::{self, TraceSpan};
 use crate::transport::{Progress, SendRequest};
 
-/// How far a run has come.
+/// The result of sending a run.
 #[derive(Debug)]
 pub(crate) struct Sent {
-    /// Deliveries that the broker has, from the first one on.
+    /// The number of deliveries that the broker confirmed, counted from the start of the run.
     pub(crate) confirmed: usize,
-    /// How the attempt of the next one ended, if there is a next one.
+    /// How the attempt of the first unconfirmed delivery ended, if there is one.
     pub(crate) next: Option<Ending>,
 }
 
@@ -63,7 +63,7 @@ pub(crate) async fn send_run(
             next: None,
         };
     };
-    // What was claimed before is a run by itself, so nothing behind the first has used an attempt.
+    // A delivery that was claimed before forms a run of its own, so only the first can have used attempts.
     if let Some(error) = exhausted(spec, first.attempts) {
         return Sent::nothing(Ending::Failed(Failure::of(&error)));
     }
@@ -88,7 +88,7 @@ struct Sending<'a> {
 }
 
 impl Sending<'_> {
-    /// Sends, and tells observers and the tracer of each event.
+    /// Sends the run and reports each event to the observers and the tracer.
     async fn observed(&self) -> Sent {
         let engine = self.engine;
         let started = reports::started(engine, self.spec, self.run);
@@ -143,7 +143,7 @@ impl Sending<'_> {
         Ending::of(answer.await, self.cancel)
     }
 
-    /// The event as it goes on the wire, with the context of a span that is added to `spans`.
+    /// Returns the event as it will be sent, with the trace context of a new span that is added to `spans`.
     fn outgoing<'e>(
         &self,
         stored: &'e Envelope,

@@ -1,14 +1,13 @@
-//! A transactional handler's attempt: its writes and the completion of its delivery commit
-//! together, or not at all.
+//! Runs one attempt of a transactional handler. The handler's writes and the delivery's completion commit together or
+//! not at all.
 //!
-//! The completion is the fence. It is written last, in the handler's own transaction, and only
-//! under the token of this claim: a worker that lost its lease cannot commit. A commit whose answer
-//! was lost is resolved by reading the delivery again before anything else of its key starts.
+//! The completion provides the fencing. It is the last write in the handler's transaction and succeeds only with this
+//! claim's token, so a worker that has lost its lease cannot commit. If the response to the commit is lost, the worker
+//! reads the delivery again to learn the outcome before it starts another delivery of the same key.
 //!
-//! When the database could not serialize the transaction, or ended a deadlock with it, the handler
-//! runs again within the same attempt, after a pause that grows: most conflicts are over in
-//! milliseconds. What is still in conflict after [`RUNS`] gives its slot to others, and is judged
-//! as every attempt that the database failed.
+//! After a serialization failure or a deadlock, the handler runs again within the same attempt, with a growing backoff,
+//! because most conflicts end within milliseconds. If it still conflicts after [`RUNS`] runs, it frees its slot and the
+//! attempt is treated like any other database failure.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -23,12 +22,12 @@ use crate::store::{
     StoreTransaction, TransactionOptions, inside,
 };
 
-/// Wait between two looks at a delivery whose commit is in doubt, doubled up to the longest.
+/// The initial delay between checks of a delivery whose commit is in doubt. It doubles after each check.
 const FIRST_LOOK: Duration = Duration::from_millis(20);
-/// Longest wait between two looks.
+/// The maximum delay between those checks.
 const LAST_LOOK: Duration = Duration::from_secs(1);
 
-/// Runs of a handler within one attempt.
+/// The maximum number of times that a handler runs within one attempt.
 const RUNS: u32 = 10;
 
 pub(super) async fn run_in_transaction(attempt: &Attempt<'_>, part: RunPart) -> Ending<Error> {
@@ -48,7 +47,7 @@ pub(super) async fn run_in_transaction(attempt: &Attempt<'_>, part: RunPart) -> 
     run_once(attempt, part).await
 }
 
-/// Whether the transaction was rolled back because it met another.
+/// Whether the transaction was rolled back because it conflicted with another.
 fn met_another(attempt: &Attempt<'_>, ending: &Ending<Error>) -> bool {
     let Ending::Failed(error) = ending else {
         return false;
@@ -63,8 +62,8 @@ async fn run_once(attempt: &Attempt<'_>, part: RunPart) -> Ending<Error> {
         Ok(slot) => slot,
         Err(error) => return Ending::Failed(error),
     };
-    // Then the layers, before a transaction is open: one that limits lets this wait for other
-    // handlers, and an open transaction may keep those waiting, and the whole store.
+    // Wait for the middleware before opening the transaction. A limiting layer may wait for other handlers, and an open
+    // transaction could block those handlers or the whole store.
     let layers = match attempt.ready_layers().await {
         Ok(layers) => layers,
         Err(ending) => return ending,
@@ -165,8 +164,8 @@ async fn complete(
     }
 }
 
-/// A handler that succeeded is not charged for a store that was out of order when its completion
-/// was to be written.
+/// Classifies an error from writing the completion. If the store was temporarily unavailable, the successful handler's
+/// attempt is not counted.
 fn not_completed(attempt: &Attempt<'_>, error: Error) -> Ending<Error> {
     let conflict = fault_of(&error, &attempt.engine.store) == Some(StoreFault::Conflict);
     if matches!(
@@ -183,8 +182,8 @@ fn not_completed(attempt: &Attempt<'_>, error: Error) -> Ending<Error> {
     }
 }
 
-/// Finds out what became of a commit without an answer. Until it is known, nothing of the key may
-/// start, so this does not give up while the worker lives.
+/// Determines the outcome of a commit whose response was lost. No other delivery of the key may start until it is
+/// known, so this retries until the attempt is cancelled.
 async fn resolve(attempt: &Attempt<'_>, error: Error) -> Ending<Error> {
     let mut wait = FIRST_LOOK;
     loop {

@@ -1,35 +1,33 @@
-//! Attempts that the database failed, and whether they are charged.
+//! Decides whether an attempt that failed because of the database counts toward the attempt limit.
 //!
-//! A server that restarts, fails over or ends connections breaks the transactions of all
-//! handlers that run at that moment: their deliveries must not lose an attempt for it. A
-//! handler that ends its own backend, or leaves its connection idle for longer than something
-//! on the way to the server allows, breaks its transaction every time: its delivery must not be
-//! tried without end. One failure of either kind looks like the other; what tells them apart is
-//! that only the second repeats.
+//! When a database server restarts, fails over or closes connections, it breaks the transactions of all running
+//! handlers, and their deliveries should not lose an attempt for that. But a handler can also break its own transaction
+//! every time, for example by terminating its backend or by idling past a proxy's timeout, and its delivery must not be
+//! retried forever. A single failure looks the same in both cases. The difference is that only the second kind repeats.
 //!
 //! # The rule
 //!
-//! An attempt is the database's failure when the connection of its transaction was lost under
-//! a handler that had succeeded, or when its handler returned an error in which the store
-//! finds a [`StoreFault`]. Such an attempt costs its delivery nothing, up to a number of
-//! times in a row that depends on the fault; from then on each is a failed attempt, with its
-//! backoff, until one succeeds:
+//! An attempt counts as a database failure if the handler succeeded but its transaction's connection was lost, or if
+//! the store finds a [`StoreFault`] in the handler's error. Each kind of fault allows a number of consecutive free
+//! attempts, which do not count toward the limit. Further failures count as normal failed attempts, with the usual
+//! backoff, until an attempt succeeds.
 //!
-//! | fault | free in a row | because |
+//! | Fault | Consecutive free attempts | Reason |
 //! | --- | --- | --- |
-//! | `Conflict` | [`FREE_CONFLICTS`] | each stands for several runs already; who always meets another needs a person |
-//! | `Broken` | [`FREE_BREAKS`] | more than a restart, or a fail-over and the way back, makes |
-//! | `Unavailable` | all | the store knows that it is not the handler |
+//! | `Conflict` | [`FREE_CONFLICTS`] | Each attempt already includes several runs, and a handler that always conflicts needs an operator |
+//! | `Broken` | [`FREE_BREAKS`] | This is more than a restart, or a failover and failback, causes |
+//! | `Unavailable` | Unlimited | The store knows that the handler is not the cause |
 //!
-//! The delivery waits after each, longer every time. A transaction that could not be opened, and
-//! a completion that the database refused for another reason (it is read-only, its disk is full),
-//! is never charged.
+//! The delivery's backoff grows after each free attempt. Two cases are never counted: a transaction that could not be
+//! opened, and a completion that the database rejected for another reason, such as being read-only or out of disk
+//! space.
 //!
-//! Each fault has a count of its own: a database that was away for a long time leaves its
-//! deliveries the free attempts that its way back costs.
+//! Each kind of fault is counted separately, so a long outage does not use up the free attempts that deliveries need
+//! for broken connections during the recovery.
 //!
-//! Each bus counts for itself, so a delivery that moves between processes gets as many more. For
-//! whom there is no room, each failure is charged: the count ends in any case.
+//! Each bus keeps its own counts, so a delivery that moves to another process gets new free attempts. If the table of
+//! counts is full, failures of untracked deliveries count as normal attempts (except for `Unavailable`), so their
+//! retries still end.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -37,21 +35,22 @@ use std::time::Duration;
 
 use crate::store::{DeliveryId, Lease, StoreFault};
 
-/// Conflicts in a row that cost a delivery nothing.
+/// The number of consecutive conflicts that do not count toward the attempt limit.
 const FREE_CONFLICTS: u32 = 10;
-/// Broken attempts in a row that cost a delivery nothing.
+/// The number of consecutive broken connections that do not count toward the attempt limit.
 const FREE_BREAKS: u32 = 3;
-/// The wait after the first, doubled up to the longest.
+/// The delay after the first free attempt. It doubles after each one, up to the maximum.
 const FIRST_WAIT: Duration = Duration::from_millis(250);
 const LAST_WAIT: Duration = Duration::from_secs(30);
-/// Deliveries that are counted at once.
+/// The maximum number of deliveries that are tracked at once.
 const ROOM: usize = 10_000;
-/// For lack of room, who has not failed for this long is forgotten: another dispatcher finished it.
+/// When the table is full, deliveries that have not failed for this long are removed. Another dispatcher has probably
+/// finished them.
 const KEPT: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Count {
-    /// Of every fault: they decide how long the next wait is.
+    /// Failures of all kinds, which determine the next delay.
     failures: u32,
     conflicts: u32,
     breaks: u32,
@@ -59,7 +58,7 @@ struct Count {
 }
 
 impl Count {
-    /// Whether a failure, which is counted here already, costs nothing.
+    /// Whether the latest failure, which is already included in the counts, is a free attempt.
     fn is_free(&self, fault: StoreFault) -> bool {
         match fault {
             StoreFault::Conflict => self.conflicts <= FREE_CONFLICTS,
@@ -69,13 +68,13 @@ impl Count {
     }
 }
 
-/// The deliveries whose last attempts the database failed.
+/// Counts consecutive database failures per delivery.
 #[derive(Debug, Default)]
 pub(crate) struct Uncharged(Mutex<HashMap<DeliveryId, Count>>);
 
 impl Uncharged {
-    /// Counts a failure at `now` of the monotonic clock: how long the delivery waits for free, or
-    /// nothing when it is charged.
+    /// Records a failure at the monotonic time `now`. Returns the delay before a free retry, or `None` if the attempt
+    /// counts toward the limit.
     pub(crate) fn wait(&self, lease: &Lease, fault: StoreFault, now: Duration) -> Option<Duration> {
         let Some(count) = self.count(lease.delivery_id(), fault, now) else {
             return (fault == StoreFault::Unavailable).then_some(LAST_WAIT);
@@ -86,7 +85,7 @@ impl Uncharged {
         count.is_free(fault).then_some(wait)
     }
 
-    /// What it makes in a row; nothing without room.
+    /// Increments and returns the delivery's counts, or returns `None` if the table is full.
     fn count(&self, id: DeliveryId, fault: StoreFault, now: Duration) -> Option<Count> {
         let mut counts = self.counts();
         if counts.len() >= ROOM && !counts.contains_key(&id) {
@@ -106,7 +105,7 @@ impl Uncharged {
         Some(*count)
     }
 
-    /// It succeeded, or it is dead: what comes after is not in the row.
+    /// Resets the counts of a delivery that has succeeded or has been dead-lettered.
     pub(crate) fn ended(&self, lease: &Lease) {
         let mut counts = self.counts();
         if !counts.is_empty() {

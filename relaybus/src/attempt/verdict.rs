@@ -1,15 +1,15 @@
-//! What happens with a delivery after its attempt. The only place that decides it.
+//! Decides what happens to a delivery after an attempt. No other module makes this decision.
 //!
-//! | the attempt | the delivery |
+//! | The attempt | The delivery |
 //! | --- | --- |
-//! | succeeded | completes |
-//! | failed | runs again after a backoff; goes to the dead letters when its attempts are used up, or its error forbids another |
-//! | failed by the database's doing | runs again later, at no cost so many times in a row: see `uncharged` |
-//! | lost its lease | the same: the session may stand after all, and then it is ours to settle |
-//! | was stopped, or could not be made | goes back as it was |
+//! | Succeeded | Is completed |
+//! | Failed | Is retried after a backoff, or is dead-lettered if it has no attempts left or the error is not retryable |
+//! | Failed because of the database | Is retried later, and a limited number of such attempts are not counted: see `uncharged` |
+//! | Lost its lease | Is treated like a database failure, because the session may still be alive and must then settle it |
+//! | Was cancelled by a shutdown, or could not be made | Is released unchanged |
 //!
-//! Before an attempt it is decided here too whether there is one: not for an event that its handler
-//! does not take, and not when crashes have used up all of them.
+//! This module also decides whether a delivery gets an attempt at all. It gets none if the handler does not accept its
+//! event type, or if crashes have used up its attempts.
 
 use std::time::Duration;
 
@@ -22,52 +22,52 @@ use crate::event::EventType;
 use crate::store::{Claimed, Lease, StoreFault, Verdict};
 use crate::task::Chance;
 
-/// What happens with a delivery.
+/// What happens to a delivery after an attempt.
 #[derive(Debug)]
 #[allow(
     clippy::large_enum_variant,
     reason = "it is taken apart where it is made, and a box would cost each failure an allocation"
 )]
 pub(crate) enum Decision {
-    /// Its completion is to be written.
+    /// The dispatcher must write the delivery's completion.
     Complete,
-    /// A commit without an answer has completed it, if the session still stands: the next turn
-    /// tells.
+    /// A commit whose response was lost has completed the delivery, provided that the session is still alive. The next
+    /// dispatch cycle confirms this.
     Confirm,
-    /// Its handler's transaction has completed it.
+    /// The handler's transaction has already completed the delivery.
     Completed,
-    /// It did not complete.
+    /// The delivery did not complete, and the dispatcher must reschedule, dead-letter or release it.
     Settle(Judgement),
 }
 
-/// How a delivery that did not complete goes on.
+/// What happens to a delivery that did not complete.
 #[derive(Debug)]
 pub(crate) struct Judgement {
     pub(crate) verdict: Verdict,
-    /// What observers are told once that is durable: the error, and how long until the next
-    /// attempt if there is one. Nothing of a delivery that goes back.
+    /// What to report to observers once the verdict is durable: the error, and the delay until the next attempt if
+    /// there is one. `None` for a delivery that is released.
     pub(crate) report: Option<(ErrorInfo, Option<Duration>)>,
-    /// The number of the attempt that they are told.
+    /// The attempt number to report to observers.
     pub(crate) attempt: u32,
-    /// What the dispatcher has to know beside.
+    /// A problem that affects the whole dispatcher.
     pub(crate) trouble: Option<Trouble>,
 }
 
-/// What an attempt met that is not about its delivery alone.
+/// A problem that an attempt revealed and that affects more than its own delivery.
 #[derive(Debug)]
 pub(crate) enum Trouble {
-    /// The store has no transaction for handlers, or loses them.
+    /// The store cannot open transactions for handlers, or loses their connections.
     NoTransaction(Error),
     /// The lease was not renewed in time.
     LeaseLost,
 }
 
-/// What a decision goes by. Times are asked for only where they matter.
+/// The inputs to a decision. The clocks are functions, so that they are read only when needed.
 pub(crate) struct Judge<'a> {
     pub(crate) spec: &'a HandlerSpec,
     pub(crate) uncharged: &'a Uncharged,
     pub(crate) chance: &'a Chance,
-    /// By which deliveries are due.
+    /// The clock that determines when deliveries are due.
     pub(crate) now: &'a dyn Fn() -> Timestamp,
     pub(crate) monotonic: &'a dyn Fn() -> Duration,
 }
@@ -97,8 +97,8 @@ impl Judge<'_> {
         decision
     }
 
-    /// The handler succeeded and its transaction was lost. So many times in a row that is the
-    /// server's doing; then the handler's own.
+    /// The handler succeeded but its transaction was lost. The first few consecutive cases are attributed to the
+    /// server, and later ones to the handler.
     fn broken(&self, claimed: &Claimed, error: Error) -> Judgement {
         match self.free_wait(&claimed.lease, StoreFault::Broken) {
             Some(_) => released(claimed, Some(Trouble::NoTransaction(error))),
@@ -106,8 +106,7 @@ impl Judge<'_> {
         }
     }
 
-    /// The store did not answer in time, which is not the handler's doing unless it happens again
-    /// and again.
+    /// The store did not respond in time. This is attributed to the handler only if it keeps happening.
     fn lease_lost(&self, claimed: &Claimed) -> Judgement {
         let failure = Failure {
             fault: Some(StoreFault::Broken),
@@ -137,7 +136,7 @@ impl Judge<'_> {
         }
     }
 
-    /// A failed attempt that counts: the next one after a backoff, or the dead letters.
+    /// A failed attempt that counts toward the limit. The delivery is retried after a backoff or dead-lettered.
     fn charged(&self, claimed: &Claimed, failure: Failure) -> Judgement {
         let attempt = claimed.attempts.saturating_add(1);
         let retry = &self.spec.retry;
@@ -168,14 +167,13 @@ impl Judge<'_> {
         }
     }
 
-    /// How long a delivery waits whose attempt the database failed, or nothing when it is charged
-    /// for it.
+    /// The delay before a free retry after a database failure, or `None` if the attempt counts toward the limit.
     fn free_wait(&self, lease: &Lease, fault: StoreFault) -> Option<Duration> {
         self.uncharged.wait(lease, fault, (self.monotonic)())
     }
 }
 
-/// It goes back as it was, and waits with the claims.
+/// Releases the delivery unchanged. It has no delay of its own and runs again with a later claim.
 fn released(claimed: &Claimed, trouble: Option<Trouble>) -> Judgement {
     Judgement {
         verdict: Verdict::Release,
@@ -185,7 +183,7 @@ fn released(claimed: &Claimed, trouble: Option<Trouble>) -> Judgement {
     }
 }
 
-/// The error of a delivery of an event that its handler does not take.
+/// Returns an error if the handler does not accept the delivery's event type.
 pub(super) fn misdirected(spec: &HandlerSpec, event_type: &EventType) -> Option<Error> {
     (!spec.types.has(event_type)).then(|| Error::EventTypeMismatch {
         handler: spec.id.clone(),
@@ -194,14 +192,15 @@ pub(super) fn misdirected(spec: &HandlerSpec, event_type: &EventType) -> Option<
     })
 }
 
-/// What the attempts that a claimed delivery was charged leave to it. A failure that used them up
-/// has buried it, so what is left of them was taken by crashes.
+/// Whether a claimed delivery may run, given its attempt count. A handler failure on the last attempt dead-letters the
+/// delivery, so a claimed delivery with no attempts left lost the last one to a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     Free,
-    /// Its workers died each time: it runs once more, alone.
+    /// Crashes used up the attempts. The delivery gets one last attempt in isolation.
     LastRun,
-    /// It died alone, or was promised a single start: it is buried without a run.
+    /// The delivery crashed its worker even in isolation, or is limited to one attempt. It is dead-lettered without
+    /// running.
     UsedUp,
 }
 
@@ -215,7 +214,7 @@ impl Standing {
     }
 }
 
-/// The error of a delivery that is buried without a run, because its workers died.
+/// Returns the error for a delivery that is dead-lettered without running, because crashes used up its attempts.
 pub(super) fn exhausted(spec: &HandlerSpec, attempts: u32) -> Option<Error> {
     let max_attempts = spec.retry.attempts?;
     (Standing::of(spec, attempts) == Standing::UsedUp).then_some(Error::AttemptsExhausted {

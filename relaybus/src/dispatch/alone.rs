@@ -1,32 +1,31 @@
-//! Deliveries that run alone: the last run of those whose attempts were used up by crashes.
+//! Isolates suspected poison messages: deliveries whose attempts were all used up by worker crashes.
 //!
-//! A takeover charges an attempt to everything that may have been running, so an event that ends
-//! its process costs its neighbours as much as itself. When their attempts are used up, one of them
-//! is the culprit and nobody knows which. So none is buried yet: each runs once more, with nothing
-//! beside it in its process. The one that ends its process even so is buried without another run. A
-//! limit of one attempt promises one start, and is kept to the letter.
+//! A takeover counts an attempt for every delivery that may have been running, so an event that crashes its process
+//! uses up the attempts of the deliveries that run beside it too. When those attempts are gone, the dispatcher cannot
+//! know which delivery caused the crashes. It therefore gives each one a last attempt in isolation, while nothing else
+//! runs in the process. A delivery that crashes the process even then is dead-lettered without running again. A handler
+//! with a limit of one attempt never gets the extra attempt, because that limit promises at most one start.
 //!
-//! # How
+//! # Steps
 //!
-//! 1. A claim that finds such a delivery gives it back, uncharged. From then on nothing is claimed,
-//!    and what runs may end.
-//! 2. Then one delivery of its handler is claimed. The answer to that claim is also the store's
-//!    record that the session holds nothing else, so a crash is charged to nothing else.
-//! 3. Nothing else is claimed until it has ended.
+//! 1. When a claim returns a suspect delivery, the dispatcher releases it without counting an attempt. It then stops
+//!    claiming and waits for the running handlers to finish.
+//! 2. The dispatcher claims a single delivery of the suspect's handler. That claim also records in the store that the
+//!    session holds nothing else, so a crash counts against this delivery only.
+//! 3. The dispatcher claims nothing else until that delivery has finished.
 //!
-//! # What it meets
+//! # Edge cases
 //!
-//! - *The process dies while it waits*: nobody holds it, so it is charged nothing.
-//! - *A handler that runs for long*: neither a wait for others nor a run alone stops the
-//!   claims for longer than a lease's time. After it the delivery runs beside what is left,
-//!   and others beside it.
-//! - *Many of them, or long ones*: a stop that lasted long is followed by as long a time without
-//!   another, in the whole process. Those that are found meanwhile are put off to its end. So
-//!   claims go on for half of the time at least.
-//! - *Others of its handler come first*: they run one by one, as many as a claim might have found
-//!   before it. Then claims go on, and the next one that finds it begins again.
-//! - *Another worker claims it meanwhile*: then it runs there.
-//! - *Several dispatchers in a process*: see `company`.
+//! - *The process dies while it waits*: no session holds the suspect, so no attempt is counted for it.
+//! - *A handler runs for a long time*: neither the wait nor the isolated attempt pauses claiming for longer than one
+//!   lease duration. After that, the suspect and other deliveries run side by side.
+//! - *There are many suspects, or slow ones*: after a long pause in claiming, the whole process claims normally for an
+//!   equally long time. Suspects that are found meanwhile are postponed to the end of that period. Claiming therefore
+//!   continues for at least half of the time.
+//! - *Other deliveries of the handler are ahead of the suspect*: they run one at a time, up to one batch of them.
+//!   Normal claiming then resumes, and the next claim that finds the suspect starts again at step 1.
+//! - *Another worker claims the suspect meanwhile*: that worker isolates it instead.
+//! - *The process has several dispatchers*: see `process_dispatchers`.
 
 use std::time::Duration;
 
@@ -35,18 +34,18 @@ use crate::handler_id::HandlerId;
 
 #[derive(Debug, Default)]
 enum State {
-    /// Nothing has to run alone.
+    /// No delivery needs to run in isolation.
     #[default]
     Open,
-    /// One was given back: everything else is to end first.
+    /// A suspect was released, and the dispatcher is waiting for all other deliveries to finish.
     Waiting {
         handler: HandlerId,
-        /// When claims were stopped.
+        /// When claiming was paused.
         since: Duration,
         until: Duration,
         claims: usize,
     },
-    /// It runs.
+    /// The suspect is running.
     Running {
         run: usize,
         since: Duration,
@@ -54,31 +53,31 @@ enum State {
     },
 }
 
-/// Whether claims are made, and of what.
+/// Pauses and restricts claiming so that a suspected poison message can run in isolation.
 #[derive(Debug)]
 pub(super) struct Alone {
     state: State,
-    /// The claim under way is the one for it.
+    /// The claim in progress is the single-delivery claim for the suspect.
     is_search: bool,
     member: Member,
-    /// Neither a wait nor a run stops claims for longer.
+    /// The longest time that either the wait or the isolated attempt may pause claiming.
     longest: Duration,
 }
 
-/// A stop of claims is long from this part of the longest on.
+/// A pause in claiming counts as long if it lasts at least the maximum divided by this number.
 const LONG_PART: u32 = 10;
 
-/// What may be claimed.
+/// What the dispatcher may claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Gate {
     Everything,
-    /// The one that runs alone.
+    /// Only the delivery that is to run in isolation.
     One,
     Nothing(Duration),
 }
 
 impl Alone {
-    /// Among the dispatchers of a process; `lease` is the longest stop.
+    /// Creates the state for one dispatcher of the process. `lease` is the maximum pause.
     pub(super) fn new(member: Member, lease: Duration) -> Self {
         Self {
             state: State::Open,
@@ -88,7 +87,7 @@ impl Alone {
         }
     }
 
-    /// The handler whose next delivery is claimed by itself.
+    /// The suspect's handler, while the single-delivery claim for it is in progress.
     pub(super) fn sought(&self) -> Option<&HandlerId> {
         match &self.state {
             State::Waiting { handler, .. } if self.is_search => Some(handler),
@@ -96,7 +95,7 @@ impl Alone {
         }
     }
 
-    /// What may be claimed while so much is in flight here.
+    /// Returns what may be claimed, given the number of deliveries that this dispatcher has in flight.
     pub(super) fn gate(&mut self, now: Duration, in_flight: usize) -> Gate {
         match self.state {
             State::Open => Gate::Everything,
@@ -113,18 +112,18 @@ impl Alone {
         }
     }
 
-    /// Whether nothing has to run alone, here or anywhere in the process.
+    /// Whether no delivery needs isolation, in this dispatcher or any other in the process.
     pub(super) fn may_claim_everything(&mut self) -> bool {
         matches!(self.state, State::Open) && self.member.may_claim()
     }
 
-    /// Tells the other dispatchers of the process whether something runs here.
+    /// Informs the other dispatchers of the process whether this one is running anything.
     pub(super) fn tell(&mut self, activity: Activity) {
         self.member.set(activity);
     }
 
-    /// After its time the other buses of the process go on, even while the store of this one
-    /// answers nothing.
+    /// Lets the process's other dispatchers resume once the maximum pause has passed, even if this dispatcher's store
+    /// is not responding.
     pub(super) fn let_others_go_on(&self, now: Duration) {
         if let State::Waiting { until, .. } | State::Running { until, .. } = self.state
             && now >= until
@@ -133,7 +132,7 @@ impl Alone {
         }
     }
 
-    /// Lets claims go on.
+    /// Resumes normal claiming.
     pub(super) fn open(&mut self, now: Duration) {
         if let State::Waiting { since, .. } | State::Running { since, .. } = self.state {
             let lasted = now.saturating_sub(since);
@@ -145,14 +144,14 @@ impl Alone {
         }
     }
 
-    /// How long none may run alone, after a stop that lasted long.
+    /// The remaining cooldown after a long pause, during which no delivery may be isolated.
     pub(super) fn rests_for(&self, now: Duration) -> Option<Duration> {
         let left = self.member.rests_until().saturating_sub(now);
         (!left.is_zero()).then_some(left)
     }
 
-    /// A delivery of this handler was given back, to run alone: everything else is to end first.
-    /// False when another one of the process has its turn.
+    /// Pauses claiming after a suspect of this handler was released. Returns false if the process is already isolating
+    /// another delivery.
     pub(super) fn wait_for(&mut self, handler: &HandlerId, now: Duration, claims: usize) -> bool {
         let enters = matches!(self.state, State::Open) && self.member.enter();
         if enters {
@@ -166,12 +165,12 @@ impl Alone {
         enters
     }
 
-    /// Whether one that has to run alone was found and does not run yet.
+    /// Whether a suspect has been found and is not running yet.
     pub(super) fn waits(&self) -> bool {
         matches!(self.state, State::Waiting { .. })
     }
 
-    /// The claim for it begins. False when there is none to make.
+    /// Begins the single-delivery claim for the suspect. Returns false if no suspect is waiting.
     pub(super) fn begin_search(&mut self) -> bool {
         if let State::Waiting { claims, .. } = &mut self.state {
             *claims = claims.saturating_sub(1);
@@ -180,13 +179,13 @@ impl Alone {
         self.is_search
     }
 
-    /// Whether a run that may only start alone starts now.
+    /// Whether the single-delivery claim is in progress, so that a suspect it returns may start.
     pub(super) fn is_searching(&self) -> bool {
         self.is_search
     }
 
-    /// That claim has ended, and so many runs are at work. Whether it was given up: another
-    /// delivery was first each time, or none was there.
+    /// Ends the single-delivery claim, with `active` runs now in flight. Returns whether the search was abandoned,
+    /// because the claims kept returning other deliveries or returned nothing.
     pub(super) fn end_search(&mut self, active: usize, now: Duration) -> bool {
         self.is_search = false;
         let gives_up =
@@ -197,7 +196,7 @@ impl Alone {
         gives_up
     }
 
-    /// It runs.
+    /// Records that the suspect has started as `run`.
     pub(super) fn runs(&mut self, run: usize, now: Duration) {
         let since = match self.state {
             State::Waiting { since, .. } | State::Running { since, .. } => since,
@@ -210,7 +209,7 @@ impl Alone {
         };
     }
 
-    /// A run has ended. Whether it had run alone.
+    /// Records that a run has ended. Returns whether it was the isolated one.
     pub(super) fn ended(&mut self, ended: usize, now: impl FnOnce() -> Duration) -> bool {
         let was_alone = matches!(self.state, State::Running { run, .. } if run == ended);
         if was_alone {

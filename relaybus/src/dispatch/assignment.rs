@@ -1,4 +1,4 @@
-//! Which dispatcher of a bus runs which handlers, and within which limits.
+//! Assigns a bus's handlers and routes to its dispatchers, and divides the limits among them.
 //!
 //! ```text
 //! handlers             -> `sessions` dispatchers, which divide the limits between them
@@ -6,31 +6,31 @@
 //! routes of transport B -> a dispatcher
 //! ```
 //!
-//! Each has its own session, slots and bytes in flight. So a broker that hangs keeps no handler and no
-//! other broker waiting. To the store they are workers like those of other processes: it is the store
-//! that keeps two of them from running one key.
+//! Each dispatcher has its own session, slots and limit of bytes in flight, so a broker that hangs cannot block
+//! handlers or other brokers. The store treats these dispatchers like workers in separate processes, and it is the
+//! store that prevents two of them from running the same key.
 
 use std::sync::Arc;
 
 use crate::engine::{DispatcherOptions, Engine, HandlerSpec, Kind};
 
-/// Completions of sends that are written together at least: a broker confirms many runs at once.
+/// The minimum completion batch size for routes, because a broker confirms many runs at once.
 const SEND_COMPLETIONS: usize = 2_000;
 
-/// What one dispatcher runs.
+/// The handlers and limits of one dispatcher.
 #[derive(Debug)]
 pub(crate) struct Assignment {
-    /// Tells it from the other dispatchers of the running bus.
+    /// Distinguishes this dispatcher from the others of the running bus.
     pub(super) number: usize,
-    /// Its handlers, each with the most runs that it may have here at once.
+    /// The dispatcher's handlers, each with its limit of concurrent runs in this dispatcher.
     pub(super) handlers: Vec<(Arc<HandlerSpec>, usize)>,
     pub(super) options: DispatcherOptions,
-    /// Other dispatchers of the bus that it shares its handlers with.
+    /// The number of other dispatchers of the bus that run the same handlers.
     pub(super) siblings: usize,
 }
 
 impl Assignment {
-    /// All handlers and routes, for a batch by hand: its caller waits for everything in it.
+    /// Assigns all handlers and routes to one dispatcher, for `run_once` and `drain`.
     pub(super) fn everything(engine: &Engine) -> Self {
         let specs = engine.handlers.by_id.values();
         Self {
@@ -41,7 +41,7 @@ impl Assignment {
         }
     }
 
-    /// Those of a running bus. None is without handlers.
+    /// The assignments of a running bus. Dispatchers that would have no handlers are omitted.
     pub(crate) fn of_a_bus(engine: &Engine) -> impl Iterator<Item = Self> {
         let sessions = engine.options.dispatcher.sessions;
         let local = (0..sessions).map(|number| Self::of_handlers(engine, number));
@@ -53,7 +53,7 @@ impl Assignment {
     fn of_handlers(engine: &Engine, number: usize) -> Self {
         let mut options = engine.options.dispatcher.clone();
         let sessions = options.sessions;
-        // What does not divide evenly goes to other sessions from handler to handler.
+        // Rotate the remainder, so that a different session gets the extra slot for each handler.
         let part = |whole: usize, shift: usize| {
             whole / sessions + usize::from((number + shift) % sessions < whole % sessions)
         };

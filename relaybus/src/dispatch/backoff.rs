@@ -1,11 +1,11 @@
-//! Backoff: how long the dispatcher leaves alone what has just failed.
+//! Exponential backoff for the dispatcher's own retries after a store failure.
 
 use std::time::Duration;
 
-/// Wait after the first failure.
+/// The delay after the first failure.
 pub(super) const FIRST: Duration = Duration::from_millis(50);
 
-/// A wait that doubles with each failure in a row.
+/// A delay that doubles with each consecutive failure.
 #[derive(Debug)]
 pub(super) struct Backoff {
     next: Duration,
@@ -22,8 +22,8 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// It failed at `now`: until when it is left alone. Nothing while it is already: what several
-    /// meet at once is one failure.
+    /// Records a failure at `now` and returns the end of the new delay. Returns `None` during a delay, so that
+    /// simultaneous failures count as one.
     pub(super) fn failed(&mut self, now: Duration, longest: Duration) -> Option<Duration> {
         if now < self.until {
             return None;
@@ -33,7 +33,7 @@ impl Backoff {
         Some(self.until)
     }
 
-    /// It works: the next failure is a first one.
+    /// Records a success, which resets the delay.
     pub(super) fn succeeded(&mut self) {
         self.next = FIRST;
     }

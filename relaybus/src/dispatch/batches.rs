@@ -1,7 +1,7 @@
-//! The batches of a bus that run by hand: `run_once` and `drain`.
+//! Tracks the batches that `run_once` and `drain` are running.
 //!
-//! A stop ends them as it ends the dispatcher, because it closes the store under them. And a batch
-//! waits for what those before it left when their callers went away.
+//! A shutdown ends these batches as it ends the dispatcher, because it is about to close the store. A new batch first
+//! waits for earlier batches whose callers dropped their futures to release their deliveries.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,26 +12,26 @@ use tokio_util::sync::CancellationToken;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 
-/// Every batch from its beginning until it has handed back what it held.
+/// The running batches. A batch stays listed until it has released all of its deliveries.
 #[derive(Debug, Default)]
 pub(crate) struct Batches {
     running: Mutex<Vec<Arc<Batch>>>,
-    /// The bus stops: none begins any more.
+    /// Set when the bus begins to shut down. No batch can start after that.
     is_closed: AtomicBool,
     one_ended: Notify,
 }
 
-/// A batch, or the series of them that a `drain` is.
+/// One `run_once` or `drain` call.
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// Cancels what it runs.
+    /// Cancels the batch's handlers.
     stop: CancellationToken,
-    /// Its caller has gone away.
+    /// Set when the caller has dropped its future.
     is_abandoned: AtomicBool,
 }
 
 impl Batch {
-    /// Its caller has gone away: what it runs is cancelled.
+    /// Cancels the batch's handlers because the caller has dropped its future.
     pub(super) fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::SeqCst);
         self.stop.cancel();
@@ -43,7 +43,7 @@ impl Batches {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lists one that begins; `stop` cancels what it runs.
+    /// Registers a new batch. `stop` cancels its handlers.
     pub(super) fn begin(&self, stop: CancellationToken) -> Result<Arc<Batch>> {
         let batch = Arc::new(Batch {
             stop,
@@ -70,14 +70,14 @@ impl Batches {
         Ok(())
     }
 
-    /// The bus stops: those that run end with what they have claimed.
+    /// Prevents new batches at shutdown. Running batches finish the deliveries that they have claimed.
     pub(crate) fn close(&self) {
         // Under the lock, so that one that begins is either listed or refused.
         let _running = self.running();
         self.is_closed.store(true, Ordering::SeqCst);
     }
 
-    /// Cancels what they run.
+    /// Cancels the handlers of all running batches.
     pub(crate) fn cancel(&self) {
         self.running().iter().for_each(|batch| batch.stop.cancel());
     }
@@ -86,8 +86,8 @@ impl Batches {
         self.none_left(|_| true).await;
     }
 
-    /// Waits until those whose callers went away have handed back what they held, a poll interval
-    /// at most: a handler that blocks its thread ends when it likes.
+    /// Waits until abandoned batches have released their deliveries. It waits for at most one poll interval, because a
+    /// handler that blocks its thread cannot be cancelled.
     pub(super) async fn abandoned_ended(&self, engine: &Engine) {
         let is_abandoned = |batch: &Batch| batch.is_abandoned.load(Ordering::SeqCst);
         tokio::select! {

@@ -1,4 +1,4 @@
-//! Whether to claim now, and what: everything, or the one delivery that is to run alone.
+//! Decides whether to claim now, and whether to claim normally or only a suspected poison message.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use super::pump::Pump;
 use super::schedule::{Aim, Next};
 
 impl Pump {
-    /// Slots that nothing occupies.
+    /// The number of unoccupied slots.
     pub(super) fn free(&self) -> usize {
         let taken = self.ledger.active() + self.held.len();
         self.assignment.options.concurrency.saturating_sub(taken)
     }
 
-    /// Slots that are free once the completions that wait are written: the same statement may claim
-    /// for them, because whatever it answers about a completion, the run ends.
+    /// The number of slots that will be free once the pending completions are written. The same store call may claim
+    /// for those slots, because each run ends whatever the store returns for its completion.
     pub(super) fn free_with_turn(&self) -> usize {
         if self.completions.fall_behind() {
             return 0;
@@ -22,7 +22,7 @@ impl Pump {
         self.free() + self.completions.ending_runs().count()
     }
 
-    /// Whether claims go by the schedule: not while the dispatcher stops, nor in a batch by hand.
+    /// Whether the schedule drives claiming. It does not during shutdown or in a manual run.
     pub(super) fn claims_by_itself(&self) -> bool {
         self.claiming && self.by_hand.is_none()
     }
@@ -44,14 +44,14 @@ impl Pump {
         }
     }
 
-    /// Whether a turn that writes completions may claim too.
+    /// Whether a dispatch cycle that writes completions may also claim.
     pub(super) fn claims_along(&mut self, now: Duration, free: usize) -> bool {
         self.claims_by_itself()
             && self.schedule.claims_along(now, free)
             && self.alone.may_claim_everything()
     }
 
-    /// Claims: everything, or the delivery that is to run alone.
+    /// Claims deliveries: a normal batch, or the single delivery that is to run in isolation.
     pub(super) async fn claim(&mut self) {
         let searches = self.alone.begin_search();
         self.turn(Aim::Claim).await;
@@ -61,15 +61,15 @@ impl Pump {
         }
     }
 
-    /// Whether completions are written now, with a turn of their own if need be.
+    /// Whether pending completions should be written now, even if that takes a dispatch cycle of its own.
     pub(super) fn flush_due(&self, now: Duration, free: usize) -> bool {
         // When no slot is at work, nothing can join the group but what a wake-up brings.
         let is_complete = self.in_slots == 0 && !self.waits_for_wake(now, free);
         !self.completions.is_empty() && (is_complete || self.completions.is_due(now))
     }
 
-    /// Whether completions are better sent with the claim of the next wake-up: no key waits for
-    /// them, no handler has reached its own limit, and slots are plenty.
+    /// Whether pending completions should wait to be sent with the claim of the next wake-up. They wait only if no key
+    /// is blocked by them, no handler is at its own limit, and at least half of the slots are free.
     fn waits_for_wake(&self, now: Duration, free: usize) -> bool {
         self.claims_by_itself()
             && free * 2 >= self.assignment.options.concurrency

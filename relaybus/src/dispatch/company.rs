@@ -1,14 +1,13 @@
-//! The dispatchers of one process, which keep quiet while one of them runs a delivery alone.
+//! Coordinates the dispatchers of one process, so that all of them pause while one isolates a suspected poison message.
 //!
-//! What ends a process ends everything in it, whichever bus it belongs to. So the buses of a
-//! process share a [`Company`]; one whose clock was given to it is a test's, which may play several
-//! processes, and has a company of its own.
+//! A crash affects every bus in the process, so all buses share one [`Company`]. The exception is a bus with a custom
+//! clock. It belongs to a test, which may simulate several processes, so it gets its own instance.
 //!
 //! # Invariant
 //!
-//! While there is a host, no other member begins to claim. A member says that it is busy *before*
-//! it looks for a host, and a host looks for busy members *after* it became one: whoever comes
-//! second sees the other.
+//! The dispatcher that is isolating a delivery is called the host. While there is a host, no other member starts a
+//! claim. A member marks itself as busy *before* it checks for a host, and a host checks for busy members *after* it
+//! has become the host, so whichever comes second sees the other.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
@@ -16,20 +15,20 @@ use std::time::Duration;
 
 use crate::engine::Wake;
 
-/// Nobody runs a delivery alone.
+/// The value of `host` when no dispatcher is isolating a delivery.
 const NOBODY: u64 = 0;
 
 static PROCESS: LazyLock<Company> = LazyLock::new(Company::default);
 
-/// What the dispatchers of a process know of each other.
+/// The state that the dispatchers of one process share.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Company(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The member that runs a delivery alone, or waits for the others to do so.
+    /// The member that is isolating a delivery, or is waiting for the others to finish so that it can.
     host: AtomicU64,
-    /// Members that run something.
+    /// The number of members that are running deliveries.
     busy: AtomicUsize,
     /// No member becomes the host before this, in microseconds of the monotonic clock.
     rests_until: AtomicU64,
@@ -43,12 +42,12 @@ struct Members {
 }
 
 impl Company {
-    /// That of this process.
+    /// Returns the instance that is shared by the whole process.
     pub(crate) fn of_this_process() -> Self {
         PROCESS.clone()
     }
 
-    /// Adds a dispatcher; `wake` tells it that it may go on.
+    /// Adds a dispatcher. `wake` is signalled when the dispatcher may continue.
     pub(super) fn join(&self, wake: Wake) -> Member {
         let mut members = self.members();
         members.last += 1;
@@ -84,7 +83,7 @@ pub(super) enum Activity {
     Busy,
 }
 
-/// A dispatcher among those of its process.
+/// One dispatcher's membership in the process-wide group.
 #[derive(Debug)]
 pub(super) struct Member {
     company: Company,
@@ -93,7 +92,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// Says whether it runs something.
+    /// Records whether this dispatcher is running deliveries.
     pub(super) fn set(&mut self, activity: Activity) {
         if activity == std::mem::replace(&mut self.activity, activity) {
             return;
@@ -110,7 +109,7 @@ impl Member {
         }
     }
 
-    /// Whether it may claim: then it counts as busy from now on.
+    /// Returns whether this dispatcher may claim. If so, it is marked as busy.
     pub(super) fn may_claim(&mut self) -> bool {
         let before = self.activity;
         self.set(Activity::Busy);
@@ -121,7 +120,7 @@ impl Member {
         may
     }
 
-    /// Nobody runs a delivery alone before this.
+    /// Starts a cooldown: no dispatcher isolates a delivery before `until`.
     pub(super) fn rest(&self, until: Duration) {
         let until = u64::try_from(until.as_micros()).unwrap_or(u64::MAX);
         self.company
@@ -134,7 +133,7 @@ impl Member {
         Duration::from_micros(self.company.0.rests_until.load(Ordering::SeqCst))
     }
 
-    /// Becomes the one that runs a delivery alone, unless another one is.
+    /// Tries to become the host. Returns false if there already is one.
     pub(super) fn enter(&self) -> bool {
         self.company
             .0
@@ -143,13 +142,13 @@ impl Member {
             .is_ok()
     }
 
-    /// Whether no other one runs anything.
+    /// Whether all other dispatchers are idle.
     pub(super) fn is_alone(&self) -> bool {
         let own = usize::from(self.activity == Activity::Busy);
         self.company.0.busy.load(Ordering::SeqCst) <= own
     }
 
-    /// Lets the others go on.
+    /// Gives up the host role and wakes the other dispatchers.
     pub(super) fn leave(&self) {
         let left = self.company.0.host.compare_exchange(
             self.number,

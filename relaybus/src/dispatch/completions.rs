@@ -1,7 +1,7 @@
-//! Completions: deliveries whose handlers succeeded, written in groups.
+//! Batches the completions of successful deliveries.
 //!
-//! A group goes out when it is full, when its oldest member has waited for the window, or when
-//! nothing can join it any more. A completion stays here until the store has answered it.
+//! A batch is written when it is full, when its oldest completion has waited for the completion window, or when no
+//! other completion can join it. A completion stays here until the store has acknowledged it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use crate::envelope::{Envelope, RawPayload};
 use crate::observe::AttemptInfo;
 use crate::store::{Completed, RunPart};
 
-/// A completion that the store has not answered yet.
+/// A completion that the store has not acknowledged yet.
 #[derive(Debug)]
 pub(super) struct PendingCompletion {
     pub(super) completed: Completed,
     pub(super) event: Arc<Envelope<RawPayload>>,
     /// The number of the attempt that succeeded.
     pub(super) attempt: u32,
-    /// The strict run that waits for it.
+    /// The strictly ordered run that is waiting for this completion.
     pub(super) waits: Option<usize>,
-    /// It was sent before and the answer was lost: "gone" then means that the lost
-    /// statement did it.
+    /// The completion was sent before and the response was lost. A result of `Gone` then means that the earlier
+    /// statement completed the delivery.
     pub(super) repeated: bool,
 }
 
@@ -35,7 +35,7 @@ impl PendingCompletion {
     }
 }
 
-/// The completions that wait.
+/// The completions that are waiting to be written.
 #[derive(Debug)]
 pub(super) struct Completions {
     pending: Vec<PendingCompletion>,
@@ -55,7 +55,7 @@ impl Completions {
         }
     }
 
-    /// Adds one; the clock is read for the first of a group only.
+    /// Adds a completion. The clock is read only for the first completion of a batch.
     pub(super) fn add(&mut self, completion: PendingCompletion, now: impl FnOnce() -> Duration) {
         if self.pending.is_empty() {
             self.since = now();
@@ -75,13 +75,13 @@ impl Completions {
         self.pending.iter()
     }
 
-    /// Those that the next turn writes. Without a window that is one.
+    /// The completions that the next dispatch cycle writes. With a zero window, that is a single completion.
     pub(super) fn group(&self) -> &[PendingCompletion] {
         let most = if self.window.is_zero() { 1 } else { self.batch };
         &self.pending[..self.pending.len().min(most)]
     }
 
-    /// The runs that end with the next turn, whatever it answers about their completions.
+    /// The runs that end with the next dispatch cycle, whatever the store returns for their completions.
     pub(super) fn ending_runs(&self) -> impl Iterator<Item = usize> {
         self.group()
             .iter()
@@ -89,14 +89,14 @@ impl Completions {
             .filter_map(|pending| pending.waits)
     }
 
-    /// Whether the next turn leaves some of chained runs behind. They occupy no slot, so nothing else
-    /// would keep claims from outrunning them.
+    /// Whether completions of chained runs will still be pending after the next dispatch cycle. They occupy no slot, so
+    /// without this check claims could outpace completions indefinitely.
     pub(super) fn fall_behind(&self) -> bool {
         let mut later = self.pending.iter().skip(self.batch);
         later.any(|pending| pending.waits.is_none())
     }
 
-    /// When the group has waited for long enough; never, when there is none.
+    /// When the batch's window ends, or `Duration::MAX` if there are no completions.
     pub(super) fn due_at(&self) -> Duration {
         if self.pending.is_empty() {
             Duration::MAX
@@ -109,7 +109,7 @@ impl Completions {
         self.pending.len() >= self.batch || now >= self.due_at()
     }
 
-    /// The first `count` were answered at `now`; the others begin to wait anew.
+    /// Removes the first `count` completions, which the store has acknowledged, and restarts the window for the rest.
     pub(super) fn answered(
         &mut self,
         count: usize,
@@ -122,14 +122,14 @@ impl Completions {
         answered
     }
 
-    /// The answer to the first `count` was lost.
+    /// Marks the first `count` completions as in doubt, because the store's response was lost.
     pub(super) fn in_doubt(&mut self, count: usize) {
         for pending in &mut self.pending[..count] {
             pending.repeated = true;
         }
     }
 
-    /// All of them, when their session is no more.
+    /// Removes all completions, because their session was lost.
     pub(super) fn lost(&mut self) -> Vec<PendingCompletion> {
         std::mem::take(&mut self.pending)
     }

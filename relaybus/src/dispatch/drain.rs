@@ -1,10 +1,10 @@
-//! Running by hand: `run_once` and `drain`, for tests and for processes without a dispatcher.
+//! Manual runs: `run_once` and `drain`, for tests and for processes without a dispatcher.
 //!
-//! A caller may drop the future at any time, in the middle of a statement too, or keep it and never
-//! poll it again. The session would then stay in the store until its lease ends, and keep everybody
-//! else from what it holds. So the work is a task of its own. Without its caller it cancels the
-//! handlers, waits until they have ended, and closes the session. The next batch of the same bus
-//! waits for that, and so does a stop: see `batches`.
+//! The caller may drop the future at any time, even in the middle of a statement, or stop polling it. If the work ran
+//! in that future, its session would stay in the store until the lease expired and block other workers from its
+//! deliveries. The work therefore runs in a separate task. When the caller drops the future, the task cancels the
+//! handlers, waits for them to end, and closes the session. The bus's next manual run and its shutdown both wait for
+//! that; see `batches`.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -25,7 +25,7 @@ use crate::registry::States;
 use crate::store::with_marks;
 use crate::task;
 
-/// How far to go.
+/// When a manual run ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Until {
     /// One batch has ended.
@@ -34,14 +34,15 @@ pub(crate) enum Until {
     NothingDue,
 }
 
-/// Most batches of a `drain`, and most claims in a row that find nothing and say that there is more.
+/// The maximum number of batches in a `drain`. It also limits consecutive claims that return nothing but report that
+/// more deliveries may be due.
 const MOST_BATCHES: usize = 10_000;
 
-/// Runs batches of due deliveries and returns the attempts that ended.
+/// Runs batches of due deliveries and returns the number of attempts that finished.
 ///
 /// # Errors
-/// The store's, a lifecycle error once the bus stops, and `RELAYBUS_DRAIN_INCOMPLETE` when
-/// something is still due after [`MOST_BATCHES`].
+/// Returns the store's error, a lifecycle error if the bus is stopping, or `RELAYBUS_DRAIN_INCOMPLETE` if deliveries
+/// are still due after [`MOST_BATCHES`] batches.
 pub(crate) async fn run_batches(
     engine: &Arc<Engine>,
     states: Arc<States>,
@@ -49,8 +50,8 @@ pub(crate) async fn run_batches(
     until: Until,
 ) -> Result<usize> {
     shared.batches.abandoned_ended(engine).await;
-    // By hand it is alone with what it runs itself: a handler may drain too, and must not wait
-    // for its own end.
+    // A manual run isolates poison messages only from its own deliveries. A handler may call `drain`, and must not end
+    // up waiting for itself to finish.
     let pump = Pump::new(
         engine.clone(),
         &states,
@@ -70,7 +71,7 @@ pub(crate) async fn run_batches(
     Attended { batch, work }.await
 }
 
-/// A batch that runs: it has ended when this is dropped.
+/// Removes the batch from the list of running batches when dropped.
 struct Listed {
     shared: Arc<Shared>,
     batch: Arc<Batch>,
@@ -82,7 +83,7 @@ impl Drop for Listed {
     }
 }
 
-/// Batches whose caller is there. When it goes away, they end in a task.
+/// The future that the caller awaits. Dropping it abandons the batch, which then cleans up in its own task.
 struct Attended {
     batch: Arc<Batch>,
     work: JoinHandle<Result<usize>>,
@@ -146,16 +147,16 @@ async fn run_to_the_end(mut pump: Pump, until: Until, shared: &Shared) -> Result
 }
 
 impl Pump {
-    /// Claims until it gets something, or until nothing is due, and runs that to its end. Returns
-    /// the attempts that ended.
+    /// Claims until the store returns deliveries or none are due, and runs them to completion. Returns the number of
+    /// attempts that finished.
     ///
     /// # Errors
-    /// The store's. What is in flight then is for [`Pump::abandon_batch`].
+    /// Returns the store's error. The caller must then clean up with [`Pump::abandon_batch`].
     async fn run_batch(&mut self) -> Result<usize> {
         for _ in 0..MOST_BATCHES {
             let ended = self.run_claim().await?;
-            // A store may pass over much before it finds what can run; and who lost its session
-            // has not been answered.
+            // A store may scan many deliveries before it finds one that can run. An empty result also proves nothing if
+            // the session was lost.
             let left = self.by_hand.as_ref().map_or(Left::Nothing, |it| it.left);
             if ended > 0 || (left == Left::Nothing && self.session.is_some()) {
                 return Ok(ended);
@@ -166,7 +167,7 @@ impl Pump {
         })
     }
 
-    /// Claims once, and runs what that gives to its end, runs of a key included.
+    /// Claims once and runs all claimed deliveries to completion, including whole runs of a key.
     async fn run_claim(&mut self) -> Result<usize> {
         self.by_hand = Some(ByHand::default());
         if self.session.is_none() {
@@ -198,9 +199,9 @@ impl Pump {
         }
     }
 
-    /// Ends what a batch left in flight when the store failed: handlers are cancelled and waited
-    /// for, and what they ended with is sent once more. A session never closes while a handler of
-    /// it runs: its delivery would run twice at once.
+    /// Cleans up after a store failure: cancels the handlers, waits for them, and tries once more to write their
+    /// results. The session must not close while one of its handlers is running, or that delivery could run twice at
+    /// the same time.
     async fn abandon_batch(&mut self) {
         self.stop_claiming();
         self.cancel_for_stop();

@@ -1,4 +1,5 @@
-//! Failures: deliveries whose attempts did not complete them, until the store has settled them.
+//! Holds the results of unsuccessful attempts until the store has settled them by rescheduling, dead-lettering or
+//! releasing the delivery.
 //!
 //! ```text
 //! pending --sent--> answered: settled
@@ -8,9 +9,9 @@
 //!                                                    doubted --next turn answered--> settled
 //! ```
 //!
-//! A settlement whose answer was lost goes out again before anything else. When it finds another
-//! state then, either the lost statement did that, or the session was taken over: the next turn
-//! tells which.
+//! If the response to a settlement is lost, the settlement is sent again before anything else. If the repeat finds the
+//! delivery in a different state, either the first statement succeeded or the session was taken over. The next dispatch
+//! cycle shows which.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use crate::error::ErrorInfo;
 use crate::observe::AttemptInfo;
 use crate::store::Settlement;
 
-/// A failed attempt that the store has not answered yet.
+/// A failed attempt whose settlement the store has not acknowledged yet.
 #[derive(Debug)]
 pub(super) struct PendingFailure {
     pub(super) settlement: Settlement,
@@ -28,12 +29,12 @@ pub(super) struct PendingFailure {
     pub(super) event: Arc<Envelope<RawPayload>>,
     /// The number of the attempt that failed.
     pub(super) attempt: u32,
-    /// What observers are told when it is settled: the error, and how long until the next attempt.
+    /// What to report to observers once it is settled: the error, and the delay until the next attempt.
     pub(super) report: Option<(ErrorInfo, Option<Duration>)>,
-    /// It was sent before and the answer was lost: "lost" then means that the lost
-    /// statement did it.
+    /// The settlement was sent before and the response was lost. A result of `Lost` may then mean that the earlier
+    /// statement succeeded.
     pub(super) repeated: bool,
-    /// Observers have been told already that its lease is lost.
+    /// The lost lease has already been reported to observers.
     pub(super) told_lost: bool,
 }
 
@@ -43,7 +44,7 @@ impl PendingFailure {
     }
 }
 
-/// The failures that wait.
+/// The failures that are waiting to be settled.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     pending: Vec<PendingFailure>,
@@ -63,7 +64,7 @@ impl Failures {
         !self.pending.is_empty()
     }
 
-    /// Whether some wait for the answer to a turn.
+    /// Whether any failure needs the response of a dispatch cycle to resolve it.
     pub(super) fn are_doubted(&self) -> bool {
         !self.doubted.is_empty()
     }
@@ -73,8 +74,8 @@ impl Failures {
         self.pending.iter().any(|failure| failure.repeated)
     }
 
-    /// What to send: those in doubt, or every one when there is none. What failed since may stand
-    /// behind a completion that has not gone out; those in doubt were sent when none waited.
+    /// The settlements to send next: those in doubt, or all of them if none are in doubt. A newer failure may follow an
+    /// unwritten completion in its run, whereas those in doubt were first sent when no completion was pending.
     pub(super) fn next(&mut self) -> Vec<Settlement> {
         self.pending.sort_by_key(|failure| !failure.repeated);
         let in_doubt = self
@@ -105,18 +106,18 @@ impl Failures {
         }
     }
 
-    /// It was repeated and found another state: the next turn tells why.
+    /// Holds a failure whose repeated settlement found a different state, until the next dispatch cycle shows why.
     pub(super) fn doubt(&mut self, failure: PendingFailure) {
         self.doubted.push(failure);
     }
 
-    /// The session still stands, so nobody but it has changed what it held: the doubted ones are
-    /// settled.
+    /// Removes the doubted failures as settled. The session is still alive, so only its own statement can have changed
+    /// them.
     pub(super) fn resolved(&mut self) -> Vec<PendingFailure> {
         std::mem::take(&mut self.doubted)
     }
 
-    /// All of them, when their session is no more.
+    /// Removes all failures, because their session was lost.
     pub(super) fn lost(&mut self) -> Vec<PendingFailure> {
         let mut all = std::mem::take(&mut self.pending);
         all.append(&mut self.doubted);

@@ -1,9 +1,9 @@
-//! The order of keys: of one key and handler one delivery runs at a time, and the next one starts
-//! when the completion of the one before is durable.
+//! Enforces ordering per key: for each handler and key, one delivery runs at a time.
 //!
-//! A claim hands out *runs*: consecutive deliveries of a key. A strict run gives its slot one
-//! delivery after another; a chained one ([`HandlerSpec::is_chained`]) goes to its slot as a whole.
-//! What still runs for a lost session holds up its key: the retry is held back until it has ended.
+//! A claim returns *runs*, which are consecutive deliveries of one key. A strict run passes its deliveries to a slot
+//! one at a time, each after the previous completion is durable. A chained run ([`HandlerSpec::is_chained`]) goes to a
+//! slot as a whole. If a handler from a lost session is still running, it blocks its key, and the retry waits until
+//! that handler has ended.
 //!
 //! [`HandlerSpec::is_chained`]: crate::engine::HandlerSpec::is_chained
 
@@ -71,7 +71,7 @@ impl Pump {
         self.slots.desk.submit(job);
     }
 
-    /// The completion of a strict run's delivery is durable: its next one starts.
+    /// Starts the next delivery of a strict run, now that the previous completion is durable.
     pub(super) fn go_on(&mut self, run: usize) {
         let Some(active) = self.ledger.get_mut(run) else {
             return;
@@ -98,7 +98,7 @@ impl Pump {
         self.submit(job);
     }
 
-    /// Nothing of a run is left: its slot is free, and so is its key.
+    /// Ends a run, which frees its slot and its key.
     pub(super) fn end_run(&mut self, run: usize) {
         let Some(ended) = self.ledger.remove(run) else {
             return;
@@ -117,11 +117,11 @@ impl Pump {
         }
     }
 
-    /// Gives back what may only run alone, and lets everything else end.
+    /// Releases a suspected poison message, and pauses claiming so that it can run in isolation later.
     fn run_alone_later(&mut self, run: Run) {
         if let Some(first) = run.deliveries.first() {
             let now = self.engine.clock.monotonic();
-            // By hand only its own batch waits.
+            // A manual run pauses only its own batch, so the cooldown does not apply.
             if self.by_hand.is_none()
                 && let Some(wait) = self.alone.rests_for(now)
             {
@@ -147,9 +147,9 @@ impl Pump {
         self.give_back(run, Verdict::Release);
     }
 
-    /// The completion of a strict run's delivery found it gone or another's, or the run is paused.
-    /// What was claimed behind it never starts here: nobody else hands it back while the session
-    /// lives, and its key would stand still.
+    /// Ends a strict run early, because it was paused or a completion found its delivery gone or owned by another
+    /// session. The rest of the run is released here. Otherwise it would stay claimed, and its key blocked, for as long
+    /// as the session lives.
     pub(super) fn break_off(&mut self, run: usize) {
         let active = self.ledger.get_mut(run);
         let rest = active.map(|active| std::mem::take(&mut active.rest));
@@ -158,7 +158,7 @@ impl Pump {
         self.give_back(Run { deliveries }, Verdict::Release);
     }
 
-    /// Gives back a claimed run that was never started; `verdict` is about its first delivery.
+    /// Returns a claimed run that never started to the store. `verdict` applies to its first delivery.
     pub(super) fn give_back(&mut self, run: Run, verdict: Verdict) {
         let mut deliveries = run.deliveries.into_iter();
         let Some(first) = deliveries.next() else {
@@ -183,7 +183,7 @@ impl Pump {
     }
 }
 
-/// What the events of a run take in memory.
+/// The size of a run's events in bytes.
 pub(super) fn bytes_of(run: &Run) -> usize {
     run.deliveries.iter().map(Claimed::bytes).sum()
 }

@@ -1,15 +1,15 @@
-//! The dispatcher's session: opening, losing and closing it, and what happens to its runs when its
-//! lease is not renewed. How long a lease is trusted, `trust` tells.
+//! Opens and closes the dispatcher's session, and handles a session that is lost or whose lease cannot be renewed. The
+//! local deadline is computed in `lease_deadline`.
 //!
-//! # What each failure does
+//! # Failure handling
 //!
-//! - *Renewal not answered*: it is sent again with the next turn; past the deadline the handlers
-//!   are cancelled. The session may still live, so their ends are settled, not forgotten; the first
-//!   ones in a row cost no attempt.
-//! - *A statement hangs*: the deadline passes all the same; its answer is waited for, since it may
-//!   still take effect.
-//! - *Session lost*: its leases are no more. Its runs become orphans: they keep their slots, and
-//!   their key waits for them in this process, so that no run ever meets its own retry.
+//! - *A renewal gets no response*: the next dispatch cycle repeats it. Once the local deadline passes, the handlers are
+//!   cancelled. The session may still be alive, so their deliveries are settled as usual, and the first few consecutive
+//!   lease losses do not count toward the attempt limit.
+//! - *A statement hangs*: the deadline still applies. The dispatcher keeps waiting for the response, because the
+//!   statement may yet take effect.
+//! - *The session is lost*: its leases are gone and its runs become orphans. An orphan keeps its slot and blocks its
+//!   key in this process until it ends, so a delivery never overlaps with its own retry here.
 
 use std::pin::pin;
 use std::task::Poll;
@@ -25,7 +25,8 @@ use crate::reports::session_owner;
 use crate::store::{AfterCrash, EventStore, SessionRequest};
 
 impl Pump {
-    /// Past the local deadline the leases may be somebody else's: what runs is cancelled.
+    /// Cancels the running handlers once the local deadline has passed, because another worker may now own their
+    /// deliveries.
     pub(super) fn expire(&mut self, now: Duration) {
         if self.ledger.active() > 0 && self.trust.expires(now) {
             self.cancel.token.cancel();
@@ -33,7 +34,7 @@ impl Pump {
         }
     }
 
-    /// When to cancel what runs.
+    /// When the running handlers must be cancelled.
     pub(super) fn deadline(&self) -> Duration {
         if self.ledger.active() > 0 {
             self.trust.deadline()
@@ -42,9 +43,8 @@ impl Pump {
         }
     }
 
-    /// Waits for an answer of the store, however long that takes, and meanwhile keeps the local
-    /// deadline and the stop's: a statement that hangs must not leave handlers running under a
-    /// lease that ended, or past their share of a stop.
+    /// Waits without a timeout for the store's response, while still enforcing the lease deadline and the shutdown
+    /// deadline. A statement that hangs must not keep handlers running past either.
     pub(super) async fn answered<T>(&mut self, statement: impl Future<Output = T>) -> T {
         let mut statement = pin!(statement);
         // A store that answers at once costs no timer.
@@ -111,19 +111,19 @@ impl Pump {
         }
     }
 
-    /// A renewal that was sent at `sent`, when the alarm had rung so often, has been answered.
+    /// Records that the store acknowledged a renewal. It was sent at `sent`, when the alarm had rung `rings` times.
     pub(super) fn renewed(&mut self, sent: Duration, rings: u64) {
         self.trust.renewed(sent, rings);
         self.slots.desk.set_valid_until(self.trust.valid_until());
     }
 
-    /// Takes in what the store has told about the session between two answers.
+    /// Applies any change of the session's alarm, which the store can raise between responses.
     pub(super) fn heed_alarm(&mut self) {
         self.trust.heed_alarm(self.engine.clock.monotonic());
         self.slots.desk.set_valid_until(self.trust.valid_until());
     }
 
-    /// The store says that the session is no more.
+    /// Handles the store's report that the session no longer exists.
     pub(super) fn session_lost(&mut self) {
         self.session = None;
         // Before runs end, which would start them.
@@ -147,7 +147,7 @@ impl Pump {
         self.ledger.orphan_all();
     }
 
-    /// Hands back what the session holds and ends it.
+    /// Closes the session, which releases the deliveries that it still holds.
     pub(super) async fn close(&mut self) {
         let Some(session) = self.session.take() else {
             return;

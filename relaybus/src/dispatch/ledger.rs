@@ -1,4 +1,4 @@
-//! The ledger: which runs this dispatcher holds, and how many of each handler.
+//! Tracks the runs that a dispatcher has in flight, and how much of each handler's limit they use.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::{Claimed, HandlerSlots, Lease};
 
-/// The delivery that a slot works on.
+/// The delivery that a slot is processing.
 #[derive(Clone, Debug)]
 pub(crate) struct Running {
     pub(crate) handler: HandlerId,
     pub(crate) event: Arc<Envelope<RawPayload>>,
     pub(crate) attempt: u32,
-    /// By the monotonic clock.
+    /// The start time, on the monotonic clock.
     pub(crate) began: Duration,
-    /// Reports about it so far.
+    /// How many times this delivery has been reported as overdue.
     pub(super) told: u32,
 }
 
@@ -37,23 +37,23 @@ impl Running {
     }
 }
 
-/// A run that a slot works on, or whose next delivery waits for the completion of the one before.
+/// A run that a slot is processing, or whose next delivery is waiting for the previous completion.
 #[derive(Debug)]
 pub(super) struct ActiveRun {
     pub(super) spec: Arc<HandlerSpec>,
-    /// Index of the handler in the ledger.
+    /// The handler's index in [`Ledger`].
     pub(super) handler: usize,
-    /// What is still to be run after what the slot has.
+    /// The deliveries of the run that have not been given to a slot yet.
     pub(super) rest: VecDeque<Claimed>,
-    /// What its events take in memory, as far as it was claimed.
+    /// The size of the run's claimed events in bytes.
     pub(super) bytes: usize,
-    /// What no other run may touch while this one lives: its key, or its event.
+    /// The key or event that this run has exclusive use of.
     pub(super) subject: Subject,
-    /// The session that claimed it was lost; its results count for nothing, but it still runs.
+    /// The session that claimed this run was lost. The handler is still running, but its results will be discarded.
     pub(super) orphaned: bool,
-    /// What the slot works on: none while a completion is being written.
+    /// The delivery that the slot is processing. `None` while a completion is being written.
     pub(super) running: Option<Running>,
-    /// What the slot goes on with by itself.
+    /// The deliveries that the slot already has and will process next.
     pub(super) behind: VecDeque<Running>,
 }
 
@@ -73,14 +73,14 @@ impl ActiveRun {
         }
     }
 
-    /// The slot begins with these at `now`.
+    /// Records that a slot starts on these deliveries at `now`.
     pub(super) fn begins(&mut self, deliveries: &[Claimed], now: Duration) {
         let mut all = deliveries.iter().map(|claimed| Running::new(claimed, now));
         self.running = all.next();
         self.behind.extend(all);
     }
 
-    /// The slot has ended with one, and goes on with the next if it has one. What it ended with.
+    /// Advances to the slot's next delivery, if it has one, and returns the delivery that ended.
     pub(super) fn ends(&mut self, now: impl Fn() -> Duration) -> Option<Running> {
         let next = self.behind.pop_front().map(|next| Running {
             began: now(),
@@ -90,7 +90,7 @@ impl ActiveRun {
     }
 }
 
-/// What a run occupies: nothing else of the same subject may run in this process.
+/// The key or unkeyed event that a run occupies. Only one run per subject may execute in a dispatcher.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Subject {
     Key(HandlerId, OrderingKey),
@@ -109,33 +109,33 @@ impl Subject {
 #[derive(Debug)]
 struct HandlerCount {
     spec: Arc<HandlerSpec>,
-    /// Most runs at once.
+    /// The maximum number of concurrent runs.
     limit: usize,
     running: usize,
-    /// Its last claim got less than it asked for: nothing more of it was due.
+    /// The last claim returned fewer runs than requested, so the handler had no more due deliveries.
     ran_dry: bool,
     asked: usize,
     got: usize,
 }
 
-/// Runs that end with the next turn: it may claim for their slots and bytes.
+/// The runs that end with the next dispatch cycle. That cycle may already claim for their slots and bytes.
 #[derive(Debug, Default)]
 pub(super) struct Ending {
-    /// Their handlers, each once a run.
+    /// The handler index of each run.
     handlers: Vec<usize>,
     bytes: usize,
 }
 
-/// What a claim may bring.
+/// The capacity that is available to a claim.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Room {
-    /// Runs in all.
+    /// The total number of runs.
     pub(super) runs: usize,
-    /// Bytes that their events may have.
+    /// The total size of their events in bytes.
     pub(super) bytes: usize,
 }
 
-/// Everything in flight.
+/// The runs that a dispatcher has in flight.
 #[derive(Debug)]
 pub(super) struct Ledger {
     runs: Vec<Option<ActiveRun>>,
@@ -144,9 +144,9 @@ pub(super) struct Ledger {
     handlers: Vec<HandlerCount>,
     index: HashMap<HandlerId, usize>,
     orphans: usize,
-    /// What the events of all runs take in memory.
+    /// The total size of all runs' events in bytes.
     bytes: usize,
-    /// A handler with free slots was not asked for, because there was no room for its events.
+    /// A handler with free slots was restricted in a claim, because the byte limit was reached.
     crowded: bool,
 }
 
@@ -233,7 +233,7 @@ impl Ledger {
             })
     }
 
-    /// Marks everything as left behind by a lost session.
+    /// Marks all runs as orphans of a lost session.
     pub(super) fn orphan_all(&mut self) {
         for run in self.runs.iter_mut().flatten() {
             run.orphaned = true;
@@ -242,7 +242,7 @@ impl Ledger {
         self.orphans = self.active;
     }
 
-    /// Whether a run of a lost session still executes for this subject. Its retry waits for it.
+    /// Whether an orphaned run is still executing for this subject, in which case its retry must wait.
     pub(super) fn blocks(&self, subject: &Subject) -> bool {
         self.orphans > 0
             && self
@@ -252,8 +252,8 @@ impl Ledger {
                 .any(|run| run.orphaned && run.subject == *subject)
     }
 
-    /// What these runs leave free when they end. `last` is an earlier answer, whose memory is used
-    /// again.
+    /// Computes the capacity that these runs free when they end. `last` is an earlier result whose allocation is
+    /// reused.
     pub(super) fn ending(&self, runs: impl Iterator<Item = usize>, last: Ending) -> Ending {
         let mut ending = last;
         ending.handlers.clear();
@@ -267,14 +267,14 @@ impl Ledger {
         ending
     }
 
-    /// What events take in memory once those runs have ended.
+    /// The bytes in flight once those runs have ended.
     pub(super) fn bytes_after(&self, ending: &Ending) -> usize {
         self.bytes.saturating_sub(ending.bytes)
     }
 
-    /// The handlers with free slots once those runs have ended, and how many each may take, as far as
-    /// there is room. Without any for more events only a handler that runs nothing takes one: the
-    /// large events of one handler must not keep the others waiting.
+    /// Fills `into` with the handlers that have free slots once the `ending` runs have ended, and the number of runs
+    /// that each may claim. If the byte limit is reached, only an idle handler may claim, and only one run, so that one
+    /// handler's large events cannot starve the others.
     pub(super) fn claimable(&mut self, room: Room, ending: &Ending, into: &mut Vec<HandlerSlots>) {
         into.clear();
         // A turn that claims nothing changes nothing about who waits for room.

@@ -1,4 +1,4 @@
-//! The dispatcher: claims due deliveries, runs them in its slots, and settles what became of them.
+//! The dispatcher claims due deliveries, runs them in its slots, and writes their results to the store.
 //!
 //! ```text
 //!            claiming: when, and what
@@ -9,10 +9,16 @@
 //!   +--- settling <--- failures: to be retried, buried or given back <-----------+
 //! ```
 //!
-//! [`pump`] is its one voice to the store and holds the parts: [`schedule`] decides when it claims,
-//! [`ledger`] knows what is in flight, [`trust`] how long its leases hold, [`alone`] what to do about
-//! a delivery that may have ended its process, [`overdue`] tells of handlers that do not return.
-//! A bus may have several dispatchers: [`assignment`] says which one runs what.
+//! [`dispatch_loop`] is the only task of a dispatcher that uses its session, and it owns the other parts:
+//!
+//! - [`schedule`] decides when to claim.
+//! - [`turn`] makes one dispatch cycle: a single store call that completes, renews and claims.
+//! - [`in_flight`] tracks the claimed runs.
+//! - [`lease_deadline`] computes how long the session's lease is certainly valid.
+//! - [`poison`] isolates a delivery that may have crashed its process.
+//! - [`overdue`] reports handlers that run for too long.
+//!
+//! A bus can have several dispatchers, and [`assignment`] divides the handlers and routes among them.
 
 mod alone;
 mod assignment;
@@ -46,13 +52,13 @@ pub(crate) use ledger::Running;
 pub(crate) use pump::Pump;
 pub(crate) use shared::Shared;
 
-/// How far a stop has come.
+/// The dispatcher's shutdown phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Claiming and running.
+    /// Claiming and running deliveries.
     Running,
-    /// Running what was claimed.
+    /// No longer claiming, and waiting for running handlers.
     Draining,
-    /// Cancelling what still runs.
+    /// Cancelling the handlers that are still running.
     Cancelling,
 }

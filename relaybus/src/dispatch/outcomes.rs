@@ -1,4 +1,4 @@
-//! What slots report: each ending of an attempt, and what follows from it here.
+//! Processes the attempt results that slots report, turning each into a pending completion or failure.
 
 use super::completions::PendingCompletion;
 use super::failures::PendingFailure;
@@ -10,7 +10,7 @@ use crate::observe::{AttemptInfo, Stage};
 use crate::store::{Claimed, Completed, Lease, RunPart, Settlement};
 
 impl Pump {
-    /// Takes in what the slots report.
+    /// Processes all reports from the slots.
     pub(super) fn collect(&mut self) {
         let mut reports = std::mem::take(&mut self.reports);
         self.slots.desk.collect(&mut reports);
@@ -38,7 +38,7 @@ impl Pump {
         self.conclude(report);
     }
 
-    /// What follows from an attempt.
+    /// Decides what happens to the delivery after its attempt, and queues the resulting write.
     fn conclude(&mut self, report: Report) {
         let Report {
             run,
@@ -101,7 +101,7 @@ impl Pump {
         }
     }
 
-    /// The run of a lost session still counts for its slot and its key.
+    /// Reports the result of an attempt whose session was lost.
     fn orphan_ended(&self, outcome: &Outcome) {
         let observers = &self.engine.observers;
         match outcome.ending {
@@ -111,8 +111,7 @@ impl Pump {
         }
     }
 
-    /// Keeps a judgement until the store has answered it. `rest` are the deliveries of the run behind
-    /// this one.
+    /// Queues a failure until the store has settled it. `rest` holds the later deliveries of the same run.
     fn fail(&mut self, run: usize, claimed: Claimed, judgement: Judgement, rest: Vec<Lease>) {
         let told_lost = matches!(judgement.trouble, Some(Trouble::LeaseLost));
         match judgement.trouble {
@@ -133,9 +132,8 @@ impl Pump {
         });
     }
 
-    /// A handler could not run because the store opened no transaction for it. What the dispatcher
-    /// itself asks of the store may well be answered, so completions go on; claims wait, longer
-    /// each time, until a transaction commits.
+    /// Handles a handler that could not run because the store could not open its transaction. The dispatcher's own
+    /// statements may still succeed, so completions continue. Claims back off until a transaction commits.
     fn no_transaction(&mut self, attempt: AttemptInfo<'_>, error: crate::Error) {
         self.engine
             .observers

@@ -1,12 +1,12 @@
-//! Handlers that run for long: a handler that never returns keeps its slot and its key, and nothing
-//! else would tell.
+//! Reports long-running handlers. A handler that never returns would otherwise hold its slot and block its key
+//! unnoticed.
 //!
-//! Looked for once a poll interval, among what the ledger has in flight. Each is told of after a
-//! lease's time and then at distances that double; [`health`](crate::RelayBus::health) lists those
-//! that run at the moment.
+//! The dispatcher checks its in-flight runs once per poll interval. It reports a handler after one lease duration, and
+//! again each time the running time doubles. [`health`](crate::RelayBus::health) lists the handlers that are currently
+//! overdue.
 //!
-//! The dispatcher is a task of the same runtime. A handler that blocks the only thread of its
-//! runtime stops it too, and nobody is left here to tell: see [`HandlerOverdue`].
+//! The dispatcher runs on the same runtime as the handlers. If a handler blocks the runtime's only thread, the
+//! dispatcher stalls too and cannot report it; see [`HandlerOverdue`].
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,11 +16,11 @@ use super::ledger::{Ledger, Running};
 use crate::engine::Engine;
 use crate::observe::{AttemptInfo, HandlerOverdue, Interest, log_attempt};
 
-/// Time past its timeout after which a handler must be blocking its thread: else it would
+/// A handler that is still running this long after its timeout must be blocking its thread. Otherwise its future would
 /// have been dropped.
 const BLOCKS_AFTER: Duration = Duration::from_secs(5);
 
-/// What runs for longer than a lease's time, by the number of its dispatcher, for all to see.
+/// The overdue handlers of each dispatcher, shared with the health check and the worker report.
 #[derive(Debug, Default)]
 pub(crate) struct Overdue(Mutex<BTreeMap<usize, Vec<Running>>>);
 
@@ -37,7 +37,7 @@ impl Overdue {
         self.list().insert(dispatcher, list);
     }
 
-    /// A run has ended, or all of them have: what is listed may be no more.
+    /// Removes the delivery that `ended` from the list, or all of the dispatcher's entries if it is `None`.
     pub(super) fn forget(&self, dispatcher: usize, ended: Option<&Running>) {
         let same = |one: &Running| {
             ended.is_none_or(|ended| {

@@ -1,28 +1,26 @@
-//! The pump: the one task of a dispatcher that talks to the store.
+//! The dispatch loop: the only task of a dispatcher that uses its store session.
 //!
-//! It owns the session, so its statements go one after another. Each round it collects what the
-//! slots report, settles failures, and takes a turn when one is due: completions to write, a
-//! renewal, or a claim. While there is nothing to do it sleeps until the next thing it knows
-//! of, or a wake-up.
+//! The loop owns the session, so the session's statements run one at a time. In each iteration it collects the slots'
+//! reports, settles failures, and makes a dispatch cycle (a *turn*) if it has completions to write, a lease to renew or
+//! deliveries to claim. When it has nothing to do, it sleeps until its next deadline or a wake-up.
 //!
-//! Its state is in owned parts, each with the rules about it: [`Completions`], [`Failures`],
-//! [`Trust`], [`Backoff`], [`Schedule`], [`Ledger`] and [`Alone`]. What it does with them is in
-//! `claiming`, `turn`, `key_order`, `outcomes`, `settling` and `lease`.
+//! Its state is split into parts that each enforce their own rules: [`Completions`], [`Failures`], [`Trust`],
+//! [`Backoff`], [`Schedule`], [`Ledger`] and [`Alone`]. The methods that combine them are in `claiming`, `turn`,
+//! `key_order`, `outcomes`, `settling` and `lease`.
 //!
 //! # Invariants
 //!
-//! - *Nothing is forgotten*: a completion or a failure stays here until the store has answered it.
-//!   A lost answer is repeated; every statement can be.
-//! - *Order*: the next delivery of a strict run goes to a slot only after the turn that completed
-//!   the one before was answered. Completions go out before failures, because a failure may stand
-//!   behind them in its run.
-//! - *In doubt goes first*: a settlement whose answer was lost is sent again before anything else.
-//!   A turn in between would record as held what the lost settlement gave back, and a takeover
-//!   after a crash would charge what never ran.
-//! - *Trust ends early*: the local deadline is counted from before the renewal was sent. After it
-//!   nothing starts, and what runs is cancelled.
-//! - *A lost session is lost*: its runs become orphans. They keep their slots and block their key
-//!   until they have ended; their results are dropped, for their leases are no more.
+//! - *No result is dropped*: a completion or failure is kept until the store has acknowledged it. If the response is
+//!   lost, the statement is repeated, which is safe for every statement.
+//! - *Order is preserved*: the next delivery of a strict run goes to a slot only after the store has acknowledged the
+//!   previous completion. Completions are written before failures, because a failure may come later in the same run.
+//! - *Settlements in doubt go first*: a settlement whose response was lost is repeated before anything else. A dispatch
+//!   cycle in between would record the released deliveries as still held, and a takeover after a crash would then count
+//!   attempts that never ran.
+//! - *The local deadline is conservative*: it is measured from just before the renewal was sent. Once it passes, no
+//!   handler starts and running handlers are cancelled.
+//! - *A lost session is never resumed*: its runs become orphans. They keep their slots and block their keys until they
+//!   end, and their results are discarded because their leases are gone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,55 +55,55 @@ pub(crate) struct Pump {
     pub(super) assignment: Arc<Assignment>,
     wake: Wake,
     pub(super) slots: Slots,
-    /// Jobs that slots have not finished.
+    /// The number of jobs that the slots have not finished.
     pub(super) in_slots: usize,
     pub(super) session: Option<AnySession>,
     pub(super) trust: Trust,
-    /// Cancels what runs for the session.
+    /// Cancels the handlers of the current session.
     pub(super) cancel: Cancel,
     pub(super) schedule: Schedule,
     pub(super) alone: Alone,
     pub(super) ledger: Ledger,
     pub(super) completions: Completions,
     pub(super) failures: Failures,
-    /// Leases that ended without a statement of the session: the next turn tells the store.
+    /// Leases that a handler's own transaction completed. The next dispatch cycle reports them to the store.
     pub(super) finished: Vec<Lease>,
-    /// Runs that were claimed and wait for an orphan of their key.
+    /// Claimed runs that are waiting for an orphan with the same key to end.
     pub(super) held: Vec<Run>,
-    /// After the store failed.
+    /// The backoff after a failed store call.
     pub(super) store: Backoff,
-    /// After an attempt had no transaction.
+    /// The backoff after the store could not provide a handler's transaction.
     pub(super) transactions: Backoff,
-    /// When to look for the sessions of dead workers again.
+    /// When to sweep for the sessions of dead workers again.
     pub(super) sweep_at: Duration,
-    /// Something in flight is listed as overdue.
+    /// Whether any delivery in flight is listed as overdue.
     is_overdue: bool,
-    /// Whether runs go on: false once the dispatcher stops.
+    /// Whether the dispatcher claims and continues runs. It becomes false at shutdown.
     pub(super) claiming: bool,
-    /// What a batch by hand has come to. Then claims do not go by the schedule.
+    /// The progress of a manual run. While it is set, the schedule does not drive claiming.
     pub(super) by_hand: Option<ByHand>,
     flights: Option<watch::Sender<usize>>,
-    /// Called when a stop has waited long enough for handlers.
+    /// Cancelled when a shutdown has waited long enough for the handlers.
     pub(super) stop_now: CancellationToken,
-    // Memory that is used again.
+    // Buffers that are reused to avoid allocations.
     pub(super) reports: Vec<Report>,
     pub(super) claimable: Vec<HandlerSlots>,
     pub(super) ending: Ending,
 }
 
-/// What a batch by hand has come to.
+/// The progress of one batch of `run_once` or `drain`.
 #[derive(Debug, Default)]
 pub(super) struct ByHand {
-    /// Attempts that have ended.
+    /// The number of attempts that have finished.
     pub(super) ended: usize,
-    /// What its claim left behind.
+    /// Whether more deliveries may be due after the batch's claim.
     pub(super) left: Left,
-    /// The error that ends it.
+    /// The error that ends the batch.
     pub(super) fault: Option<Error>,
 }
 
 impl Pump {
-    /// A dispatcher in this company.
+    /// Creates a dispatcher and adds it to the given group of the process's dispatchers.
     pub(crate) fn new(
         engine: Arc<Engine>,
         states: &Arc<States>,
@@ -146,18 +144,18 @@ impl Pump {
         }
     }
 
-    /// Also tells how many deliveries are in flight, for a stop that has to give up.
+    /// Publishes the number of deliveries in flight to `flights`, for the result of a shutdown that times out.
     pub(crate) fn reporting(mut self, flights: watch::Sender<usize>) -> Self {
         self.flights = Some(flights);
         self
     }
 
-    /// Calling it cancels what runs, even while the store does not answer.
+    /// Returns a token that cancels the running handlers, even while the store is not responding.
     pub(crate) fn stop_now(&self) -> CancellationToken {
         self.stop_now.clone()
     }
 
-    /// Works until the phase says stop and nothing is in flight any more.
+    /// Runs until shutdown has begun and no deliveries are in flight.
     pub(crate) async fn run(mut self, mut phase: watch::Receiver<Phase>) {
         let wake = self.wake.clone();
         let _hears = self.engine.dispatchers.add(Arc::new(move || wake.wake()));
@@ -196,7 +194,7 @@ impl Pump {
         }
     }
 
-    /// Does the next thing that is due, or says until when there is nothing.
+    /// Performs the next action that is due and returns `None`, or returns the time until which there is nothing to do.
     pub(super) async fn step(&mut self) -> Option<Duration> {
         let now = self.engine.clock.monotonic();
         self.look_around(now);
@@ -216,7 +214,7 @@ impl Pump {
         }
         let sweeps = self.claims_by_itself() && now >= self.sweep_at;
         if sweeps {
-            // What a dead worker leaves is claimed with the look that finds it.
+            // Claim a dead worker's deliveries in the same store call as the sweep that frees them.
             self.schedule.wake();
         }
         let free = self.free_with_turn();
@@ -240,7 +238,7 @@ impl Pump {
         Some(until.min(self.deadline()))
     }
 
-    /// Takes in what has changed without an answer of the store.
+    /// Applies the changes that do not come from a store response: wake-ups, alarms and deadlines.
     fn look_around(&mut self, now: Duration) {
         if self.wake.take() {
             self.schedule.woken(now);
@@ -257,8 +255,8 @@ impl Pump {
         self.alone.let_others_go_on(now);
     }
 
-    /// Sends what goes before everything else: settlements, and the turn that one of them waits for.
-    /// Whether there was any.
+    /// Sends pending settlements, or the dispatch cycle that a settlement is waiting for. These take priority over all
+    /// other work. Returns whether there were any.
     async fn settles_first(&mut self) -> bool {
         if self.failures.are_doubted() {
             self.turn(Aim::Settle).await;
@@ -272,7 +270,7 @@ impl Pump {
         true
     }
 
-    /// Runs, completions and failures that have not come to their end.
+    /// The number of unfinished runs, completions and failures.
     pub(super) fn in_flight(&self) -> usize {
         let unanswered = self.completions.len() + self.failures.len();
         unanswered + self.ledger.active() + self.held.len()
@@ -297,7 +295,8 @@ impl Pump {
             .answered(self.engine.clock.monotonic());
     }
 
-    /// Longest wait after failures in a row. After an alarm there is not much time to be heard.
+    /// The maximum backoff after consecutive failures. It is short during an alarm, when there is little time left to
+    /// renew the lease.
     pub(super) fn longest_wait(&self) -> Duration {
         if self.trust.is_alarmed() {
             2 * backoff::FIRST
@@ -310,7 +309,7 @@ impl Pump {
         self.claiming = false;
         self.alone.open(self.engine.clock.monotonic());
         self.slots.desk.drain();
-        // Never started: closing the session hands them back.
+        // These runs never started. Closing the session releases them.
         self.held.clear();
     }
 
@@ -321,25 +320,25 @@ impl Pump {
     /// Reports handlers that have run for long, and remembers which they are.
     pub(super) fn report_overdue(&mut self, now: Duration) {
         let overdue = overdue::report(&mut self.ledger, &self.engine, now);
-        // A batch by hand has its caller, who waits for it.
+        // A manual run is not listed, because its caller is already waiting for it.
         if self.by_hand.is_none() {
             self.is_overdue = !overdue.is_empty();
             self.shared.overdue.replace(self.assignment.number, overdue);
         }
     }
 
-    /// A run has ended, or the dispatcher has.
+    /// Removes a delivery that has ended from the overdue list, or all of this dispatcher's entries for `None`.
     pub(super) fn forget_overdue(&mut self, ended: Option<&Running>) {
         if self.is_overdue {
             self.shared.overdue.forget(self.assignment.number, ended);
         }
     }
 
-    /// Tells how many deliveries are in flight, for the report of a stop that gives up.
+    /// Publishes the number of deliveries in flight, for the result of a shutdown that times out.
     pub(super) fn report_flights(&self) {
         if let Some(flights) = &self.flights {
-            // A run that waits for a completion or a settlement is in the ledger; a chained
-            // one has gone on.
+            // A run that waits for a completion or settlement is still tracked as active. A chained run has already
+            // ended, so its completions are counted separately.
             let chained = self
                 .completions
                 .iter()
@@ -350,7 +349,8 @@ impl Pump {
     }
 }
 
-/// A dispatcher that is dropped in the middle drops its handlers: what they spawned hears of it.
+/// Dropping a running dispatcher drops its handlers. This cancels their tokens, so that tasks they spawned can stop
+/// too.
 impl Drop for Pump {
     fn drop(&mut self) {
         self.shared.roster.leave(self.assignment.number);

@@ -1,4 +1,4 @@
-//! What observers and the log are told of deliveries that have ended, once that is durable.
+//! Reports the results of deliveries to observers and the log, once those results are durable.
 
 use super::failures::PendingFailure;
 use crate::engine::Engine;

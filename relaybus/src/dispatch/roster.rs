@@ -1,19 +1,19 @@
-//! What the dispatchers of a running bus know of each other.
+//! Tracks the sessions of a running bus's dispatchers, so that they do not take over each other's work.
 //!
-//! After an outage or a pause beyond the lease, all their sessions have expired. The first one back
-//! must not take over the others: it would run again what has succeeded, and charge crashes that never
-//! were. So each turn names the sessions whose dispatchers live. One that has panicked leaves the
-//! roster, and is taken over like any other.
+//! After an outage or a freeze that is longer than the lease, all of the bus's sessions have expired. If the first
+//! dispatcher to recover took over the others, it would rerun deliveries that had succeeded and count crashes that
+//! never happened. Each dispatch cycle therefore lists the sessions whose dispatchers are alive. A dispatcher that
+//! panics is removed from the list, and its session is taken over as usual.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// By the number of the dispatcher: the owner of its session, or none where it could not open one.
+/// Maps each dispatcher's number to its session's owner name, or to `None` if it could not open a session.
 #[derive(Debug, Default)]
 pub(crate) struct Roster(Mutex<BTreeMap<usize, Option<String>>>);
 
 impl Roster {
-    /// Whether one could not open its session. The store may answer the others all the same.
+    /// Whether any dispatcher failed to open its session. The store may still be responding to the others.
     pub(crate) fn lacks_a_session(&self) -> bool {
         self.lock().values().any(Option::is_none)
     }
@@ -26,7 +26,7 @@ impl Roster {
         self.lock().remove(&dispatcher);
     }
 
-    /// The owners of the sessions of all others.
+    /// The owner names of the other dispatchers' sessions.
     pub(super) fn beside(&self, dispatcher: usize) -> Vec<String> {
         let roster = self.lock();
         let others = roster.iter().filter(|(number, _)| **number != dispatcher);

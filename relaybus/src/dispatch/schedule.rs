@@ -1,34 +1,33 @@
-//! When to claim: the scheduling rules, as a pure state machine over monotonic time.
+//! Decides when to claim. The rules are a pure state machine over monotonic time.
 //!
 //! The rules:
 //!
-//! 1. A claim that fills its batch is followed by the next one at once, as far as there are slots.
-//! 2. Otherwise the dispatcher sleeps until it is woken: by a publish, by the store, or by settled
-//!    deliveries once 70 % of a batch is free again, so that slots are refilled in groups.
+//! 1. After a claim that fills its batch, the next claim follows immediately if slots are free.
+//! 2. Otherwise the dispatcher sleeps until a publish or the store wakes it, or until finished deliveries have freed
+//!    70% of a batch, so that slots are refilled in groups.
 //! 3. A smaller number of free slots is refilled after 10 ms without a claim.
-//! 4. Wake-ups soon after a claim are merged into one claim: within three times what the claim
-//!    took, but at least 1 ms and at most 5 ms. So a store that answers fast is asked soon, and a
-//!    busy one gets fewer and larger claims.
-//! 5. Settled unkeyed deliveries do not trigger a claim when their handler's last claim got less
-//!    than it asked for. A settled keyed delivery always may: it unblocks the next of its key.
-//! 6. Completions and claims share a turn: one that writes completions claims too when the
-//!    dispatcher was woken, and while wake-ups come close to each other, completions wait for the
-//!    next one, at most for their window.
-//! 7. The poll interval is the safety net; it runs from the last claim.
+//! 4. Wake-ups shortly after a claim are merged into one claim. The merge window is three times the duration of the
+//!    last claim, clamped to between 1 and 5 ms. A fast store is therefore queried promptly, and a busy store gets
+//!    fewer and larger claims.
+//! 5. A finished unkeyed delivery does not trigger a claim if its handler's last claim returned less than requested. A
+//!    finished keyed delivery always can, because it unblocks the next delivery of its key.
+//! 6. Completions and claims share a dispatch cycle. A cycle that writes completions also claims if the dispatcher was
+//!    woken. While wake-ups are frequent, completions wait for the next wake-up, for at most the completion window.
+//! 7. The poll interval is the fallback for missed wake-ups. It is measured from the last claim.
 
 use std::time::Duration;
 
-/// Free slots are refilled without a wait from this share of a batch on, in percent.
+/// Free slots are refilled immediately once they reach this percentage of a batch.
 pub(crate) const REFILL_PERCENT: usize = 70;
 /// A smaller number of free slots is refilled after this time without a claim.
 pub(crate) const REFILL_DELAY: Duration = Duration::from_millis(10);
 /// Wake-ups that come this close to each other let completions wait for the next one.
 const CLOSE: Duration = Duration::from_millis(4);
-/// Wake-ups within so many times the length of a claim are merged into one,
+/// Wake-ups are merged for this multiple of the last claim's duration.
 const MERGE_TIMES: u32 = 3;
-/// but within this time in any case,
+/// The lower limit of the merge window.
 const SHORTEST_MERGE: Duration = Duration::from_millis(1);
-/// and within no more than this.
+/// The upper limit of the merge window.
 pub(crate) const LONGEST_MERGE: Duration = Duration::from_millis(5);
 
 /// What the dispatcher should do about claiming.
@@ -36,18 +35,18 @@ pub(crate) const LONGEST_MERGE: Duration = Duration::from_millis(5);
 pub(crate) enum Next {
     /// Claim now.
     Claim,
-    /// Nothing until then.
+    /// Do not claim before this time.
     WaitUntil(Duration),
 }
 
-/// What a turn is for, beside what it settles in any case.
+/// Whether a dispatch cycle claims deliveries, in addition to writing completions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Aim {
     Settle,
     Claim,
 }
 
-/// What a claim left behind.
+/// Whether more deliveries may be due after a claim.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Left {
     /// It found everything that was due.
@@ -70,7 +69,7 @@ pub(crate) struct Schedule {
     wakes: [Duration; 2],
     /// For how long after a claim wake-ups are merged.
     merge: Duration,
-    /// Something settled since the last claim that may have made room for a delivery that is due.
+    /// A delivery has finished since the last claim, which may have made room for another that is due.
     refillable: bool,
     /// No claim before this, after the store failed.
     held_until: Duration,
@@ -91,12 +90,12 @@ impl Schedule {
         }
     }
 
-    /// A publish, the store, or a user says that something may be due.
+    /// Records a hint from a publish, the store or the application that a delivery may be due.
     pub(crate) fn wake(&mut self) {
         self.woken = true;
     }
 
-    /// The same, noticed at `now`.
+    /// Like `wake`, and also records when the wake-up was noticed.
     pub(crate) fn woken(&mut self, now: Duration) {
         self.woken = true;
         if now > self.wakes[1] {
@@ -132,13 +131,13 @@ impl Schedule {
         self.refillable = false;
     }
 
-    /// The store failed: no claim before `until`, but one then.
+    /// Suspends claiming after a store failure, and schedules a claim for `until`.
     pub(crate) fn hold(&mut self, until: Duration) {
         self.held_until = until;
         self.woken = true;
     }
 
-    /// Until when no claim is made at all.
+    /// The end of the current suspension, if claiming is suspended.
     pub(crate) fn held(&self, now: Duration) -> Option<Duration> {
         (now < self.held_until).then_some(self.held_until)
     }

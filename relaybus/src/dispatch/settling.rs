@@ -1,5 +1,5 @@
-//! Settling what did not complete: retries, dead letters and releases, repeated until the store
-//! answers.
+//! Writes the results of unsuccessful attempts to the store: retries, dead letters and releases. Each write is repeated
+//! until the store acknowledges it.
 
 use super::completions::PendingCompletion;
 use super::failures::PendingFailure;
@@ -10,7 +10,7 @@ use crate::observe::Stage;
 use crate::store::{Completed, EventStore, RunPart, Settled};
 
 impl Pump {
-    /// Sends the failures that are next. An error keeps them for the next try.
+    /// Sends the next pending settlements. After an error, they are kept for another try.
     pub(super) async fn settle_failures(&mut self) {
         let Some(mut session) = self.session.take() else {
             return;
@@ -43,7 +43,7 @@ impl Pump {
     fn settled(&mut self, failure: PendingFailure, answer: Settled) {
         match answer {
             Settled::Applied => reports::failed(&self.engine, &failure),
-            // The handler's own commit, which nobody could answer for, if the session still stands.
+            // If the session is still alive, the handler's own commit succeeded although its response was lost.
             Settled::Gone if !failure.repeated => {
                 let completion = PendingCompletion {
                     completed: Completed::new(failure.settlement.lease, RunPart::Last),
@@ -56,7 +56,8 @@ impl Pump {
                     .add(completion, || self.engine.clock.monotonic());
                 return;
             }
-            // Either the lost statement did it, or the session was taken over: the next turn tells.
+            // Either the earlier statement succeeded or the session was taken over. The next dispatch cycle shows
+            // which.
             Settled::Gone | Settled::Lost if failure.repeated && !failure.told_lost => {
                 self.failures.doubt(failure);
                 return;

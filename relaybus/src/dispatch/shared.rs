@@ -1,5 +1,4 @@
-//! What the dispatchers of one bus share: those of the running bus, and those that `run_once` and
-//! `drain` make.
+//! The state that all dispatchers of one bus share, including the temporary dispatchers of `run_once` and `drain`.
 
 use super::batches::Batches;
 use super::company::Company;
@@ -11,13 +10,13 @@ use crate::attempt::Uncharged;
 pub(crate) struct Shared {
     /// The dispatchers of this process.
     pub(crate) company: Company,
-    /// Those of the running bus.
+    /// The sessions of the running bus's dispatchers.
     pub(crate) roster: Roster,
-    /// Deliveries whose last attempts the database failed.
+    /// Deliveries whose latest attempts failed because of the database.
     pub(super) uncharged: Uncharged,
-    /// Handlers that run for long.
+    /// Handlers that have been running for longer than the lease duration.
     pub(crate) overdue: Overdue,
-    /// What runs by hand.
+    /// The running `run_once` and `drain` calls.
     pub(crate) batches: Batches,
 }
 

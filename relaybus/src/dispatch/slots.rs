@@ -1,9 +1,7 @@
-//! Slots: the tasks that run handlers, as many as the concurrency, each kept for the life
-//! of the dispatcher.
+//! Slots: the long-lived tasks that run handlers. A dispatcher has one slot per unit of concurrency.
 //!
-//! A slot takes one job after another from a shared queue, so a delivery costs no task of its own.
-//! It checks the local deadline of the lease right before each start: after it, another worker may
-//! own the delivery.
+//! Each slot takes jobs from a shared queue, so no task is spawned per delivery. A slot checks the lease's local
+//! deadline just before it starts a delivery, because after that deadline another worker may own the delivery.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,11 +22,11 @@ use crate::task::{self, AbortOnDrop};
 /// Deliveries of one run for one slot, to be run in order.
 #[derive(Debug)]
 pub(super) struct Job {
-    /// The run's place in the ledger.
+    /// The run's index among the dispatcher's in-flight runs.
     pub(super) run: usize,
     pub(super) spec: Arc<HandlerSpec>,
     pub(super) deliveries: SmallVec<[Claimed; 1]>,
-    /// Whether the session holds more of this run behind these.
+    /// Whether the session holds later deliveries of the same run.
     pub(super) followed: bool,
     pub(super) cancel: Cancel,
 }
@@ -44,19 +42,20 @@ pub(super) struct Report {
     pub(super) last: bool,
 }
 
-/// The queue in front of the slots and the reports behind them.
+/// The queue of jobs for the slots, and the reports that the slots send back.
 #[derive(Debug, Default)]
 pub(super) struct Desk {
     jobs: Mutex<VecDeque<Job>>,
     available: Option<Semaphore>,
     reports: Mutex<Vec<Report>>,
     reported: Notify,
-    /// Monotonic microseconds up to which the session's leases are certainly ours.
+    /// The monotonic time, in microseconds, until which the session's lease is certainly valid.
     valid_until: AtomicU64,
-    /// Runs are not gone through any further: the dispatcher stops.
+    /// The dispatcher is shutting down, so slots do not start further deliveries of their runs.
     draining: AtomicBool,
-    /// Nor are runs of these. What a claim has just handed out starts whatever is listed here: the
-    /// store may know of a resume sooner, and would hand it out again and again.
+    /// The paused handlers and keys, whose runs are not continued. The first delivery of a newly claimed run starts
+    /// regardless. The store may learn of a resume before this list does, and would otherwise return the same delivery
+    /// again and again.
     paused: Mutex<Vec<PauseTarget>>,
 }
 
@@ -130,7 +129,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The slots of a dispatcher. Dropping them aborts what runs.
+/// The slots of a dispatcher. Dropping this value aborts the running handlers.
 #[derive(Debug)]
 pub(super) struct Slots {
     pub(super) desk: Arc<Desk>,
@@ -172,7 +171,8 @@ async fn slot(engine: Arc<Engine>, states: Arc<States>, desk: Arc<Desk>) {
     }
 }
 
-/// A report for each delivery that the broker confirmed, and one for the next with all behind it.
+/// Creates a report for each delivery that the broker confirmed, and one for the first unconfirmed delivery that
+/// includes all later ones.
 fn reports_of(job: Job, mut sent: Sent) -> impl Iterator<Item = Report> {
     let mut rest = job.deliveries.into_iter().enumerate();
     std::iter::from_fn(move || {
@@ -213,8 +213,8 @@ async fn run_job(engine: &Engine, states: &Arc<States>, desk: &Desk, job: Job) {
         let ending = if !halts && desk.may_start(engine, &cancel) {
             run_delivery(engine, states, &spec, &claimed, part, &cancel).await
         } else {
-            // Never started: it goes back as it was. Where its lease is gone, the store has
-            // done that already.
+            // The delivery never started, so it is released unchanged. If its lease is gone, the store has already
+            // released it.
             Ending::Stopped
         };
         began_before = true;

@@ -1,30 +1,30 @@
-//! Trust: how long this side may believe that what runs is still its own.
+//! Computes the local lease deadline: the time until which this dispatcher can be sure that it owns its deliveries.
 //!
-//! The store is authoritative: a session exists as long as its row does. This side only knows what
-//! it was told, and trusts that until a local deadline, counted from *before* the acknowledged
-//! renewal was sent, less a safety part. After it nothing starts and what runs is cancelled, for
-//! another worker may have taken over.
+//! The store is authoritative, and a session exists for as long as its row does. The dispatcher only knows the last
+//! acknowledged renewal. It measures the lease from just *before* that renewal was sent and subtracts a safety margin.
+//! After this deadline, no handler starts and running handlers are cancelled, because another worker may have taken
+//! over.
 //!
-//! When the store rings the session's alarm, because others may take it for dead, a turn that renews
-//! is due at once, and without its answer the deadline is [`ALARM_TIME`] away. A renewal that was
-//! sent before does not help.
+//! The store raises the session's alarm when other workers might consider the session dead. A renewal is then due
+//! immediately, and the deadline moves to [`ALARM_TIME`] from now until that renewal is acknowledged. A renewal that
+//! was sent before the alarm does not count.
 
 use std::time::Duration;
 
 use crate::store::{ALARM_TIME, LeaseAlarm};
 
-/// Times are those of the monotonic clock.
+/// The renewal time and local deadline of a session's lease, in monotonic time.
 #[derive(Debug)]
 pub(super) struct Trust {
     lease: Duration,
     renew_at: Duration,
     lease_until: Duration,
-    /// After an alarm; else for ever.
+    /// The deadline that an alarm has set, or `Duration::MAX` without an alarm.
     alarmed_until: Duration,
     alarm: LeaseAlarm,
-    /// Rings of it that were taken in.
+    /// The number of alarm rings that have been processed.
     heard: u64,
-    /// What ran at the deadline has been cancelled.
+    /// Whether the handlers that were running at the deadline have been cancelled.
     expired: bool,
 }
 
@@ -41,7 +41,7 @@ impl Trust {
         }
     }
 
-    /// A session is opened, with an alarm of its own.
+    /// Creates a fresh alarm for a new session.
     pub(super) fn begin(&mut self) -> LeaseAlarm {
         (self.alarm, self.heard, self.alarmed_until) = (LeaseAlarm::default(), 0, Duration::MAX);
         self.alarm.clone()
@@ -51,19 +51,19 @@ impl Trust {
         &self.alarm
     }
 
-    /// A renewal that was sent at `sent`, when the alarm had rung so often, has been answered.
+    /// Records that the store acknowledged a renewal. It was sent at `sent`, when the alarm had rung `rings` times.
     pub(super) fn renewed(&mut self, sent: Duration, rings: u64) {
         if self.alarm.rings() != rings {
             return;
         }
         self.renew_at = sent + self.lease / 3;
-        // The safety part covers the way of the renewal and the grain of timers.
+        // The safety margin covers the renewal's latency and the granularity of timers.
         self.lease_until = sent + self.lease - self.lease / 10;
         self.alarmed_until = Duration::MAX;
         self.expired = false;
     }
 
-    /// Whether the store has told something that was not taken in.
+    /// Whether an alarm is active or has not been processed yet.
     pub(super) fn is_told_something(&self) -> bool {
         self.heard != self.alarm.rings() || self.is_alarmed()
     }
@@ -72,7 +72,7 @@ impl Trust {
         self.alarmed_until < Duration::MAX
     }
 
-    /// Takes in what the store has told about the session between two answers.
+    /// Applies any change of the session's alarm, which the store can raise between responses.
     pub(super) fn heed_alarm(&mut self, now: Duration) {
         let rings = self.alarm.rings();
         if rings != self.heard {
@@ -89,12 +89,12 @@ impl Trust {
         self.renew_at
     }
 
-    /// Until when what runs is certainly ours.
+    /// The time until which the lease is certainly valid.
     pub(super) fn valid_until(&self) -> Duration {
         self.lease_until.min(self.alarmed_until)
     }
 
-    /// When to cancel what runs; never, when that has been done.
+    /// When to cancel the running handlers, or `Duration::MAX` if they have already been cancelled.
     pub(super) fn deadline(&self) -> Duration {
         if self.expired {
             Duration::MAX
@@ -103,7 +103,7 @@ impl Trust {
         }
     }
 
-    /// Whether what runs is to be cancelled at `now`; once.
+    /// Whether the running handlers must be cancelled at `now`. Returns true only once per expiry.
     pub(super) fn expires(&mut self, now: Duration) -> bool {
         let expires = now >= self.deadline();
         self.expired |= expires;

@@ -1,4 +1,5 @@
-//! One turn: what is sent together, and what its answer changes.
+//! One dispatch cycle (a *turn*): a single store call that writes completions, renews the lease, sweeps for dead
+//! sessions and claims deliveries. This module builds the request and applies the response.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::observe::{ClaimFinished, Interest, Stage};
 use crate::store::{ClaimRequest, Completed, EventStore, Lease, Settled, Turn, TurnRequest};
 
-/// What a turn was sent for, and when.
+/// What a dispatch cycle requested, and when it was sent.
 #[derive(Debug)]
 struct Sent {
     aim: Aim,
@@ -23,7 +24,7 @@ struct Sent {
     renews: bool,
     /// How often the session's alarm had rung.
     rings: u64,
-    /// Completions that it carried.
+    /// The number of completions in the request.
     count: usize,
 }
 
@@ -45,7 +46,7 @@ impl Sent {
         request
     }
 
-    /// What has failed when it does.
+    /// The stage to report if this dispatch cycle fails.
     fn stage(&self) -> Stage {
         match self.aim {
             Aim::Claim => Stage::Claim,
@@ -55,14 +56,14 @@ impl Sent {
     }
 }
 
-/// Whether a turn would tell and ask nothing.
+/// Whether the request has nothing to write and nothing to claim.
 fn is_empty(request: &TurnRequest<'_>) -> bool {
     let settles = !request.completed.is_empty() || !request.finished.is_empty();
     !settles && request.claim.is_none() && request.renew.is_none() && !request.sweep
 }
 
 impl Pump {
-    /// One turn with everything that is due.
+    /// Makes one dispatch cycle with all work that is due.
     pub(super) async fn turn(&mut self, aim: Aim) {
         let Some(mut session) = self.session.take() else {
             return;
@@ -109,12 +110,12 @@ impl Pump {
         }
     }
 
-    /// What is due at this moment.
+    /// Determines which work is due now.
     fn sent(&self, aim: Aim) -> Sent {
         let options = &self.assignment.options;
         let at = self.engine.clock.monotonic();
-        // A claim also renews what would be due before the next poll: an idle bus has one call
-        // a poll interval.
+        // A claim also makes a renewal that would be due before the next poll, so an idle bus makes one store call per
+        // poll interval.
         let ahead = match aim {
             Aim::Claim => options.poll_interval.min(options.lease / 6),
             Aim::Settle => Duration::ZERO,
@@ -124,7 +125,7 @@ impl Pump {
             aim,
             at,
             now: self.engine.now(),
-            // Whatever the load, once a poll interval: dead sessions do not wait for a quiet moment.
+            // Sweep once per poll interval even under load, so that dead sessions are found promptly.
             sweeps: at >= self.sweep_at,
             renews: at >= renew_at || at + ahead > renew_at,
             rings: self.trust.alarm().rings(),
@@ -132,8 +133,8 @@ impl Pump {
         }
     }
 
-    /// Writes down which handlers a claim may take and how much of each. Returns the most runs in
-    /// all, and the bytes that their events may have.
+    /// Records which handlers the claim includes and how many runs each may get. Returns the total limits for runs and
+    /// bytes.
     fn ask(&mut self, aim: Aim) -> (usize, usize) {
         self.claimable.clear();
         if aim == Aim::Settle {
@@ -165,8 +166,7 @@ impl Pump {
     fn turned(&mut self, sent: &Sent, turn: Turn) {
         let answered = self.engine.clock.monotonic();
         if sent.sweeps {
-            // One session a sweep: where several died together, the next is not left
-            // for another poll.
+            // A sweep takes over one session. Sweep again immediately, in case several workers died together.
             let poll_interval = self.assignment.options.poll_interval;
             self.sweep_at = if turn.taken_over > 0 {
                 sent.at
@@ -191,8 +191,8 @@ impl Pump {
         }
         self.completed(sent.count, &turn.completed);
         if sent.aim == Aim::Claim {
-            // Behind the completions: the claim was for their slots too. A full session has more,
-            // but not before something ends: that end is what calls for the next claim.
+            // This comes after the completions, because the claim covered their slots too. A full session has more due
+            // deliveries, but cannot claim them until a run ends, and that end triggers the next claim.
             let left = if turn.more { Left::More } else { Left::Nothing };
             self.schedule.claimed(sent.at, left);
             self.schedule.answered(sent.at, answered);
@@ -220,7 +220,7 @@ impl Pump {
         }
     }
 
-    /// Takes in the answers to the first `count` completions.
+    /// Applies the store's results for the first `count` completions.
     fn completed(&mut self, count: usize, answers: &[Settled]) {
         let answered = self
             .completions
