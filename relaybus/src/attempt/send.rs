@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! e1 e2 e3    e4                       e5 e6
-//! confirmed   has the request's error  go back uncharged, and follow e4
+//! confirmed   has the request's error  released without counting an attempt; they follow e4
 //! ```
 //!
 //! Events that the broker has confirmed are not sent again, even if the request then fails, times out, panics or is

@@ -6,7 +6,7 @@
 //! reads the delivery again to learn the outcome before it starts another delivery of the same key.
 //!
 //! After a serialization failure or a deadlock, the handler runs again within the same attempt, with a growing backoff,
-//! because most conflicts end within milliseconds. If it still conflicts after [`RUNS`] runs, it frees its slot and the
+//! because most conflicts end within milliseconds. If it still conflicts after [`MAX_RUNS`] runs, it frees its slot and the
 //! attempt is treated like any other database failure.
 
 use std::sync::PoisonError;
@@ -23,15 +23,15 @@ use crate::store::{
 };
 
 /// The initial delay between checks of a delivery whose commit is in doubt. It doubles after each check.
-const FIRST_LOOK: Duration = Duration::from_millis(20);
+const FIRST_CHECK_DELAY: Duration = Duration::from_millis(20);
 /// The maximum delay between those checks.
-const LAST_LOOK: Duration = Duration::from_secs(1);
+const MAX_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum number of times that a handler runs within one attempt.
-const RUNS: u32 = 10;
+const MAX_RUNS: u32 = 10;
 
 pub(super) async fn run_in_transaction(attempt: &Attempt<'_>, part: RunPart) -> Ending<Error> {
-    for run in 1..RUNS {
+    for run in 1..MAX_RUNS {
         let ending = run_once(attempt, part).await;
         if !met_another(attempt, &ending) {
             return ending;
@@ -185,7 +185,7 @@ fn not_completed(attempt: &Attempt<'_>, error: Error) -> Ending<Error> {
 /// Determines the outcome of a commit whose response was lost. No other delivery of the key may start until it is
 /// known, so this retries until the attempt is cancelled.
 async fn resolve(attempt: &Attempt<'_>, error: Error) -> Ending<Error> {
-    let mut wait = FIRST_LOOK;
+    let mut wait = FIRST_CHECK_DELAY;
     loop {
         match inspect(attempt).await {
             Ok(LeaseState::Gone) => return Ending::FoundGone,
@@ -195,7 +195,7 @@ async fn resolve(attempt: &Attempt<'_>, error: Error) -> Ending<Error> {
             Err(_) => {}
         }
         attempt.engine.clock.sleep(wait).await;
-        wait = (wait * 2).min(LAST_LOOK);
+        wait = (wait * 2).min(MAX_CHECK_DELAY);
     }
 }
 

@@ -41,9 +41,9 @@ const FREE_CONFLICTS: u32 = 10;
 const FREE_BREAKS: u32 = 3;
 /// The delay after the first free attempt. It doubles after each one, up to the maximum.
 const FIRST_WAIT: Duration = Duration::from_millis(250);
-const LAST_WAIT: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(30);
 /// The maximum number of deliveries that are tracked at once.
-const ROOM: usize = 10_000;
+const MAX_TRACKED: usize = 10_000;
 /// When the table is full, deliveries that have not failed for this long are removed. Another dispatcher has probably
 /// finished them.
 const KEPT: Duration = Duration::from_secs(3_600);
@@ -77,20 +77,20 @@ impl Uncharged {
     /// counts toward the limit.
     pub(crate) fn wait(&self, lease: &Lease, fault: StoreFault, now: Duration) -> Option<Duration> {
         let Some(count) = self.count(lease.delivery_id(), fault, now) else {
-            return (fault == StoreFault::Unavailable).then_some(LAST_WAIT);
+            return (fault == StoreFault::Unavailable).then_some(MAX_WAIT);
         };
         let wait = FIRST_WAIT
             .saturating_mul(2_u32.saturating_pow(count.failures - 1))
-            .min(LAST_WAIT);
+            .min(MAX_WAIT);
         count.is_free(fault).then_some(wait)
     }
 
     /// Increments and returns the delivery's counts, or returns `None` if the table is full.
     fn count(&self, id: DeliveryId, fault: StoreFault, now: Duration) -> Option<Count> {
         let mut counts = self.counts();
-        if counts.len() >= ROOM && !counts.contains_key(&id) {
+        if counts.len() >= MAX_TRACKED && !counts.contains_key(&id) {
             counts.retain(|_, count| now.saturating_sub(count.last) < KEPT);
-            if counts.len() >= ROOM {
+            if counts.len() >= MAX_TRACKED {
                 return None;
             }
         }
@@ -190,19 +190,19 @@ mod tests {
     fn without_room_the_oldest_are_forgotten_and_the_others_charged() {
         let uncharged = Uncharged::default();
         let wait = |number, fault, now| uncharged.wait(&lease(number), fault, now);
-        for number in 0..ROOM {
+        for number in 0..MAX_TRACKED {
             assert!(wait(number, StoreFault::Broken, Duration::ZERO).is_some());
         }
         assert!(
-            wait(ROOM, StoreFault::Broken, KEPT / 2).is_none(),
+            wait(MAX_TRACKED, StoreFault::Broken, KEPT / 2).is_none(),
             "it has no room"
         );
         assert!(
-            wait(ROOM, StoreFault::Unavailable, KEPT / 2).is_some(),
+            wait(MAX_TRACKED, StoreFault::Unavailable, KEPT / 2).is_some(),
             "it needs none"
         );
         assert!(
-            wait(ROOM, StoreFault::Broken, KEPT).is_some(),
+            wait(MAX_TRACKED, StoreFault::Broken, KEPT).is_some(),
             "the others are past"
         );
         assert_eq!(uncharged.counts().len(), 1);

@@ -18,7 +18,7 @@ use crate::store::{EventStore, PurgeRequest, Purged, Statistics};
 use crate::task::AbortOnDrop;
 
 /// How often the probe checks whether the store has responded recently.
-const LOOK: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
     let mut tasks = Vec::new();
@@ -117,8 +117,8 @@ async fn listen(engine: Arc<Engine>) {
             // It has nothing to tell until something fails.
             engine.store_answers.silent().await;
         }
-        engine.clock.sleep(LOOK).await;
-        let then = engine.clock.monotonic().saturating_sub(2 * LOOK);
+        engine.clock.sleep(PROBE_INTERVAL).await;
+        let then = engine.clock.monotonic().saturating_sub(2 * PROBE_INTERVAL);
         if engine.store_answers.heard_since(then) {
             continue;
         }

@@ -10,7 +10,7 @@ use super::transport_owners::Owned;
 use super::transports::{check_subscriptions, named};
 use crate::catalog::{check_routes, declare_wire_types};
 use crate::clock::SystemClock;
-use crate::dispatch::{Company, Shared};
+use crate::dispatch::{ProcessDispatchers, Shared};
 use crate::engine::{
     Engine, Given, Handlers, StoreAnswers, StoreTime, Surroundings, assemble, is_left_out,
     unknown_names,
@@ -99,10 +99,10 @@ impl<S: EventStore> RelayBusBuilder<S> {
     fn bus_of(self, handlers: Handlers, transports: Transports, owned: Owned) -> RelayBus<S> {
         let store = Arc::new(self.store);
         // A custom clock means a test, which may simulate several processes inside one.
-        let company = if self.clock.is_some() {
-            Company::default()
+        let process_dispatchers = if self.clock.is_some() {
+            ProcessDispatchers::default()
         } else {
-            Company::of_this_process()
+            ProcessDispatchers::of_this_process()
         };
         let engine = Arc::new(Engine {
             store: AnyStore::new(store.clone()),
@@ -124,7 +124,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             is_running: false.into(),
             store_answers: StoreAnswers::default(),
             warned_unrouted: std::sync::Mutex::default(),
-            looks: Arc::default(),
+            commit_polls: Arc::default(),
             store_reports_commits: OnceLock::new(),
             store_time: StoreTime::default(),
             worker_id: OnceLock::new(),
@@ -134,7 +134,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             self.declarations,
             self.provided,
             with_bus(store.clone()),
-            Shared::of(company),
+            Shared::of(process_dispatchers),
             owned,
         );
         RelayBus {

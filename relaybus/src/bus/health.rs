@@ -75,9 +75,9 @@ pub struct OverdueHandler {
 }
 
 /// How long a health check waits for the store. Probes expect a response within one second.
-const PATIENCE: Duration = Duration::from_millis(800);
+const STORE_TIMEOUT: Duration = Duration::from_millis(800);
 /// How long a count of the deliveries may continue in the background before it is cancelled.
-const LONGEST_COUNT: Duration = Duration::from_secs(60);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Lifecycle {
     fn overdue_handlers(&self) -> Vec<OverdueHandler> {
@@ -106,7 +106,7 @@ impl Engine {
         let told = tokio::select! {
             biased;
             told = self.store.server_time() => told,
-            () = self.clock.sleep(PATIENCE) => Err(silent()),
+            () = self.clock.sleep(STORE_TIMEOUT) => Err(silent()),
         };
         if let Ok(Some(told)) = told {
             self.store_time.learn(sent, told, self.clock.monotonic());
@@ -135,7 +135,7 @@ impl Engine {
         let answers = tokio::select! {
             biased;
             answers = read => answers,
-            () = self.clock.sleep(PATIENCE) => false,
+            () = self.clock.sleep(STORE_TIMEOUT) => false,
         };
         if answers {
             self.store_answers.answered(self.clock.monotonic());
@@ -154,7 +154,7 @@ impl Engine {
                 tokio::select! {
                     biased;
                     counted = engine.store.statistics(engine.now()) => Some(counted),
-                    () = engine.clock.sleep(LONGEST_COUNT) => None,
+                    () = engine.clock.sleep(COUNT_TIMEOUT) => None,
                 }
             });
             counted.await.ok().flatten()
@@ -162,7 +162,7 @@ impl Engine {
         tokio::select! {
             biased;
             counted = counting => counted,
-            () = self.clock.sleep(PATIENCE) => None,
+            () = self.clock.sleep(STORE_TIMEOUT) => None,
         }
     }
 }
@@ -170,7 +170,7 @@ impl Engine {
 fn silent() -> Error {
     Error::store_retryable(
         format!(
-            "the store did not answer within {PATIENCE:?}: look whether it runs and can be reached"
+            "the store did not answer within {STORE_TIMEOUT:?}: look whether it runs and can be reached"
         ),
         "no answer in time",
     )
@@ -204,7 +204,7 @@ impl<S: EventStore> RelayBus<S> {
     pub fn is_ready(&self) -> bool {
         let engine = &self.engine;
         self.lifecycle.is_working()
-            && !self.lifecycle.dispatchers.roster.lacks_a_session()
+            && !self.lifecycle.dispatchers.bus_sessions.lacks_a_session()
             && !engine.store_answers.is_silent()
             && engine
                 .transports

@@ -2,7 +2,7 @@
 //! store.
 //!
 //! ```text
-//! stop ------------------------------ 4/5 of the time ------------- deadline
+//! stop ------------------------------ 4/5 of the timeout ---------- deadline
 //! nothing new is claimed              handlers are cancelled        everything is closed by force
 //! ```
 

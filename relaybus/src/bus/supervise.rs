@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::dispatch::{Assignment, Phase, Pump, Shared};
+use crate::dispatch::{Assignment, DispatchLoop, Phase, Shared};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo};
 use crate::observe::Stage;
@@ -28,18 +28,18 @@ use crate::task::{self, AbortOnDrop};
 /// Wait after the first panic, doubled up to the longest.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 /// Longest wait. What ran this long starts with the first wait again.
-const LAST_WAIT: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// How long to wait after a panic.
 struct Waits(Duration);
 
 impl Waits {
     fn next(&mut self, ran: Duration) -> Duration {
-        if ran >= LAST_WAIT {
+        if ran >= MAX_WAIT {
             self.0 = FIRST_WAIT;
         }
         let wait = self.0;
-        self.0 = (wait * 2).min(LAST_WAIT);
+        self.0 = (wait * 2).min(MAX_WAIT);
         wait
     }
 }
@@ -216,21 +216,21 @@ async fn dispatch(
 ) {
     let mut supervised = Supervised::new(&engine, "dispatcher", Stage::Dispatch);
     loop {
-        let (phases_of_pump, flights) = (phases.clone(), flights.clone());
+        let (phases_of_loop, flights) = (phases.clone(), flights.clone());
         let started = async {
-            let pump = Pump::new(
+            let dispatch_loop = DispatchLoop::new(
                 engine.clone(),
                 &states,
                 shared.clone(),
-                &shared.company,
+                &shared.process_dispatchers,
                 assignment.clone(),
             )
             .reporting(flights);
             *lock(&now) = Now {
-                stop: pump.stop_now(),
+                stop: dispatch_loop.stop_now(),
                 fault: None,
             };
-            pump.run(phases_of_pump).await;
+            dispatch_loop.run(phases_of_loop).await;
         };
         let Some((wait, error)) = supervised.run(started).await else {
             return;
@@ -254,6 +254,6 @@ mod tests {
         let short = Duration::from_millis(5);
         let seconds: Vec<u64> = (0..8).map(|_| waits.next(short).as_secs()).collect();
         assert_eq!(seconds, [1, 2, 4, 8, 16, 32, 60, 60]);
-        assert_eq!(waits.next(LAST_WAIT), FIRST_WAIT);
+        assert_eq!(waits.next(MAX_WAIT), FIRST_WAIT);
     }
 }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::alone::Gate;
-use super::pump::Pump;
+use super::dispatch_loop::DispatchLoop;
+use super::poison::Gate;
 use super::schedule::{Aim, Next};
 
-impl Pump {
+impl DispatchLoop {
     /// The number of unoccupied slots.
     pub(super) fn free(&self) -> usize {
-        let taken = self.ledger.active() + self.held.len();
+        let taken = self.in_flight.active() + self.held.len();
         self.assignment.options.concurrency.saturating_sub(taken)
     }
 
@@ -24,7 +24,7 @@ impl Pump {
 
     /// Whether the schedule drives claiming. It does not during shutdown or in a manual run.
     pub(super) fn claims_by_itself(&self) -> bool {
-        self.claiming && self.by_hand.is_none()
+        self.claiming && self.manual_run.is_none()
     }
 
     /// What to do about claiming.
@@ -33,12 +33,12 @@ impl Pump {
             return Next::WaitUntil(Duration::MAX);
         }
         let later = now + self.assignment.options.poll_interval;
-        match self.alone.gate(now, self.in_flight()) {
+        match self.poison.gate(now, self.unfinished()) {
             Gate::Nothing(until) => Next::WaitUntil(until),
             Gate::One if free == 0 => Next::WaitUntil(later),
             Gate::One => self.schedule.held(now).map_or(Next::Claim, Next::WaitUntil),
             Gate::Everything => match self.schedule.next(now, free) {
-                Next::Claim if !self.alone.may_claim_everything() => Next::WaitUntil(later),
+                Next::Claim if !self.poison.may_claim_everything() => Next::WaitUntil(later),
                 next => next,
             },
         }
@@ -48,15 +48,15 @@ impl Pump {
     pub(super) fn claims_along(&mut self, now: Duration, free: usize) -> bool {
         self.claims_by_itself()
             && self.schedule.claims_along(now, free)
-            && self.alone.may_claim_everything()
+            && self.poison.may_claim_everything()
     }
 
     /// Claims deliveries: a normal batch, or the single delivery that is to run in isolation.
     pub(super) async fn claim(&mut self) {
-        let searches = self.alone.begin_search();
+        let searches = self.poison.begin_search();
         self.turn(Aim::Claim).await;
         let now = self.engine.clock.monotonic();
-        if searches && self.alone.end_search(self.ledger.active(), now) {
+        if searches && self.poison.end_search(self.in_flight.active(), now) {
             self.schedule.wake();
         }
     }
@@ -75,7 +75,7 @@ impl Pump {
             && free * 2 >= self.assignment.options.concurrency
             && self.schedule.expects_wake(now)
             && self.completions.iter().all(|pending| {
-                let fills = |run| self.ledger.fills_its_handler(run);
+                let fills = |run| self.in_flight.fills_its_handler(run);
                 pending.completed.lease.key.is_none() && !pending.waits.is_some_and(fills)
             })
     }

@@ -15,8 +15,8 @@ use tokio::task::JoinHandle;
 
 use super::assignment::Assignment;
 use super::batches::Batch;
-use super::company::Company;
-use super::pump::{ByHand, Pump};
+use super::dispatch_loop::{DispatchLoop, ManualRun};
+use super::process_dispatchers::ProcessDispatchers;
 use super::schedule::{Aim, Left};
 use super::shared::Shared;
 use crate::engine::Engine;
@@ -36,13 +36,13 @@ pub(crate) enum Until {
 
 /// The maximum number of batches in a `drain`. It also limits consecutive claims that return nothing but report that
 /// more deliveries may be due.
-const MOST_BATCHES: usize = 10_000;
+const MAX_BATCHES: usize = 10_000;
 
 /// Runs batches of due deliveries and returns the number of attempts that finished.
 ///
 /// # Errors
 /// Returns the store's error, a lifecycle error if the bus is stopping, or `RELAYBUS_DRAIN_INCOMPLETE` if deliveries
-/// are still due after [`MOST_BATCHES`] batches.
+/// are still due after [`MAX_BATCHES`] batches.
 pub(crate) async fn run_batches(
     engine: &Arc<Engine>,
     states: Arc<States>,
@@ -52,21 +52,21 @@ pub(crate) async fn run_batches(
     shared.batches.abandoned_ended(engine).await;
     // A manual run isolates poison messages only from its own deliveries. A handler may call `drain`, and must not end
     // up waiting for itself to finish.
-    let pump = Pump::new(
+    let dispatch_loop = DispatchLoop::new(
         engine.clone(),
         &states,
         shared.clone(),
-        &Company::default(),
+        &ProcessDispatchers::default(),
         Arc::new(Assignment::everything(engine)),
     );
-    let batch = shared.batches.begin(pump.stop_now())?;
+    let batch = shared.batches.begin(dispatch_loop.stop_now())?;
     let listed = Listed {
         shared: shared.clone(),
         batch: batch.clone(),
     };
     let work = task::spawn(with_marks(async move {
         let listed = listed;
-        run_to_the_end(pump, until, &listed.shared).await
+        run_to_the_end(dispatch_loop, until, &listed.shared).await
     }));
     Attended { batch, work }.await
 }
@@ -112,64 +112,68 @@ impl Drop for Attended {
     }
 }
 
-async fn run_to_the_end(mut pump: Pump, until: Until, shared: &Shared) -> Result<usize> {
+async fn run_to_the_end(
+    mut dispatch_loop: DispatchLoop,
+    until: Until,
+    shared: &Shared,
+) -> Result<usize> {
     let mut ended = 0;
     let batches = match until {
         Until::OneBatch => 1,
-        Until::NothingDue => MOST_BATCHES,
+        Until::NothingDue => MAX_BATCHES,
     };
     for number in 0..batches {
         if number > 0
             && let Err(stopped) = shared.batches.check_open()
         {
-            pump.close().await;
+            dispatch_loop.close().await;
             return Err(stopped);
         }
-        let in_batch = pump.run_batch().await;
+        let in_batch = dispatch_loop.run_batch().await;
         match in_batch {
             Ok(0) => {
-                pump.close().await;
+                dispatch_loop.close().await;
                 return Ok(ended);
             }
             Ok(count) => ended += count,
             Err(error) => {
-                pump.abandon_batch().await;
-                pump.close().await;
+                dispatch_loop.abandon_batch().await;
+                dispatch_loop.close().await;
                 return Err(error);
             }
         }
     }
-    pump.close().await;
+    dispatch_loop.close().await;
     match until {
         Until::OneBatch => Ok(ended),
         Until::NothingDue => Err(Error::DrainIncomplete { batches }),
     }
 }
 
-impl Pump {
+impl DispatchLoop {
     /// Claims until the store returns deliveries or none are due, and runs them to completion. Returns the number of
     /// attempts that finished.
     ///
     /// # Errors
-    /// Returns the store's error. The caller must then clean up with [`Pump::abandon_batch`].
+    /// Returns the store's error. The caller must then clean up with [`DispatchLoop::abandon_batch`].
     async fn run_batch(&mut self) -> Result<usize> {
-        for _ in 0..MOST_BATCHES {
+        for _ in 0..MAX_BATCHES {
             let ended = self.run_claim().await?;
             // A store may scan many deliveries before it finds one that can run. An empty result also proves nothing if
             // the session was lost.
-            let left = self.by_hand.as_ref().map_or(Left::Nothing, |it| it.left);
+            let left = self.manual_run.as_ref().map_or(Left::Nothing, |it| it.left);
             if ended > 0 || (left == Left::Nothing && self.session.is_some()) {
                 return Ok(ended);
             }
         }
         Err(Error::DrainIncomplete {
-            batches: MOST_BATCHES,
+            batches: MAX_BATCHES,
         })
     }
 
     /// Claims once and runs all claimed deliveries to completion, including whole runs of a key.
     async fn run_claim(&mut self) -> Result<usize> {
-        self.by_hand = Some(ByHand::default());
+        self.manual_run = Some(ManualRun::default());
         if self.session.is_none() {
             self.open_session().await;
         }
@@ -178,13 +182,13 @@ impl Pump {
         }
         loop {
             self.collect();
-            let batch = self.by_hand.get_or_insert_default();
+            let batch = self.manual_run.get_or_insert_default();
             if let Some(error) = batch.fault.take() {
                 return Err(error);
             }
             let ended = batch.ended;
-            if self.in_flight() == 0 {
-                if !self.alone.waits() {
+            if self.unfinished() == 0 {
+                if !self.poison.waits() {
                     return Ok(ended);
                 }
                 self.claim().await;
@@ -195,7 +199,7 @@ impl Pump {
                     "the batch was cancelled: its caller went away, or the bus stops",
                 ));
             }
-            self.step_by_hand().await;
+            self.step_manually().await;
         }
     }
 
@@ -210,16 +214,21 @@ impl Pump {
             if self.in_slots == 0 {
                 break;
             }
-            self.step_by_hand().await;
+            self.step_manually().await;
         }
-        self.by_hand = Some(ByHand::default());
-        while self.in_flight() > 0 && self.by_hand.as_ref().is_some_and(|it| it.fault.is_none()) {
-            self.step_by_hand().await;
+        self.manual_run = Some(ManualRun::default());
+        while self.unfinished() > 0
+            && self
+                .manual_run
+                .as_ref()
+                .is_some_and(|it| it.fault.is_none())
+        {
+            self.step_manually().await;
             self.collect();
         }
     }
 
-    async fn step_by_hand(&mut self) {
+    async fn step_manually(&mut self) {
         let Some(until) = self.step().await else {
             return;
         };
@@ -228,8 +237,8 @@ impl Pump {
         tokio::select! {
             biased;
             () = stop.cancelled(), if !is_stopped => {}
-            () = self.slots.desk.reported() => {}
-            () = self.trust.alarm().changed() => {}
+            () = self.slots.queue.reported() => {}
+            () = self.lease_deadline.alarm().changed() => {}
             () = self.engine.clock.sleep(wait) => {}
         }
     }

@@ -11,34 +11,34 @@ use std::collections::VecDeque;
 
 use smallvec::SmallVec;
 
+use super::dispatch_loop::DispatchLoop;
 use super::failures::PendingFailure;
-use super::ledger::{ActiveRun, Subject};
-use super::pump::Pump;
+use super::in_flight::{ActiveRun, Subject};
 use super::slots::Job;
 use crate::attempt::Standing;
 use crate::error::{Error, ErrorInfo};
 use crate::store::{Claimed, Run, Settlement, Verdict};
 
-impl Pump {
+impl DispatchLoop {
     /// Gives a claimed run to the slots.
     pub(super) fn start(&mut self, run: Run) {
         let Some(first) = run.deliveries.first() else {
             return;
         };
-        let Some((handler, spec)) = self.ledger.spec(&first.lease.handler) else {
+        let Some((handler, spec)) = self.in_flight.spec(&first.lease.handler) else {
             return;
         };
         let subject = Subject::of(&first.lease);
-        let is_blocked = self.ledger.blocks(&subject);
-        let alone = Standing::of(&spec, first.attempts) == Standing::LastRun;
-        if alone && (is_blocked || !self.alone.is_searching()) {
+        let is_blocked = self.in_flight.blocks(&subject);
+        let is_suspect = Standing::of(&spec, first.attempts) == Standing::LastRun;
+        if is_suspect && (is_blocked || !self.poison.is_searching()) {
             return self.run_alone_later(run);
         }
         if is_blocked {
             self.held.push(run);
             return;
         }
-        self.ledger.got(handler);
+        self.in_flight.got(handler);
         let bytes = bytes_of(&run);
         let mut deliveries = run.deliveries;
         let mut rest = VecDeque::new();
@@ -53,9 +53,9 @@ impl Pump {
         };
         let now = self.engine.clock.monotonic();
         active.begins(&deliveries, now);
-        let run = self.ledger.add(active);
-        if alone {
-            self.alone.runs(run, now);
+        let run = self.in_flight.add(active);
+        if is_suspect {
+            self.poison.runs(run, now);
         }
         self.submit(Job {
             run,
@@ -68,18 +68,18 @@ impl Pump {
 
     fn submit(&mut self, job: Job) {
         self.in_slots += 1;
-        self.slots.desk.submit(job);
+        self.slots.queue.submit(job);
     }
 
     /// Starts the next delivery of a strict run, now that the previous completion is durable.
     pub(super) fn go_on(&mut self, run: usize) {
-        let Some(active) = self.ledger.get_mut(run) else {
+        let Some(active) = self.in_flight.get_mut(run) else {
             return;
         };
         if active
             .rest
             .front()
-            .is_some_and(|next| self.slots.desk.is_paused(next))
+            .is_some_and(|next| self.slots.queue.is_paused(next))
         {
             return self.break_off(run);
         }
@@ -100,13 +100,13 @@ impl Pump {
 
     /// Ends a run, which frees its slot and its key.
     pub(super) fn end_run(&mut self, run: usize) {
-        let Some(ended) = self.ledger.remove(run) else {
+        let Some(ended) = self.in_flight.remove(run) else {
             return;
         };
-        if self.ledger.makes_room(&ended) {
+        if self.in_flight.makes_room(&ended) {
             self.schedule.made_room();
         }
-        if self.alone.ended(run, || self.engine.clock.monotonic()) {
+        if self.poison.ended(run, || self.engine.clock.monotonic()) {
             // Much may have come meanwhile.
             self.schedule.wake();
         }
@@ -122,8 +122,8 @@ impl Pump {
         if let Some(first) = run.deliveries.first() {
             let now = self.engine.clock.monotonic();
             // A manual run pauses only its own batch, so the cooldown does not apply.
-            if self.by_hand.is_none()
-                && let Some(wait) = self.alone.rests_for(now)
+            if self.manual_run.is_none()
+                && let Some(wait) = self.poison.rests_for(now)
             {
                 let why = Error::lifecycle(
                     "the workers of this delivery died each time: it runs once more, alone, when others have had their time",
@@ -135,7 +135,7 @@ impl Pump {
                 return self.give_back(run, verdict);
             }
             let batch = self.assignment.options.batch();
-            if self.alone.wait_for(&first.lease.handler, now, batch) {
+            if self.poison.wait_for(&first.lease.handler, now, batch) {
                 tracing::warn!(
                     handler = %first.lease.handler,
                     event = %first.lease.event_id,
@@ -151,7 +151,7 @@ impl Pump {
     /// session. The rest of the run is released here. Otherwise it would stay claimed, and its key blocked, for as long
     /// as the session lives.
     pub(super) fn break_off(&mut self, run: usize) {
-        let active = self.ledger.get_mut(run);
+        let active = self.in_flight.get_mut(run);
         let rest = active.map(|active| std::mem::take(&mut active.rest));
         self.end_run(run);
         let deliveries = rest.into_iter().flatten().collect();
@@ -164,11 +164,11 @@ impl Pump {
         let Some(first) = deliveries.next() else {
             return;
         };
-        let Some((handler, spec)) = self.ledger.spec(&first.lease.handler) else {
+        let Some((handler, spec)) = self.in_flight.spec(&first.lease.handler) else {
             return;
         };
         let subject = Subject::of(&first.lease);
-        let run = self.ledger.add(ActiveRun::new(spec, handler, subject));
+        let run = self.in_flight.add(ActiveRun::new(spec, handler, subject));
         let mut settlement = Settlement::new(first.lease, verdict);
         settlement.rest = deliveries.map(|claimed| claimed.lease).collect();
         self.failures.add(PendingFailure {

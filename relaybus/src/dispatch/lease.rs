@@ -15,7 +15,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::pump::Pump;
+use super::dispatch_loop::DispatchLoop;
 use super::reports;
 use crate::cancel::Cancel;
 use crate::clock::Timestamp;
@@ -24,11 +24,11 @@ use crate::observe::Stage;
 use crate::reports::session_owner;
 use crate::store::{AfterCrash, EventStore, SessionRequest};
 
-impl Pump {
+impl DispatchLoop {
     /// Cancels the running handlers once the local deadline has passed, because another worker may now own their
     /// deliveries.
     pub(super) fn expire(&mut self, now: Duration) {
-        if self.ledger.active() > 0 && self.trust.expires(now) {
+        if self.in_flight.active() > 0 && self.lease_deadline.expires(now) {
             self.cancel.token.cancel();
             self.cancel = Cancel::default();
         }
@@ -36,8 +36,8 @@ impl Pump {
 
     /// When the running handlers must be cancelled.
     pub(super) fn deadline(&self) -> Duration {
-        if self.ledger.active() > 0 {
-            self.trust.deadline()
+        if self.in_flight.active() > 0 {
+            self.lease_deadline.deadline()
         } else {
             Duration::MAX
         }
@@ -54,7 +54,7 @@ impl Pump {
             return answer;
         }
         self.report_flights();
-        let alarm = self.trust.alarm().clone();
+        let alarm = self.lease_deadline.alarm().clone();
         let stop = self.stop_now.clone();
         let mut stopped = stop.is_cancelled();
         loop {
@@ -94,11 +94,13 @@ impl Pump {
             .after_crash(AfterCrash::new(delay));
         request.steady = Timestamp::EPOCH.after(sent);
         request.siblings = self.assignment.siblings;
-        request.alarm = self.trust.begin();
+        request.alarm = self.lease_deadline.begin();
         let opened = self.engine.store.open_session(&request).await;
-        if self.by_hand.is_none() {
+        if self.manual_run.is_none() {
             let owner = opened.is_ok().then_some(request.owner);
-            self.shared.roster.enter(self.assignment.number, owner);
+            self.shared
+                .bus_sessions
+                .enter(self.assignment.number, owner);
         }
         match opened {
             Ok(session) => {
@@ -113,14 +115,19 @@ impl Pump {
 
     /// Records that the store acknowledged a renewal. It was sent at `sent`, when the alarm had rung `rings` times.
     pub(super) fn renewed(&mut self, sent: Duration, rings: u64) {
-        self.trust.renewed(sent, rings);
-        self.slots.desk.set_valid_until(self.trust.valid_until());
+        self.lease_deadline.renewed(sent, rings);
+        self.slots
+            .queue
+            .set_valid_until(self.lease_deadline.valid_until());
     }
 
     /// Applies any change of the session's alarm, which the store can raise between responses.
     pub(super) fn heed_alarm(&mut self) {
-        self.trust.heed_alarm(self.engine.clock.monotonic());
-        self.slots.desk.set_valid_until(self.trust.valid_until());
+        self.lease_deadline
+            .heed_alarm(self.engine.clock.monotonic());
+        self.slots
+            .queue
+            .set_valid_until(self.lease_deadline.valid_until());
     }
 
     /// Handles the store's report that the session no longer exists.
@@ -144,7 +151,7 @@ impl Pump {
             self.end_run(pending.run);
         }
         self.finished.clear();
-        self.ledger.orphan_all();
+        self.in_flight.orphan_all();
     }
 
     /// Closes the session, which releases the deliveries that it still holds.

@@ -6,7 +6,7 @@
 //! store <-- turn: completes, renews, claims --> key_order: what may start --> slots: run attempts
 //!   ^            ^                                                               |
 //!   |            +---- completions: succeeded, in groups <-----------------------+ outcomes
-//!   +--- settling <--- failures: to be retried, buried or given back <-----------+
+//!   +--- settling <--- failures: to be retried, dead-lettered or released <------+
 //! ```
 //!
 //! [`dispatch_loop`] is the only task of a dispatcher that uses its session, and it owns the other parts:
@@ -20,36 +20,36 @@
 //!
 //! A bus can have several dispatchers, and [`assignment`] divides the handlers and routes among them.
 
-mod alone;
 mod assignment;
 mod backoff;
 mod batches;
+mod bus_sessions;
 mod claiming;
-mod company;
 mod completions;
+mod dispatch_loop;
 mod drain;
 mod failures;
+mod in_flight;
 mod key_order;
 mod lease;
-mod ledger;
+mod lease_deadline;
 mod outcomes;
 mod overdue;
-mod pump;
+mod poison;
+mod process_dispatchers;
 mod reports;
-mod roster;
 mod schedule;
 mod settling;
 mod shared;
 mod slots;
-mod trust;
 mod turn;
 
 pub(crate) use assignment::Assignment;
 pub(crate) use batches::Batches;
-pub(crate) use company::Company;
+pub(crate) use dispatch_loop::DispatchLoop;
 pub(crate) use drain::{Until, run_batches};
-pub(crate) use ledger::Running;
-pub(crate) use pump::Pump;
+pub(crate) use in_flight::Running;
+pub(crate) use process_dispatchers::ProcessDispatchers;
 pub(crate) use shared::Shared;
 
 /// The dispatcher's shutdown phase.

@@ -1,19 +1,19 @@
 //! Processes the attempt results that slots report, turning each into a pending completion or failure.
 
 use super::completions::PendingCompletion;
+use super::dispatch_loop::DispatchLoop;
 use super::failures::PendingFailure;
-use super::pump::Pump;
 use super::reports;
 use super::slots::Report;
 use crate::attempt::{Decision, Ending, Judge, Judgement, Outcome, Trouble};
 use crate::observe::{AttemptInfo, Stage};
 use crate::store::{Claimed, Completed, Lease, RunPart, Settlement};
 
-impl Pump {
+impl DispatchLoop {
     /// Processes all reports from the slots.
     pub(super) fn collect(&mut self) {
         let mut reports = std::mem::take(&mut self.reports);
-        self.slots.desk.collect(&mut reports);
+        self.slots.queue.collect(&mut reports);
         for report in reports.drain(..) {
             self.take_in(report);
         }
@@ -21,13 +21,13 @@ impl Pump {
     }
 
     fn take_in(&mut self, report: Report) {
-        if let Some(batch) = &mut self.by_hand {
+        if let Some(batch) = &mut self.manual_run {
             batch.ended += 1;
         }
         if report.last {
             self.in_slots -= 1;
         }
-        let Some(active) = self.ledger.get_mut(report.run) else {
+        let Some(active) = self.in_flight.get_mut(report.run) else {
             return;
         };
         let ended = active.ends(|| self.engine.clock.monotonic());
@@ -46,7 +46,7 @@ impl Pump {
             unstarted,
             last,
         } = report;
-        let Some(active) = self.ledger.get_mut(run) else {
+        let Some(active) = self.in_flight.get_mut(run) else {
             return;
         };
         if active.orphaned {
@@ -138,10 +138,10 @@ impl Pump {
         self.engine
             .observers
             .failure_of(attempt, Stage::Dispatch, &error);
-        if let Some(batch) = &mut self.by_hand {
+        if let Some(batch) = &mut self.manual_run {
             batch.fault = Some(error);
         }
-        let (now, longest) = (self.engine.clock.monotonic(), self.longest_wait());
+        let (now, longest) = (self.engine.clock.monotonic(), self.max_backoff());
         if let Some(until) = self.transactions.failed(now, longest) {
             self.schedule.hold(until);
         }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::ledger::{Ledger, Running};
+use super::in_flight::{InFlight, Running};
 use crate::engine::Engine;
 use crate::observe::{AttemptInfo, HandlerOverdue, Interest, log_attempt};
 
@@ -51,10 +51,10 @@ impl Overdue {
 }
 
 /// Reports handlers that have run for long, and returns them.
-pub(super) fn report(ledger: &mut Ledger, engine: &Engine, now: Duration) -> Vec<Running> {
+pub(super) fn report(in_flight: &mut InFlight, engine: &Engine, now: Duration) -> Vec<Running> {
     let lease = engine.options.dispatcher.lease;
     let mut overdue = Vec::new();
-    for active in ledger.iter_mut() {
+    for active in in_flight.iter_mut() {
         let Some(running) = &mut active.running else {
             continue;
         };

@@ -26,9 +26,9 @@ const CLOSE: Duration = Duration::from_millis(4);
 /// Wake-ups are merged for this multiple of the last claim's duration.
 const MERGE_TIMES: u32 = 3;
 /// The lower limit of the merge window.
-const SHORTEST_MERGE: Duration = Duration::from_millis(1);
+const MIN_MERGE_WINDOW: Duration = Duration::from_millis(1);
 /// The upper limit of the merge window.
-pub(crate) const LONGEST_MERGE: Duration = Duration::from_millis(5);
+pub(crate) const MAX_MERGE_WINDOW: Duration = Duration::from_millis(5);
 
 /// What the dispatcher should do about claiming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl Schedule {
             more: false,
             woken: false,
             wakes: [Duration::ZERO; 2],
-            merge: LONGEST_MERGE,
+            merge: MAX_MERGE_WINDOW,
             refillable: false,
             held_until: Duration::ZERO,
         }
@@ -110,7 +110,8 @@ impl Schedule {
 
     /// A claim that was sent at `sent` was answered at `now`.
     pub(crate) fn answered(&mut self, sent: Duration, now: Duration) {
-        self.merge = (now.saturating_sub(sent) * MERGE_TIMES).clamp(SHORTEST_MERGE, LONGEST_MERGE);
+        self.merge =
+            (now.saturating_sub(sent) * MERGE_TIMES).clamp(MIN_MERGE_WINDOW, MAX_MERGE_WINDOW);
     }
 
     /// Whether a turn that writes completions claims too.

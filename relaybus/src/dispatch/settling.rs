@@ -2,14 +2,14 @@
 //! until the store acknowledges it.
 
 use super::completions::PendingCompletion;
+use super::dispatch_loop::DispatchLoop;
 use super::failures::PendingFailure;
-use super::pump::Pump;
 use super::reports;
 use crate::error::Error;
 use crate::observe::Stage;
 use crate::store::{Completed, EventStore, RunPart, Settled};
 
-impl Pump {
+impl DispatchLoop {
     /// Sends the next pending settlements. After an error, they are kept for another try.
     pub(super) async fn settle_failures(&mut self) {
         let Some(mut session) = self.session.take() else {

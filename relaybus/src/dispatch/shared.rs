@@ -1,17 +1,17 @@
 //! The state that all dispatchers of one bus share, including the temporary dispatchers of `run_once` and `drain`.
 
 use super::batches::Batches;
-use super::company::Company;
+use super::bus_sessions::BusSessions;
 use super::overdue::Overdue;
-use super::roster::Roster;
+use super::process_dispatchers::ProcessDispatchers;
 use crate::attempt::Uncharged;
 
 #[derive(Debug)]
 pub(crate) struct Shared {
     /// The dispatchers of this process.
-    pub(crate) company: Company,
+    pub(crate) process_dispatchers: ProcessDispatchers,
     /// The sessions of the running bus's dispatchers.
-    pub(crate) roster: Roster,
+    pub(crate) bus_sessions: BusSessions,
     /// Deliveries whose latest attempts failed because of the database.
     pub(super) uncharged: Uncharged,
     /// Handlers that have been running for longer than the lease duration.
@@ -21,10 +21,10 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn of(company: Company) -> Self {
+    pub(crate) fn of(process_dispatchers: ProcessDispatchers) -> Self {
         Self {
-            company,
-            roster: Roster::default(),
+            process_dispatchers,
+            bus_sessions: BusSessions::default(),
             uncharged: Uncharged::default(),
             overdue: Overdue::default(),
             batches: Batches::default(),

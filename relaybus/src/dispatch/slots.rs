@@ -44,7 +44,7 @@ pub(super) struct Report {
 
 /// The queue of jobs for the slots, and the reports that the slots send back.
 #[derive(Debug, Default)]
-pub(super) struct Desk {
+pub(super) struct JobQueue {
     jobs: Mutex<VecDeque<Job>>,
     available: Option<Semaphore>,
     reports: Mutex<Vec<Report>>,
@@ -59,7 +59,7 @@ pub(super) struct Desk {
     paused: Mutex<Vec<PauseTarget>>,
 }
 
-impl Desk {
+impl JobQueue {
     fn new() -> Self {
         Self {
             available: Some(Semaphore::new(0)),
@@ -132,42 +132,42 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 /// The slots of a dispatcher. Dropping this value aborts the running handlers.
 #[derive(Debug)]
 pub(super) struct Slots {
-    pub(super) desk: Arc<Desk>,
+    pub(super) queue: Arc<JobQueue>,
     _tasks: Vec<AbortOnDrop>,
 }
 
 impl Slots {
     pub(super) fn start(engine: &Arc<Engine>, states: &Arc<States>, count: usize) -> Self {
-        let desk = Arc::new(Desk::new());
+        let queue = Arc::new(JobQueue::new());
         let tasks = (0..count)
             .map(|_| {
                 AbortOnDrop(task::spawn(slot(
                     engine.clone(),
                     states.clone(),
-                    desk.clone(),
+                    queue.clone(),
                 )))
             })
             .collect();
         Self {
-            desk,
+            queue,
             _tasks: tasks,
         }
     }
 }
 
-async fn slot(engine: Arc<Engine>, states: Arc<States>, desk: Arc<Desk>) {
-    while let Some(job) = desk.next().await {
+async fn slot(engine: Arc<Engine>, states: Arc<States>, queue: Arc<JobQueue>) {
+    while let Some(job) = queue.next().await {
         let Kind::Route(route) = &job.spec.kind else {
-            run_job(&engine, &states, &desk, job).await;
+            run_job(&engine, &states, &queue, job).await;
             continue;
         };
-        let sent = if desk.may_start(&engine, &job.cancel) {
+        let sent = if queue.may_start(&engine, &job.cancel) {
             let _slot = job.spec.meter.occupy();
             send_run(&engine, &job.spec, route, &job.deliveries, &job.cancel).await
         } else {
             Sent::nothing(Ending::Stopped)
         };
-        desk.report(reports_of(job, sent));
+        queue.report(reports_of(job, sent));
     }
 }
 
@@ -190,7 +190,7 @@ fn reports_of(job: Job, mut sent: Sent) -> impl Iterator<Item = Report> {
     })
 }
 
-async fn run_job(engine: &Engine, states: &Arc<States>, desk: &Desk, job: Job) {
+async fn run_job(engine: &Engine, states: &Arc<States>, queue: &JobQueue, job: Job) {
     let Job {
         run,
         spec,
@@ -209,8 +209,8 @@ async fn run_job(engine: &Engine, states: &Arc<States>, desk: &Desk, job: Job) {
             RunPart::Continues
         };
         let halts =
-            began_before && (desk.draining.load(Ordering::Acquire) || desk.is_paused(&claimed));
-        let ending = if !halts && desk.may_start(engine, &cancel) {
+            began_before && (queue.draining.load(Ordering::Acquire) || queue.is_paused(&claimed));
+        let ending = if !halts && queue.may_start(engine, &cancel) {
             run_delivery(engine, states, &spec, &claimed, part, &cancel).await
         } else {
             // The delivery never started, so it is released unchanged. If its lease is gone, the store has already
@@ -228,7 +228,7 @@ async fn run_job(engine: &Engine, states: &Arc<States>, desk: &Desk, job: Job) {
             rest.by_ref().collect()
         };
         let outcome = Outcome { claimed, ending };
-        desk.report([Report {
+        queue.report([Report {
             run,
             outcome,
             unstarted,

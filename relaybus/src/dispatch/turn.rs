@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use super::dispatch_loop::DispatchLoop;
+use super::in_flight::Room;
 use super::key_order::bytes_of;
-use super::ledger::Room;
-use super::pump::Pump;
 use super::reports;
 use super::schedule::{Aim, Left};
 use crate::clock::Timestamp;
@@ -62,7 +62,7 @@ fn is_empty(request: &TurnRequest<'_>) -> bool {
     !settles && request.claim.is_none() && request.renew.is_none() && !request.sweep
 }
 
-impl Pump {
+impl DispatchLoop {
     /// Makes one dispatch cycle with all work that is due.
     pub(super) async fn turn(&mut self, aim: Aim) {
         let Some(mut session) = self.session.take() else {
@@ -78,7 +78,7 @@ impl Pump {
         let options = &self.assignment.options;
         let claim = (!claimable.is_empty())
             .then(|| ClaimRequest::new(&claimable, limit, options.run_length).bytes(room.max(1)));
-        let living = self.shared.roster.beside(self.assignment.number);
+        let living = self.shared.bus_sessions.beside(self.assignment.number);
         let mut request = sent.request(options, &completed, &finished, claim);
         request.living = &living;
         if is_empty(&request) && !self.failures.are_doubted() {
@@ -120,7 +120,7 @@ impl Pump {
             Aim::Claim => options.poll_interval.min(options.lease / 6),
             Aim::Settle => Duration::ZERO,
         };
-        let renew_at = self.trust.renew_at();
+        let renew_at = self.lease_deadline.renew_at();
         Sent {
             aim,
             at,
@@ -128,7 +128,7 @@ impl Pump {
             // Sweep once per poll interval even under load, so that dead sessions are found promptly.
             sweeps: at >= self.sweep_at,
             renews: at >= renew_at || at + ahead > renew_at,
-            rings: self.trust.alarm().rings(),
+            rings: self.lease_deadline.alarm().rings(),
             count: self.completions.group().len(),
         }
     }
@@ -142,11 +142,11 @@ impl Pump {
         }
         let options = &self.assignment.options;
         let last = std::mem::take(&mut self.ending);
-        let ending = self.ledger.ending(self.completions.ending_runs(), last);
+        let ending = self.in_flight.ending(self.completions.ending_runs(), last);
         let held: usize = self.held.iter().map(bytes_of).sum();
-        let taken = self.ledger.bytes_after(&ending).saturating_add(held);
+        let taken = self.in_flight.bytes_after(&ending).saturating_add(held);
         let room = options.bytes_in_flight.saturating_sub(taken);
-        let sought = self.alone.sought();
+        let sought = self.poison.sought();
         let limit = match sought {
             Some(_) => 1,
             None => self.free_with_turn().min(options.batch()),
@@ -155,7 +155,8 @@ impl Pump {
             runs: limit,
             bytes: room,
         };
-        self.ledger.claimable(asked, &ending, &mut self.claimable);
+        self.in_flight
+            .claimable(asked, &ending, &mut self.claimable);
         if let Some(handler) = sought {
             self.claimable.retain(|slots| slots.handler == *handler);
         }
@@ -179,7 +180,7 @@ impl Pump {
             self.sweep_at = self.sweep_at.min(answered + wait);
         }
         if let Some(paused) = turn.paused {
-            self.slots.desk.set_paused(paused);
+            self.slots.queue.set_paused(paused);
         }
         self.store_answered();
         for failure in self.failures.resolved() {
@@ -213,8 +214,8 @@ impl Pump {
             self.start(run);
         }
         if sent.aim == Aim::Claim {
-            self.ledger.claim_ended(left);
-            if let Some(batch) = &mut self.by_hand {
+            self.in_flight.claim_ended(left);
+            if let Some(batch) = &mut self.manual_run {
                 batch.left = left;
             }
         }

@@ -14,7 +14,7 @@ use crate::store::Watchers;
 use crate::task;
 
 /// When to wake the dispatcher, measured from the latest publish.
-const LOOKS: [Duration; 3] = [
+const POLL_DELAYS: [Duration; 3] = [
     Duration::from_millis(25),
     Duration::from_millis(100),
     Duration::from_millis(250),
@@ -22,7 +22,7 @@ const LOOKS: [Duration; 3] = [
 
 /// The wake-ups that are still scheduled. At most one series of wake-ups is active.
 #[derive(Debug, Default)]
-pub(crate) struct Looks {
+pub(crate) struct CommitPolls {
     series: Mutex<Option<Series>>,
     /// Notified when the next wake-up has moved to an earlier time.
     sooner: Notify,
@@ -35,7 +35,7 @@ struct Series {
     next: Duration,
 }
 
-impl Looks {
+impl CommitPolls {
     /// Wakes the dispatcher a few times after a publish at this moment.
     pub(super) fn after_publish(self: &Arc<Self>, clock: &Arc<dyn Clock>, dispatchers: &Watchers) {
         if self.published(clock.monotonic()) {
@@ -56,7 +56,7 @@ impl Looks {
     ///
     /// An earlier wake-up that is already scheduled is kept, so continuous publishing never postpones a wake-up.
     fn published(&self, now: Duration) -> bool {
-        let first = now + LOOKS[0];
+        let first = now + POLL_DELAYS[0];
         let mut series = self.lock();
         let Some(running) = &mut *series else {
             *series = Some(Series {
@@ -80,7 +80,7 @@ impl Looks {
     fn looked(&self, at: Duration) {
         let mut series = self.lock();
         let next = series.as_ref().and_then(|running| {
-            LOOKS
+            POLL_DELAYS
                 .iter()
                 .map(|look| running.latest_publish + *look)
                 .find(|next| *next > at)
@@ -92,18 +92,18 @@ impl Looks {
     }
 }
 
-async fn look(looks: Arc<Looks>, clock: Arc<dyn Clock>, dispatchers: Watchers) {
-    while let Some(next) = looks.next() {
+async fn look(commit_polls: Arc<CommitPolls>, clock: Arc<dyn Clock>, dispatchers: Watchers) {
+    while let Some(next) = commit_polls.next() {
         let wait = next.saturating_sub(clock.monotonic());
         if !wait.is_zero() {
             tokio::select! {
                 biased;
-                () = looks.sooner.notified() => {}
+                () = commit_polls.sooner.notified() => {}
                 () = clock.sleep(wait) => {}
             }
             continue;
         }
         dispatchers.wake();
-        looks.looked(next);
+        commit_polls.looked(next);
     }
 }

@@ -49,7 +49,7 @@ use crate::store::{AnyStore, EventStore, Sharer, Watchers};
 use crate::task::Chance;
 use crate::trace::Tracer;
 use crate::transport::Transport;
-use after_commit::Looks;
+use after_commit::CommitPolls;
 
 /// Makes event ids, when the user wants other ones than version 7 UUIDs.
 pub(crate) type IdMaker = Arc<dyn Fn() -> EventId + Send + Sync>;
@@ -77,7 +77,7 @@ pub(crate) struct Engine {
     pub(crate) is_running: AtomicBool,
     pub(crate) store_answers: StoreAnswers,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,
-    pub(crate) looks: Arc<Looks>,
+    pub(crate) commit_polls: Arc<CommitPolls>,
     pub(crate) store_reports_commits: OnceLock<bool>,
     pub(crate) store_time: StoreTime,
     pub(crate) worker_id: OnceLock<String>,
@@ -163,7 +163,8 @@ impl Engine {
             .get_or_init(|| self.store.capabilities().reports_commits);
         let dispatches = self.options.dispatcher.enabled && self.is_running.load(Ordering::Relaxed);
         if !*reported && dispatches {
-            self.looks.after_publish(&self.clock, &self.dispatchers);
+            self.commit_polls
+                .after_publish(&self.clock, &self.dispatchers);
         }
     }
 

@@ -278,7 +278,7 @@ impl DispatcherOptions {
             .into_iter()
             .chain([("completion_window", self.completion_window)])
         {
-            if value > LONGEST {
+            if value > MAX_DURATION {
                 faults.push(format!(
                     "dispatcher option `{option}` is {value:?}, expected at most 365d"
                 ));
@@ -289,7 +289,7 @@ impl DispatcherOptions {
 }
 
 /// Points in time are calculated with these options; more than this is a mistake.
-const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
+const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Each running handler has a task of its own; more than this is a mistake.
 const MAX_CONCURRENCY: usize = 100_000;

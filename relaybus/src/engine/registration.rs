@@ -106,7 +106,7 @@ pub(crate) fn assemble(
 }
 
 /// Shortest timeout of a handler or route.
-const SHORTEST_TIMEOUT: Duration = Duration::from_millis(1);
+const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 fn local_spec(
     handler: Given,
@@ -122,7 +122,7 @@ fn local_spec(
         Some(SetTimeout::Never) => None,
         None => around.timeout,
     };
-    if timeout.is_some_and(|timeout| timeout < SHORTEST_TIMEOUT) {
+    if timeout.is_some_and(|timeout| timeout < MIN_TIMEOUT) {
         faults.push(format!(
             "timeout of handler `{}` is below 1ms: expected at least 1ms, or no timeout",
             handler.id
@@ -207,7 +207,7 @@ fn add_route(
             "route `{id}` has no events: add them with `.event::<E>()`"
         )));
     }
-    if route.timeout < SHORTEST_TIMEOUT {
+    if route.timeout < MIN_TIMEOUT {
         return Err(Error::configuration(format!(
             "timeout of route `{id}` is below 1ms: expected at least 1ms"
         )));

@@ -15,7 +15,7 @@ use crate::store::{ALARM_TIME, LeaseAlarm};
 
 /// The renewal time and local deadline of a session's lease, in monotonic time.
 #[derive(Debug)]
-pub(super) struct Trust {
+pub(super) struct LeaseDeadline {
     lease: Duration,
     renew_at: Duration,
     lease_until: Duration,
@@ -28,7 +28,7 @@ pub(super) struct Trust {
     expired: bool,
 }
 
-impl Trust {
+impl LeaseDeadline {
     pub(super) fn new(lease: Duration) -> Self {
         Self {
             lease,
@@ -120,58 +120,61 @@ mod tests {
     }
 
     /// A session that was renewed at 10 s, for 30 s.
-    fn renewed() -> (Trust, LeaseAlarm) {
-        let mut trust = Trust::new(secs(30));
-        let alarm = trust.begin();
-        trust.renewed(secs(10), alarm.rings());
-        (trust, alarm)
+    fn renewed() -> (LeaseDeadline, LeaseAlarm) {
+        let mut lease_deadline = LeaseDeadline::new(secs(30));
+        let alarm = lease_deadline.begin();
+        lease_deadline.renewed(secs(10), alarm.rings());
+        (lease_deadline, alarm)
     }
 
     #[test]
     fn a_lease_is_renewed_after_a_third_and_trusted_for_nine_tenths() {
-        let (mut trust, _) = renewed();
+        let (mut lease_deadline, _) = renewed();
         assert_eq!(
-            (trust.renew_at(), trust.valid_until()),
+            (lease_deadline.renew_at(), lease_deadline.valid_until()),
             (secs(20), secs(37))
         );
-        assert!(!trust.expires(secs(36)) && trust.expires(secs(37)));
-        assert!(!trust.expires(secs(38)), "what ran is cancelled once");
-        trust.renewed(secs(40), 0);
-        assert!(trust.expires(secs(67)));
+        assert!(!lease_deadline.expires(secs(36)) && lease_deadline.expires(secs(37)));
+        assert!(
+            !lease_deadline.expires(secs(38)),
+            "what ran is cancelled once"
+        );
+        lease_deadline.renewed(secs(40), 0);
+        assert!(lease_deadline.expires(secs(67)));
     }
 
     #[test]
     fn an_alarm_leaves_a_second_unless_a_later_renewal_is_answered() {
-        let (mut trust, alarm) = renewed();
+        let (mut lease_deadline, alarm) = renewed();
         alarm.ring();
-        assert!(trust.is_told_something());
-        trust.heed_alarm(secs(12));
+        assert!(lease_deadline.is_told_something());
+        lease_deadline.heed_alarm(secs(12));
         assert_eq!(
-            (trust.renew_at(), trust.valid_until()),
+            (lease_deadline.renew_at(), lease_deadline.valid_until()),
             (secs(12), secs(13))
         );
-        trust.renewed(secs(11), 0);
+        lease_deadline.renewed(secs(11), 0);
         assert_eq!(
-            trust.valid_until(),
+            lease_deadline.valid_until(),
             secs(13),
             "it was sent before the alarm"
         );
-        trust.renewed(secs(12), 1);
-        assert_eq!(trust.valid_until(), secs(39));
+        lease_deadline.renewed(secs(12), 1);
+        assert_eq!(lease_deadline.valid_until(), secs(39));
     }
 
     #[test]
     fn an_alarm_that_is_taken_back_in_time_changes_nothing() {
-        let (mut trust, alarm) = renewed();
+        let (mut lease_deadline, alarm) = renewed();
         alarm.ring();
-        trust.heed_alarm(secs(12));
+        lease_deadline.heed_alarm(secs(12));
         alarm.calm();
-        trust.heed_alarm(secs(12));
-        assert_eq!(trust.valid_until(), secs(37));
+        lease_deadline.heed_alarm(secs(12));
+        assert_eq!(lease_deadline.valid_until(), secs(37));
         alarm.ring();
-        trust.heed_alarm(secs(14));
+        lease_deadline.heed_alarm(secs(14));
         alarm.calm();
-        trust.heed_alarm(secs(15));
-        assert!(trust.expires(secs(15)), "it came too late");
+        lease_deadline.heed_alarm(secs(15));
+        assert!(lease_deadline.expires(secs(15)), "it came too late");
     }
 }

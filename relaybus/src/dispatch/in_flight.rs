@@ -41,7 +41,7 @@ impl Running {
 #[derive(Debug)]
 pub(super) struct ActiveRun {
     pub(super) spec: Arc<HandlerSpec>,
-    /// The handler's index in [`Ledger`].
+    /// The handler's index in [`InFlight`].
     pub(super) handler: usize,
     /// The deliveries of the run that have not been given to a slot yet.
     pub(super) rest: VecDeque<Claimed>,
@@ -137,7 +137,7 @@ pub(super) struct Room {
 
 /// The runs that a dispatcher has in flight.
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(super) struct InFlight {
     runs: Vec<Option<ActiveRun>>,
     vacant: Vec<usize>,
     active: usize,
@@ -150,7 +150,7 @@ pub(super) struct Ledger {
     crowded: bool,
 }
 
-impl Ledger {
+impl InFlight {
     pub(super) fn new(assignment: &Assignment) -> Self {
         let counts: Vec<HandlerCount> = assignment
             .handlers

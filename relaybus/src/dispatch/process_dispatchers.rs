@@ -1,6 +1,6 @@
 //! Coordinates the dispatchers of one process, so that all of them pause while one isolates a suspected poison message.
 //!
-//! A crash affects every bus in the process, so all buses share one [`Company`]. The exception is a bus with a custom
+//! A crash affects every bus in the process, so all buses share one [`ProcessDispatchers`]. The exception is a bus with a custom
 //! clock. It belongs to a test, which may simulate several processes, so it gets its own instance.
 //!
 //! # Invariant
@@ -18,11 +18,11 @@ use crate::engine::Wake;
 /// The value of `host` when no dispatcher is isolating a delivery.
 const NOBODY: u64 = 0;
 
-static PROCESS: LazyLock<Company> = LazyLock::new(Company::default);
+static PROCESS: LazyLock<ProcessDispatchers> = LazyLock::new(ProcessDispatchers::default);
 
 /// The state that the dispatchers of one process share.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Company(Arc<Shared>);
+pub(crate) struct ProcessDispatchers(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
@@ -41,7 +41,7 @@ struct Members {
     wakes: Vec<(u64, Wake)>,
 }
 
-impl Company {
+impl ProcessDispatchers {
     /// Returns the instance that is shared by the whole process.
     pub(crate) fn of_this_process() -> Self {
         PROCESS.clone()
@@ -54,7 +54,7 @@ impl Company {
         let number = members.last;
         members.wakes.push((number, wake));
         Member {
-            company: self.clone(),
+            process_dispatchers: self.clone(),
             number,
             activity: Activity::Idle,
         }
@@ -86,7 +86,7 @@ pub(super) enum Activity {
 /// One dispatcher's membership in the process-wide group.
 #[derive(Debug)]
 pub(super) struct Member {
-    company: Company,
+    process_dispatchers: ProcessDispatchers,
     number: u64,
     activity: Activity,
 }
@@ -97,14 +97,14 @@ impl Member {
         if activity == std::mem::replace(&mut self.activity, activity) {
             return;
         }
-        let shared = &self.company.0;
+        let shared = &self.process_dispatchers.0;
         if activity == Activity::Busy {
             shared.busy.fetch_add(1, Ordering::SeqCst);
         } else {
             shared.busy.fetch_sub(1, Ordering::SeqCst);
             let host = shared.host.load(Ordering::SeqCst);
             if ![NOBODY, self.number].contains(&host) {
-                self.company.wake(|number| number == host);
+                self.process_dispatchers.wake(|number| number == host);
             }
         }
     }
@@ -113,7 +113,8 @@ impl Member {
     pub(super) fn may_claim(&mut self) -> bool {
         let before = self.activity;
         self.set(Activity::Busy);
-        let may = [NOBODY, self.number].contains(&self.company.0.host.load(Ordering::SeqCst));
+        let may =
+            [NOBODY, self.number].contains(&self.process_dispatchers.0.host.load(Ordering::SeqCst));
         if !may {
             self.set(before);
         }
@@ -123,19 +124,24 @@ impl Member {
     /// Starts a cooldown: no dispatcher isolates a delivery before `until`.
     pub(super) fn rest(&self, until: Duration) {
         let until = u64::try_from(until.as_micros()).unwrap_or(u64::MAX);
-        self.company
+        self.process_dispatchers
             .0
             .rests_until
             .fetch_max(until, Ordering::SeqCst);
     }
 
     pub(super) fn rests_until(&self) -> Duration {
-        Duration::from_micros(self.company.0.rests_until.load(Ordering::SeqCst))
+        Duration::from_micros(
+            self.process_dispatchers
+                .0
+                .rests_until
+                .load(Ordering::SeqCst),
+        )
     }
 
     /// Tries to become the host. Returns false if there already is one.
     pub(super) fn enter(&self) -> bool {
-        self.company
+        self.process_dispatchers
             .0
             .host
             .compare_exchange(NOBODY, self.number, Ordering::SeqCst, Ordering::SeqCst)
@@ -145,19 +151,20 @@ impl Member {
     /// Whether all other dispatchers are idle.
     pub(super) fn is_alone(&self) -> bool {
         let own = usize::from(self.activity == Activity::Busy);
-        self.company.0.busy.load(Ordering::SeqCst) <= own
+        self.process_dispatchers.0.busy.load(Ordering::SeqCst) <= own
     }
 
     /// Gives up the host role and wakes the other dispatchers.
     pub(super) fn leave(&self) {
-        let left = self.company.0.host.compare_exchange(
+        let left = self.process_dispatchers.0.host.compare_exchange(
             self.number,
             NOBODY,
             Ordering::SeqCst,
             Ordering::SeqCst,
         );
         if left.is_ok() {
-            self.company.wake(|number| number != self.number);
+            self.process_dispatchers
+                .wake(|number| number != self.number);
         }
     }
 }
@@ -166,7 +173,7 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.set(Activity::Idle);
         self.leave();
-        self.company
+        self.process_dispatchers
             .members()
             .wakes
             .retain(|(number, _)| *number != self.number);
@@ -179,9 +186,12 @@ mod tests {
 
     #[test]
     fn a_host_waits_for_the_others_and_keeps_them_from_claiming() {
-        let company = Company::default();
+        let process_dispatchers = ProcessDispatchers::default();
         let (wake, woken) = (Wake::default(), Wake::default());
-        let (mut one, mut other) = (company.join(wake.clone()), company.join(woken.clone()));
+        let (mut one, mut other) = (
+            process_dispatchers.join(wake.clone()),
+            process_dispatchers.join(woken.clone()),
+        );
         assert!(other.may_claim() && one.enter());
         assert!(!one.is_alone() && !other.enter(), "one at a time");
         other.set(Activity::Idle);
@@ -196,8 +206,11 @@ mod tests {
 
     #[test]
     fn a_dispatcher_that_is_gone_keeps_nobody_waiting() {
-        let company = Company::default();
-        let (mut one, mut other) = (company.join(Wake::default()), company.join(Wake::default()));
+        let process_dispatchers = ProcessDispatchers::default();
+        let (mut one, mut other) = (
+            process_dispatchers.join(Wake::default()),
+            process_dispatchers.join(Wake::default()),
+        );
         assert!(one.enter() && one.may_claim());
         drop(one);
         assert!(other.may_claim() && other.enter() && other.is_alone());

@@ -29,7 +29,7 @@
 
 use std::time::Duration;
 
-use super::company::{Activity, Member};
+use super::process_dispatchers::{Activity, Member};
 use crate::handler_id::HandlerId;
 
 #[derive(Debug, Default)]
@@ -55,7 +55,7 @@ enum State {
 
 /// Pauses and restricts claiming so that a suspected poison message can run in isolation.
 #[derive(Debug)]
-pub(super) struct Alone {
+pub(super) struct PoisonIsolation {
     state: State,
     /// The claim in progress is the single-delivery claim for the suspect.
     is_search: bool,
@@ -76,7 +76,7 @@ pub(super) enum Gate {
     Nothing(Duration),
 }
 
-impl Alone {
+impl PoisonIsolation {
     /// Creates the state for one dispatcher of the process. `lease` is the maximum pause.
     pub(super) fn new(member: Member, lease: Duration) -> Self {
         Self {
@@ -221,43 +221,46 @@ impl Alone {
 
 #[cfg(test)]
 mod tests {
-    use super::super::company::Company;
+    use super::super::process_dispatchers::ProcessDispatchers;
     use super::*;
     use crate::engine::Wake;
 
     #[test]
     fn a_bus_whose_store_is_away_holds_the_others_up_for_its_time_and_no_longer() {
-        let company = Company::default();
-        let (mut alone, mut other) = (
-            Alone::new(company.join(Wake::default()), Duration::from_secs(30)),
-            company.join(Wake::default()),
+        let process_dispatchers = ProcessDispatchers::default();
+        let (mut poison, mut other) = (
+            PoisonIsolation::new(
+                process_dispatchers.join(Wake::default()),
+                Duration::from_secs(30),
+            ),
+            process_dispatchers.join(Wake::default()),
         );
-        assert!(alone.member.enter());
+        assert!(poison.member.enter());
         let until = Duration::from_secs(30);
-        alone.state = State::Waiting {
+        poison.state = State::Waiting {
             handler: HandlerId::new("culprit").unwrap(),
             since: Duration::ZERO,
             until,
             claims: 10,
         };
-        alone.let_others_go_on(until / 2);
+        poison.let_others_go_on(until / 2);
         assert!(!other.may_claim());
-        alone.let_others_go_on(until);
+        poison.let_others_go_on(until);
         assert!(other.may_claim());
     }
 
     #[test]
     fn a_long_stop_is_followed_by_as_long_a_time_without_another() {
-        let (company, secs) = (Company::default(), Duration::from_secs);
-        let mut alone = Alone::new(company.join(Wake::default()), secs(30));
+        let (process_dispatchers, secs) = (ProcessDispatchers::default(), Duration::from_secs);
+        let mut poison = PoisonIsolation::new(process_dispatchers.join(Wake::default()), secs(30));
         let handler = HandlerId::new("culprit").unwrap();
         for (began, ended, rest) in [(10, 12, None), (20, 45, Some(25))] {
-            assert!(alone.wait_for(&handler, secs(began), 10));
-            alone.runs(7, secs(began + 1));
-            assert!(alone.ended(7, || secs(ended)));
-            assert_eq!(alone.rests_for(secs(ended)), rest.map(secs));
+            assert!(poison.wait_for(&handler, secs(began), 10));
+            poison.runs(7, secs(began + 1));
+            assert!(poison.ended(7, || secs(ended)));
+            assert_eq!(poison.rests_for(secs(ended)), rest.map(secs));
         }
-        let other = Alone::new(company.join(Wake::default()), secs(30));
+        let other = PoisonIsolation::new(process_dispatchers.join(Wake::default()), secs(30));
         assert_eq!(
             other.rests_for(secs(69)),
             Some(secs(1)),

@@ -10,9 +10,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Maps each dispatcher's number to its session's owner name, or to `None` if it could not open a session.
 #[derive(Debug, Default)]
-pub(crate) struct Roster(Mutex<BTreeMap<usize, Option<String>>>);
+pub(crate) struct BusSessions(Mutex<BTreeMap<usize, Option<String>>>);
 
-impl Roster {
+impl BusSessions {
     /// Whether any dispatcher failed to open its session. The store may still be responding to the others.
     pub(crate) fn lacks_a_session(&self) -> bool {
         self.lock().values().any(Option::is_none)
@@ -28,8 +28,10 @@ impl Roster {
 
     /// The owner names of the other dispatchers' sessions.
     pub(super) fn beside(&self, dispatcher: usize) -> Vec<String> {
-        let roster = self.lock();
-        let others = roster.iter().filter(|(number, _)| **number != dispatcher);
+        let bus_sessions = self.lock();
+        let others = bus_sessions
+            .iter()
+            .filter(|(number, _)| **number != dispatcher);
         others.filter_map(|(_, owner)| owner.clone()).collect()
     }
 

@@ -4,8 +4,8 @@
 //! reports, settles failures, and makes a dispatch cycle (a *turn*) if it has completions to write, a lease to renew or
 //! deliveries to claim. When it has nothing to do, it sleeps until its next deadline or a wake-up.
 //!
-//! Its state is split into parts that each enforce their own rules: [`Completions`], [`Failures`], [`Trust`],
-//! [`Backoff`], [`Schedule`], [`Ledger`] and [`Alone`]. The methods that combine them are in `claiming`, `turn`,
+//! Its state is split into parts that each enforce their own rules: [`Completions`], [`Failures`], [`LeaseDeadline`],
+//! [`Backoff`], [`Schedule`], [`InFlight`] and [`PoisonIsolation`]. The methods that combine them are in `claiming`, `turn`,
 //! `key_order`, `outcomes`, `settling` and `lease`.
 //!
 //! # Invariants
@@ -29,18 +29,18 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Phase;
-use super::alone::Alone;
 use super::assignment::Assignment;
 use super::backoff::{self, Backoff};
-use super::company::{Activity, Company};
 use super::completions::Completions;
 use super::failures::Failures;
-use super::ledger::{Ending, Ledger, Running};
+use super::in_flight::{Ending, InFlight, Running};
+use super::lease_deadline::LeaseDeadline;
 use super::overdue;
+use super::poison::PoisonIsolation;
+use super::process_dispatchers::{Activity, ProcessDispatchers};
 use super::schedule::{Aim, Left, Next, Schedule};
 use super::shared::Shared;
 use super::slots::{Report, Slots};
-use super::trust::Trust;
 use crate::cancel::Cancel;
 use crate::engine::{Engine, Wake};
 use crate::error::Error;
@@ -49,7 +49,7 @@ use crate::registry::States;
 use crate::store::{AnySession, HandlerSlots, Lease, Run};
 
 /// The state of a dispatcher.
-pub(crate) struct Pump {
+pub(crate) struct DispatchLoop {
     pub(super) engine: Arc<Engine>,
     pub(super) shared: Arc<Shared>,
     pub(super) assignment: Arc<Assignment>,
@@ -58,12 +58,12 @@ pub(crate) struct Pump {
     /// The number of jobs that the slots have not finished.
     pub(super) in_slots: usize,
     pub(super) session: Option<AnySession>,
-    pub(super) trust: Trust,
+    pub(super) lease_deadline: LeaseDeadline,
     /// Cancels the handlers of the current session.
     pub(super) cancel: Cancel,
     pub(super) schedule: Schedule,
-    pub(super) alone: Alone,
-    pub(super) ledger: Ledger,
+    pub(super) poison: PoisonIsolation,
+    pub(super) in_flight: InFlight,
     pub(super) completions: Completions,
     pub(super) failures: Failures,
     /// Leases that a handler's own transaction completed. The next dispatch cycle reports them to the store.
@@ -81,7 +81,7 @@ pub(crate) struct Pump {
     /// Whether the dispatcher claims and continues runs. It becomes false at shutdown.
     pub(super) claiming: bool,
     /// The progress of a manual run. While it is set, the schedule does not drive claiming.
-    pub(super) by_hand: Option<ByHand>,
+    pub(super) manual_run: Option<ManualRun>,
     flights: Option<watch::Sender<usize>>,
     /// Cancelled when a shutdown has waited long enough for the handlers.
     pub(super) stop_now: CancellationToken,
@@ -93,7 +93,7 @@ pub(crate) struct Pump {
 
 /// The progress of one batch of `run_once` or `drain`.
 #[derive(Debug, Default)]
-pub(super) struct ByHand {
+pub(super) struct ManualRun {
     /// The number of attempts that have finished.
     pub(super) ended: usize,
     /// Whether more deliveries may be due after the batch's claim.
@@ -102,13 +102,13 @@ pub(super) struct ByHand {
     pub(super) fault: Option<Error>,
 }
 
-impl Pump {
+impl DispatchLoop {
     /// Creates a dispatcher and adds it to the given group of the process's dispatchers.
     pub(crate) fn new(
         engine: Arc<Engine>,
         states: &Arc<States>,
         shared: Arc<Shared>,
-        company: &Company,
+        process_dispatchers: &ProcessDispatchers,
         assignment: Arc<Assignment>,
     ) -> Self {
         let options = &assignment.options;
@@ -117,11 +117,11 @@ impl Pump {
             slots: Slots::start(&engine, states, options.concurrency),
             in_slots: 0,
             session: None,
-            trust: Trust::new(options.lease),
+            lease_deadline: LeaseDeadline::new(options.lease),
             cancel: Cancel::default(),
             schedule: Schedule::new(options.batch(), options.poll_interval),
-            alone: Alone::new(company.join(wake.clone()), options.lease),
-            ledger: Ledger::new(&assignment),
+            poison: PoisonIsolation::new(process_dispatchers.join(wake.clone()), options.lease),
+            in_flight: InFlight::new(&assignment),
             completions: Completions::new(options),
             failures: Failures::default(),
             finished: Vec::new(),
@@ -131,7 +131,7 @@ impl Pump {
             sweep_at: Duration::ZERO,
             is_overdue: false,
             claiming: true,
-            by_hand: None,
+            manual_run: None,
             flights: None,
             stop_now: CancellationToken::new(),
             reports: Vec::new(),
@@ -172,7 +172,7 @@ impl Pump {
             if !self.claiming {
                 self.report_flights();
             }
-            if !self.claiming && self.in_flight() == 0 {
+            if !self.claiming && self.unfinished() == 0 {
                 break;
             }
             if let Some(until) = self.step().await {
@@ -186,8 +186,8 @@ impl Pump {
         let wait = until.saturating_sub(self.engine.clock.monotonic());
         tokio::select! {
             biased;
-            () = self.slots.desk.reported() => {}
-            () = self.trust.alarm().changed() => {}
+            () = self.slots.queue.reported() => {}
+            () = self.lease_deadline.alarm().changed() => {}
             () = self.wake.woken() => {}
             _ = phase.changed() => {}
             () = self.engine.clock.sleep(wait) => {}
@@ -224,11 +224,14 @@ impl Pump {
             self.claim().await;
             return None;
         }
-        if flushes || sweeps || now >= self.trust.renew_at() {
+        if flushes || sweeps || now >= self.lease_deadline.renew_at() {
             self.turn(Aim::Settle).await;
             return None;
         }
-        let mut until = self.trust.renew_at().min(self.completions.due_at());
+        let mut until = self
+            .lease_deadline
+            .renew_at()
+            .min(self.completions.due_at());
         if self.claims_by_itself() {
             until = until.min(self.sweep_at);
         }
@@ -243,16 +246,16 @@ impl Pump {
         if self.wake.take() {
             self.schedule.woken(now);
         }
-        if self.trust.is_told_something() {
+        if self.lease_deadline.is_told_something() {
             self.heed_alarm();
         }
         self.expire(now);
-        self.alone.tell(if self.ledger.active() > 0 {
+        self.poison.tell(if self.in_flight.active() > 0 {
             Activity::Busy
         } else {
             Activity::Idle
         });
-        self.alone.let_others_go_on(now);
+        self.poison.let_others_go_on(now);
     }
 
     /// Sends pending settlements, or the dispatch cycle that a settlement is waiting for. These take priority over all
@@ -271,18 +274,18 @@ impl Pump {
     }
 
     /// The number of unfinished runs, completions and failures.
-    pub(super) fn in_flight(&self) -> usize {
+    pub(super) fn unfinished(&self) -> usize {
         let unanswered = self.completions.len() + self.failures.len();
-        unanswered + self.ledger.active() + self.held.len()
+        unanswered + self.in_flight.active() + self.held.len()
     }
 
     pub(super) fn store_failed(&mut self, stage: Stage, error: Error) {
         self.engine.observers.failure(stage, &error);
         self.engine.store_answers.failed();
-        if let Some(batch) = &mut self.by_hand {
+        if let Some(batch) = &mut self.manual_run {
             batch.fault = Some(error);
         }
-        let (now, longest) = (self.engine.clock.monotonic(), self.longest_wait());
+        let (now, longest) = (self.engine.clock.monotonic(), self.max_backoff());
         if let Some(until) = self.store.failed(now, longest) {
             self.schedule.hold(until);
         }
@@ -297,8 +300,8 @@ impl Pump {
 
     /// The maximum backoff after consecutive failures. It is short during an alarm, when there is little time left to
     /// renew the lease.
-    pub(super) fn longest_wait(&self) -> Duration {
-        if self.trust.is_alarmed() {
+    pub(super) fn max_backoff(&self) -> Duration {
+        if self.lease_deadline.is_alarmed() {
             2 * backoff::FIRST
         } else {
             self.assignment.options.poll_interval
@@ -307,8 +310,8 @@ impl Pump {
 
     pub(super) fn stop_claiming(&mut self) {
         self.claiming = false;
-        self.alone.open(self.engine.clock.monotonic());
-        self.slots.desk.drain();
+        self.poison.open(self.engine.clock.monotonic());
+        self.slots.queue.drain();
         // These runs never started. Closing the session releases them.
         self.held.clear();
     }
@@ -319,9 +322,9 @@ impl Pump {
 
     /// Reports handlers that have run for long, and remembers which they are.
     pub(super) fn report_overdue(&mut self, now: Duration) {
-        let overdue = overdue::report(&mut self.ledger, &self.engine, now);
+        let overdue = overdue::report(&mut self.in_flight, &self.engine, now);
         // A manual run is not listed, because its caller is already waiting for it.
-        if self.by_hand.is_none() {
+        if self.manual_run.is_none() {
             self.is_overdue = !overdue.is_empty();
             self.shared.overdue.replace(self.assignment.number, overdue);
         }
@@ -344,18 +347,18 @@ impl Pump {
                 .iter()
                 .filter(|pending| pending.waits.is_none())
                 .count();
-            flights.send_replace(self.ledger.running_deliveries() + chained);
+            flights.send_replace(self.in_flight.running_deliveries() + chained);
         }
     }
 }
 
 /// Dropping a running dispatcher drops its handlers. This cancels their tokens, so that tasks they spawned can stop
 /// too.
-impl Drop for Pump {
+impl Drop for DispatchLoop {
     fn drop(&mut self) {
-        self.shared.roster.leave(self.assignment.number);
+        self.shared.bus_sessions.leave(self.assignment.number);
         self.forget_overdue(None);
-        if self.ledger.active() > 0 {
+        if self.in_flight.active() > 0 {
             self.cancel_for_stop();
         }
     }
