@@ -119,7 +119,7 @@ impl FromStr for Timestamp {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         humantime::parse_rfc3339(text).map(Self::from).map_err(|_| {
             crate::Error::configuration(format!(
-                "`{text}` is not a point in time: write RFC 3339 in UTC, such as `2026-01-01T00:00:00Z`"
+                "`{text}` is not a valid timestamp: write RFC 3339 in UTC, such as `2026-01-01T00:00:00Z`"
             ))
         })
     }

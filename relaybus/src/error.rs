@@ -20,7 +20,9 @@ pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 #[non_exhaustive]
 pub enum Error {
     /// A user with view-only or read-only access tried to perform an admin action.
-    #[error("`{actor}` may not act here: ask somebody who may")]
+    #[error(
+        "`{actor}` is not allowed to perform admin actions: ask a user who has that access level"
+    )]
     Forbidden {
         /// The user's name.
         actor: String,
@@ -66,7 +68,7 @@ pub enum Error {
     },
     /// A transaction exceeded its timeout and was rolled back.
     #[error(
-        "the transaction ran past its budget of {budget:?} and was rolled back: move slow calls out of it"
+        "the transaction exceeded its timeout of {budget:?} and was rolled back: move slow calls out of it"
     )]
     TransactionTimeout {
         /// The timeout that was exceeded.
@@ -77,7 +79,7 @@ pub enum Error {
     },
     /// A function tried to join a running transaction that has a different isolation level than the function requires.
     #[error(
-        "the running transaction has isolation level `{running}`, `{wanted}` was asked for: open it at that level"
+        "the running transaction has isolation level `{running}`, but `{wanted}` is required: open the outer transaction at that level"
     )]
     TransactionIsolationConflict {
         /// The requested isolation level.
@@ -149,7 +151,9 @@ pub enum Error {
         timeout: Duration,
     },
     /// The bus shut down before the handler finished. The delivery was released so that it can run again.
-    #[error("the bus stopped before the handler finished: its delivery was released")]
+    #[error(
+        "the bus stopped before the handler finished: the delivery was released and will run again"
+    )]
     DispatcherStopped,
     /// Worker crashes have used up all of a delivery's attempts, so it is dead-lettered without running again. The
     /// event may be a poison message: an event that crashes the worker that handles it.
@@ -171,7 +175,7 @@ pub enum Error {
     },
     /// `drain` still found due deliveries after its maximum number of batches.
     #[error(
-        "deliveries were still due after {batches} batches: a handler may publish what it handles"
+        "deliveries were still due after {batches} batches: check whether a handler publishes the event type that it handles"
     )]
     DrainIncomplete {
         /// The number of batches that ran.
@@ -208,7 +212,7 @@ pub enum Error {
         source: Option<BoxError>,
     },
     /// This worker's session with the store has ended, and another worker has taken over its deliveries.
-    #[error("the worker's session with the store has ended: it opens a new one")]
+    #[error("the worker's session with the store has ended: the worker will open a new session")]
     SessionLost,
     /// The database aborted the transaction with a serialization failure. The whole transaction can be retried.
     #[error(

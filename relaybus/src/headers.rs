@@ -41,7 +41,7 @@ impl Headers {
             let (name, value) = (name.into(), value.into());
             if name.is_empty() || name.contains('\0') || value.contains('\0') {
                 return Err(Error::configuration(format!(
-                    "header `{}` has an empty name or a NUL character: clean it before publishing",
+                    "header `{}` has an empty name or contains a NUL character: fix the header before publishing",
                     name.replace('\0', "\u{FFFD}")
                 )));
             }

@@ -126,7 +126,7 @@ async fn run_once(attempt: &Attempt<'_>, part: RunPart) -> Ending<Error> {
 
 fn lost_transaction() -> Error {
     Error::configuration(
-        "a middleware layer kept the handler's transaction: it must run each call once and to its end",
+        "a middleware layer kept the handler's transaction: a layer must call the inner service once and run that call to completion",
     )
 }
 

@@ -26,14 +26,14 @@ pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
     if retention.completed.is_some() || retention.dead.is_some() {
         tasks.push(supervise::spawn(
             engine,
-            "clean-up",
+            "retention cleanup task",
             Stage::Purge,
             purge_regularly,
         ));
     }
     tasks.push(supervise::spawn(
         engine,
-        "look whether the store answers",
+        "store probe task",
         Stage::Watch,
         listen,
     ));
@@ -41,7 +41,7 @@ pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
         let read = move |engine| read_backlog_regularly(engine, interval);
         tasks.push(supervise::spawn(
             engine,
-            "reading of the backlog",
+            "backlog reader task",
             Stage::Backlog,
             read,
         ));
@@ -59,7 +59,7 @@ impl Reporting {
     pub(super) fn start(engine: &Arc<Engine>, dispatchers: &Arc<Shared>) -> Self {
         let reporter = Arc::new(Mutex::new(Reporter::new(engine, dispatchers)));
         let shared = reporter.clone();
-        let task = supervise::spawn(engine, "report of the worker", Stage::Backlog, move |_| {
+        let task = supervise::spawn(engine, "worker report task", Stage::Backlog, move |_| {
             let reporter = shared.clone();
             async move { reporter.lock().await.run().await }
         });

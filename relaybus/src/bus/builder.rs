@@ -131,7 +131,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
         let timeout = self.duration("handler_timeout", timeout);
         if timeout.is_zero() {
             self.fault(
-                "`handler_timeout` is 0, expected at least 1ms, or leave it out for none"
+                "`handler_timeout` is 0, expected at least 1ms, or omit it for no timeout"
                     .to_owned(),
             );
         }
@@ -180,7 +180,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
         let interval = self.duration("backlog_interval", interval);
         if interval.is_zero() {
             self.fault(
-                "`backlog_interval` is 0, expected at least 1ms, or leave it out for never"
+                "`backlog_interval` is 0, expected at least 1ms, or omit it to disable backlog readings"
                     .to_owned(),
             );
         }

@@ -170,9 +170,9 @@ impl Engine {
 fn silent() -> Error {
     Error::store_retryable(
         format!(
-            "the store did not answer within {STORE_TIMEOUT:?}: look whether it runs and can be reached"
+            "the store did not respond within {STORE_TIMEOUT:?}: check that it is running and reachable"
         ),
-        "no answer in time",
+        "timed out",
     )
 }
 

@@ -153,9 +153,9 @@ impl Lifecycle {
             }
             other => {
                 let todo = if matches!(other, State::Stopped(_)) {
-                    "build another one"
+                    "so build a new bus"
                 } else {
-                    "start it once"
+                    "so do not call `start` again"
                 };
                 Err(Error::lifecycle(format!(
                     "the bus cannot be started: it is {}, {todo}",
@@ -188,7 +188,7 @@ impl Lifecycle {
             State::Stopped(result) => return Ok(StopOf::Stopped(*result)),
             State::Starting => {
                 return Err(Error::lifecycle(
-                    "the bus cannot be stopped: it is starting, wait for that to end",
+                    "the bus cannot be stopped: it is starting, so wait for `start` to return first",
                 ));
             }
             State::Idle | State::Running(_) => {}

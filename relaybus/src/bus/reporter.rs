@@ -72,7 +72,7 @@ impl Reporter {
             let result = self.round(store).await;
             if let (Err(error), false) = (&result, has_failed) {
                 let message = ErrorInfo::of(error).message;
-                tracing::warn!(code = error.code(), error = %message, "the worker's report failed: figures will have a gap");
+                tracing::warn!(code = error.code(), error = %message, "could not write the worker's report: the built-in metrics will have a gap");
             }
             has_failed = result.is_err();
             let now = engine.now();
@@ -264,7 +264,7 @@ pub(super) async fn current_reading(engine: &Engine) -> Result<Reading> {
     if last.is_kept_up(at) {
         if last.has_failed {
             let message = format!(
-                "the worker `{}` could not count the queues: its log says why",
+                "the worker `{}` could not count the queues: see that worker's log for the cause",
                 last.worker
             );
             return Err(Error::store(message, None));

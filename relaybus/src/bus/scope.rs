@@ -193,7 +193,7 @@ fn lend<H: 'static>(transaction: &mut AnyTransaction) -> Result<&mut H> {
     let lent: Option<&mut (dyn Any + Send)> = transaction.lend(TypeId::of::<H>());
     lent.and_then(|lent| lent.downcast_mut()).ok_or_else(|| {
         Error::configuration(format!(
-            "the transactions of this bus's store lend no `{}`: take the store's own handle",
+            "this bus's store does not provide transaction handles of type `{}`: use the store's own transaction type",
             type_name::<H>()
         ))
     })

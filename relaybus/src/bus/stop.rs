@@ -56,7 +56,7 @@ impl Lifecycle {
         // The stop is a task of its own: dropping the caller's future does not leave it half-way.
         task::spawn(stop.run())
             .await
-            .map_err(|error| Error::lifecycle(format!("the stop did not end: {error}")))
+            .map_err(|error| Error::lifecycle(format!("the shutdown task failed: {error}")))
     }
 }
 
@@ -131,7 +131,7 @@ impl Stop {
             tracing::warn!(
                 abandoned = self.result.abandoned_deliveries,
                 timeout_ms = (times.deadline - times.began).as_millis(),
-                "shutdown deadline passed, forced close"
+                "graceful shutdown timed out: the bus was closed by force"
             );
         }
         self.result

@@ -72,7 +72,7 @@ impl<'a> Supervised<'a> {
             .next(self.engine.clock.monotonic().saturating_sub(began));
         let text = panic_text(panic);
         let error = Error::lifecycle(format!(
-            "the {} panicked (`{text}`) and starts again in {wait:?}",
+            "the {} panicked (`{text}`) and will restart in {wait:?}",
             self.what
         ));
         tracing::error!(
@@ -181,7 +181,7 @@ impl Dispatcher {
         let fault = lock(&self.now).fault.clone();
         let ended = || {
             ErrorInfo::of(&Error::lifecycle(
-                "the dispatcher has ended: start another process",
+                "the dispatcher has ended permanently: restart the process",
             ))
         };
         fault.or_else(|| self.has_ended().then(ended))

@@ -263,7 +263,9 @@ async fn open<S: EventStore>(
         return Err(Error::configuration(
             match strictest.map(IsolationLevel::as_str) {
                 Some(level) => {
-                    format!("the {name} store has no isolation level above `{level}`: ask for that")
+                    format!(
+                        "the {name} store has no isolation level above `{level}`: use that level or a lower one"
+                    )
                 }
                 None => format!("the {name} store has no isolation levels: use `transaction`"),
             },

@@ -16,7 +16,7 @@ pub(super) fn named(
         let name = transport.name().to_owned();
         if named.insert(name.clone(), transport).is_some() {
             faults.push(format!(
-                "two transports are called `{name}`: give one another name"
+                "two transports are called `{name}`: give one of them a different name"
             ));
         }
     }

@@ -27,7 +27,7 @@ pub(super) fn log_handlers(engine: &Engine) {
 pub(super) fn warn_about_none_found(engine: &Engine) {
     if engine.handlers.by_id.is_empty() {
         tracing::warn!(
-            "`discover_handlers` found none: a crate that nothing names is not linked, write `use the_crate as _;` beside the bus"
+            "`discover_handlers` found no handlers: Rust does not link a crate that the code never refers to, so add `use the_crate as _;` for each crate that defines handlers"
         );
     }
 }
@@ -52,8 +52,8 @@ pub(super) fn warn_about_connections(engine: &Engine, capabilities: Capabilities
         tracing::warn!(
             handlers = wanted,
             transactions = most,
-            "more transactional handlers can run at once than the store's pool has connections for them: the others wait, and hold \
-             their slots; raise the pool's `max_connections`, or lower the dispatcher's `concurrency`"
+            "more transactional handlers can run at once than the store's connection pool has connections for, so some will wait and hold \
+             their concurrency slots: raise the pool's `max_connections`, or lower the dispatcher's `concurrency`"
         );
     }
 }
@@ -67,7 +67,7 @@ pub(super) async fn warn_about_unknown_handlers(engine: &Engine) -> Result<()> {
                 handler = %backlog.handler,
                 deliveries = backlog.unfinished,
                 perhaps_now = earlier_id_of(&backlog.handler, engine.handlers.by_id.keys()).map(HandlerId::as_str),
-                "the store has deliveries of a handler that this process does not have: they wait for a process that has it"
+                "the store has deliveries for a handler that is not registered in this process: they stay pending until a process with that handler runs"
             );
         }
     }

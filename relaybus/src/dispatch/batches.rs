@@ -64,7 +64,7 @@ impl Batches {
     pub(super) fn check_open(&self) -> Result<()> {
         if self.is_closed.load(Ordering::SeqCst) {
             return Err(Error::lifecycle(
-                "the bus stops or has stopped: what is due runs with another one",
+                "the bus is stopping or has stopped: build a new bus to run the remaining deliveries",
             ));
         }
         Ok(())

@@ -99,7 +99,9 @@ impl Future for Attended {
         Poll::Ready(match ended {
             Ok(answer) => answer,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(_) => Err(Error::lifecycle("the runtime ended while the batch ran")),
+            Err(_) => Err(Error::lifecycle(
+                "the tokio runtime shut down while the batch was running",
+            )),
         })
     }
 }
@@ -196,7 +198,7 @@ impl DispatchLoop {
             }
             if self.stop_now.is_cancelled() {
                 return Err(Error::lifecycle(
-                    "the batch was cancelled: its caller went away, or the bus stops",
+                    "the batch was cancelled because its future was dropped or the bus is stopping",
                 ));
             }
             self.step_manually().await;

@@ -126,7 +126,7 @@ impl DispatchLoop {
                 && let Some(wait) = self.poison.rests_for(now)
             {
                 let why = Error::lifecycle(
-                    "the workers of this delivery died each time: it runs once more, alone, when others have had their time",
+                    "possible poison message: worker crashes used up this delivery's attempts, and its last attempt, which runs in isolation, is postponed so that other deliveries can run first",
                 );
                 let verdict = Verdict::Postpone {
                     due_at: self.engine.now().after(wait),
@@ -140,7 +140,7 @@ impl DispatchLoop {
                     handler = %first.lease.handler,
                     event = %first.lease.event_id,
                     attempts = first.attempts,
-                    "the workers of this delivery died each time: it runs once more, alone, when what runs here has ended"
+                    "possible poison message: worker crashes used up this delivery's attempts, so it gets one last attempt in isolation after the running handlers finish"
                 );
             }
         }

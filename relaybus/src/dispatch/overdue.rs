@@ -88,6 +88,5 @@ pub(super) fn report(in_flight: &mut InFlight, engine: &Engine, now: Duration) -
     overdue
 }
 
-const LONG: &str = "a handler still runs: it keeps its slot, and the events of its key wait; give it a `timeout` if it may hang";
-const BLOCKING: &str =
-    "a handler runs past its timeout: it blocks its thread, use `spawn_blocking` in it";
+const LONG: &str = "a handler is still running after the lease duration, holding its concurrency slot and blocking later events with its key: give it a `timeout` if it can hang";
+const BLOCKING: &str = "a handler is still running after its timeout because it blocks its thread: move the blocking work into `spawn_blocking`";

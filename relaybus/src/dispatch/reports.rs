@@ -19,7 +19,7 @@ pub(super) fn completed(observers: &Observers, attempt: AttemptInfo<'_>) {
 pub(super) fn lost(observers: &Observers, attempt: AttemptInfo<'_>) {
     let report = LeaseLost { attempt };
     observers.call(Interest::DELIVERY, |observer| observer.lease_lost(&report));
-    log_attempt!(warn, attempt, "lease lost while the delivery ran");
+    log_attempt!(warn, attempt, "lease lost while the delivery was running");
 }
 
 pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
@@ -35,7 +35,7 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
     }
     if let Some(delay) = *delay {
         if matches!(failure.settlement.verdict, Verdict::Postpone { .. }) {
-            log_attempt!(warn, attempt, ?delay, error = %error.message, "the database failed an attempt, which costs nothing: retry scheduled");
+            log_attempt!(warn, attempt, ?delay, error = %error.message, "attempt failed because of a database error and does not count toward the attempt limit: retry scheduled");
         } else {
             log_attempt!(debug, attempt, ?delay, error = %error.message, "retry scheduled");
         }
@@ -48,7 +48,7 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
             observer.retry_scheduled(&report)
         });
     } else {
-        log_attempt!(warn, attempt, error = %error.message, "delivery dead");
+        log_attempt!(warn, attempt, error = %error.message, "delivery dead-lettered");
         let report = DeliveryDead { attempt, error };
         observers.call(Interest::DELIVERY, |observer| {
             observer.delivery_dead(&report)

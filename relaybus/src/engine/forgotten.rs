@@ -25,7 +25,7 @@ pub(crate) fn unknown_names(left_out: &[String]) -> impl Iterator<Item = Error> 
         |name: &&String| !name.ends_with('*') && !linked().any(|entry| entry.id == **name);
     left_out.iter().filter(is_unknown).map(|name| {
         Error::configuration(format!(
-            "`leave_out` names the handler `{name}`, which is not linked into this program: correct the id, or take it out"
+            "`leave_out` names the handler `{name}`, which is not linked into this program: correct the id, or remove it from `leave_out`"
         ))
     })
 }
@@ -48,7 +48,7 @@ impl Engine {
             .forgotten()
             .find(|entry| entry.events.iter().any(|event| *event_type == event.name))?;
         Some(format!(
-            "`{}` ({}) takes it and is not registered with this bus",
+            "`{}` ({}) handles this event type but is not registered with this bus",
             entry.id, entry.location
         ))
     }
@@ -68,7 +68,7 @@ impl Engine {
                 handler = entry.id,
                 at = entry.location,
                 event_type = event.name,
-                "a handler is not registered and misses its events: add it to `.handlers(handlers![..])`, or say `.leave_out([\"{}\"])`",
+                "a handler is not registered and will miss its events: add it to `.handlers(handlers![..])`, or exclude it with `.leave_out([\"{}\"])`",
                 entry.id
             );
         }

@@ -176,7 +176,7 @@ impl Engine {
             .unwrap_or_else(PoisonError::into_inner);
         if warned.insert(event_type.clone()) {
             let forgotten = self.forgotten_handler_of(event_type);
-            tracing::warn!(%event_type, forgotten, "event has no handler and no route: it is stored and nobody is told");
+            tracing::warn!(%event_type, forgotten, "event has no handler and no route: it is stored but will not be delivered");
         }
     }
 }

@@ -80,7 +80,7 @@ pub(crate) fn assemble(
                     }
                 };
                 faults.push(format!(
-                    "handler id `{}` is used twice ({}, {}): give one another id",
+                    "handler id `{}` is used twice ({}, {}): give one of the handlers a different id",
                     handler.id,
                     place(other),
                     place(handler.location)
@@ -130,7 +130,7 @@ fn local_spec(
     }
     if handler.id.starts_with(ROUTE_PREFIX) {
         faults.push(format!(
-            "handler id `{}` begins as those of routes do: give it another id",
+            "handler id `{}` starts with the prefix that is reserved for routes: choose a different id",
             handler.id
         ));
     }
@@ -168,17 +168,17 @@ fn check_needs(handler: &Given, around: &Surroundings<'_>) -> Vec<String> {
     for need in &handler.needs {
         match need {
             Needs::Instance(of) if !around.states.has(of.id()) => faults.push(format!(
-                "handler `{}` is a method of `{}`, of which no instance was provided: call `.provide(..)` with one on the builder",
+                "handler `{}` is a method of `{}`, but no instance of that type was provided: pass one to `.provide(..)` on the builder",
                 handler.id,
                 of.name()
             )),
             Needs::State(state) if !around.states.has(state.id()) => faults.push(format!(
-                "handler `{}` takes `State<{}>`, which was not provided: call `.provide(..)` with a value of this very type on the builder",
+                "handler `{}` takes `State<{}>`, which was not provided: call `.provide(..)` on the builder with a value of exactly this type",
                 handler.id,
                 state.name()
             )),
             Needs::Handle(handle) if !around.handles.contains(handle) => faults.push(format!(
-                "handler `{}` takes `&mut {}`, which the {} store does not hand out: take `&mut {}`",
+                "handler `{}` takes `&mut {}`, which the {} store does not provide: take `&mut {}`",
                 handler.id,
                 handle.name(),
                 around.store,
@@ -239,7 +239,7 @@ fn add_route(
     }
     if spec.retry != retry || spec.timeout != Some(route.timeout) {
         return Err(Error::configuration(format!(
-            "the routes of `{id}` differ in retry or timeout: they share one queue a key, give them the same settings"
+            "the routes of `{id}` differ in retry or timeout: routes to the same destination share one queue, so give them the same settings"
         )));
     }
     for taken in route.events.iter() {

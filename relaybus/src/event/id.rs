@@ -27,7 +27,7 @@ impl EventId {
         let id = id.into();
         if id.is_empty() || id.len() > MAX_ID_BYTES || id.contains('\0') {
             return Err(Error::configuration(format!(
-                "an event id has 1 to {MAX_ID_BYTES} bytes and no NUL character, this one has {} bytes: pass a shorter or cleaned one",
+                "an event id must have 1 to {MAX_ID_BYTES} bytes and no NUL character, and this one has {} bytes: change its length or remove the NUL",
                 id.len()
             )));
         }

@@ -26,12 +26,12 @@ impl OrderingKey {
         let key = key.into();
         if key.is_empty() {
             return Err(Error::configuration(
-                "an ordering key must not be empty: pass a text, or no key for an event without an order",
+                "an ordering key must not be empty: pass a non-empty string, or omit the key for an unordered event",
             ));
         }
         if key.len() > MAX_KEY_BYTES || key.contains('\0') {
             return Err(Error::configuration(format!(
-                "an ordering key has at most {MAX_KEY_BYTES} bytes and no NUL character, this one has {} bytes: pass a shorter or cleaned one",
+                "an ordering key must have at most {MAX_KEY_BYTES} bytes and no NUL character, and this one has {} bytes: shorten it or remove the NUL",
                 key.len()
             )));
         }

@@ -51,7 +51,7 @@ impl Content {
         check_storable(&payload).map_err(|reason| invalid(reason, None))?;
         if payload.contains("null") && !is_finite(event) {
             return Err(invalid(
-                "a float of it is NaN or infinite, which JSON cannot tell: send an `Option` or a text",
+                "it contains a float that is NaN or infinite, which JSON cannot represent: use an `Option` or a string",
                 None,
             ));
         }

@@ -85,7 +85,7 @@ impl PublishSettings {
     fn text(&mut self, text: &str, what: &str) {
         if text.is_empty() || text.len() > MAX_RELATED_ID_BYTES || text.contains('\0') {
             self.fail(Error::configuration(format!(
-                "a {what} has 1 to {MAX_RELATED_ID_BYTES} bytes and no NUL character, this one has {} bytes: pass a shorter or cleaned one",
+                "a {what} must have 1 to {MAX_RELATED_ID_BYTES} bytes and no NUL character, and this one has {} bytes: change its length or remove the NUL",
                 text.len()
             )));
         }

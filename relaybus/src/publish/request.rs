@@ -147,10 +147,9 @@ impl<'a, S: EventStore> Publish<'a, S> {
         let start = move |settings| -> BoxFuture<'a, Result<PublishReceipt>> {
             Box::pin(async move {
                 let receipts = write(engine, target, vec![draft], settings).await?;
-                receipts
-                    .into_iter()
-                    .next()
-                    .ok_or_else(|| Error::store("the store answered without an id", None))
+                receipts.into_iter().next().ok_or_else(|| {
+                    Error::store("the store returned no result for the published event", None)
+                })
             })
         };
         Self {

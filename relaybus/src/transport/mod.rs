@@ -94,7 +94,7 @@ pub trait Transport: Send + Sync + 'static {
     fn declare_wire_types(&self, names: &[WireType]) -> Result<ApplyWireTypes> {
         Err(Error::WireTypesUnsupported {
             message: format!(
-                "the transport `{}` cannot map the names of {} event types on the wire: give it a codec with names, or take them out",
+                "the transport `{}` does not support wire names, which are declared for {} event types: use a codec that maps type names, or remove the wire names",
                 self.name(),
                 names.len()
             ),

@@ -63,9 +63,9 @@ async fn each_attempt_runs_in_a_span_and_lines_about_it_have_the_same_fields() {
         "{retry:?}"
     );
     assert_eq!(
-        log.with("delivery dead"),
+        log.with("delivery dead-lettered"),
         [format!(
-            "delivery dead{second} error=the mail server is down"
+            "delivery dead-lettered{second} error=the mail server is down"
         )]
     );
 }
@@ -146,6 +146,6 @@ async fn an_event_without_a_key_has_no_such_field() {
         .await
         .unwrap();
     bus.drain().await.unwrap();
-    let expected = "delivery dead handler=notes event_type=note.v1 event_id=e-1 attempt=1 correlation_id=e-1 error=no";
-    assert_eq!(log.with("delivery dead"), [expected]);
+    let expected = "delivery dead-lettered handler=notes event_type=note.v1 event_id=e-1 attempt=1 correlation_id=e-1 error=no";
+    assert_eq!(log.with("delivery dead-lettered"), [expected]);
 }

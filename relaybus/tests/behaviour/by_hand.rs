@@ -105,7 +105,7 @@ async fn a_handler_that_publishes_what_it_handles_never_drains() {
     assert_eq!(error.code(), "RELAYBUS_DRAIN_INCOMPLETE");
     assert_eq!(
         error.to_string(),
-        "deliveries were still due after 10000 batches: a handler may publish what it handles"
+        "deliveries were still due after 10000 batches: check whether a handler publishes the event type that it handles"
     );
     assert_eq!(
         bus.statistics().await.unwrap().processing,

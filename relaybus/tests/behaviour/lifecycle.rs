@@ -42,14 +42,14 @@ async fn a_bus_starts_once_and_stops_as_often_as_you_like() {
     bus.start().await.unwrap();
     assert_eq!(
         lifecycle_error(bus.start().await),
-        "the bus cannot be started: it is running, start it once"
+        "the bus cannot be started: it is running, so do not call `start` again"
     );
     let first = bus.stop().await.unwrap();
     assert!(first.graceful && first.abandoned_deliveries == 0);
     assert_eq!(bus.stop().await.unwrap(), first);
     assert_eq!(
         lifecycle_error(bus.start().await),
-        "the bus cannot be started: it is stopped, build another one"
+        "the bus cannot be started: it is stopped, so build a new bus"
     );
 }
 
@@ -92,7 +92,7 @@ async fn a_bus_cannot_be_stopped_while_it_starts() {
     tokio::select! {
         _ = starting => unreachable!(),
         result = async { pass(ms(1)).await; bus.stop().await } => {
-            assert_eq!(lifecycle_error(result), "the bus cannot be stopped: it is starting, wait for that to end");
+            assert_eq!(lifecycle_error(result), "the bus cannot be stopped: it is starting, so wait for `start` to return first");
         }
     }
     store.heal("setup");
@@ -127,7 +127,7 @@ fn a_start_without_a_runtime_or_its_timers_says_what_is_missing() {
     let bus = memory().handler(silent()).build().unwrap();
     let without =
         futures_util::future::FutureExt::now_or_never(bus.start()).expect("nothing to wait for");
-    let expected = "a bus starts and stops inside a tokio runtime only: call it under `#[tokio::main]` or `Runtime::block_on`";
+    let expected = "a bus can only start and stop inside a tokio runtime: call it from `#[tokio::main]` or `Runtime::block_on`";
     assert_eq!(lifecycle_error(without), expected);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
@@ -158,7 +158,10 @@ fn a_stop_without_a_runtime_changes_nothing() {
     runtime.block_on(bus.start()).unwrap();
     let without =
         futures_util::future::FutureExt::now_or_never(bus.stop()).expect("nothing to wait for");
-    assert!(lifecycle_error(without).starts_with("a bus starts and stops inside a tokio runtime"));
+    assert!(
+        lifecycle_error(without)
+            .starts_with("a bus can only start and stop inside a tokio runtime")
+    );
     assert!(bus.is_ready());
     let stopped = runtime.block_on(bus.stop()).unwrap();
     assert!(stopped.graceful);
@@ -397,7 +400,7 @@ async fn stop_without_answers(
     pass(ms(100)).await;
     let log = Logged::capture();
     let result = bus.stop_within(secs(10)).await.unwrap();
-    (result, log.with("shutdown deadline passed"), store)
+    (result, log.with("graceful shutdown timed out"), store)
 }
 
 #[tokio::test(start_paused = true)]
@@ -421,7 +424,7 @@ async fn the_stop_ends_at_its_deadline_whatever_hangs() {
         assert_eq!(
             warnings,
             [format!(
-                "shutdown deadline passed, forced close abandoned={abandoned} timeout_ms=10000"
+                "graceful shutdown timed out: the bus was closed by force abandoned={abandoned} timeout_ms=10000"
             )]
         );
         assert!(

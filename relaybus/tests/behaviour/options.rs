@@ -221,12 +221,12 @@ fn options_of_the_bus_are_refused_with_a_message_that_names_them() {
         (memory_outside().handler_timeout("soon"), format!("option `handler_timeout`: {NOT_A_DURATION}")),
         (
             memory_outside().handler_timeout("0s"),
-            "`handler_timeout` is 0, expected at least 1ms, or leave it out for none".to_owned(),
+            "`handler_timeout` is 0, expected at least 1ms, or omit it for no timeout".to_owned(),
         ),
         (memory_outside().backlog_interval("soon"), format!("option `backlog_interval`: {NOT_A_DURATION}")),
         (
             memory_outside().backlog_interval("0s"),
-            "`backlog_interval` is 0, expected at least 1ms, or leave it out for never".to_owned(),
+            "`backlog_interval` is 0, expected at least 1ms, or omit it to disable backlog readings".to_owned(),
         ),
         (memory_outside().source(""), "`source` has 0 bytes, expected 1 to 255 without NUL".to_owned()),
         (memory_outside().source("s".repeat(256)), "`source` has 256 bytes, expected 1 to 255 without NUL".to_owned()),
@@ -254,7 +254,7 @@ fn options_of_the_bus_are_refused_with_a_message_that_names_them() {
         ),
         (
             memory_outside().transport(Broker::new("kafka").shared()).transport(Broker::new("kafka").shared()),
-            "two transports are called `kafka`: give one another name".to_owned(),
+            "two transports are called `kafka`: give one of them a different name".to_owned(),
         ),
         (memory_outside().provide(1_u8).provide(2_u8), "a value of type `u8` was provided twice: keep one".to_owned()),
     ];

@@ -418,11 +418,11 @@ async fn refusals<S: EventStore>(
         ),
         ("header ``", bus.publish(handle, n()).header("", "x").await),
         (
-            "id has 1 to 1024 bytes",
+            "id must have 1 to 1024 bytes",
             bus.publish(handle, n()).id("").await,
         ),
         (
-            "id has 1 to 1024 bytes",
+            "id must have 1 to 1024 bytes",
             bus.publish(handle, n()).id("i".repeat(1025)).await,
         ),
         (

@@ -97,14 +97,14 @@ fn every_fault_is_told_at_once_before_any_work_begins() {
         "  - `a#b` is not a handler id: use 1 to 255 bytes without `#` and control characters, such as `shipping.ship`",
         "  - concurrency of handler `no slots` is 0: expected at least 1",
         &format!(
-            "  - handler `orders.mail` takes `State<{mailer}>`, which was not provided: call `.provide(..)` with a value of this very type on the builder"
+            "  - handler `orders.mail` takes `State<{mailer}>`, which was not provided: call `.provide(..)` on the builder with a value of exactly this type"
         ),
         &format!(
-            "  - handler `orders.record` takes `State<{mailer}>`, which was not provided: call `.provide(..)` with a value of this very type on the builder"
+            "  - handler `orders.record` takes `State<{mailer}>`, which was not provided: call `.provide(..)` on the builder with a value of exactly this type"
         ),
         "  - handler id `orders.mail` is used twice",
-        "  - handler id `relaybus.transport:kafka:orders` begins as those of routes do: give it another id",
-        "  - handler id `twice` is used twice (a closure, a closure): give one another id",
+        "  - handler id `relaybus.transport:kafka:orders` starts with the prefix that is reserved for routes: choose a different id",
+        "  - handler id `twice` is used twice (a closure, a closure): give one of the handlers a different id",
         "  - retry of handler `no attempts`: `attempts` is 0, expected at least 1",
         "  - route to `orders` needs the transport `kafka`, which the bus does not have: add it with `.transport(..)`",
         "  - timeout of handler `no time` is below 1ms: expected at least 1ms, or no timeout",
@@ -131,7 +131,7 @@ fn a_type_with_handlers_that_was_not_provided_is_named() {
     let message = refusal(memory().handlers(handlers![Depot]));
     let depot = std::any::type_name::<Depot>();
     let expected = format!(
-        "handler `depot.pick` is a method of `{depot}`, of which no instance was provided: call `.provide(..)` with one on the builder"
+        "handler `depot.pick` is a method of `{depot}`, but no instance of that type was provided: pass one to `.provide(..)` on the builder"
     );
     assert!(message.contains(&expected), "{message}");
     memory()

@@ -406,7 +406,7 @@ async fn deliveries_of_handlers_nobody_has_are_named_at_the_start_and_left_alone
         .unwrap();
     new.start().await.unwrap();
     pass(secs(120)).await;
-    let warnings = log.with("a handler that this process does not have");
+    let warnings = log.with("a handler that is not registered in this process");
     assert_eq!(warnings.len(), 1, "{warnings:?}");
     assert!(
         warnings[0].contains("handler=billing") && warnings[0].contains("deliveries=10"),

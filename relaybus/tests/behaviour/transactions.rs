@@ -158,7 +158,7 @@ async fn it_has_five_seconds_unless_told_otherwise() {
                 assert_eq!(
                     error.to_string(),
                     format!(
-                        "the transaction ran past its budget of {:?} and was rolled back: move slow calls out of it",
+                        "the transaction exceeded its timeout of {:?} and was rolled back: move slow calls out of it",
                         ms(budget)
                     )
                 );

@@ -232,7 +232,7 @@ async fn routes_that_make_no_sense_are_refused_together() {
                 orders(),
                 Route::to("kafka", "orders").event::<Shipped>().retry(retry),
             ],
-            "the routes of `relaybus.transport:kafka:orders` differ in retry or timeout: they share one queue a key, give them the same settings",
+            "the routes of `relaybus.transport:kafka:orders` differ in retry or timeout: routes to the same destination share one queue, so give them the same settings",
         ),
         (
             vec![
@@ -241,7 +241,7 @@ async fn routes_that_make_no_sense_are_refused_together() {
                     .event::<Shipped>()
                     .timeout(secs(1)),
             ],
-            "the routes of `relaybus.transport:kafka:orders` differ in retry or timeout: they share one queue a key, give them the same settings",
+            "the routes of `relaybus.transport:kafka:orders` differ in retry or timeout: routes to the same destination share one queue, so give them the same settings",
         ),
         (
             vec![orders(), orders()],
