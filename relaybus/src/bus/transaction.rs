@@ -1,6 +1,8 @@
 //! Transactions that the bus manages: opening, committing, rolling back, enforcing the timeout, and retrying after
 //! serialization failures.
 
+// tidy: long because about a third of it is the public documentation of the transaction methods
+
 use std::future::Future;
 use std::sync::Arc;
 
