@@ -1,7 +1,7 @@
-//! Tasks and chance: the only place of the crate that spawns, and that draws random numbers.
+//! Task spawning and random numbers. No other module of the crate does either.
 //!
-//! Random numbers come from one generator a bus, seeded by the user when a run must be
-//! reproducible; identifiers are drawn from it too.
+//! Each bus has one random generator, which also supplies generated ids. The user can seed it to make a run
+//! reproducible.
 #![allow(
     clippy::disallowed_methods,
     reason = "this module is the one place that may spawn tasks and create random generators"
@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 pub(crate) fn check_runtime() -> Result<()> {
     if tokio::runtime::Handle::try_current().is_err() {
         return Err(Error::lifecycle(
-            "a bus starts and stops inside a tokio runtime only: call it under `#[tokio::main]` or `Runtime::block_on`",
+            "a bus can only start and stop inside a tokio runtime: call it from `#[tokio::main]` or `Runtime::block_on`",
         ));
     }
     // A runtime does not tell whether it has timers; making one without panics.

@@ -1,5 +1,5 @@
-//! What a running bus does beside dispatching: cleaning up, reporting, reading the backlog, and asking
-//! a store that nobody has heard of.
+//! The background tasks of a running bus: retention cleanup, worker reports, backlog readings, and a probe that checks
+//! whether the store is reachable.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use crate::observe::{BacklogRead, Interest, Stage};
 use crate::store::{EventStore, PurgeRequest, Purged, Statistics};
 use crate::task::AbortOnDrop;
 
-/// How often it is looked whether anybody has heard of the store.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often the probe checks whether the store has responded recently.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
     let mut tasks = Vec::new();
@@ -26,14 +26,14 @@ pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
     if retention.completed.is_some() || retention.dead.is_some() {
         tasks.push(supervise::spawn(
             engine,
-            "clean-up",
+            "retention cleanup task",
             Stage::Purge,
             purge_regularly,
         ));
     }
     tasks.push(supervise::spawn(
         engine,
-        "look whether the store answers",
+        "store probe task",
         Stage::Watch,
         listen,
     ));
@@ -41,7 +41,7 @@ pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
         let read = move |engine| read_backlog_regularly(engine, interval);
         tasks.push(supervise::spawn(
             engine,
-            "reading of the backlog",
+            "backlog reader task",
             Stage::Backlog,
             read,
         ));
@@ -59,7 +59,7 @@ impl Reporting {
     pub(super) fn start(engine: &Arc<Engine>, dispatchers: &Arc<Shared>) -> Self {
         let reporter = Arc::new(Mutex::new(Reporter::new(engine, dispatchers)));
         let shared = reporter.clone();
-        let task = supervise::spawn(engine, "report of the worker", Stage::Backlog, move |_| {
+        let task = supervise::spawn(engine, "worker report task", Stage::Backlog, move |_| {
             let reporter = shared.clone();
             async move { reporter.lock().await.run().await }
         });
@@ -109,7 +109,7 @@ async fn read_backlog(engine: &Engine) -> Result {
     Ok(())
 }
 
-/// Asks the store while nobody else does.
+/// Probes the store whenever no other call has reached it recently.
 async fn listen(engine: Arc<Engine>) {
     let mut has_clock = true;
     loop {
@@ -117,8 +117,8 @@ async fn listen(engine: Arc<Engine>) {
             // It has nothing to tell until something fails.
             engine.store_answers.silent().await;
         }
-        engine.clock.sleep(LOOK).await;
-        let then = engine.clock.monotonic().saturating_sub(2 * LOOK);
+        engine.clock.sleep(PROBE_INTERVAL).await;
+        let then = engine.clock.monotonic().saturating_sub(2 * PROBE_INTERVAL);
         if engine.store_answers.heard_since(then) {
             continue;
         }

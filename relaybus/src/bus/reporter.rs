@@ -1,7 +1,7 @@
-//! A worker's reports: every ten seconds, and once more when it stops.
+//! Writes the worker's status and built-in metrics to the store, every ten seconds and once more at shutdown.
 //!
-//! One of the workers also reads the queues for all and merges old figures: the one that wrote the last
-//! reading, or anybody once that is overdue. Where two do, the one that wrote last goes on.
+//! One worker also counts the queues on behalf of all workers and merges old metrics. This is the worker that wrote the
+//! previous count, or any worker once that count is overdue. If two workers do it, the one that wrote last continues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl Reporter {
             let result = self.round(store).await;
             if let (Err(error), false) = (&result, has_failed) {
                 let message = ErrorInfo::of(error).message;
-                tracing::warn!(code = error.code(), error = %message, "the worker's report failed: figures will have a gap");
+                tracing::warn!(code = error.code(), error = %message, "could not write the worker's report: the built-in metrics will have a gap");
             }
             has_failed = result.is_err();
             let now = engine.now();
@@ -264,7 +264,7 @@ pub(super) async fn current_reading(engine: &Engine) -> Result<Reading> {
     if last.is_kept_up(at) {
         if last.has_failed {
             let message = format!(
-                "the worker `{}` could not count the queues: its log says why",
+                "the worker `{}` could not count the queues: see that worker's log for the cause",
                 last.worker
             );
             return Err(Error::store(message, None));

@@ -1,14 +1,11 @@
-//! The tasks of a running bus, under guard: one that panics says so and starts again,
-//! each time later.
+//! Supervises the bus's tasks: a task that panics is reported and restarted with exponential backoff.
 //!
-//! Handlers, hooks and decoders are caught where they are called. What panics here is a
-//! fault of the bus, of a store or of a clock: it is logged as an error, reported to
-//! [`Observer::failure`](crate::observe::Observer::failure), and while the dispatcher is
-//! down the bus is not ready. What the dispatcher held comes back as after a crash, when
-//! its lease has ended.
+//! Panics in handlers, hooks and decoders are caught where those are called, so a panic here is a bug in the bus, a
+//! store or a clock. It is logged as an error and reported to [`Observer::failure`](crate::observe::Observer::failure).
+//! The bus is not ready while the dispatcher is down. The dispatcher's deliveries are taken over when its lease
+//! expires, as after a crash.
 //!
-//! A panic while waiting ends the task for good: then the bus stays not ready, and only a
-//! new process helps.
+//! A panic during the backoff ends the task permanently. The bus then stays not ready until the process is restarted.
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -20,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::dispatch::{Assignment, Phase, Pump, Shared};
+use crate::dispatch::{Assignment, DispatchLoop, Phase, Shared};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo};
 use crate::observe::Stage;
@@ -31,18 +28,18 @@ use crate::task::{self, AbortOnDrop};
 /// Wait after the first panic, doubled up to the longest.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 /// Longest wait. What ran this long starts with the first wait again.
-const LAST_WAIT: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// How long to wait after a panic.
 struct Waits(Duration);
 
 impl Waits {
     fn next(&mut self, ran: Duration) -> Duration {
-        if ran >= LAST_WAIT {
+        if ran >= MAX_WAIT {
             self.0 = FIRST_WAIT;
         }
         let wait = self.0;
-        self.0 = (wait * 2).min(LAST_WAIT);
+        self.0 = (wait * 2).min(MAX_WAIT);
         wait
     }
 }
@@ -75,7 +72,7 @@ impl<'a> Supervised<'a> {
             .next(self.engine.clock.monotonic().saturating_sub(began));
         let text = panic_text(panic);
         let error = Error::lifecycle(format!(
-            "the {} panicked (`{text}`) and starts again in {wait:?}",
+            "the {} panicked (`{text}`) and will restart in {wait:?}",
             self.what
         ));
         tracing::error!(
@@ -184,7 +181,7 @@ impl Dispatcher {
         let fault = lock(&self.now).fault.clone();
         let ended = || {
             ErrorInfo::of(&Error::lifecycle(
-                "the dispatcher has ended: start another process",
+                "the dispatcher has ended permanently: restart the process",
             ))
         };
         fault.or_else(|| self.has_ended().then(ended))
@@ -219,21 +216,21 @@ async fn dispatch(
 ) {
     let mut supervised = Supervised::new(&engine, "dispatcher", Stage::Dispatch);
     loop {
-        let (phases_of_pump, flights) = (phases.clone(), flights.clone());
+        let (phases_of_loop, flights) = (phases.clone(), flights.clone());
         let started = async {
-            let pump = Pump::new(
+            let dispatch_loop = DispatchLoop::new(
                 engine.clone(),
                 &states,
                 shared.clone(),
-                &shared.company,
+                &shared.process_dispatchers,
                 assignment.clone(),
             )
             .reporting(flights);
             *lock(&now) = Now {
-                stop: pump.stop_now(),
+                stop: dispatch_loop.stop_now(),
                 fault: None,
             };
-            pump.run(phases_of_pump).await;
+            dispatch_loop.run(phases_of_loop).await;
         };
         let Some((wait, error)) = supervised.run(started).await else {
             return;
@@ -257,6 +254,6 @@ mod tests {
         let short = Duration::from_millis(5);
         let seconds: Vec<u64> = (0..8).map(|_| waits.next(short).as_secs()).collect();
         assert_eq!(seconds, [1, 2, 4, 8, 16, 32, 60, 60]);
-        assert_eq!(waits.next(LAST_WAIT), FIRST_WAIT);
+        assert_eq!(waits.next(MAX_WAIT), FIRST_WAIT);
     }
 }

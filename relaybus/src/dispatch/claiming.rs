@@ -1,20 +1,20 @@
-//! Whether to claim now, and what: everything, or the one delivery that is to run alone.
+//! Decides whether to claim now, and whether to claim normally or only a suspected poison message.
 
 use std::time::Duration;
 
-use super::alone::Gate;
-use super::pump::Pump;
+use super::dispatch_loop::DispatchLoop;
+use super::poison::Gate;
 use super::schedule::{Aim, Next};
 
-impl Pump {
-    /// Slots that nothing occupies.
+impl DispatchLoop {
+    /// The number of unoccupied slots.
     pub(super) fn free(&self) -> usize {
-        let taken = self.ledger.active() + self.held.len();
+        let taken = self.in_flight.active() + self.held.len();
         self.assignment.options.concurrency.saturating_sub(taken)
     }
 
-    /// Slots that are free once the completions that wait are written: the same statement may claim
-    /// for them, because whatever it answers about a completion, the run ends.
+    /// The number of slots that will be free once the pending completions are written. The same store call may claim
+    /// for those slots, because each run ends whatever the store returns for its completion.
     pub(super) fn free_with_turn(&self) -> usize {
         if self.completions.fall_behind() {
             return 0;
@@ -22,9 +22,9 @@ impl Pump {
         self.free() + self.completions.ending_runs().count()
     }
 
-    /// Whether claims go by the schedule: not while the dispatcher stops, nor in a batch by hand.
+    /// Whether the schedule drives claiming. It does not during shutdown or in a manual run.
     pub(super) fn claims_by_itself(&self) -> bool {
-        self.claiming && self.by_hand.is_none()
+        self.claiming && self.manual_run.is_none()
     }
 
     /// What to do about claiming.
@@ -33,49 +33,49 @@ impl Pump {
             return Next::WaitUntil(Duration::MAX);
         }
         let later = now + self.assignment.options.poll_interval;
-        match self.alone.gate(now, self.in_flight()) {
+        match self.poison.gate(now, self.unfinished()) {
             Gate::Nothing(until) => Next::WaitUntil(until),
             Gate::One if free == 0 => Next::WaitUntil(later),
             Gate::One => self.schedule.held(now).map_or(Next::Claim, Next::WaitUntil),
             Gate::Everything => match self.schedule.next(now, free) {
-                Next::Claim if !self.alone.may_claim_everything() => Next::WaitUntil(later),
+                Next::Claim if !self.poison.may_claim_everything() => Next::WaitUntil(later),
                 next => next,
             },
         }
     }
 
-    /// Whether a turn that writes completions may claim too.
+    /// Whether a dispatch cycle that writes completions may also claim.
     pub(super) fn claims_along(&mut self, now: Duration, free: usize) -> bool {
         self.claims_by_itself()
             && self.schedule.claims_along(now, free)
-            && self.alone.may_claim_everything()
+            && self.poison.may_claim_everything()
     }
 
-    /// Claims: everything, or the delivery that is to run alone.
+    /// Claims deliveries: a normal batch, or the single delivery that is to run in isolation.
     pub(super) async fn claim(&mut self) {
-        let searches = self.alone.begin_search();
+        let searches = self.poison.begin_search();
         self.turn(Aim::Claim).await;
         let now = self.engine.clock.monotonic();
-        if searches && self.alone.end_search(self.ledger.active(), now) {
+        if searches && self.poison.end_search(self.in_flight.active(), now) {
             self.schedule.wake();
         }
     }
 
-    /// Whether completions are written now, with a turn of their own if need be.
+    /// Whether pending completions should be written now, even if that takes a dispatch cycle of its own.
     pub(super) fn flush_due(&self, now: Duration, free: usize) -> bool {
         // When no slot is at work, nothing can join the group but what a wake-up brings.
         let is_complete = self.in_slots == 0 && !self.waits_for_wake(now, free);
         !self.completions.is_empty() && (is_complete || self.completions.is_due(now))
     }
 
-    /// Whether completions are better sent with the claim of the next wake-up: no key waits for
-    /// them, no handler has reached its own limit, and slots are plenty.
+    /// Whether pending completions should wait to be sent with the claim of the next wake-up. They wait only if no key
+    /// is blocked by them, no handler is at its own limit, and at least half of the slots are free.
     fn waits_for_wake(&self, now: Duration, free: usize) -> bool {
         self.claims_by_itself()
             && free * 2 >= self.assignment.options.concurrency
             && self.schedule.expects_wake(now)
             && self.completions.iter().all(|pending| {
-                let fills = |run| self.ledger.fills_its_handler(run);
+                let fills = |run| self.in_flight.fills_its_handler(run);
                 pending.completed.lease.key.is_none() && !pending.waits.is_some_and(fills)
             })
     }

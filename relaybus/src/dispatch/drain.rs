@@ -1,10 +1,10 @@
-//! Running by hand: `run_once` and `drain`, for tests and for processes without a dispatcher.
+//! Manual runs: `run_once` and `drain`, for tests and for processes without a dispatcher.
 //!
-//! A caller may drop the future at any time, in the middle of a statement too, or keep it and never
-//! poll it again. The session would then stay in the store until its lease ends, and keep everybody
-//! else from what it holds. So the work is a task of its own. Without its caller it cancels the
-//! handlers, waits until they have ended, and closes the session. The next batch of the same bus
-//! waits for that, and so does a stop: see `batches`.
+//! The caller may drop the future at any time, even in the middle of a statement, or stop polling it. If the work ran
+//! in that future, its session would stay in the store until the lease expired and block other workers from its
+//! deliveries. The work therefore runs in a separate task. When the caller drops the future, the task cancels the
+//! handlers, waits for them to end, and closes the session. The bus's next manual run and its shutdown both wait for
+//! that; see `batches`.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -15,8 +15,8 @@ use tokio::task::JoinHandle;
 
 use super::assignment::Assignment;
 use super::batches::Batch;
-use super::company::Company;
-use super::pump::{ByHand, Pump};
+use super::dispatch_loop::{DispatchLoop, ManualRun};
+use super::process_dispatchers::ProcessDispatchers;
 use super::schedule::{Aim, Left};
 use super::shared::Shared;
 use crate::engine::Engine;
@@ -25,7 +25,7 @@ use crate::registry::States;
 use crate::store::with_marks;
 use crate::task;
 
-/// How far to go.
+/// When a manual run ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Until {
     /// One batch has ended.
@@ -34,14 +34,15 @@ pub(crate) enum Until {
     NothingDue,
 }
 
-/// Most batches of a `drain`, and most claims in a row that find nothing and say that there is more.
-const MOST_BATCHES: usize = 10_000;
+/// The maximum number of batches in a `drain`. It also limits consecutive claims that return nothing but report that
+/// more deliveries may be due.
+const MAX_BATCHES: usize = 10_000;
 
-/// Runs batches of due deliveries and returns the attempts that ended.
+/// Runs batches of due deliveries and returns the number of attempts that finished.
 ///
 /// # Errors
-/// The store's, a lifecycle error once the bus stops, and `RELAYBUS_DRAIN_INCOMPLETE` when
-/// something is still due after [`MOST_BATCHES`].
+/// Returns the store's error, a lifecycle error if the bus is stopping, or `RELAYBUS_DRAIN_INCOMPLETE` if deliveries
+/// are still due after [`MAX_BATCHES`] batches.
 pub(crate) async fn run_batches(
     engine: &Arc<Engine>,
     states: Arc<States>,
@@ -49,28 +50,28 @@ pub(crate) async fn run_batches(
     until: Until,
 ) -> Result<usize> {
     shared.batches.abandoned_ended(engine).await;
-    // By hand it is alone with what it runs itself: a handler may drain too, and must not wait
-    // for its own end.
-    let pump = Pump::new(
+    // A manual run isolates poison messages only from its own deliveries. A handler may call `drain`, and must not end
+    // up waiting for itself to finish.
+    let dispatch_loop = DispatchLoop::new(
         engine.clone(),
         &states,
         shared.clone(),
-        &Company::default(),
+        &ProcessDispatchers::default(),
         Arc::new(Assignment::everything(engine)),
     );
-    let batch = shared.batches.begin(pump.stop_now())?;
+    let batch = shared.batches.begin(dispatch_loop.stop_now())?;
     let listed = Listed {
         shared: shared.clone(),
         batch: batch.clone(),
     };
     let work = task::spawn(with_marks(async move {
         let listed = listed;
-        run_to_the_end(pump, until, &listed.shared).await
+        run_to_the_end(dispatch_loop, until, &listed.shared).await
     }));
     Attended { batch, work }.await
 }
 
-/// A batch that runs: it has ended when this is dropped.
+/// Removes the batch from the list of running batches when dropped.
 struct Listed {
     shared: Arc<Shared>,
     batch: Arc<Batch>,
@@ -82,7 +83,7 @@ impl Drop for Listed {
     }
 }
 
-/// Batches whose caller is there. When it goes away, they end in a task.
+/// The future that the caller awaits. Dropping it abandons the batch, which then cleans up in its own task.
 struct Attended {
     batch: Arc<Batch>,
     work: JoinHandle<Result<usize>>,
@@ -98,7 +99,9 @@ impl Future for Attended {
         Poll::Ready(match ended {
             Ok(answer) => answer,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(_) => Err(Error::lifecycle("the runtime ended while the batch ran")),
+            Err(_) => Err(Error::lifecycle(
+                "the tokio runtime shut down while the batch was running",
+            )),
         })
     }
 }
@@ -111,64 +114,68 @@ impl Drop for Attended {
     }
 }
 
-async fn run_to_the_end(mut pump: Pump, until: Until, shared: &Shared) -> Result<usize> {
+async fn run_to_the_end(
+    mut dispatch_loop: DispatchLoop,
+    until: Until,
+    shared: &Shared,
+) -> Result<usize> {
     let mut ended = 0;
     let batches = match until {
         Until::OneBatch => 1,
-        Until::NothingDue => MOST_BATCHES,
+        Until::NothingDue => MAX_BATCHES,
     };
     for number in 0..batches {
         if number > 0
             && let Err(stopped) = shared.batches.check_open()
         {
-            pump.close().await;
+            dispatch_loop.close().await;
             return Err(stopped);
         }
-        let in_batch = pump.run_batch().await;
+        let in_batch = dispatch_loop.run_batch().await;
         match in_batch {
             Ok(0) => {
-                pump.close().await;
+                dispatch_loop.close().await;
                 return Ok(ended);
             }
             Ok(count) => ended += count,
             Err(error) => {
-                pump.abandon_batch().await;
-                pump.close().await;
+                dispatch_loop.abandon_batch().await;
+                dispatch_loop.close().await;
                 return Err(error);
             }
         }
     }
-    pump.close().await;
+    dispatch_loop.close().await;
     match until {
         Until::OneBatch => Ok(ended),
         Until::NothingDue => Err(Error::DrainIncomplete { batches }),
     }
 }
 
-impl Pump {
-    /// Claims until it gets something, or until nothing is due, and runs that to its end. Returns
-    /// the attempts that ended.
+impl DispatchLoop {
+    /// Claims until the store returns deliveries or none are due, and runs them to completion. Returns the number of
+    /// attempts that finished.
     ///
     /// # Errors
-    /// The store's. What is in flight then is for [`Pump::abandon_batch`].
+    /// Returns the store's error. The caller must then clean up with [`DispatchLoop::abandon_batch`].
     async fn run_batch(&mut self) -> Result<usize> {
-        for _ in 0..MOST_BATCHES {
+        for _ in 0..MAX_BATCHES {
             let ended = self.run_claim().await?;
-            // A store may pass over much before it finds what can run; and who lost its session
-            // has not been answered.
-            let left = self.by_hand.as_ref().map_or(Left::Nothing, |it| it.left);
+            // A store may scan many deliveries before it finds one that can run. An empty result also proves nothing if
+            // the session was lost.
+            let left = self.manual_run.as_ref().map_or(Left::Nothing, |it| it.left);
             if ended > 0 || (left == Left::Nothing && self.session.is_some()) {
                 return Ok(ended);
             }
         }
         Err(Error::DrainIncomplete {
-            batches: MOST_BATCHES,
+            batches: MAX_BATCHES,
         })
     }
 
-    /// Claims once, and runs what that gives to its end, runs of a key included.
+    /// Claims once and runs all claimed deliveries to completion, including whole runs of a key.
     async fn run_claim(&mut self) -> Result<usize> {
-        self.by_hand = Some(ByHand::default());
+        self.manual_run = Some(ManualRun::default());
         if self.session.is_none() {
             self.open_session().await;
         }
@@ -177,13 +184,13 @@ impl Pump {
         }
         loop {
             self.collect();
-            let batch = self.by_hand.get_or_insert_default();
+            let batch = self.manual_run.get_or_insert_default();
             if let Some(error) = batch.fault.take() {
                 return Err(error);
             }
             let ended = batch.ended;
-            if self.in_flight() == 0 {
-                if !self.alone.waits() {
+            if self.unfinished() == 0 {
+                if !self.poison.waits() {
                     return Ok(ended);
                 }
                 self.claim().await;
@@ -191,16 +198,16 @@ impl Pump {
             }
             if self.stop_now.is_cancelled() {
                 return Err(Error::lifecycle(
-                    "the batch was cancelled: its caller went away, or the bus stops",
+                    "the batch was cancelled because its future was dropped or the bus is stopping",
                 ));
             }
-            self.step_by_hand().await;
+            self.step_manually().await;
         }
     }
 
-    /// Ends what a batch left in flight when the store failed: handlers are cancelled and waited
-    /// for, and what they ended with is sent once more. A session never closes while a handler of
-    /// it runs: its delivery would run twice at once.
+    /// Cleans up after a store failure: cancels the handlers, waits for them, and tries once more to write their
+    /// results. The session must not close while one of its handlers is running, or that delivery could run twice at
+    /// the same time.
     async fn abandon_batch(&mut self) {
         self.stop_claiming();
         self.cancel_for_stop();
@@ -209,16 +216,21 @@ impl Pump {
             if self.in_slots == 0 {
                 break;
             }
-            self.step_by_hand().await;
+            self.step_manually().await;
         }
-        self.by_hand = Some(ByHand::default());
-        while self.in_flight() > 0 && self.by_hand.as_ref().is_some_and(|it| it.fault.is_none()) {
-            self.step_by_hand().await;
+        self.manual_run = Some(ManualRun::default());
+        while self.unfinished() > 0
+            && self
+                .manual_run
+                .as_ref()
+                .is_some_and(|it| it.fault.is_none())
+        {
+            self.step_manually().await;
             self.collect();
         }
     }
 
-    async fn step_by_hand(&mut self) {
+    async fn step_manually(&mut self) {
         let Some(until) = self.step().await else {
             return;
         };
@@ -227,8 +239,8 @@ impl Pump {
         tokio::select! {
             biased;
             () = stop.cancelled(), if !is_stopped => {}
-            () = self.slots.desk.reported() => {}
-            () = self.trust.alarm().changed() => {}
+            () = self.slots.queue.reported() => {}
+            () = self.lease_deadline.alarm().changed() => {}
             () = self.engine.clock.sleep(wait) => {}
         }
     }

@@ -1,21 +1,21 @@
-//! The dispatcher's session: opening, losing and closing it, and what happens to its runs when its
-//! lease is not renewed. How long a lease is trusted, `trust` tells.
+//! Opens and closes the dispatcher's session, and handles a session that is lost or whose lease cannot be renewed. The
+//! local deadline is computed in `lease_deadline`.
 //!
-//! # What each failure does
+//! # Failure handling
 //!
-//! - *Renewal not answered*: it is sent again with the next turn; past the deadline the handlers
-//!   are cancelled. The session may still live, so their ends are settled, not forgotten; the first
-//!   ones in a row cost no attempt.
-//! - *A statement hangs*: the deadline passes all the same; its answer is waited for, since it may
-//!   still take effect.
-//! - *Session lost*: its leases are no more. Its runs become orphans: they keep their slots, and
-//!   their key waits for them in this process, so that no run ever meets its own retry.
+//! - *A renewal gets no response*: the next dispatch cycle repeats it. Once the local deadline passes, the handlers are
+//!   cancelled. The session may still be alive, so their deliveries are settled as usual, and the first few consecutive
+//!   lease losses do not count toward the attempt limit.
+//! - *A statement hangs*: the deadline still applies. The dispatcher keeps waiting for the response, because the
+//!   statement may yet take effect.
+//! - *The session is lost*: its leases are gone and its runs become orphans. An orphan keeps its slot and blocks its
+//!   key in this process until it ends, so a delivery never overlaps with its own retry here.
 
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::pump::Pump;
+use super::dispatch_loop::DispatchLoop;
 use super::reports;
 use crate::cancel::Cancel;
 use crate::clock::Timestamp;
@@ -24,27 +24,27 @@ use crate::observe::Stage;
 use crate::reports::session_owner;
 use crate::store::{AfterCrash, EventStore, SessionRequest};
 
-impl Pump {
-    /// Past the local deadline the leases may be somebody else's: what runs is cancelled.
+impl DispatchLoop {
+    /// Cancels the running handlers once the local deadline has passed, because another worker may now own their
+    /// deliveries.
     pub(super) fn expire(&mut self, now: Duration) {
-        if self.ledger.active() > 0 && self.trust.expires(now) {
+        if self.in_flight.active() > 0 && self.lease_deadline.expires(now) {
             self.cancel.token.cancel();
             self.cancel = Cancel::default();
         }
     }
 
-    /// When to cancel what runs.
+    /// When the running handlers must be cancelled.
     pub(super) fn deadline(&self) -> Duration {
-        if self.ledger.active() > 0 {
-            self.trust.deadline()
+        if self.in_flight.active() > 0 {
+            self.lease_deadline.deadline()
         } else {
             Duration::MAX
         }
     }
 
-    /// Waits for an answer of the store, however long that takes, and meanwhile keeps the local
-    /// deadline and the stop's: a statement that hangs must not leave handlers running under a
-    /// lease that ended, or past their share of a stop.
+    /// Waits without a timeout for the store's response, while still enforcing the lease deadline and the shutdown
+    /// deadline. A statement that hangs must not keep handlers running past either.
     pub(super) async fn answered<T>(&mut self, statement: impl Future<Output = T>) -> T {
         let mut statement = pin!(statement);
         // A store that answers at once costs no timer.
@@ -54,7 +54,7 @@ impl Pump {
             return answer;
         }
         self.report_flights();
-        let alarm = self.trust.alarm().clone();
+        let alarm = self.lease_deadline.alarm().clone();
         let stop = self.stop_now.clone();
         let mut stopped = stop.is_cancelled();
         loop {
@@ -94,11 +94,13 @@ impl Pump {
             .after_crash(AfterCrash::new(delay));
         request.steady = Timestamp::EPOCH.after(sent);
         request.siblings = self.assignment.siblings;
-        request.alarm = self.trust.begin();
+        request.alarm = self.lease_deadline.begin();
         let opened = self.engine.store.open_session(&request).await;
-        if self.by_hand.is_none() {
+        if self.manual_run.is_none() {
             let owner = opened.is_ok().then_some(request.owner);
-            self.shared.roster.enter(self.assignment.number, owner);
+            self.shared
+                .bus_sessions
+                .enter(self.assignment.number, owner);
         }
         match opened {
             Ok(session) => {
@@ -111,19 +113,24 @@ impl Pump {
         }
     }
 
-    /// A renewal that was sent at `sent`, when the alarm had rung so often, has been answered.
+    /// Records that the store acknowledged a renewal. It was sent at `sent`, when the alarm had rung `rings` times.
     pub(super) fn renewed(&mut self, sent: Duration, rings: u64) {
-        self.trust.renewed(sent, rings);
-        self.slots.desk.set_valid_until(self.trust.valid_until());
+        self.lease_deadline.renewed(sent, rings);
+        self.slots
+            .queue
+            .set_valid_until(self.lease_deadline.valid_until());
     }
 
-    /// Takes in what the store has told about the session between two answers.
+    /// Applies any change of the session's alarm, which the store can raise between responses.
     pub(super) fn heed_alarm(&mut self) {
-        self.trust.heed_alarm(self.engine.clock.monotonic());
-        self.slots.desk.set_valid_until(self.trust.valid_until());
+        self.lease_deadline
+            .heed_alarm(self.engine.clock.monotonic());
+        self.slots
+            .queue
+            .set_valid_until(self.lease_deadline.valid_until());
     }
 
-    /// The store says that the session is no more.
+    /// Handles the store's report that the session no longer exists.
     pub(super) fn session_lost(&mut self) {
         self.session = None;
         // Before runs end, which would start them.
@@ -144,10 +151,10 @@ impl Pump {
             self.end_run(pending.run);
         }
         self.finished.clear();
-        self.ledger.orphan_all();
+        self.in_flight.orphan_all();
     }
 
-    /// Hands back what the session holds and ends it.
+    /// Closes the session, which releases the deliveries that it still holds.
     pub(super) async fn close(&mut self) {
         let Some(session) = self.session.take() else {
             return;

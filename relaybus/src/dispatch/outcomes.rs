@@ -1,19 +1,19 @@
-//! What slots report: each ending of an attempt, and what follows from it here.
+//! Processes the attempt results that slots report, turning each into a pending completion or failure.
 
 use super::completions::PendingCompletion;
+use super::dispatch_loop::DispatchLoop;
 use super::failures::PendingFailure;
-use super::pump::Pump;
 use super::reports;
 use super::slots::Report;
 use crate::attempt::{Decision, Ending, Judge, Judgement, Outcome, Trouble};
 use crate::observe::{AttemptInfo, Stage};
 use crate::store::{Claimed, Completed, Lease, RunPart, Settlement};
 
-impl Pump {
-    /// Takes in what the slots report.
+impl DispatchLoop {
+    /// Processes all reports from the slots.
     pub(super) fn collect(&mut self) {
         let mut reports = std::mem::take(&mut self.reports);
-        self.slots.desk.collect(&mut reports);
+        self.slots.queue.collect(&mut reports);
         for report in reports.drain(..) {
             self.take_in(report);
         }
@@ -21,13 +21,13 @@ impl Pump {
     }
 
     fn take_in(&mut self, report: Report) {
-        if let Some(batch) = &mut self.by_hand {
+        if let Some(batch) = &mut self.manual_run {
             batch.ended += 1;
         }
         if report.last {
             self.in_slots -= 1;
         }
-        let Some(active) = self.ledger.get_mut(report.run) else {
+        let Some(active) = self.in_flight.get_mut(report.run) else {
             return;
         };
         let ended = active.ends(|| self.engine.clock.monotonic());
@@ -38,7 +38,7 @@ impl Pump {
         self.conclude(report);
     }
 
-    /// What follows from an attempt.
+    /// Decides what happens to the delivery after its attempt, and queues the resulting write.
     fn conclude(&mut self, report: Report) {
         let Report {
             run,
@@ -46,7 +46,7 @@ impl Pump {
             unstarted,
             last,
         } = report;
-        let Some(active) = self.ledger.get_mut(run) else {
+        let Some(active) = self.in_flight.get_mut(run) else {
             return;
         };
         if active.orphaned {
@@ -101,7 +101,7 @@ impl Pump {
         }
     }
 
-    /// The run of a lost session still counts for its slot and its key.
+    /// Reports the result of an attempt whose session was lost.
     fn orphan_ended(&self, outcome: &Outcome) {
         let observers = &self.engine.observers;
         match outcome.ending {
@@ -111,8 +111,7 @@ impl Pump {
         }
     }
 
-    /// Keeps a judgement until the store has answered it. `rest` are the deliveries of the run behind
-    /// this one.
+    /// Queues a failure until the store has settled it. `rest` holds the later deliveries of the same run.
     fn fail(&mut self, run: usize, claimed: Claimed, judgement: Judgement, rest: Vec<Lease>) {
         let told_lost = matches!(judgement.trouble, Some(Trouble::LeaseLost));
         match judgement.trouble {
@@ -133,17 +132,16 @@ impl Pump {
         });
     }
 
-    /// A handler could not run because the store opened no transaction for it. What the dispatcher
-    /// itself asks of the store may well be answered, so completions go on; claims wait, longer
-    /// each time, until a transaction commits.
+    /// Handles a handler that could not run because the store could not open its transaction. The dispatcher's own
+    /// statements may still succeed, so completions continue. Claims back off until a transaction commits.
     fn no_transaction(&mut self, attempt: AttemptInfo<'_>, error: crate::Error) {
         self.engine
             .observers
             .failure_of(attempt, Stage::Dispatch, &error);
-        if let Some(batch) = &mut self.by_hand {
+        if let Some(batch) = &mut self.manual_run {
             batch.fault = Some(error);
         }
-        let (now, longest) = (self.engine.clock.monotonic(), self.longest_wait());
+        let (now, longest) = (self.engine.clock.monotonic(), self.max_backoff());
         if let Some(until) = self.transactions.failed(now, longest) {
             self.schedule.hold(until);
         }

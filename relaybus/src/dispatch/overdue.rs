@@ -1,26 +1,26 @@
-//! Handlers that run for long: a handler that never returns keeps its slot and its key, and nothing
-//! else would tell.
+//! Reports long-running handlers. A handler that never returns would otherwise hold its slot and block its key
+//! unnoticed.
 //!
-//! Looked for once a poll interval, among what the ledger has in flight. Each is told of after a
-//! lease's time and then at distances that double; [`health`](crate::RelayBus::health) lists those
-//! that run at the moment.
+//! The dispatcher checks its in-flight runs once per poll interval. It reports a handler after one lease duration, and
+//! again each time the running time doubles. [`health`](crate::RelayBus::health) lists the handlers that are currently
+//! overdue.
 //!
-//! The dispatcher is a task of the same runtime. A handler that blocks the only thread of its
-//! runtime stops it too, and nobody is left here to tell: see [`HandlerOverdue`].
+//! The dispatcher runs on the same runtime as the handlers. If a handler blocks the runtime's only thread, the
+//! dispatcher stalls too and cannot report it; see [`HandlerOverdue`].
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::ledger::{Ledger, Running};
+use super::in_flight::{InFlight, Running};
 use crate::engine::Engine;
 use crate::observe::{AttemptInfo, HandlerOverdue, Interest, log_attempt};
 
-/// Time past its timeout after which a handler must be blocking its thread: else it would
+/// A handler that is still running this long after its timeout must be blocking its thread. Otherwise its future would
 /// have been dropped.
 const BLOCKS_AFTER: Duration = Duration::from_secs(5);
 
-/// What runs for longer than a lease's time, by the number of its dispatcher, for all to see.
+/// The overdue handlers of each dispatcher, shared with the health check and the worker report.
 #[derive(Debug, Default)]
 pub(crate) struct Overdue(Mutex<BTreeMap<usize, Vec<Running>>>);
 
@@ -37,7 +37,7 @@ impl Overdue {
         self.list().insert(dispatcher, list);
     }
 
-    /// A run has ended, or all of them have: what is listed may be no more.
+    /// Removes the delivery that `ended` from the list, or all of the dispatcher's entries if it is `None`.
     pub(super) fn forget(&self, dispatcher: usize, ended: Option<&Running>) {
         let same = |one: &Running| {
             ended.is_none_or(|ended| {
@@ -51,10 +51,10 @@ impl Overdue {
 }
 
 /// Reports handlers that have run for long, and returns them.
-pub(super) fn report(ledger: &mut Ledger, engine: &Engine, now: Duration) -> Vec<Running> {
+pub(super) fn report(in_flight: &mut InFlight, engine: &Engine, now: Duration) -> Vec<Running> {
     let lease = engine.options.dispatcher.lease;
     let mut overdue = Vec::new();
-    for active in ledger.iter_mut() {
+    for active in in_flight.iter_mut() {
         let Some(running) = &mut active.running else {
             continue;
         };
@@ -88,6 +88,5 @@ pub(super) fn report(ledger: &mut Ledger, engine: &Engine, now: Duration) -> Vec
     overdue
 }
 
-const LONG: &str = "a handler still runs: it keeps its slot, and the events of its key wait; give it a `timeout` if it may hang";
-const BLOCKING: &str =
-    "a handler runs past its timeout: it blocks its thread, use `spawn_blocking` in it";
+const LONG: &str = "a handler is still running after the lease duration, holding its concurrency slot and blocking later events with its key: give it a `timeout` if it can hang";
+const BLOCKING: &str = "a handler is still running after its timeout because it blocks its thread: move the blocking work into `spawn_blocking`";

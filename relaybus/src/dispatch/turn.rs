@@ -1,10 +1,11 @@
-//! One turn: what is sent together, and what its answer changes.
+//! One dispatch cycle (a *turn*): a single store call that writes completions, renews the lease, sweeps for dead
+//! sessions and claims deliveries. This module builds the request and applies the response.
 
 use std::time::Duration;
 
+use super::dispatch_loop::DispatchLoop;
+use super::in_flight::Room;
 use super::key_order::bytes_of;
-use super::ledger::Room;
-use super::pump::Pump;
 use super::reports;
 use super::schedule::{Aim, Left};
 use crate::clock::Timestamp;
@@ -13,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::observe::{ClaimFinished, Interest, Stage};
 use crate::store::{ClaimRequest, Completed, EventStore, Lease, Settled, Turn, TurnRequest};
 
-/// What a turn was sent for, and when.
+/// What a dispatch cycle requested, and when it was sent.
 #[derive(Debug)]
 struct Sent {
     aim: Aim,
@@ -23,7 +24,7 @@ struct Sent {
     renews: bool,
     /// How often the session's alarm had rung.
     rings: u64,
-    /// Completions that it carried.
+    /// The number of completions in the request.
     count: usize,
 }
 
@@ -45,7 +46,7 @@ impl Sent {
         request
     }
 
-    /// What has failed when it does.
+    /// The stage to report if this dispatch cycle fails.
     fn stage(&self) -> Stage {
         match self.aim {
             Aim::Claim => Stage::Claim,
@@ -55,14 +56,14 @@ impl Sent {
     }
 }
 
-/// Whether a turn would tell and ask nothing.
+/// Whether the request has nothing to write and nothing to claim.
 fn is_empty(request: &TurnRequest<'_>) -> bool {
     let settles = !request.completed.is_empty() || !request.finished.is_empty();
     !settles && request.claim.is_none() && request.renew.is_none() && !request.sweep
 }
 
-impl Pump {
-    /// One turn with everything that is due.
+impl DispatchLoop {
+    /// Makes one dispatch cycle with all work that is due.
     pub(super) async fn turn(&mut self, aim: Aim) {
         let Some(mut session) = self.session.take() else {
             return;
@@ -77,7 +78,7 @@ impl Pump {
         let options = &self.assignment.options;
         let claim = (!claimable.is_empty())
             .then(|| ClaimRequest::new(&claimable, limit, options.run_length).bytes(room.max(1)));
-        let living = self.shared.roster.beside(self.assignment.number);
+        let living = self.shared.bus_sessions.beside(self.assignment.number);
         let mut request = sent.request(options, &completed, &finished, claim);
         request.living = &living;
         if is_empty(&request) && !self.failures.are_doubted() {
@@ -109,31 +110,31 @@ impl Pump {
         }
     }
 
-    /// What is due at this moment.
+    /// Determines which work is due now.
     fn sent(&self, aim: Aim) -> Sent {
         let options = &self.assignment.options;
         let at = self.engine.clock.monotonic();
-        // A claim also renews what would be due before the next poll: an idle bus has one call
-        // a poll interval.
+        // A claim also makes a renewal that would be due before the next poll, so an idle bus makes one store call per
+        // poll interval.
         let ahead = match aim {
             Aim::Claim => options.poll_interval.min(options.lease / 6),
             Aim::Settle => Duration::ZERO,
         };
-        let renew_at = self.trust.renew_at();
+        let renew_at = self.lease_deadline.renew_at();
         Sent {
             aim,
             at,
             now: self.engine.now(),
-            // Whatever the load, once a poll interval: dead sessions do not wait for a quiet moment.
+            // Sweep once per poll interval even under load, so that dead sessions are found promptly.
             sweeps: at >= self.sweep_at,
             renews: at >= renew_at || at + ahead > renew_at,
-            rings: self.trust.alarm().rings(),
+            rings: self.lease_deadline.alarm().rings(),
             count: self.completions.group().len(),
         }
     }
 
-    /// Writes down which handlers a claim may take and how much of each. Returns the most runs in
-    /// all, and the bytes that their events may have.
+    /// Records which handlers the claim includes and how many runs each may get. Returns the total limits for runs and
+    /// bytes.
     fn ask(&mut self, aim: Aim) -> (usize, usize) {
         self.claimable.clear();
         if aim == Aim::Settle {
@@ -141,11 +142,11 @@ impl Pump {
         }
         let options = &self.assignment.options;
         let last = std::mem::take(&mut self.ending);
-        let ending = self.ledger.ending(self.completions.ending_runs(), last);
+        let ending = self.in_flight.ending(self.completions.ending_runs(), last);
         let held: usize = self.held.iter().map(bytes_of).sum();
-        let taken = self.ledger.bytes_after(&ending).saturating_add(held);
+        let taken = self.in_flight.bytes_after(&ending).saturating_add(held);
         let room = options.bytes_in_flight.saturating_sub(taken);
-        let sought = self.alone.sought();
+        let sought = self.poison.sought();
         let limit = match sought {
             Some(_) => 1,
             None => self.free_with_turn().min(options.batch()),
@@ -154,7 +155,8 @@ impl Pump {
             runs: limit,
             bytes: room,
         };
-        self.ledger.claimable(asked, &ending, &mut self.claimable);
+        self.in_flight
+            .claimable(asked, &ending, &mut self.claimable);
         if let Some(handler) = sought {
             self.claimable.retain(|slots| slots.handler == *handler);
         }
@@ -165,8 +167,7 @@ impl Pump {
     fn turned(&mut self, sent: &Sent, turn: Turn) {
         let answered = self.engine.clock.monotonic();
         if sent.sweeps {
-            // One session a sweep: where several died together, the next is not left
-            // for another poll.
+            // A sweep takes over one session. Sweep again immediately, in case several workers died together.
             let poll_interval = self.assignment.options.poll_interval;
             self.sweep_at = if turn.taken_over > 0 {
                 sent.at
@@ -179,7 +180,7 @@ impl Pump {
             self.sweep_at = self.sweep_at.min(answered + wait);
         }
         if let Some(paused) = turn.paused {
-            self.slots.desk.set_paused(paused);
+            self.slots.queue.set_paused(paused);
         }
         self.store_answered();
         for failure in self.failures.resolved() {
@@ -191,8 +192,8 @@ impl Pump {
         }
         self.completed(sent.count, &turn.completed);
         if sent.aim == Aim::Claim {
-            // Behind the completions: the claim was for their slots too. A full session has more,
-            // but not before something ends: that end is what calls for the next claim.
+            // This comes after the completions, because the claim covered their slots too. A full session has more due
+            // deliveries, but cannot claim them until a run ends, and that end triggers the next claim.
             let left = if turn.more { Left::More } else { Left::Nothing };
             self.schedule.claimed(sent.at, left);
             self.schedule.answered(sent.at, answered);
@@ -213,14 +214,14 @@ impl Pump {
             self.start(run);
         }
         if sent.aim == Aim::Claim {
-            self.ledger.claim_ended(left);
-            if let Some(batch) = &mut self.by_hand {
+            self.in_flight.claim_ended(left);
+            if let Some(batch) = &mut self.manual_run {
                 batch.left = left;
             }
         }
     }
 
-    /// Takes in the answers to the first `count` completions.
+    /// Applies the store's results for the first `count` completions.
     fn completed(&mut self, count: usize, answers: &[Settled]) {
         let answered = self
             .completions

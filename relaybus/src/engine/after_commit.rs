@@ -1,8 +1,8 @@
-//! Looking again after a commit that the bus cannot see.
+//! Polls the store after a publish whose commit the bus cannot observe.
 //!
-//! A publish in a caller's own transaction commits at a time only the caller knows. Unless the
-//! store reports commits, the dispatcher is woken 25, 100 and 250 ms after the latest publish; what
-//! commits later is found by the poll.
+//! When an event is published in the caller's own transaction, the bus does not know when that transaction commits.
+//! Unless the store reports commits, the bus wakes the dispatcher 25, 100 and 250 ms after the latest publish. The
+//! regular poll finds events that commit later.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,18 +13,18 @@ use crate::clock::Clock;
 use crate::store::Watchers;
 use crate::task;
 
-/// When to look, counted from the latest publish.
-const LOOKS: [Duration; 3] = [
+/// When to wake the dispatcher, measured from the latest publish.
+const POLL_DELAYS: [Duration; 3] = [
     Duration::from_millis(25),
     Duration::from_millis(100),
     Duration::from_millis(250),
 ];
 
-/// The looks that are still to come, of one series at a time.
+/// The wake-ups that are still scheduled. At most one series of wake-ups is active.
 #[derive(Debug, Default)]
-pub(crate) struct Looks {
+pub(crate) struct CommitPolls {
     series: Mutex<Option<Series>>,
-    /// The next look has come closer.
+    /// Notified when the next wake-up has moved to an earlier time.
     sooner: Notify,
 }
 
@@ -35,7 +35,7 @@ struct Series {
     next: Duration,
 }
 
-impl Looks {
+impl CommitPolls {
     /// Wakes the dispatcher a few times after a publish at this moment.
     pub(super) fn after_publish(self: &Arc<Self>, clock: &Arc<dyn Clock>, dispatchers: &Watchers) {
         if self.published(clock.monotonic()) {
@@ -51,12 +51,12 @@ impl Looks {
         self.series.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts from a publish at `now`, and answers whether nobody looks yet.
+    /// Restarts the series for a publish at `now`. Returns true if no series was active, so the caller must start the
+    /// task.
     ///
-    /// A look that is sooner than the publish's own first stays, so that publishing all the
-    /// time puts none off.
+    /// An earlier wake-up that is already scheduled is kept, so continuous publishing never postpones a wake-up.
     fn published(&self, now: Duration) -> bool {
-        let first = now + LOOKS[0];
+        let first = now + POLL_DELAYS[0];
         let mut series = self.lock();
         let Some(running) = &mut *series else {
             *series = Some(Series {
@@ -80,7 +80,7 @@ impl Looks {
     fn looked(&self, at: Duration) {
         let mut series = self.lock();
         let next = series.as_ref().and_then(|running| {
-            LOOKS
+            POLL_DELAYS
                 .iter()
                 .map(|look| running.latest_publish + *look)
                 .find(|next| *next > at)
@@ -92,18 +92,18 @@ impl Looks {
     }
 }
 
-async fn look(looks: Arc<Looks>, clock: Arc<dyn Clock>, dispatchers: Watchers) {
-    while let Some(next) = looks.next() {
+async fn look(commit_polls: Arc<CommitPolls>, clock: Arc<dyn Clock>, dispatchers: Watchers) {
+    while let Some(next) = commit_polls.next() {
         let wait = next.saturating_sub(clock.monotonic());
         if !wait.is_zero() {
             tokio::select! {
                 biased;
-                () = looks.sooner.notified() => {}
+                () = commit_polls.sooner.notified() => {}
                 () = clock.sleep(wait) => {}
             }
             continue;
         }
         dispatchers.wake();
-        looks.looked(next);
+        commit_polls.looked(next);
     }
 }

@@ -1,8 +1,8 @@
-//! Handlers that are linked into the program and that a bus does not have.
+//! Detects handlers that are linked into the binary but not registered with the bus.
 //!
-//! Deliveries are made when an event is published, for the handlers that the publishing bus knows.
-//! A handler that was written and not registered would miss its events without a word; so the bus
-//! names it when it starts, and where its event has nobody.
+//! Deliveries are created at publish time, for the handlers that the publishing bus has registered. An unregistered
+//! handler would silently miss its events. The bus therefore logs a warning about it, either at startup or when an
+//! event of its type is published and has no other handler.
 
 use super::Engine;
 use crate::error::Error;
@@ -25,7 +25,7 @@ pub(crate) fn unknown_names(left_out: &[String]) -> impl Iterator<Item = Error> 
         |name: &&String| !name.ends_with('*') && !linked().any(|entry| entry.id == **name);
     left_out.iter().filter(is_unknown).map(|name| {
         Error::configuration(format!(
-            "`leave_out` names the handler `{name}`, which is not linked into this program: correct the id, or take it out"
+            "`leave_out` names the handler `{name}`, which is not linked into this program: correct the id, or remove it from `leave_out`"
         ))
     })
 }
@@ -48,13 +48,13 @@ impl Engine {
             .forgotten()
             .find(|entry| entry.events.iter().any(|event| *event_type == event.name))?;
         Some(format!(
-            "`{}` ({}) takes it and is not registered with this bus",
+            "`{}` ({}) handles this event type but is not registered with this bus",
             entry.id, entry.location
         ))
     }
 
-    /// Tells of handlers whose events others take, so that nothing else would show that they get
-    /// none. The others are told of when their event is published.
+    /// Warns about unregistered handlers whose event type has other handlers, because nothing else would reveal that
+    /// they receive no events. Other unregistered handlers are reported when their event is published.
     pub(crate) fn warn_about_forgotten_handlers(&self) {
         for entry in self.forgotten() {
             let taken = entry.events.iter().find(|event| {
@@ -68,7 +68,7 @@ impl Engine {
                 handler = entry.id,
                 at = entry.location,
                 event_type = event.name,
-                "a handler is not registered and misses its events: add it to `.handlers(handlers![..])`, or say `.leave_out([\"{}\"])`",
+                "a handler is not registered and will miss its events: add it to `.handlers(handlers![..])`, or exclude it with `.leave_out([\"{}\"])`",
                 entry.id
             );
         }

@@ -1,4 +1,4 @@
-//! From drafts and settings to what a store appends.
+//! Combines drafts with the publisher's settings into the batch that the store appends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::headers::Headers;
 use crate::store::{AppendBatch, NewEvent};
 use crate::trace::{TRACEPARENT, TRACESTATE};
 
-/// What a publish was asked to set. The first fault is kept and returned when it is awaited.
+/// The settings from a publish builder. The first invalid setting is recorded, and its error is returned when the
+/// builder is awaited.
 #[derive(Debug, Default)]
 pub(crate) struct PublishSettings {
     key: Option<Option<OrderingKey>>,
@@ -84,7 +85,7 @@ impl PublishSettings {
     fn text(&mut self, text: &str, what: &str) {
         if text.is_empty() || text.len() > MAX_RELATED_ID_BYTES || text.contains('\0') {
             self.fail(Error::configuration(format!(
-                "a {what} has 1 to {MAX_RELATED_ID_BYTES} bytes and no NUL character, this one has {} bytes: pass a shorter or cleaned one",
+                "a {what} must have 1 to {MAX_RELATED_ID_BYTES} bytes and no NUL character, and this one has {} bytes: change its length or remove the NUL",
                 text.len()
             )));
         }
@@ -98,13 +99,13 @@ impl PublishSettings {
 /// Longest correlation or causation id, in bytes.
 const MAX_RELATED_ID_BYTES: usize = 1024;
 
-/// What goes to the store.
+/// The batch to append, and whether its events are delayed.
 pub(super) struct Prepared {
     pub(super) batch: AppendBatch,
     pub(super) delayed: bool,
 }
 
-/// Turns drafts into a batch. `span_headers` come from the tracer; headers of the caller win.
+/// Turns drafts into a batch. `span_headers` come from the tracer, and the caller's own headers override them.
 pub(super) fn prepare(
     engine: &Engine,
     drafts: Vec<Draft>,

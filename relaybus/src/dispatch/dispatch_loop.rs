@@ -1,28 +1,26 @@
-//! The pump: the one task of a dispatcher that talks to the store.
+//! The dispatch loop: the only task of a dispatcher that uses its store session.
 //!
-//! It owns the session, so its statements go one after another. Each round it collects what the
-//! slots report, settles failures, and takes a turn when one is due: completions to write, a
-//! renewal, or a claim. While there is nothing to do it sleeps until the next thing it knows
-//! of, or a wake-up.
+//! The loop owns the session, so the session's statements run one at a time. In each iteration it collects the slots'
+//! reports, settles failures, and makes a dispatch cycle (a *turn*) if it has completions to write, a lease to renew or
+//! deliveries to claim. When it has nothing to do, it sleeps until its next deadline or a wake-up.
 //!
-//! Its state is in owned parts, each with the rules about it: [`Completions`], [`Failures`],
-//! [`Trust`], [`Backoff`], [`Schedule`], [`Ledger`] and [`Alone`]. What it does with them is in
-//! `claiming`, `turn`, `key_order`, `outcomes`, `settling` and `lease`.
+//! Its state is split into parts that each enforce their own rules: [`Completions`], [`Failures`], [`LeaseDeadline`],
+//! [`Backoff`], [`Schedule`], [`InFlight`] and [`PoisonIsolation`]. The methods that combine them are in `claiming`, `turn`,
+//! `key_order`, `outcomes`, `settling` and `lease`.
 //!
 //! # Invariants
 //!
-//! - *Nothing is forgotten*: a completion or a failure stays here until the store has answered it.
-//!   A lost answer is repeated; every statement can be.
-//! - *Order*: the next delivery of a strict run goes to a slot only after the turn that completed
-//!   the one before was answered. Completions go out before failures, because a failure may stand
-//!   behind them in its run.
-//! - *In doubt goes first*: a settlement whose answer was lost is sent again before anything else.
-//!   A turn in between would record as held what the lost settlement gave back, and a takeover
-//!   after a crash would charge what never ran.
-//! - *Trust ends early*: the local deadline is counted from before the renewal was sent. After it
-//!   nothing starts, and what runs is cancelled.
-//! - *A lost session is lost*: its runs become orphans. They keep their slots and block their key
-//!   until they have ended; their results are dropped, for their leases are no more.
+//! - *No result is dropped*: a completion or failure is kept until the store has acknowledged it. If the response is
+//!   lost, the statement is repeated, which is safe for every statement.
+//! - *Order is preserved*: the next delivery of a strict run goes to a slot only after the store has acknowledged the
+//!   previous completion. Completions are written before failures, because a failure may come later in the same run.
+//! - *Settlements in doubt go first*: a settlement whose response was lost is repeated before anything else. A dispatch
+//!   cycle in between would record the released deliveries as still held, and a takeover after a crash would then count
+//!   attempts that never ran.
+//! - *The local deadline is conservative*: it is measured from just before the renewal was sent. Once it passes, no
+//!   handler starts and running handlers are cancelled.
+//! - *A lost session is never resumed*: its runs become orphans. They keep their slots and block their keys until they
+//!   end, and their results are discarded because their leases are gone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,18 +29,18 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Phase;
-use super::alone::Alone;
 use super::assignment::Assignment;
 use super::backoff::{self, Backoff};
-use super::company::{Activity, Company};
 use super::completions::Completions;
 use super::failures::Failures;
-use super::ledger::{Ending, Ledger, Running};
+use super::in_flight::{Ending, InFlight, Running};
+use super::lease_deadline::LeaseDeadline;
 use super::overdue;
+use super::poison::PoisonIsolation;
+use super::process_dispatchers::{Activity, ProcessDispatchers};
 use super::schedule::{Aim, Left, Next, Schedule};
 use super::shared::Shared;
 use super::slots::{Report, Slots};
-use super::trust::Trust;
 use crate::cancel::Cancel;
 use crate::engine::{Engine, Wake};
 use crate::error::Error;
@@ -51,66 +49,66 @@ use crate::registry::States;
 use crate::store::{AnySession, HandlerSlots, Lease, Run};
 
 /// The state of a dispatcher.
-pub(crate) struct Pump {
+pub(crate) struct DispatchLoop {
     pub(super) engine: Arc<Engine>,
     pub(super) shared: Arc<Shared>,
     pub(super) assignment: Arc<Assignment>,
     wake: Wake,
     pub(super) slots: Slots,
-    /// Jobs that slots have not finished.
+    /// The number of jobs that the slots have not finished.
     pub(super) in_slots: usize,
     pub(super) session: Option<AnySession>,
-    pub(super) trust: Trust,
-    /// Cancels what runs for the session.
+    pub(super) lease_deadline: LeaseDeadline,
+    /// Cancels the handlers of the current session.
     pub(super) cancel: Cancel,
     pub(super) schedule: Schedule,
-    pub(super) alone: Alone,
-    pub(super) ledger: Ledger,
+    pub(super) poison: PoisonIsolation,
+    pub(super) in_flight: InFlight,
     pub(super) completions: Completions,
     pub(super) failures: Failures,
-    /// Leases that ended without a statement of the session: the next turn tells the store.
+    /// Leases that a handler's own transaction completed. The next dispatch cycle reports them to the store.
     pub(super) finished: Vec<Lease>,
-    /// Runs that were claimed and wait for an orphan of their key.
+    /// Claimed runs that are waiting for an orphan with the same key to end.
     pub(super) held: Vec<Run>,
-    /// After the store failed.
+    /// The backoff after a failed store call.
     pub(super) store: Backoff,
-    /// After an attempt had no transaction.
+    /// The backoff after the store could not provide a handler's transaction.
     pub(super) transactions: Backoff,
-    /// When to look for the sessions of dead workers again.
+    /// When to sweep for the sessions of dead workers again.
     pub(super) sweep_at: Duration,
-    /// Something in flight is listed as overdue.
+    /// Whether any delivery in flight is listed as overdue.
     is_overdue: bool,
-    /// Whether runs go on: false once the dispatcher stops.
+    /// Whether the dispatcher claims and continues runs. It becomes false at shutdown.
     pub(super) claiming: bool,
-    /// What a batch by hand has come to. Then claims do not go by the schedule.
-    pub(super) by_hand: Option<ByHand>,
+    /// The progress of a manual run. While it is set, the schedule does not drive claiming.
+    pub(super) manual_run: Option<ManualRun>,
     flights: Option<watch::Sender<usize>>,
-    /// Called when a stop has waited long enough for handlers.
+    /// Cancelled when a shutdown has waited long enough for the handlers.
     pub(super) stop_now: CancellationToken,
-    // Memory that is used again.
+    // Buffers that are reused to avoid allocations.
     pub(super) reports: Vec<Report>,
     pub(super) claimable: Vec<HandlerSlots>,
     pub(super) ending: Ending,
 }
 
-/// What a batch by hand has come to.
+/// The progress of one batch of `run_once` or `drain`.
 #[derive(Debug, Default)]
-pub(super) struct ByHand {
-    /// Attempts that have ended.
+pub(super) struct ManualRun {
+    /// The number of attempts that have finished.
     pub(super) ended: usize,
-    /// What its claim left behind.
+    /// Whether more deliveries may be due after the batch's claim.
     pub(super) left: Left,
-    /// The error that ends it.
+    /// The error that ends the batch.
     pub(super) fault: Option<Error>,
 }
 
-impl Pump {
-    /// A dispatcher in this company.
+impl DispatchLoop {
+    /// Creates a dispatcher and adds it to the given group of the process's dispatchers.
     pub(crate) fn new(
         engine: Arc<Engine>,
         states: &Arc<States>,
         shared: Arc<Shared>,
-        company: &Company,
+        process_dispatchers: &ProcessDispatchers,
         assignment: Arc<Assignment>,
     ) -> Self {
         let options = &assignment.options;
@@ -119,11 +117,11 @@ impl Pump {
             slots: Slots::start(&engine, states, options.concurrency),
             in_slots: 0,
             session: None,
-            trust: Trust::new(options.lease),
+            lease_deadline: LeaseDeadline::new(options.lease),
             cancel: Cancel::default(),
             schedule: Schedule::new(options.batch(), options.poll_interval),
-            alone: Alone::new(company.join(wake.clone()), options.lease),
-            ledger: Ledger::new(&assignment),
+            poison: PoisonIsolation::new(process_dispatchers.join(wake.clone()), options.lease),
+            in_flight: InFlight::new(&assignment),
             completions: Completions::new(options),
             failures: Failures::default(),
             finished: Vec::new(),
@@ -133,7 +131,7 @@ impl Pump {
             sweep_at: Duration::ZERO,
             is_overdue: false,
             claiming: true,
-            by_hand: None,
+            manual_run: None,
             flights: None,
             stop_now: CancellationToken::new(),
             reports: Vec::new(),
@@ -146,18 +144,18 @@ impl Pump {
         }
     }
 
-    /// Also tells how many deliveries are in flight, for a stop that has to give up.
+    /// Publishes the number of deliveries in flight to `flights`, for the result of a shutdown that times out.
     pub(crate) fn reporting(mut self, flights: watch::Sender<usize>) -> Self {
         self.flights = Some(flights);
         self
     }
 
-    /// Calling it cancels what runs, even while the store does not answer.
+    /// Returns a token that cancels the running handlers, even while the store is not responding.
     pub(crate) fn stop_now(&self) -> CancellationToken {
         self.stop_now.clone()
     }
 
-    /// Works until the phase says stop and nothing is in flight any more.
+    /// Runs until shutdown has begun and no deliveries are in flight.
     pub(crate) async fn run(mut self, mut phase: watch::Receiver<Phase>) {
         let wake = self.wake.clone();
         let _hears = self.engine.dispatchers.add(Arc::new(move || wake.wake()));
@@ -174,7 +172,7 @@ impl Pump {
             if !self.claiming {
                 self.report_flights();
             }
-            if !self.claiming && self.in_flight() == 0 {
+            if !self.claiming && self.unfinished() == 0 {
                 break;
             }
             if let Some(until) = self.step().await {
@@ -188,15 +186,15 @@ impl Pump {
         let wait = until.saturating_sub(self.engine.clock.monotonic());
         tokio::select! {
             biased;
-            () = self.slots.desk.reported() => {}
-            () = self.trust.alarm().changed() => {}
+            () = self.slots.queue.reported() => {}
+            () = self.lease_deadline.alarm().changed() => {}
             () = self.wake.woken() => {}
             _ = phase.changed() => {}
             () = self.engine.clock.sleep(wait) => {}
         }
     }
 
-    /// Does the next thing that is due, or says until when there is nothing.
+    /// Performs the next action that is due and returns `None`, or returns the time until which there is nothing to do.
     pub(super) async fn step(&mut self) -> Option<Duration> {
         let now = self.engine.clock.monotonic();
         self.look_around(now);
@@ -216,7 +214,7 @@ impl Pump {
         }
         let sweeps = self.claims_by_itself() && now >= self.sweep_at;
         if sweeps {
-            // What a dead worker leaves is claimed with the look that finds it.
+            // Claim a dead worker's deliveries in the same store call as the sweep that frees them.
             self.schedule.wake();
         }
         let free = self.free_with_turn();
@@ -226,11 +224,14 @@ impl Pump {
             self.claim().await;
             return None;
         }
-        if flushes || sweeps || now >= self.trust.renew_at() {
+        if flushes || sweeps || now >= self.lease_deadline.renew_at() {
             self.turn(Aim::Settle).await;
             return None;
         }
-        let mut until = self.trust.renew_at().min(self.completions.due_at());
+        let mut until = self
+            .lease_deadline
+            .renew_at()
+            .min(self.completions.due_at());
         if self.claims_by_itself() {
             until = until.min(self.sweep_at);
         }
@@ -240,25 +241,25 @@ impl Pump {
         Some(until.min(self.deadline()))
     }
 
-    /// Takes in what has changed without an answer of the store.
+    /// Applies the changes that do not come from a store response: wake-ups, alarms and deadlines.
     fn look_around(&mut self, now: Duration) {
         if self.wake.take() {
             self.schedule.woken(now);
         }
-        if self.trust.is_told_something() {
+        if self.lease_deadline.is_told_something() {
             self.heed_alarm();
         }
         self.expire(now);
-        self.alone.tell(if self.ledger.active() > 0 {
+        self.poison.tell(if self.in_flight.active() > 0 {
             Activity::Busy
         } else {
             Activity::Idle
         });
-        self.alone.let_others_go_on(now);
+        self.poison.let_others_go_on(now);
     }
 
-    /// Sends what goes before everything else: settlements, and the turn that one of them waits for.
-    /// Whether there was any.
+    /// Sends pending settlements, or the dispatch cycle that a settlement is waiting for. These take priority over all
+    /// other work. Returns whether there were any.
     async fn settles_first(&mut self) -> bool {
         if self.failures.are_doubted() {
             self.turn(Aim::Settle).await;
@@ -272,19 +273,19 @@ impl Pump {
         true
     }
 
-    /// Runs, completions and failures that have not come to their end.
-    pub(super) fn in_flight(&self) -> usize {
+    /// The number of unfinished runs, completions and failures.
+    pub(super) fn unfinished(&self) -> usize {
         let unanswered = self.completions.len() + self.failures.len();
-        unanswered + self.ledger.active() + self.held.len()
+        unanswered + self.in_flight.active() + self.held.len()
     }
 
     pub(super) fn store_failed(&mut self, stage: Stage, error: Error) {
         self.engine.observers.failure(stage, &error);
         self.engine.store_answers.failed();
-        if let Some(batch) = &mut self.by_hand {
+        if let Some(batch) = &mut self.manual_run {
             batch.fault = Some(error);
         }
-        let (now, longest) = (self.engine.clock.monotonic(), self.longest_wait());
+        let (now, longest) = (self.engine.clock.monotonic(), self.max_backoff());
         if let Some(until) = self.store.failed(now, longest) {
             self.schedule.hold(until);
         }
@@ -297,9 +298,10 @@ impl Pump {
             .answered(self.engine.clock.monotonic());
     }
 
-    /// Longest wait after failures in a row. After an alarm there is not much time to be heard.
-    pub(super) fn longest_wait(&self) -> Duration {
-        if self.trust.is_alarmed() {
+    /// The maximum backoff after consecutive failures. It is short during an alarm, when there is little time left to
+    /// renew the lease.
+    pub(super) fn max_backoff(&self) -> Duration {
+        if self.lease_deadline.is_alarmed() {
             2 * backoff::FIRST
         } else {
             self.assignment.options.poll_interval
@@ -308,9 +310,9 @@ impl Pump {
 
     pub(super) fn stop_claiming(&mut self) {
         self.claiming = false;
-        self.alone.open(self.engine.clock.monotonic());
-        self.slots.desk.drain();
-        // Never started: closing the session hands them back.
+        self.poison.open(self.engine.clock.monotonic());
+        self.slots.queue.drain();
+        // These runs never started. Closing the session releases them.
         self.held.clear();
     }
 
@@ -320,42 +322,43 @@ impl Pump {
 
     /// Reports handlers that have run for long, and remembers which they are.
     pub(super) fn report_overdue(&mut self, now: Duration) {
-        let overdue = overdue::report(&mut self.ledger, &self.engine, now);
-        // A batch by hand has its caller, who waits for it.
-        if self.by_hand.is_none() {
+        let overdue = overdue::report(&mut self.in_flight, &self.engine, now);
+        // A manual run is not listed, because its caller is already waiting for it.
+        if self.manual_run.is_none() {
             self.is_overdue = !overdue.is_empty();
             self.shared.overdue.replace(self.assignment.number, overdue);
         }
     }
 
-    /// A run has ended, or the dispatcher has.
+    /// Removes a delivery that has ended from the overdue list, or all of this dispatcher's entries for `None`.
     pub(super) fn forget_overdue(&mut self, ended: Option<&Running>) {
         if self.is_overdue {
             self.shared.overdue.forget(self.assignment.number, ended);
         }
     }
 
-    /// Tells how many deliveries are in flight, for the report of a stop that gives up.
+    /// Publishes the number of deliveries in flight, for the result of a shutdown that times out.
     pub(super) fn report_flights(&self) {
         if let Some(flights) = &self.flights {
-            // A run that waits for a completion or a settlement is in the ledger; a chained
-            // one has gone on.
+            // A run that waits for a completion or settlement is still tracked as active. A chained run has already
+            // ended, so its completions are counted separately.
             let chained = self
                 .completions
                 .iter()
                 .filter(|pending| pending.waits.is_none())
                 .count();
-            flights.send_replace(self.ledger.running_deliveries() + chained);
+            flights.send_replace(self.in_flight.running_deliveries() + chained);
         }
     }
 }
 
-/// A dispatcher that is dropped in the middle drops its handlers: what they spawned hears of it.
-impl Drop for Pump {
+/// Dropping a running dispatcher drops its handlers. This cancels their tokens, so that tasks they spawned can stop
+/// too.
+impl Drop for DispatchLoop {
     fn drop(&mut self) {
-        self.shared.roster.leave(self.assignment.number);
+        self.shared.bus_sessions.leave(self.assignment.number);
         self.forget_overdue(None);
-        if self.ledger.active() > 0 {
+        if self.in_flight.active() > 0 {
             self.cancel_for_stop();
         }
     }

@@ -1,0 +1,41 @@
+//! Tracks the sessions of a running bus's dispatchers, so that they do not take over each other's work.
+//!
+//! After an outage or a freeze that is longer than the lease, all of the bus's sessions have expired. If the first
+//! dispatcher to recover took over the others, it would rerun deliveries that had succeeded and count crashes that
+//! never happened. Each dispatch cycle therefore lists the sessions whose dispatchers are alive. A dispatcher that
+//! panics is removed from the list, and its session is taken over as usual.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Maps each dispatcher's number to its session's owner name, or to `None` if it could not open a session.
+#[derive(Debug, Default)]
+pub(crate) struct BusSessions(Mutex<BTreeMap<usize, Option<String>>>);
+
+impl BusSessions {
+    /// Whether any dispatcher failed to open its session. The store may still be responding to the others.
+    pub(crate) fn lacks_a_session(&self) -> bool {
+        self.lock().values().any(Option::is_none)
+    }
+
+    pub(super) fn enter(&self, dispatcher: usize, owner: Option<String>) {
+        self.lock().insert(dispatcher, owner);
+    }
+
+    pub(super) fn leave(&self, dispatcher: usize) {
+        self.lock().remove(&dispatcher);
+    }
+
+    /// The owner names of the other dispatchers' sessions.
+    pub(super) fn beside(&self, dispatcher: usize) -> Vec<String> {
+        let bus_sessions = self.lock();
+        let others = bus_sessions
+            .iter()
+            .filter(|(number, _)| **number != dispatcher);
+        others.filter_map(|(_, owner)| owner.clone()).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, Option<String>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

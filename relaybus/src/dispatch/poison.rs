@@ -1,0 +1,271 @@
+//! Isolates suspected poison messages: deliveries whose attempts were all used up by worker crashes.
+//!
+//! A takeover counts an attempt for every delivery that may have been running, so an event that crashes its process
+//! uses up the attempts of the deliveries that run beside it too. When those attempts are gone, the dispatcher cannot
+//! know which delivery caused the crashes. It therefore gives each one a last attempt in isolation, while nothing else
+//! runs in the process. A delivery that crashes the process even then is dead-lettered without running again. A handler
+//! with a limit of one attempt never gets the extra attempt, because that limit promises at most one start.
+//!
+//! # Steps
+//!
+//! 1. When a claim returns a suspect delivery, the dispatcher releases it without counting an attempt. It then stops
+//!    claiming and waits for the running handlers to finish.
+//! 2. The dispatcher claims a single delivery of the suspect's handler. That claim also records in the store that the
+//!    session holds nothing else, so a crash counts against this delivery only.
+//! 3. The dispatcher claims nothing else until that delivery has finished.
+//!
+//! # Edge cases
+//!
+//! - *The process dies while it waits*: no session holds the suspect, so no attempt is counted for it.
+//! - *A handler runs for a long time*: neither the wait nor the isolated attempt pauses claiming for longer than one
+//!   lease duration. After that, the suspect and other deliveries run side by side.
+//! - *There are many suspects, or slow ones*: after a long pause in claiming, the whole process claims normally for an
+//!   equally long time. Suspects that are found meanwhile are postponed to the end of that period. Claiming therefore
+//!   continues for at least half of the time.
+//! - *Other deliveries of the handler are ahead of the suspect*: they run one at a time, up to one batch of them.
+//!   Normal claiming then resumes, and the next claim that finds the suspect starts again at step 1.
+//! - *Another worker claims the suspect meanwhile*: that worker isolates it instead.
+//! - *The process has several dispatchers*: see `process_dispatchers`.
+
+use std::time::Duration;
+
+use super::process_dispatchers::{Activity, Member};
+use crate::handler_id::HandlerId;
+
+#[derive(Debug, Default)]
+enum State {
+    /// No delivery needs to run in isolation.
+    #[default]
+    Open,
+    /// A suspect was released, and the dispatcher is waiting for all other deliveries to finish.
+    Waiting {
+        handler: HandlerId,
+        /// When claiming was paused.
+        since: Duration,
+        until: Duration,
+        claims: usize,
+    },
+    /// The suspect is running.
+    Running {
+        run: usize,
+        since: Duration,
+        until: Duration,
+    },
+}
+
+/// Pauses and restricts claiming so that a suspected poison message can run in isolation.
+#[derive(Debug)]
+pub(super) struct PoisonIsolation {
+    state: State,
+    /// The claim in progress is the single-delivery claim for the suspect.
+    is_search: bool,
+    member: Member,
+    /// The longest time that either the wait or the isolated attempt may pause claiming.
+    longest: Duration,
+}
+
+/// A pause in claiming counts as long if it lasts at least the maximum divided by this number.
+const LONG_PART: u32 = 10;
+
+/// What the dispatcher may claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Gate {
+    Everything,
+    /// Only the delivery that is to run in isolation.
+    One,
+    Nothing(Duration),
+}
+
+impl PoisonIsolation {
+    /// Creates the state for one dispatcher of the process. `lease` is the maximum pause.
+    pub(super) fn new(member: Member, lease: Duration) -> Self {
+        Self {
+            state: State::Open,
+            is_search: false,
+            member,
+            longest: lease,
+        }
+    }
+
+    /// The suspect's handler, while the single-delivery claim for it is in progress.
+    pub(super) fn sought(&self) -> Option<&HandlerId> {
+        match &self.state {
+            State::Waiting { handler, .. } if self.is_search => Some(handler),
+            _ => None,
+        }
+    }
+
+    /// Returns what may be claimed, given the number of deliveries that this dispatcher has in flight.
+    pub(super) fn gate(&mut self, now: Duration, in_flight: usize) -> Gate {
+        match self.state {
+            State::Open => Gate::Everything,
+            State::Waiting { until, .. }
+                if now >= until || (in_flight == 0 && self.member.is_alone()) =>
+            {
+                Gate::One
+            }
+            State::Running { until, .. } if now >= until => {
+                self.open(now);
+                Gate::Everything
+            }
+            State::Waiting { until, .. } | State::Running { until, .. } => Gate::Nothing(until),
+        }
+    }
+
+    /// Whether no delivery needs isolation, in this dispatcher or any other in the process.
+    pub(super) fn may_claim_everything(&mut self) -> bool {
+        matches!(self.state, State::Open) && self.member.may_claim()
+    }
+
+    /// Informs the other dispatchers of the process whether this one is running anything.
+    pub(super) fn tell(&mut self, activity: Activity) {
+        self.member.set(activity);
+    }
+
+    /// Lets the process's other dispatchers resume once the maximum pause has passed, even if this dispatcher's store
+    /// is not responding.
+    pub(super) fn let_others_go_on(&self, now: Duration) {
+        if let State::Waiting { until, .. } | State::Running { until, .. } = self.state
+            && now >= until
+        {
+            self.member.leave();
+        }
+    }
+
+    /// Resumes normal claiming.
+    pub(super) fn open(&mut self, now: Duration) {
+        if let State::Waiting { since, .. } | State::Running { since, .. } = self.state {
+            let lasted = now.saturating_sub(since);
+            if lasted >= self.longest / LONG_PART {
+                self.member.rest(now.saturating_add(lasted));
+            }
+            self.state = State::Open;
+            self.member.leave();
+        }
+    }
+
+    /// The remaining cooldown after a long pause, during which no delivery may be isolated.
+    pub(super) fn rests_for(&self, now: Duration) -> Option<Duration> {
+        let left = self.member.rests_until().saturating_sub(now);
+        (!left.is_zero()).then_some(left)
+    }
+
+    /// Pauses claiming after a suspect of this handler was released. Returns false if the process is already isolating
+    /// another delivery.
+    pub(super) fn wait_for(&mut self, handler: &HandlerId, now: Duration, claims: usize) -> bool {
+        let enters = matches!(self.state, State::Open) && self.member.enter();
+        if enters {
+            self.state = State::Waiting {
+                handler: handler.clone(),
+                since: now,
+                until: now + self.longest,
+                claims,
+            };
+        }
+        enters
+    }
+
+    /// Whether a suspect has been found and is not running yet.
+    pub(super) fn waits(&self) -> bool {
+        matches!(self.state, State::Waiting { .. })
+    }
+
+    /// Begins the single-delivery claim for the suspect. Returns false if no suspect is waiting.
+    pub(super) fn begin_search(&mut self) -> bool {
+        if let State::Waiting { claims, .. } = &mut self.state {
+            *claims = claims.saturating_sub(1);
+            self.is_search = true;
+        }
+        self.is_search
+    }
+
+    /// Whether the single-delivery claim is in progress, so that a suspect it returns may start.
+    pub(super) fn is_searching(&self) -> bool {
+        self.is_search
+    }
+
+    /// Ends the single-delivery claim, with `active` runs now in flight. Returns whether the search was abandoned,
+    /// because the claims kept returning other deliveries or returned nothing.
+    pub(super) fn end_search(&mut self, active: usize, now: Duration) -> bool {
+        self.is_search = false;
+        let gives_up =
+            matches!(self.state, State::Waiting { claims, .. } if claims == 0 || active == 0);
+        if gives_up {
+            self.open(now);
+        }
+        gives_up
+    }
+
+    /// Records that the suspect has started as `run`.
+    pub(super) fn runs(&mut self, run: usize, now: Duration) {
+        let since = match self.state {
+            State::Waiting { since, .. } | State::Running { since, .. } => since,
+            State::Open => now,
+        };
+        self.state = State::Running {
+            run,
+            since,
+            until: now + self.longest,
+        };
+    }
+
+    /// Records that a run has ended. Returns whether it was the isolated one.
+    pub(super) fn ended(&mut self, ended: usize, now: impl FnOnce() -> Duration) -> bool {
+        let was_alone = matches!(self.state, State::Running { run, .. } if run == ended);
+        if was_alone {
+            self.open(now());
+        }
+        was_alone
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::process_dispatchers::ProcessDispatchers;
+    use super::*;
+    use crate::engine::Wake;
+
+    #[test]
+    fn a_bus_whose_store_is_away_holds_the_others_up_for_its_time_and_no_longer() {
+        let process_dispatchers = ProcessDispatchers::default();
+        let (mut poison, mut other) = (
+            PoisonIsolation::new(
+                process_dispatchers.join(Wake::default()),
+                Duration::from_secs(30),
+            ),
+            process_dispatchers.join(Wake::default()),
+        );
+        assert!(poison.member.enter());
+        let until = Duration::from_secs(30);
+        poison.state = State::Waiting {
+            handler: HandlerId::new("culprit").unwrap(),
+            since: Duration::ZERO,
+            until,
+            claims: 10,
+        };
+        poison.let_others_go_on(until / 2);
+        assert!(!other.may_claim());
+        poison.let_others_go_on(until);
+        assert!(other.may_claim());
+    }
+
+    #[test]
+    fn a_long_stop_is_followed_by_as_long_a_time_without_another() {
+        let (process_dispatchers, secs) = (ProcessDispatchers::default(), Duration::from_secs);
+        let mut poison = PoisonIsolation::new(process_dispatchers.join(Wake::default()), secs(30));
+        let handler = HandlerId::new("culprit").unwrap();
+        for (began, ended, rest) in [(10, 12, None), (20, 45, Some(25))] {
+            assert!(poison.wait_for(&handler, secs(began), 10));
+            poison.runs(7, secs(began + 1));
+            assert!(poison.ended(7, || secs(ended)));
+            assert_eq!(poison.rests_for(secs(ended)), rest.map(secs));
+        }
+        let other = PoisonIsolation::new(process_dispatchers.join(Wake::default()), secs(30));
+        assert_eq!(
+            other.rests_for(secs(69)),
+            Some(secs(1)),
+            "in the whole process"
+        );
+        assert_eq!(other.rests_for(secs(70)), None);
+    }
+}
