@@ -1,7 +1,7 @@
-//! Event stores of relaybus, one module a database: each implements [`relaybus::store::EventStore`] and
-//! passes its contract suite.
+//! Database-backed stores for relaybus: SQLite, PostgreSQL and MongoDB.
 //!
-//! The in-memory store, the reference for tests, lives in `relaybus` itself.
+//! Each store has its own module and Cargo feature, implements [`relaybus::store::EventStore`], and passes the same
+//! contract test suite. The in-memory store for tests is part of the `relaybus` crate.
 
 #[cfg(any(feature = "mongodb", feature = "postgres", feature = "sqlite"))]
 mod background;

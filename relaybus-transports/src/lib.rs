@@ -1,4 +1,4 @@
-//! Transports of relaybus: Kafka and RabbitMQ, each behind a feature of its name.
+//! The Kafka and RabbitMQ transports for relaybus. Enable them with the Cargo features `kafka` and `rabbitmq`.
 
 #[cfg(feature = "kafka")]
 pub mod kafka;

@@ -11,10 +11,13 @@ pub(super) use mongodb::error::Error as DriverError;
 use mongodb::error::{ErrorKind, TRANSIENT_TRANSACTION_ERROR, WriteFailure};
 use relaybus::Error;
 
-/// The driver's error in an error of the bus, with its labels: what the closure of the driver's
-/// `and_run` must return, so that the driver runs it again after a conflict.
+/// Extracts the MongoDB driver's error, including its error labels, from a relaybus error.
 ///
-/// Any other error is wrapped, and `get_custom::<relaybus::Error>()` gives it back.
+/// Return the result from the closure that you pass to the driver's `and_run`, so that the driver retries the
+/// transaction after a write conflict.
+///
+/// An error that did not come from the driver is wrapped as a custom error. `get_custom::<relaybus::Error>()`
+/// retrieves it.
 #[must_use]
 pub fn driver_error(error: Error) -> mongodb::error::Error {
     cause(&error)

@@ -1,7 +1,7 @@
-//! The MongoDB store: the application's own replica set, one document an event, nothing lost.
+//! The MongoDB store, which keeps one document per event in the application's own replica set.
 //!
-//! An event commits with the documents it tells of, and the completion of a transactional handler
-//! with its effects. MongoDB 6.0 or newer. `relaybus::docs::mongodb` says how to use and run it.
+//! An event commits atomically with the business documents that it describes. Likewise, a transactional handler's
+//! writes commit atomically with the completion of its delivery. Requires MongoDB 6.0 or newer.
 //!
 //! ```no_run
 //! # async fn example() -> relaybus::Result<()> {
@@ -10,24 +10,29 @@
 //! # Ok(()) }
 //! ```
 //!
+//! The rest of this page describes the implementation. For setup and operation, see `relaybus::docs::mongodb`.
+//!
 //! # Invariant
 //!
-//! A delivery is written once and finished once. What a worker holds is told by its session's
-//! document alone, and every write about a delivery compares its claims, which each end of a claim
-//! counts up. Only a takeover ends somebody else's claims, and it ends all of a session at once.
+//! A delivery that succeeds on its first attempt is written once and finished once; claiming it does not update it.
+//! Only the worker's session document records which deliveries the worker has claimed.
 //!
-//! # Interleavings
+//! Every write to a delivery checks its claim counter, which is incremented whenever a claim ends, so a stale
+//! worker's write has no effect. Only a takeover can end another session's claims, and it ends all claims of that
+//! session at once.
 //!
-//! They are told where they are stopped:
+//! # Race conditions
 //!
-//! - `append`: known ids, the order of a key, conflicts;
-//! - `claim`: the turn, and where it looks;
-//! - `lease`: late commands, lost answers, who owns a bucket, takeover;
-//! - `connection`: fail-over, commits in doubt, transactions that nobody ends;
-//! - `operate`: an operator's step against workers, publishers and itself;
-//! - `settle`, `purge`, `upgrade`, `wakeups`: each its own.
+//! Each race condition is documented in the private module that handles it:
 //!
-//! `documents` has the layout.
+//! - `append`: duplicate ids, per-key ordering and write conflicts.
+//! - `claim`: the dispatch cycle, and how it scans for due deliveries.
+//! - `lease`: delayed commands, lost responses, bucket ownership and takeover.
+//! - `connection`: failover, commits with an unknown outcome, and abandoned transactions.
+//! - `operate`: admin actions that run concurrently with workers, publishers or each other.
+//! - `settle`, `purge`, `upgrade` and `wakeups`: the races of the operation with that name.
+//!
+//! The `documents` module defines the document layout.
 
 mod admin;
 mod append;
@@ -78,8 +83,10 @@ const CONNECTIONS: u32 = 100;
 /// How long closing waits for sessions and cursors of the store's own client to end.
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
-/// The MongoDB store; the module page has its contract. Cloning is cheap and shares everything;
-/// the last bus on one of the clones that stops closes them all.
+/// The MongoDB store. See the [module documentation](self) for its guarantees.
+///
+/// Cloning is cheap, and all clones share the same client. When the last bus that uses any of the clones stops, it
+/// closes the store for all of them.
 #[derive(Clone)]
 pub struct MongoStore {
     inner: Arc<Inner>,
@@ -87,18 +94,18 @@ pub struct MongoStore {
 }
 
 impl MongoStore {
-    /// A store with the default options on the application's client.
+    /// Creates a store with the default options that uses the application's client.
     ///
     /// # Errors
-    /// As [`MongoOptions::with_client`].
+    /// The same as [`MongoOptions::with_client`].
     pub fn new(client: Client) -> Result<Self> {
         MongoOptions::new().with_client(client)
     }
 
-    /// A store with the default options at a URL that names its database.
+    /// Creates a store with the default options from a URL, which must include the database name.
     ///
     /// # Errors
-    /// As [`MongoOptions::connect`].
+    /// The same as [`MongoOptions::connect`].
     ///
     /// # Cancel safety
     /// Dropping the future leaves nothing open.
@@ -106,13 +113,13 @@ impl MongoStore {
         MongoOptions::new().connect(url).await
     }
 
-    /// The client. A session that is published through must be one of this client.
+    /// Returns the store's MongoDB client. Any `ClientSession` that you publish through must come from this client.
     #[must_use]
     pub fn client(&self) -> &Client {
         self.db().client()
     }
 
-    /// The database of the store's collections.
+    /// Returns the database that contains the store's collections.
     #[must_use]
     pub fn db(&self) -> &Database {
         &self.inner.server.db
@@ -120,10 +127,12 @@ impl MongoStore {
 }
 
 impl MongoOptions {
-    /// Opens the store on the application's client, which it never closes. Nothing is sent yet.
+    /// Creates a store that uses the application's client. The store never closes that client. This call does not
+    /// contact the server.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when an option is not valid, or no database is named.
+    /// `RELAYBUS_CONFIGURATION` when an option is invalid, or when neither the options nor the client name a
+    /// database.
     pub fn with_client(self, client: Client) -> Result<MongoStore> {
         Ok(MongoStore {
             inner: Arc::new(Inner::open(self, &client)?),
@@ -131,12 +140,12 @@ impl MongoOptions {
         })
     }
 
-    /// Opens the store on a client of its own, which is closed with it. It does not wait for the
-    /// server: the first call does.
+    /// Creates a store with its own client, which is closed when the store closes. This call does not wait for the
+    /// server; the first operation does.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when the URL or an option is not valid, or no database is named;
-    /// `RELAYBUS_STORE` when the hosts of a `mongodb+srv://` URL cannot be looked up.
+    /// `RELAYBUS_CONFIGURATION` when the URL or an option is invalid, or when neither names a database.
+    /// `RELAYBUS_ERROR` when the DNS lookup for a `mongodb+srv://` URL fails.
     ///
     /// # Cancel safety
     /// Dropping the future leaves nothing open.

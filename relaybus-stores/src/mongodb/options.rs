@@ -1,4 +1,4 @@
-//! The options of the store, and what they may be.
+//! The options of the store and their validation.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use mongodb::options::{
 };
 use relaybus::{Error, Result};
 
-/// What the names of the store's collections begin with.
+/// The default prefix of the store's collection names.
 pub const DEFAULT_COLLECTION_PREFIX: &str = "relaybus_";
-/// Events that one step of a purge looks at.
+/// The default number of events that a purge examines per batch.
 pub const DEFAULT_PURGE_BATCH: usize = 500;
-/// How long after the end of its lease a worker is taken over.
+/// The default time between the expiry of a worker's lease and its takeover by another worker.
 pub const DEFAULT_TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
 
 const MOST_PURGED: usize = 10_000;
 
-/// Options of a [`MongoStore`](super::MongoStore); [`connect`](Self::connect) or
-/// [`with_client`](Self::with_client) opens it.
+/// The options of a [`MongoStore`](super::MongoStore). Call [`connect`](Self::connect) or
+/// [`with_client`](Self::with_client) to create the store.
 #[derive(Clone, Debug)]
 #[must_use = "call `connect` or `with_client` to open the store"]
 pub struct MongoOptions {
@@ -46,55 +46,57 @@ impl Default for MongoOptions {
 }
 
 impl MongoOptions {
-    /// The defaults.
+    /// Returns the default options.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The database of the collections: 1 to 63 letters, digits, `_` and `-`. Defaults to the one
-    /// that the client's URL names.
+    /// Sets the database that contains the store's collections: 1 to 63 letters, digits, `_` and `-`. Defaults to
+    /// the database in the client's URL.
     pub fn database(mut self, name: impl Into<String>) -> Self {
         self.database = Some(name.into());
         self
     }
 
-    /// What the names of the collections begin with: up to 63 letters, digits, `_` and `-`.
-    /// Defaults to [`DEFAULT_COLLECTION_PREFIX`].
+    /// Sets the prefix of the store's collection names: up to 63 letters, digits, `_` and `-`. Defaults to
+    /// [`DEFAULT_COLLECTION_PREFIX`].
     pub fn collection_prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = prefix.into();
         self
     }
 
-    /// Keeps a record of each completed delivery until its event is purged. Off by default; give
-    /// every process the same value.
+    /// Sets whether the store keeps a record of each completed delivery until its event is purged. Defaults to
+    /// `false`. Use the same value in every process.
     pub fn completion_history(mut self, keep: bool) -> Self {
         self.history = keep;
         self
     }
 
-    /// Options of the transactions that the bus opens. What they leave out is a snapshot on the
-    /// primary and `w: "majority"`, whatever the client's defaults are. A handler's transaction
-    /// always waits for a majority, because the next delivery of its key relies on it.
+    /// Sets the options of the transactions that the bus opens.
+    ///
+    /// Options that you leave unset default to snapshot read concern, reads from the primary, and `w: "majority"`,
+    /// regardless of the client's defaults. A handler's transaction always uses majority write concern, because the
+    /// next delivery with the same key depends on it.
     pub fn transaction_options(mut self, options: TransactionOptions) -> Self {
         self.transactions = with_defaults(options);
         self
     }
 
-    /// Events that one step of a purge looks at, 1 to 10,000. Defaults to [`DEFAULT_PURGE_BATCH`].
+    /// Sets how many events a purge examines per batch, from 1 to 10,000. Defaults to [`DEFAULT_PURGE_BATCH`].
     pub fn purge_batch_size(mut self, events: usize) -> Self {
         self.purge_batch = events;
         self
     }
 
-    /// Wakes the dispatcher by a change stream. On by default; without it, what other processes
-    /// publish waits for the next poll.
+    /// Sets whether a change stream wakes the dispatcher when events are published. Defaults to `true`. If
+    /// disabled, the dispatcher finds events from other processes at its next poll.
     pub fn change_streams(mut self, watch: bool) -> Self {
         self.change_streams = watch;
         self
     }
 
-    /// How long after the end of its lease a worker is taken over. Defaults to
-    /// [`DEFAULT_TAKEOVER_MARGIN`].
+    /// Sets how long other workers wait, after a worker's lease has expired, before they take over its deliveries.
+    /// Defaults to [`DEFAULT_TAKEOVER_MARGIN`].
     pub fn takeover_margin(mut self, margin: Duration) -> Self {
         self.takeover_margin = margin;
         self

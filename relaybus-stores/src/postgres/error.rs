@@ -1,8 +1,8 @@
-//! How PostgreSQL's errors become the bus's: one message that says what could not be
-//! done and what to do.
+//! Converts PostgreSQL errors into relaybus errors, whose message names the failed operation, the cause and the
+//! fix.
 //!
-//! The SQLSTATE decides. `40001`, and nothing else, is a serialization failure that
-//! the bus runs again.
+//! Errors are classified by SQLSTATE. Only `40001` counts as a serialization failure, after which the bus retries
+//! the transaction.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use relaybus::Error;
 use relaybus::store::StoreFault;
 use sqlx::postgres::PgConnectOptions;
 
-/// Whether an error of sqlx is a serialization failure (`40001`), after which the whole
-/// transaction may run again.
+/// Returns whether a sqlx error is a serialization failure (SQLSTATE `40001`), after which the whole transaction
+/// can be retried.
 ///
-/// `bus.transaction_at(..)` finds such errors by itself in a `BoxError`, and in an error of your
-/// own whose `as_error` shows it: this is for one that does not, and for your own retries.
+/// `bus.transaction_at(..)` already detects these failures inside a `BoxError`, and inside your own error type if
+/// its `as_error` exposes them. Use this function for other error types, or in your own retry loop.
 #[must_use]
 pub fn is_serialization_failure(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| code == "40001")

@@ -1,8 +1,10 @@
-//! The PostgreSQL store: the application's own database, any number of processes, nothing lost.
+//! The PostgreSQL store, which keeps events in the application's own database and supports multiple worker
+//! processes.
 //!
-//! Events and deliveries live beside the application's tables, so an event commits with the rows it
-//! tells of, and the completion of a transactional handler commits with its effects: exactly once,
-//! whatever happens. PostgreSQL 13 or newer.
+//! Events and deliveries are stored in tables next to the application's tables. An event therefore commits
+//! atomically with the business data that it describes. Likewise, a transactional handler's writes commit
+//! atomically with the completion of its delivery, so they take effect exactly once. Requires PostgreSQL 13 or
+//! newer.
 //!
 //! ```no_run
 //! # async fn example() -> relaybus::Result<()> {
@@ -11,30 +13,42 @@
 //! # Ok(()) }
 //! ```
 //!
+//! The rest of this page describes the implementation. For setup and operation, see `relaybus::docs::postgres`.
+//!
 //! # Invariant
 //!
-//! A delivery is a row that is written once and deleted once. What a worker holds is told by its
-//! session's row (the lanes it owns and the deliveries in flight), and every write about a delivery
-//! compares `claims`, which each end of a claim counts up. A takeover is the only thing that ends
-//! somebody else's claims, and it ends all of a session at once.
+//! A delivery is one row. If its first attempt succeeds, the row is inserted once and deleted once; claiming it
+//! does not update it. Instead, each worker's session row records the lanes (hash partitions of the deliveries)
+//! that the worker owns and the deliveries that it has in flight.
+//!
+//! Every write to a delivery checks the row's `claims` counter, which is incremented whenever a claim ends, so a
+//! stale worker's write has no effect. Only a takeover can end another session's claims, and it ends all claims of
+//! that session at once.
 //!
 //! # Lock order
 //!
-//! Own session, another session (skipped when locked), rows of `handlers` by number, deliveries
-//! (skipped when locked, or by number), completions by id. Who holds a delivery waits for no
-//! session but, in a turn, its own. Publishing locks keys by slot, then events by id; of new ids
-//! nobody else knows, so theirs have no order.
+//! To avoid deadlocks, statements lock rows in this order:
 //!
-//! # Interleavings
+//! 1. The worker's own session.
+//! 2. Another worker's session, which is skipped if it is locked.
+//! 3. Rows of `handlers`, by handler number.
+//! 4. Deliveries, either by number or skipping locked rows.
+//! 5. Completion records, by id.
 //!
-//! They are told where they are stopped:
+//! A transaction that has locked a delivery never waits for a session row, except that a dispatch cycle (a turn)
+//! may wait for its own session. A publish locks its keys in slot order, and then its events in id order. Newly
+//! generated ids need no lock order, because no other transaction knows them.
 //!
-//! - `append`: keys, ids, publishes without a transaction;
-//! - `claim`: the turn, with lost answers and late statements;
-//! - `lease`: sessions, how lanes are shared, who is dead, takeover;
-//! - `connection`: transactions, poolers, servers that fail over;
-//! - `operate`: operators' actions beside workers and publishers;
-//! - `settle`, `purge`, `setup`, `wakeups`, `handler_numbers`: each its own.
+//! # Race conditions
+//!
+//! Each race condition is documented in the private module that handles it:
+//!
+//! - `append`: ordering keys, duplicate ids, and publishing without a transaction.
+//! - `claim`: the dispatch cycle, including lost responses and delayed statements.
+//! - `lease`: sessions, lane assignment, detection of dead workers, and takeover.
+//! - `connection`: transactions, connection poolers and failover.
+//! - `operate`: admin actions that run concurrently with workers and publishers.
+//! - `settle`, `purge`, `setup`, `wakeups` and `handler_numbers`: the races of the operation with that name.
 
 mod admin;
 mod append;
@@ -85,47 +99,54 @@ use connection::transaction::require_open;
 use inner::Inner;
 use options::Source;
 
-/// The PostgreSQL store; the module page has its contract. Cloning is cheap and shares everything;
-/// the last bus on one of the clones that stops closes them all.
+/// The PostgreSQL store. See the [module documentation](self) for its guarantees.
+///
+/// Cloning is cheap, and all clones share the same connections. When the last bus that uses any of the clones
+/// stops, it closes the store for all of them.
 #[derive(Clone, Debug)]
 pub struct PostgresStore {
     inner: Arc<Inner>,
 }
 
 impl PostgresStore {
-    /// Options of a store at a URL such as `postgres://user:password@host:5432/database`.
+    /// Returns a builder for a store that connects to a URL such as `postgres://user:password@host:5432/database`.
     pub fn builder(url: impl Into<String>) -> PostgresStoreBuilder {
         PostgresStoreBuilder::new(Source::Url(url.into()))
     }
 
-    /// Options of a store that connects with these options.
+    /// Returns a builder for a store that connects with these sqlx options.
     pub fn with_options(options: PgConnectOptions) -> PostgresStoreBuilder {
         PostgresStoreBuilder::new(Source::Options(Box::new(options)))
     }
 
-    /// Options of a store that opens transactions on the application's pool. Its settings and its
-    /// session state are never changed, and it is never closed; the store's own statements and
-    /// publishes without a transaction use connections of their own, with the same options.
+    /// Returns a builder for a store that opens its transactions on the application's connection pool.
+    ///
+    /// The store never closes this pool, and never changes its settings or the session state of its connections.
+    /// For its internal statements and for publishing without a transaction, the store opens separate connections
+    /// with the pool's connect options.
     #[must_use = "call `build` to open the store"]
     pub fn with_pool(pool: PgPool) -> PostgresStoreBuilder {
         PostgresStoreBuilder::new(Source::Pool(pool))
     }
 
-    /// The pool for transactions, and for your own queries. Stopping the bus closes it,
-    /// unless it is yours.
+    /// Returns the connection pool that the store uses for transactions. You can also run your own queries on it.
+    ///
+    /// Stopping the bus closes the pool, unless you supplied it through [`with_pool`](Self::with_pool).
     #[must_use]
     pub fn pool(&self) -> &PgPool {
         &self.inner.pool
     }
 
-    /// The schema of its tables.
+    /// Returns the name of the schema that contains the store's tables.
     #[must_use]
     pub fn schema(&self) -> &str {
         &self.inner.builder.schema
     }
 
-    /// Whether statements are prepared once a connection: as asked for, unless a pooler was found
-    /// that does not keep them. `false` before the first call that reached the server.
+    /// Returns whether the store uses prepared statements.
+    ///
+    /// This is the value set with [`PostgresStoreBuilder::prepared_statements`], unless the store has detected a
+    /// connection pooler that does not support them. It is `false` until the first call has reached the server.
     #[must_use]
     pub fn prepares_statements(&self) -> bool {
         self.inner.prepared()
@@ -147,11 +168,11 @@ impl PostgresStore {
 }
 
 impl PostgresStoreBuilder {
-    /// Opens the store. Nothing is connected yet: the first call does.
+    /// Creates the store. This does not connect to the database; the first operation does.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when the URL, the schema or the prefix is not valid, and outside of
-    /// a Tokio runtime.
+    /// `RELAYBUS_CONFIGURATION` when the URL, the schema name or the table prefix is invalid, or when called
+    /// outside a Tokio runtime.
     pub fn build(self) -> Result<PostgresStore> {
         self.check()?;
         // The URL first: whoever got that wrong should read about it.

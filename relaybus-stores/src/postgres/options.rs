@@ -1,5 +1,4 @@
-//! How a store is opened: a URL or a pool, the schema, the names of its tables, how it
-//! wakes and is woken.
+//! The options of the store: the URL or pool, the schema, the table prefix and the wake-up mode.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -13,13 +12,13 @@ use super::connection::pooler::Way;
 use super::schema::{DEFAULT_SCHEMA, STEPS, schema_sql};
 use super::sql::{LONGEST_SUFFIX, Names};
 
-/// Prefix of the tables without one of your own.
+/// The default prefix of the store's table names.
 pub const DEFAULT_TABLE_PREFIX: &str = "relaybus_";
-/// Connections of a pool that the store opens, without a number of your own.
+/// The default size of the connection pool that the store opens.
 pub const DEFAULT_CONNECTIONS: u32 = 16;
-/// Rows that one transaction of a purge deletes, without a number of your own.
+/// The default maximum number of rows that a purge deletes per transaction.
 pub const DEFAULT_PURGE_BATCH: usize = 1_000;
-/// How long after its expiry a session is taken over at the earliest, without a margin of your own.
+/// The default minimum time between the expiry of a session's lease and its takeover by another worker.
 pub const DEFAULT_TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
 /// Longest name in PostgreSQL, in bytes.
 const MAX_NAME: usize = 63;
@@ -35,15 +34,17 @@ const TEST_AFTER: Duration = Duration::from_secs(1);
 /// statement, and whoever runs the same event again waits for them.
 const LOOK_FOR_CLIENT: &str = "SELECT set_config(name, '250ms', false) FROM pg_settings WHERE name = 'client_connection_check_interval'";
 
-/// How the publishers of other processes wake this one.
+/// How a worker learns that another process has published events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WakeUpMode {
-    /// `NOTIFY` and `LISTEN`, coalesced. The default.
+    /// Publishers send `NOTIFY` and workers `LISTEN`. Notifications are coalesced. This is the default.
     #[default]
     Notify,
-    /// Nothing is sent or heard: other processes find work when they poll. A worker has one
-    /// connection all the same, as its sign of life. For a pooler in transaction mode, where the
-    /// store listens for nothing in any mode.
+    /// No notifications are sent or received, so a worker finds events from other processes at its next poll. Each
+    /// worker still keeps one connection open for its liveness lock.
+    ///
+    /// Use this mode behind a connection pooler in transaction mode, where the store cannot receive notifications
+    /// anyway.
     Poll,
 }
 
@@ -55,7 +56,8 @@ pub(super) enum Source {
     Pool(PgPool),
 }
 
-/// The options of a [`PostgresStore`](super::PostgresStore); made by [`PostgresStore::builder`](super::PostgresStore::builder).
+/// A builder for a [`PostgresStore`](super::PostgresStore), returned by
+/// [`PostgresStore::builder`](super::PostgresStore::builder).
 #[derive(Clone, Debug)]
 #[must_use = "call `build` to open the store"]
 pub struct PostgresStoreBuilder {
@@ -88,65 +90,69 @@ impl PostgresStoreBuilder {
         }
     }
 
-    /// The schema of the tables: small letters, digits and `_`. Created by `setup` when it is not
-    /// there. Defaults to `public`.
+    /// Sets the schema that contains the store's tables. The name may contain lowercase letters, digits and `_`.
+    /// `setup` creates the schema if it does not exist. Defaults to `public`.
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.schema = schema.into();
         self
     }
 
-    /// The prefix of the tables: small letters, digits and `_`. Defaults to `relaybus_`.
+    /// Sets the prefix of the store's table names. It may contain lowercase letters, digits and `_`. Defaults to
+    /// `relaybus_`.
     ///
-    /// Stores with different prefixes share a schema without seeing each other's events.
+    /// Stores with different prefixes can share a schema without seeing each other's events.
     pub fn table_prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = prefix.into();
         self
     }
 
-    /// Whether to keep a record of every completed delivery. Defaults to `false`; give the same
+    /// Sets whether the store keeps a record of every completed delivery. Defaults to `false`. Use the same value
     /// in every process.
     pub fn completion_history(mut self, keep: bool) -> Self {
         self.history = keep;
         self
     }
 
-    /// Rows that one transaction of a purge deletes at most. Defaults to 1000.
+    /// Sets the maximum number of rows that a purge deletes per transaction. Defaults to 1000.
     pub fn purge_batch(mut self, rows: usize) -> Self {
         self.purge_batch = rows.max(1);
         self
     }
 
-    /// Whether statements are prepared once a connection. Defaults to `true`; `false` behind a
-    /// pooler in transaction mode that does not keep them (PgBouncer before 1.21, or with
-    /// `max_prepared_statements = 0`). If you forget, the store finds out before its first
-    /// statement, prepares none and warns.
+    /// Sets whether the store uses prepared statements, which are cached per connection. Defaults to `true`.
+    ///
+    /// Set this to `false` behind a transaction-mode pooler that does not support them (PgBouncer before 1.21, or
+    /// with `max_prepared_statements = 0`). If you leave it enabled there, the store detects the pooler before its
+    /// first statement, disables prepared statements and logs a warning.
+    #[doc(alias = "pgbouncer")]
     pub fn prepared_statements(mut self, prepare: bool) -> Self {
         self.prepared = prepare;
         self
     }
 
-    /// How other processes are woken. Defaults to [`WakeUpMode::Notify`].
+    /// Sets how workers in other processes learn of new events. Defaults to [`WakeUpMode::Notify`].
     pub fn wake_up(mut self, mode: WakeUpMode) -> Self {
         self.wake_up = mode;
         self
     }
 
-    /// How long after the end of its lease a worker that gives no sign of life is taken over at the
-    /// earliest. It need not cover the difference of the machines' clocks. Defaults to one second.
+    /// Sets how long other workers wait, after an unresponsive worker's lease has expired, before they take over
+    /// its deliveries. The margin does not need to cover clock skew between machines. Defaults to one second.
     pub fn takeover_margin(mut self, margin: Duration) -> Self {
         self.margin = margin;
         self
     }
 
-    /// Most connections of the pool that the store opens. Defaults to 16; without meaning for
-    /// a pool of yours.
+    /// Sets the size of the connection pool that the store opens. Defaults to 16. It has no effect if you supply
+    /// your own pool.
     ///
-    /// Transactional handlers use about five eighths of a pool at once, so that the application
-    /// finds a connection: 10 of 16, as many as a dispatcher runs by default, and 7 of 10. `start`
-    /// warns when more of them can run.
+    /// Transactional handlers may use about five eighths of the pool at once, so that connections remain for the
+    /// application. That is 10 of 16 connections, which matches a dispatcher's default concurrency, or 7 of 10.
+    /// `start` logs a warning if the configured concurrency allows more transactional handlers than that.
     ///
-    /// Beside it the store uses up to four for its own statements, one a dispatcher, two for
-    /// wake-ups, and two for publishes without a transaction.
+    /// In addition to the pool, the store opens up to four connections for its internal statements, one per
+    /// dispatcher, two for wake-ups, and two for publishing without a transaction.
+    #[doc(alias = "pool size", alias = "connection pool")]
     pub fn max_connections(mut self, connections: u32) -> Self {
         self.connections = connections.max(1);
         self
@@ -159,11 +165,12 @@ impl PostgresStoreBuilder {
         self
     }
 
-    /// The statements that create the tables or upgrade older ones, one text, for your own
-    /// migration tool. Run it as one transaction.
+    /// Returns the SQL script that creates the tables or upgrades older ones, for use with your own migration tool.
+    /// Run the script in one transaction.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when the schema or the prefix is not valid.
+    /// `RELAYBUS_CONFIGURATION` when the schema name or the table prefix is invalid.
+    #[doc(alias = "migration")]
     pub fn schema_sql(&self) -> Result<String> {
         self.check()?;
         Ok(schema_sql(&self.names(), self.history, &self.steps))

@@ -28,7 +28,7 @@ use crate::statements::Statement;
 
 /// Most events in one statement.
 pub(super) const MAX_EVENTS_A_CALL: usize = 128;
-/// Most bytes of an event's payload and headers. SQLite's own limit is 1 GB.
+/// The maximum size of an event's payload and headers together, in bytes: 256 MiB. SQLite's own limit is 1 GB.
 pub const MAX_EVENT_BYTES: usize = 256 * 1024 * 1024;
 /// What an append does, for messages.
 pub(super) const STORING: &str = "store events";

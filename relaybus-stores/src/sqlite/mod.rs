@@ -1,8 +1,8 @@
-//! The SQLite store: one file, several processes, no server.
+//! The SQLite store, which keeps events in one file that several processes on the same machine can share.
 //!
-//! Events and deliveries live in the application's own database file, so an event commits with the
-//! rows it tells of, and the completion of a transactional handler commits with its effects:
-//! exactly once, whatever happens.
+//! Events and deliveries are stored in the application's own database file. An event therefore commits atomically
+//! with the business data that it describes. Likewise, a transactional handler's writes commit atomically with the
+//! completion of its delivery, so they take effect exactly once.
 //!
 //! ```no_run
 //! # async fn example() -> relaybus::Result<()> {
@@ -12,63 +12,58 @@
 //! # Ok(()) }
 //! ```
 //!
-//! # Invariant
-//!
-//! There is one writer at a time, of all processes. So the number of an event (`seq`, drawn under
-//! the write lock) is the commit order, the row of a delivery is its own lease (`session` and
-//! `claims`), and no statement meets another in its middle. Of each handler and key only the head
-//! is in `ready`, where claims look; its followers are in `waiting`.
-//!
-//! # Interleavings
-//!
-//! They are told where they are stopped: `clock` (clocks that are set), `claim` (lost answers,
-//! completions that meet nothing), `lease` (takeover, and which lease rules the single writer makes
-//! trivial), `lease/sign` (who is dead), `settle`, `purge`, `append`, `operate` (operators beside
-//! workers), and in `connection` `transaction`, `fair_lock` and `writer`.
-//!
-//! # How it does the operations of a store
-//!
-//! | operation | here |
-//! | --- | --- |
-//! | `append` | one text: events, heads into `ready`, followers into `waiting`; `seq` is the commit order |
-//! | `open_session` | a row of `sessions`, and a locked file as its sign of life |
-//! | `turn` | a look without a lock when there is nothing to settle; then one transaction that completes, renews, reads what is due, packed into one value, and marks it |
-//! | `turn` with a sweep | first takes over sessions that expired or whose process is dead |
-//! | `settle` | one transaction, each delivery by its whole key with session and claims |
-//! | `complete_in` | the same in the handler's transaction, after a look whether it is still open |
-//! | `inspect` | takes the write lock, which waits for a commit on its way, then reads |
-//! | `watch` | the folder's change events for the log, then a look whether others stored something |
-//! | `operate` | questions on connections of their own, without a lock; a step is one transaction |
-//! | `server_time` | none: one machine |
-//!
 //! # Limits
 //!
-//! A transaction, a transactional handler's too, holds the only write lock while it is open: keep
-//! it short. The file must be on a local disk: the write-ahead log needs shared memory. Do not copy
-//! the file's parts inside a process that uses it: back up with `VACUUM INTO`. An event has at most
-//! 256 MiB. Text in the file must be UTF-8, which it is unless an application chose UTF-16.
+//! - SQLite has a single write lock, and every open transaction holds it, including that of a transactional
+//!   handler. Keep transactions short.
+//! - The file must be on a local disk, because the write-ahead log needs shared memory.
+//! - Do not copy the database files from within a process that uses them. Back up with `VACUUM INTO`.
+//! - An event can be at most 256 MiB.
+//! - The database encoding must be UTF-8, which is SQLite's default.
 //!
-//! A call of the bus that writes, made inside a transaction of the same file (`publish_detached`,
-//! another `transaction`, `drain`), would wait for itself. It is refused at once with
-//! `RELAYBUS_TRANSACTION_REQUIRED`: in the closure of a `bus.transaction`, in `#[transaction]`
-//! functions and in transactional handlers. The code around a `bus.begin()` is not known to be
-//! inside, and neither is a task that was spawned inside: there such a call waits until SQLite
-//! gives up, after five seconds.
+//! A bus call that opens its own write transaction (`publish_detached`, `transaction`, `drain`) would deadlock
+//! inside another transaction on the same file. In a `bus.transaction` closure, a `#[transaction]` function or a
+//! transactional handler, such a call fails immediately with `RELAYBUS_TRANSACTION_REQUIRED`. The bus cannot detect
+//! this mistake after `bus.begin()` or in a spawned task. There the call fails after SQLite's busy timeout of five
+//! seconds.
 //!
-//! A transaction of a store on another file is refused. A connection of your own is taken as it is:
-//! that it is one of this store's file, only you know. What is published through one of another
-//! file that has tables of relaybus too is stored there, for whoever works on that file.
+//! The bus rejects a transaction that belongs to a store on a different file. It cannot check a connection that you
+//! opened yourself. If you publish through a connection to a different file that also has relaybus tables, the
+//! event is stored in that file and handled by that file's workers.
 //!
-//! Two things a transaction cannot protect from its own code:
-//! - *An error that is swallowed.* When the disk is full or fails, SQLite takes the whole
-//!   transaction back at that statement, and what the code runs after it on the same connection is
-//!   no longer in a transaction: each statement stands by itself, at once and for good. So return
-//!   such an error and let the transaction end. The store does what it can: it completes no
-//!   delivery in such a transaction, and its commit fails.
-//! - *A dropped `publish_all`.* Its events are written in groups, each of them whole. When the
-//!   future of a `publish_all` in a transaction of your own is dropped midway (by `select!` or a
-//!   timeout around it), the groups before stay in the transaction, and would be committed with
-//!   it: roll back then.
+//! Two mistakes in application code can break the atomicity of a transaction:
+//! - *Ignoring a disk error.* When the disk is full or fails, SQLite rolls back the whole transaction at that
+//!   statement. Later statements on the same connection then run outside any transaction, and each commits
+//!   immediately. Always return such an error. The store limits the damage: it does not complete a delivery in such
+//!   a transaction, and the commit fails.
+//! - *Cancelling `publish_all`.* The call writes its events in several groups. If its future is dropped midway, for
+//!   example by `select!` or a timeout, the groups already written stay in your transaction and would commit with
+//!   it. Roll the transaction back in that case.
+//!
+//! # Implementation
+//!
+//! Only one transaction writes at a time, across all processes. An event's sequence number (`seq`) is assigned
+//! under the write lock, so it follows commit order. A delivery's row holds its own lease (`session` and `claims`).
+//! For each handler and key, only the first delivery is in the `ready` table, which claims read. Later deliveries
+//! with that key are in `waiting`.
+//!
+//! | Operation | Implementation |
+//! | --- | --- |
+//! | `append` | One SQL script inserts the events, and their deliveries into `ready` or `waiting` |
+//! | `open_session` | Inserts a row into `sessions`, and locks a file as the process's liveness lock |
+//! | `turn` | One transaction completes, renews and claims. With nothing to write, a lock-free read first checks for due deliveries |
+//! | `turn` with a sweep | First takes over sessions whose lease has expired or whose process is dead |
+//! | `settle` | One transaction, which matches each delivery by its full key, `session` and `claims` |
+//! | `complete_in` | The same match in the handler's transaction, after checking that the transaction is still open |
+//! | `inspect` | Takes the write lock, which waits for any commit in progress, and then reads |
+//! | `watch` | Watches the directory for changes to the write-ahead log, then checks for events from other processes |
+//! | `operate` | Queries use separate connections and take no lock; each step is one transaction |
+//! | `server_time` | `None`, because all workers are on one machine |
+//!
+//! Each race condition is documented in the private module that handles it: `clock` (clock jumps), `claim` (lost
+//! results and stale completions), `lease` (takeover), `lease/liveness_lock` (detecting dead processes), `settle`,
+//! `purge`, `append`, `operate` (admin actions concurrent with workers), and `transaction`, `fair_lock` and
+//! `writer` in `connection`.
 
 mod admin;
 mod append;
@@ -125,8 +120,10 @@ use sql::Sql;
 
 use crate::statements::Texts;
 
-/// The SQLite store; the module page has its contract. Cloning is cheap and shares everything; the
-/// last bus on one of the clones that stops closes them all.
+/// The SQLite store. See the [module documentation](self) for its guarantees and limits.
+///
+/// Cloning is cheap, and all clones share the same connections. When the last bus that uses any of the clones
+/// stops, it closes the store for all of them.
 #[derive(Clone, Debug)]
 pub struct SqliteStore {
     inner: Arc<Inner>,
@@ -155,35 +152,35 @@ impl SqliteStore {
         Self::builder(path).build().await
     }
 
-    /// Options of a store in the file at `path`.
+    /// Returns a builder for a store in the file at `path`.
     pub fn builder(path: impl Into<PathBuf>) -> SqliteStoreBuilder {
         SqliteStoreBuilder::new(path.into())
     }
 
-    /// Options of a store at a URL such as `sqlite://data/app.db`. What follows `sqlite://` is the
-    /// path as it is, without escapes and parameters.
+    /// Returns a builder for a store at a URL such as `sqlite://data/app.db`. Everything after `sqlite://` is used
+    /// literally as the path; percent-escapes and query parameters are not interpreted.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when the URL does not begin with `sqlite:` or names no path.
+    /// `RELAYBUS_CONFIGURATION` when the URL does not begin with `sqlite:` or has no path.
     pub fn from_url(url: &str) -> Result<SqliteStoreBuilder> {
         options::path_of_url(url).map(SqliteStoreBuilder::new)
     }
 
-    /// The file of the store, links resolved.
+    /// Returns the path of the database file, with symbolic links resolved.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.inner.path
     }
 
-    /// A connection for the application's own reads on the same file. It refuses to write; for that
-    /// open a transaction.
+    /// Returns a read-only connection to the store's file, for the application's own queries. To write, open a
+    /// transaction instead.
     ///
-    /// Dropping it gives it back. Do not keep a read transaction open on it: the log of the file
-    /// grows meanwhile.
+    /// Dropping the connection returns it to the pool. Do not keep a read transaction open on it, because the
+    /// write-ahead log keeps growing until that transaction ends.
     ///
     /// # Errors
-    /// `RELAYBUS_ERROR` when the file cannot be opened, the store is closed, or no connection gets
-    /// free in five seconds.
+    /// `RELAYBUS_ERROR` when the file cannot be opened, the store is closed, or no connection becomes available
+    /// within five seconds.
     ///
     /// # Cancel safety
     /// Dropping the future leaves nothing behind.
@@ -285,13 +282,14 @@ impl SqliteStore {
 }
 
 impl SqliteStoreBuilder {
-    /// Opens the store. The file may not exist yet: [`relaybus::store::EventStore::setup`] creates it.
+    /// Opens the store. The file does not have to exist yet; [`relaybus::store::EventStore::setup`] creates it.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when an option is not valid or the path cannot be a store: a
-    /// folder, a device, a hard link, a path whose folder does not exist, a file of another
-    /// application or with other tables under the names of the store's. `RELAYBUS_ERROR` when there
-    /// is a file and it is not a SQLite file, is damaged or may not be read.
+    /// `RELAYBUS_CONFIGURATION` when an option is invalid or the path is unusable: it is a directory, a device or a
+    /// hard link, its parent directory does not exist, or the file belongs to another application or has unrelated
+    /// tables with the store's table names.
+    ///
+    /// `RELAYBUS_ERROR` when the file exists but is not a SQLite database, is corrupt, or is not readable.
     ///
     /// # Cancel safety
     /// Dropping the future leaves nothing behind.

@@ -1,4 +1,4 @@
-//! How a store is opened: the path, the durability, the names of its tables.
+//! The options of the store: the path, the durability and the table prefix.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use relaybus::{Error, Result};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 
-/// Prefix of the tables without one of your own.
+/// The default prefix of the store's table names.
 pub const DEFAULT_TABLE_PREFIX: &str = "relaybus_";
 /// Longest table prefix, in bytes.
 const MAX_PREFIX: usize = 40;
@@ -23,19 +23,20 @@ const STATEMENTS: usize = 128;
 /// store asks for one.
 const LOG_LIMIT: u64 = 64 * 1024 * 1024;
 
-/// What a commit survives.
+/// Which failures a committed transaction survives. This controls SQLite's `PRAGMA synchronous`.
+#[doc(alias = "synchronous", alias = "fsync")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// A commit survives the end of the process, killed or not. A power failure or a crash of
-    /// the operating system may take back the last commits, always whole ones and the newest
-    /// first. The default.
+    /// A commit survives a crash or kill of the process. A power failure or an operating system crash may lose the
+    /// most recent transactions, but never part of a transaction. This is the default.
     #[default]
     Normal,
-    /// A commit also survives a power failure: each one waits for the disk.
+    /// A commit also survives a power failure, because every commit waits until the data is on disk.
     Full,
 }
 
-/// The options of a [`SqliteStore`](crate::SqliteStore); made by [`SqliteStore::builder`](crate::SqliteStore::builder).
+/// A builder for a [`SqliteStore`](crate::SqliteStore), returned by
+/// [`SqliteStore::builder`](crate::SqliteStore::builder).
 #[derive(Clone, Debug)]
 #[must_use = "call `build` to open the store"]
 pub struct SqliteStoreBuilder {
@@ -59,22 +60,22 @@ impl SqliteStoreBuilder {
         }
     }
 
-    /// What a commit survives. Defaults to [`Durability::Normal`].
+    /// Sets which failures a committed transaction survives. Defaults to [`Durability::Normal`].
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = durability;
         self
     }
 
-    /// The prefix of the store's tables: small letters, digits and `_`, at most 40.
-    /// Defaults to `relaybus_`.
+    /// Sets the prefix of the store's table names: up to 40 lowercase letters, digits and `_`. Defaults to
+    /// `relaybus_`.
     ///
-    /// Stores with different prefixes share a file without seeing each other's events.
+    /// Stores with different prefixes can share a file without seeing each other's events.
     pub fn table_prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = prefix.into();
         self
     }
 
-    /// Whether to keep a record of every completed delivery. Defaults to `false`; give the same
+    /// Sets whether the store keeps a record of every completed delivery. Defaults to `false`. Use the same value
     /// in every process.
     pub fn completion_history(mut self, keep: bool) -> Self {
         self.history = keep;

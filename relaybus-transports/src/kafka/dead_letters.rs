@@ -19,11 +19,13 @@ use super::message::{Record, message_of};
 use super::producer::{Producer, answer_of};
 use crate::shared::invalid::Invalid;
 
-/// What becomes of a record that is no event, or whose event the inbox refuses for good.
+/// The policy for a record that cannot be decoded as an event, or whose event the inbox rejects permanently.
 ///
-/// A copy or a callback that fails is repeated until it succeeds, and its partition waits for it.
-/// Those of different partitions run side by side. A crash or a rebalance may cut one off anywhere, and it is
-/// then repeated although it may have succeeded.
+/// If the copy to the dead-letter topic or the callback fails, it is retried until it succeeds, and the record's
+/// partition is blocked meanwhile. Invalid records from different partitions are processed concurrently. A crash or
+/// a rebalance can interrupt a copy or callback at any point. It is then repeated, even if it had already
+/// succeeded.
+#[doc(alias = "dlq", alias = "poison message")]
 #[derive(Clone)]
 pub struct OnInvalid(Policy);
 
@@ -36,37 +38,39 @@ enum Policy {
 
 type Callback = dyn Fn(InvalidMessage) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync;
 
-/// A record that can never be stored, and why.
+/// A record that can never be stored in the inbox, together with the reason.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct InvalidMessage {
     /// The record, with its topic and position.
     pub message: Message<'static>,
-    /// What is wrong with it.
+    /// Why the record is invalid.
     pub reason: String,
     /// The code of the error, such as `RELAYBUS_KAFKA_INVALID_MESSAGE`.
     pub code: &'static str,
 }
 
 impl OnInvalid {
-    /// Copies it to the topic `<topic>.dead`, with headers that say why and where from.
+    /// Copies the record to the dead-letter topic `<topic>.dead`, and adds headers with the reason and the record's
+    /// origin.
     #[must_use]
     pub fn dead_letter() -> Self {
         Self::dead_letter_by(|topic| format!("{topic}.dead"))
     }
 
-    /// Copies it to this topic, wherever it came from.
+    /// Copies the invalid records of all topics to this one dead-letter topic.
     pub fn dead_letter_to(topic: impl Into<String>) -> Self {
         let topic = topic.into();
         Self::dead_letter_by(move |_| topic.clone())
     }
 
-    /// Copies it to the topic that `name` gives for its own. That is asked once, at the start.
+    /// Copies the record to the dead-letter topic that `name` returns for its source topic. `name` is called once
+    /// per topic, at startup.
     pub fn dead_letter_by(name: impl Fn(&str) -> String + Send + Sync + 'static) -> Self {
         Self(Policy::Copy(Arc::new(name)))
     }
 
-    /// Hands it to `callback`, and drops it when that returns `Ok`.
+    /// Passes the record to `callback`, and discards it once the callback returns `Ok`.
     pub fn call<F>(callback: impl Fn(InvalidMessage) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<(), BoxError>> + Send + 'static,
@@ -76,7 +80,7 @@ impl OnInvalid {
         })))
     }
 
-    /// Drops it, with a warning in the log.
+    /// Discards the record and logs a warning.
     #[must_use]
     pub fn skip() -> Self {
         Self(Policy::Skip)

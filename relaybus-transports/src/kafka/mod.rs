@@ -1,4 +1,4 @@
-//! The Kafka transport: routes send to topics, and a consumer group feeds the inbox.
+//! The Kafka transport. Routes send events to topics, and a consumer group stores received events in the inbox.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -13,8 +13,8 @@
 //! # Ok::<(), relaybus::Error>(())
 //! ```
 //!
-//! A send succeeds when all in-sync replicas have the record. An offset is committed only after the
-//! inbox has stored everything before it. [`KafkaOptions`] has the settings.
+//! A send succeeds once all in-sync replicas have the record. The consumer commits an offset only after the inbox
+//! has stored all records before it. See [`KafkaOptions`] for the settings.
 
 mod close;
 mod connection;
@@ -36,6 +36,6 @@ mod unconfirmed_sends;
 
 pub use dead_letters::{InvalidMessage, OnInvalid};
 pub use options::{KafkaOptions, Sasl};
-/// The client, in the version that [`KafkaOptions::producer`] takes.
+/// The `rdkafka` crate, re-exported in the version that [`KafkaOptions::producer`] accepts.
 pub use rdkafka;
 pub use transport::KafkaTransport;

@@ -15,19 +15,19 @@ use super::producer::Producer;
 use super::settings::Settings;
 use crate::shared::backoff::Backoff;
 
-/// How a user and a password are presented to the broker.
+/// The SASL mechanism for authenticating to the broker with a username and password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Sasl {
-    /// `PLAIN`. The password travels as it is, so use it with TLS.
+    /// `PLAIN`. The password is sent in clear text, so use this mechanism with TLS.
     Plain,
-    /// `SCRAM-SHA-256`. It needs the feature `kafka-tls`.
+    /// `SCRAM-SHA-256`. Requires the Cargo feature `kafka-tls`.
     ScramSha256,
-    /// `SCRAM-SHA-512`. It needs the feature `kafka-tls`.
+    /// `SCRAM-SHA-512`. Requires the Cargo feature `kafka-tls`.
     ScramSha512,
 }
 
-/// The options of a Kafka transport. [`build`](Self::build) makes it.
+/// The options of a Kafka transport. Call [`build`](Self::build) to create the transport.
 #[derive(Clone)]
 #[must_use]
 pub struct KafkaOptions {
@@ -72,97 +72,106 @@ impl KafkaOptions {
         options.set("bootstrap.servers", brokers)
     }
 
-    /// The name that routes and subscriptions refer to. Defaults to `kafka`.
+    /// Sets the name by which routes and subscriptions refer to this transport. Defaults to `kafka`.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// The consumer group, the same in all replicas of a service. One that only sends needs none.
+    /// Sets the consumer group. Use the same group in all replicas of a service. A transport that only sends needs
+    /// no group.
     pub fn group(mut self, group: impl Into<String>) -> Self {
         self.group = Some(group.into());
         self
     }
 
-    /// Whether a partition without a committed offset is read from its first record. Defaults to yes.
+    /// Sets whether a partition without a committed offset is read from its first record. Defaults to `true`.
     ///
-    /// If not, it is read from its end each time it is assigned, until one of its records is stored. What
-    /// was written between two such assignments is never received.
+    /// If `false`, the consumer starts at the end of the partition each time the partition is assigned, until one
+    /// of its records has been stored. Records written between two such assignments are never received.
+    #[doc(alias = "auto.offset.reset")]
     pub fn from_beginning(mut self, from_beginning: bool) -> Self {
         self.from_beginning = from_beginning;
         self
     }
 
-    /// What an event looks like as a record, in both directions. Defaults to CloudEvents in binary mode.
+    /// Sets the codec that converts between events and records, for both sending and receiving. Defaults to
+    /// CloudEvents in binary mode.
     pub fn codec(mut self, codec: impl Codec) -> Self {
         self.codec = Arc::new(codec);
         self
     }
 
-    /// What becomes of a record that can never be stored. Defaults to [`OnInvalid::dead_letter`].
+    /// Sets the policy for records that can never be stored in the inbox. Defaults to [`OnInvalid::dead_letter`].
     pub fn on_invalid(mut self, policy: OnInvalid) -> Self {
         self.on_invalid = policy;
         self
     }
 
-    /// Most received records that are stored with one commit. Defaults to 200.
+    /// Sets the maximum number of received records that are stored in one database transaction. Defaults to 200.
     pub fn batch_size(mut self, records: usize) -> Self {
         self.batch_size = records;
         self
     }
 
-    /// Requests that a producer has under way to one broker, 1 to 5. Order holds with each. Defaults to 5.
+    /// Sets the maximum number of in-flight produce requests per broker, from 1 to 5. Ordering is preserved with
+    /// any of these values. Defaults to 5.
     pub fn max_in_flight(mut self, requests: u8) -> Self {
         self.max_in_flight = Some(requests);
         self
     }
 
-    /// How long a send waits for the broker. Defaults to 25 s: less than a route's timeout, whose error
-    /// cannot name the cause.
+    /// Sets how long a send waits for the broker's acknowledgement. Defaults to 25 s.
+    ///
+    /// The default is shorter than a route's timeout, so that a send fails with the transport's error, which names
+    /// the cause, rather than with a generic timeout.
     pub fn publish_timeout(mut self, timeout: Duration) -> Self {
         self.publish_timeout = timeout;
         self
     }
 
-    /// How long a start waits for the consumer to join its group. Defaults to 30 s.
+    /// Sets how long startup waits for the consumer to join its group. Defaults to 30 s.
     pub fn startup_timeout(mut self, timeout: Duration) -> Self {
         self.startup_timeout = timeout;
         self
     }
 
-    /// How long closing waits for sends, for the batch in hand and for the last commit. Defaults to 5 s.
+    /// Sets how long closing the transport waits for pending sends, for the batch being stored, and for the final
+    /// offset commit. Defaults to 5 s.
     pub fn close_timeout(mut self, timeout: Duration) -> Self {
         self.close_timeout = timeout;
         self
     }
 
-    /// The first and the longest wait before a batch is offered to the store again, or an invalid
-    /// record to its policy. Defaults to 200 ms and 5 s.
+    /// Sets the initial and maximum backoff for retrying a batch that could not be stored, or an invalid record
+    /// whose [`OnInvalid`] policy failed. Defaults to 200 ms and 5 s.
     pub fn store_backoff(mut self, initial: Duration, max: Duration) -> Self {
         self.store_backoff = Backoff::new(initial, max);
         self
     }
 
-    /// The first and the longest wait before a consumer that cannot go on is replaced. Defaults to 1 s
-    /// and 30 s.
+    /// Sets the initial and maximum backoff before a consumer that failed fatally is replaced with a new one.
+    /// Defaults to 1 s and 30 s.
     pub fn restart_backoff(mut self, initial: Duration, max: Duration) -> Self {
         self.restart_backoff = Backoff::new(initial, max);
         self
     }
 
-    /// Connects by TLS, and trusts the system's authorities. It needs the feature `kafka-tls`.
+    /// Enables TLS and trusts the system's certificate authorities. Requires the Cargo feature `kafka-tls`.
     pub fn tls(mut self) -> Self {
         self.settings.has_tls = true;
         self
     }
 
-    /// Connects by [TLS](Self::tls), and trusts the authorities of this PEM file instead.
+    /// Enables [TLS](Self::tls) and trusts the certificate authorities in this PEM file instead of the system's.
     pub fn tls_ca_file(self, file: impl AsRef<Path>) -> Self {
         self.tls()
             .set("ssl.ca.location", file.as_ref().to_string_lossy())
     }
 
-    /// Connects by [TLS](Self::tls), and shows the broker this certificate. Both are PEM files.
+    /// Enables [TLS](Self::tls) and presents this client certificate to the broker (mutual TLS). The certificate
+    /// and the key are paths of PEM files.
+    #[doc(alias = "mtls")]
     pub fn tls_identity(self, certificate: impl AsRef<Path>, key: impl AsRef<Path>) -> Self {
         self.tls()
             .set(
@@ -172,7 +181,7 @@ impl KafkaOptions {
             .set("ssl.key.location", key.as_ref().to_string_lossy())
     }
 
-    /// Logs in as this user.
+    /// Authenticates to the broker with SASL, using this mechanism, username and password.
     pub fn sasl(
         mut self,
         mechanism: Sasl,
@@ -190,39 +199,44 @@ impl KafkaOptions {
             .set("sasl.password", password)
     }
 
-    /// A setting of librdkafka for producers and consumer, such as `client.id`. Those that the
-    /// guarantees stand on keep the transport's values, and a warning says so.
+    /// Sets a librdkafka property, such as `client.id`, for both the producers and the consumer.
+    ///
+    /// You cannot override the properties that the delivery guarantees depend on. The transport keeps its own value
+    /// for those and logs a warning.
     pub fn set(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.settings.all.push((name.into(), value.into()));
         self
     }
 
-    /// As [`set`](Self::set), for producers only: `compression.type`, say.
+    /// Like [`set`](Self::set), but only for the producers. An example is `compression.type`.
     pub fn producer_set(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.settings.producer.push((name.into(), value.into()));
         self
     }
 
-    /// As [`set`](Self::set), for the consumer only: `session.timeout.ms`, say.
+    /// Like [`set`](Self::set), but only for the consumer. An example is `session.timeout.ms`.
     pub fn consumer_set(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.settings.consumer.push((name.into(), value.into()));
         self
     }
 
-    /// Sends events and dead letters through a producer of the application, which must have
-    /// `enable.idempotence=true`. The transport never flushes, purges or replaces it, and so sends the
-    /// events of a key one by one.
+    /// Sends events and dead letters through the application's own producer, which must have
+    /// `enable.idempotence=true`. The transport never flushes, purges or replaces this producer, so it sends events
+    /// with the same key one at a time to keep their order.
     ///
-    /// It cannot send a record in a batch of its own either. So one that the broker finds invalid is
-    /// retried and holds up its key, unless the route has a limit of attempts.
+    /// The transport also cannot isolate a record in its own batch to confirm that the broker rejects that
+    /// particular record. A record that the broker reports as invalid is therefore retried, and blocks its key,
+    /// unless the route has an attempt limit.
     pub fn producer<C: ClientContext + 'static>(mut self, producer: FutureProducer<C>) -> Self {
         self.producer = Some(Arc::new(Producer::lent(producer)));
         self
     }
 
-    /// With the application's [producer](Self::producer): the size limit of the topics, in bytes. A
-    /// record that is refused for its size is buried only when it is larger than this, because a
-    /// neighbour in its batch may have been the cause. Defaults to 1,000,000.
+    /// Sets the topics' record size limit in bytes, for use with the application's own [producer](Self::producer).
+    /// Defaults to 1,000,000.
+    ///
+    /// When the broker rejects a record as too large, the cause may be another record in the same batch. The
+    /// transport therefore dead-letters the record only if it exceeds this limit.
     pub fn max_record_bytes(mut self, bytes: usize) -> Self {
         self.max_record_bytes = bytes;
         self

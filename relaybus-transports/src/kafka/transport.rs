@@ -16,7 +16,8 @@ use super::rebalance::Status;
 use super::{consume, send};
 use crate::shared::background::within;
 
-/// A connection to a Kafka cluster. Clones share it, and dropping the last one disconnects.
+/// A transport that sends events to a Kafka cluster and receives events from it. Clones share the connection, and
+/// dropping the last clone disconnects.
 #[derive(Clone)]
 pub struct KafkaTransport(Arc<Inner>);
 
@@ -28,19 +29,19 @@ struct Inner {
 }
 
 impl KafkaTransport {
-    /// The options of a transport to these brokers: `host:9092,other:9092`.
+    /// Returns a builder for a transport with these bootstrap brokers, such as `host:9092,other:9092`.
     pub fn builder(brokers: impl Into<String>) -> KafkaOptions {
         KafkaOptions::new(brokers.into())
     }
 
-    /// The options of a transport that only sends, through the application's
+    /// Returns a builder for a send-only transport that uses the application's own
     /// [producer](KafkaOptions::producer).
     pub fn with_producer<C: ClientContext + 'static>(producer: FutureProducer<C>) -> KafkaOptions {
         Self::builder("").producer(producer)
     }
 
-    /// Whether records reach the inbox: the cluster answers, the consumer is in its group, and no batch
-    /// is held up. A cooperative rebalance does not interrupt that.
+    /// Returns whether records are currently reaching the inbox: the cluster is reachable, the consumer has joined
+    /// its group, and no batch is blocked. The result stays `true` during a cooperative rebalance.
     #[must_use]
     pub fn is_consuming(&self) -> bool {
         let is_running = |status: &watch::Receiver<Status>| {
@@ -66,10 +67,10 @@ impl KafkaTransport {
 }
 
 impl KafkaOptions {
-    /// Makes the transport. It connects when its bus starts.
+    /// Creates the transport. It connects when its bus starts.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` for an option out of range, or a setting that librdkafka does not take.
+    /// `RELAYBUS_CONFIGURATION` when an option is out of range, or librdkafka rejects a property.
     pub fn build(self) -> Result<KafkaTransport> {
         self.check()?;
         let start = if self.from_beginning {

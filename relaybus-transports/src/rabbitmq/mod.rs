@@ -1,4 +1,5 @@
-//! The RabbitMQ transport: an event is in the outbox, in a durable queue or in the inbox at every moment.
+//! The RabbitMQ transport. An event is always stored durably in at least one place: the sender's outbox, a durable
+//! queue, or the receiver's inbox.
 //!
 //! ```no_run
 //! use relaybus_transports::rabbitmq::RabbitMqTransport;
@@ -9,11 +10,12 @@
 //! # Ok::<(), relaybus::Error>(())
 //! ```
 //!
-//! A destination is a routing key of one topic exchange when sending, and a binding pattern such as
-//! `orders.*` when subscribing. Events keep their order only with [`RabbitMqOptions::ordered`].
+//! The transport uses one topic exchange. When sending, a destination is a routing key. When subscribing, it is a
+//! binding pattern such as `orders.*`. Events keep their order only with [`RabbitMqOptions::ordered`].
 //!
-//! There are two connections, because a broker that is short of memory or disk blocks each one that
-//! publishes, and only consumers can relieve it. Each is restored on its own when it is lost.
+//! The transport opens separate connections for publishing and consuming. A broker that is low on memory or disk
+//! space blocks every connection that publishes, and consumers must keep running to drain its queues. Each
+//! connection reconnects independently when it is lost.
 
 mod connection;
 mod consume;
@@ -30,7 +32,8 @@ mod topology;
 mod transport;
 mod writer;
 
-/// The client, for what else an application does with its broker.
+/// The `lapin` AMQP client, re-exported so that the application can use the same version for its own work with the
+/// broker.
 pub use lapin;
 pub use options::RabbitMqOptions;
 pub use transport::RabbitMqTransport;

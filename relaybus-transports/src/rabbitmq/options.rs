@@ -45,178 +45,196 @@ pub struct RabbitMqOptions {
 }
 
 impl RabbitMqOptions {
-    /// The name that routes and subscriptions refer to. Defaults to `rabbitmq`.
+    /// Sets the name by which routes and subscriptions refer to this transport. Defaults to `rabbitmq`.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// The durable topic exchange, which is declared when it is missing. Defaults to `relaybus`.
+    /// Sets the name of the durable topic exchange. The transport declares it if it does not exist. Defaults to
+    /// `relaybus`.
     pub fn exchange(mut self, exchange: impl Into<String>) -> Self {
         self.exchange = exchange.into();
         self
     }
 
-    /// The consumer group: its members share the queue `<queue_prefix>.<group>`. A subscription needs
-    /// this or [`queue`](Self::queue).
+    /// Sets the consumer group. All members of a group share the queue `<queue_prefix>.<group>`. To subscribe, you
+    /// must set either this option or [`queue`](Self::queue).
     pub fn group(mut self, group: impl Into<String>) -> Self {
         self.group = Some(group.into());
         self
     }
 
-    /// What the queue of a group begins with. Defaults to `relaybus`.
+    /// Sets the prefix of the group's queue name. Defaults to `relaybus`.
     pub fn queue_prefix(mut self, prefix: impl Into<String>) -> Self {
         self.queue_prefix = prefix.into();
         self
     }
 
-    /// The whole name of the queue, in place of prefix and group.
+    /// Sets the full queue name, instead of deriving it from the prefix and the group.
     pub fn queue(mut self, queue: impl Into<String>) -> Self {
         self.queue = Some(queue.into());
         self
     }
 
-    /// The direct exchange of dead letters. Defaults to `<exchange>.dead`.
+    /// Sets the name of the dead-letter exchange, which is a direct exchange. Defaults to `<exchange>.dead`.
+    #[doc(alias = "dlx")]
     pub fn dead_letter_exchange(mut self, exchange: impl Into<String>) -> Self {
         self.dead_letter_exchange = Some(exchange.into());
         self
     }
 
-    /// The queue that keeps dead letters. Defaults to `<queue>.dead`.
+    /// Sets the name of the dead-letter queue. Defaults to `<queue>.dead`.
+    #[doc(alias = "dlq")]
     pub fn dead_letter_queue(mut self, queue: impl Into<String>) -> Self {
         self.dead_letter_queue = Some(queue.into());
         self
     }
 
-    /// The format of messages, in both directions. Defaults to [`CloudEvents::Binary`].
+    /// Sets the codec that converts between events and messages, for both sending and receiving. Defaults to
+    /// [`CloudEvents::Binary`].
     pub fn codec(mut self, codec: impl Codec) -> Self {
         self.codec = Arc::new(codec);
         self
     }
 
-    /// Keeps the order of each key. Set it on the sender and on the receiver. Defaults to no.
+    /// Sets whether events with the same key keep their order. Enable it on both the sender and the receiver.
+    /// Defaults to `false`.
     ///
-    /// A sender then waits for the broker's confirm before it sends the next event of a key. Of a group,
-    /// one member receives, one message at a time, and a message that cannot be stored holds up those
-    /// behind it. A queue that exists cannot change between ordered and not.
+    /// The sender then waits for the publisher confirm before it sends the next event with the same key. Only one
+    /// member of the consumer group is active. It receives one message at a time, and a message that cannot be
+    /// stored blocks the messages after it. You cannot change this option for an existing queue.
     pub fn ordered(mut self, ordered: bool) -> Self {
         self.ordered = ordered;
         self
     }
 
-    /// Messages that the consumer holds without having acknowledged them. Defaults to 500; it is 1 when
-    /// ordered.
+    /// Sets the maximum number of unacknowledged messages that the consumer holds. Defaults to 500, or 1 if the
+    /// transport is ordered.
     pub fn prefetch(mut self, messages: u16) -> Self {
         self.prefetch = Some(messages);
         self
     }
 
-    /// Most messages that are stored with one commit. Defaults to 250.
+    /// Sets the maximum number of received messages that are stored in one database transaction. Defaults to 250.
     pub fn batch_size(mut self, messages: usize) -> Self {
         self.batch_size = messages;
         self
     }
 
-    /// How often a message may come back from a consumer that ended while it held it, before the broker
-    /// makes it a dead letter. Defaults to 10. A queue that exists cannot change it.
+    /// Sets how many times the broker redelivers a message whose consumer crashed or disconnected without
+    /// acknowledging it. After that, the broker dead-letters the message. Defaults to 10. You cannot change this
+    /// option for an existing queue.
     pub fn delivery_limit(mut self, returns: u32) -> Self {
         self.delivery_limit = returns;
         self
     }
 
-    /// Attempts to store a batch before its messages wait for a redelivery. Defaults to 3.
+    /// Sets how many times the consumer tries to store a batch in the inbox before it schedules the messages for
+    /// redelivery. Defaults to 3.
     pub fn store_attempts(mut self, attempts: u32) -> Self {
         self.store_attempts = attempts;
         self
     }
 
-    /// The waits between these attempts, which double. Defaults to 200 ms and 5 s.
+    /// Sets the initial and maximum delay between attempts to store a batch. The delay doubles after each attempt.
+    /// Defaults to 200 ms and 5 s.
     pub fn store_backoff(mut self, initial: Duration, max: Duration) -> Self {
         self.store_backoff = Backoff::new(initial, max);
         self
     }
 
-    /// The waits between redeliveries, which double. Unless ordered, each is a queue at the broker.
+    /// Sets the initial and maximum delay between redeliveries of a message that could not be stored. The delay
+    /// doubles each time. Unless the transport is ordered, each delay has its own retry queue on the broker.
     /// Defaults to 2 s and 5 min.
     pub fn redelivery_backoff(mut self, initial: Duration, max: Duration) -> Self {
         self.tiers = Tiers::new(initial, max);
         self
     }
 
-    /// How long storing a message may fail before it is a dead letter. Defaults to 1 h.
+    /// Sets how long the transport keeps retrying a message that cannot be stored before it dead-letters the
+    /// message. Defaults to 1 h.
     pub fn redelivery_max_age(mut self, age: Duration) -> Self {
         self.max_age = age;
         self
     }
 
-    /// Whether lost connections are restored. Without it the transport is never ready again after a loss.
-    /// Defaults to yes.
+    /// Sets whether the transport reconnects after losing a connection. If `false`, the transport never becomes
+    /// ready again after a lost connection. Defaults to `true`.
     pub fn reconnect(mut self, reconnect: bool) -> Self {
         self.reconnect = reconnect;
         self
     }
 
-    /// The waits between attempts to connect, which double. Defaults to 500 ms and 30 s.
+    /// Sets the initial and maximum delay between connection attempts. The delay doubles after each attempt.
+    /// Defaults to 500 ms and 30 s.
     pub fn reconnect_backoff(mut self, initial: Duration, max: Duration) -> Self {
         self.reconnect_backoff = Backoff::new(initial, max);
         self
     }
 
-    /// How often a consumer declares its queues and bindings again. The broker tells nobody when they
-    /// vanish with a deleted exchange. Defaults to 30 s.
+    /// Sets how often the consumer redeclares its queues and bindings. This is needed because the broker does not
+    /// notify consumers when deleting an exchange removes their bindings. Defaults to 30 s.
     pub fn redeclare_interval(mut self, interval: Duration) -> Self {
         self.redeclare_interval = interval;
         self
     }
 
-    /// Whether the start fails when the broker cannot be reached; else the transport goes on trying. A
-    /// broker that refuses the user or a declaration fails the start either way. Defaults to yes.
+    /// Sets whether startup fails when the broker is unreachable. If `false`, the transport starts anyway and keeps
+    /// trying to connect. Startup always fails if the broker rejects the credentials or a declaration. Defaults to
+    /// `true`.
     pub fn fail_on_connect_error(mut self, fail: bool) -> Self {
         self.fail_on_connect_error = fail;
         self
     }
 
-    /// Whether an event that no queue is bound to counts as sent; the broker drops it. Defaults to no.
+    /// Sets whether an event counts as sent when no queue is bound to its routing key. The broker discards such an
+    /// event. Defaults to `false`, which makes the send fail.
     pub fn allow_unroutable(mut self, allow: bool) -> Self {
         self.allow_unroutable = allow;
         self
     }
 
-    /// The largest body that is sent. Set it to the broker's `max_message_size`. Defaults to 16 MiB, as
-    /// RabbitMQ 4 does.
+    /// Sets the maximum size of a message body to send, in bytes. Set it to the broker's `max_message_size`.
+    /// Defaults to 16 MiB, the default of RabbitMQ 4.
     pub fn max_message_size(mut self, bytes: usize) -> Self {
         self.max_message_size = bytes;
         self
     }
 
-    /// The time for one attempt to connect and declare. Defaults to 30 s.
+    /// Sets the timeout for one attempt to connect and to declare the exchanges and queues. Defaults to 30 s.
     pub fn startup_timeout(mut self, timeout: Duration) -> Self {
         self.startup_timeout = timeout;
         self
     }
 
-    /// How long a send waits for its confirms. Defaults to 25 s: less than a route's timeout, whose error
-    /// cannot name the cause.
+    /// Sets how long a send waits for its publisher confirms. Defaults to 25 s.
+    ///
+    /// The default is shorter than a route's timeout, so that a send fails with the transport's error, which names
+    /// the cause, rather than with a generic timeout.
     pub fn publish_timeout(mut self, timeout: Duration) -> Self {
         self.publish_timeout = timeout;
         self
     }
 
-    /// How long closing waits for the batch in hand, for sends and for the broker, before it cuts the
-    /// connections. Defaults to 30 s; a bus cuts them at its own deadline.
+    /// Sets how long closing the transport waits for the batch being stored, for pending sends and for the broker,
+    /// before it drops the connections. Defaults to 30 s. A bus drops them earlier if its own shutdown timeout
+    /// expires first.
     pub fn close_timeout(mut self, timeout: Duration) -> Self {
         self.close_timeout = timeout;
         self
     }
 
-    /// Authorities that are trusted beside the system's, in PEM. Needs `amqps://`.
+    /// Adds certificate authorities, in PEM format, that are trusted in addition to the system's. Requires an
+    /// `amqps://` URL.
     pub fn ca_certificates(mut self, pem: impl Into<String>) -> Self {
         self.endpoint.tls.cert_chain = Some(pem.into());
         self
     }
 
-    /// The certificate that is shown to the broker and its unencrypted PKCS #8 key, both in PEM. Needs
-    /// `amqps://`.
+    /// Sets the client certificate for mutual TLS and its unencrypted PKCS #8 private key, both in PEM format.
+    /// Requires an `amqps://` URL.
+    #[doc(alias = "mtls")]
     pub fn client_certificate(
         mut self,
         chain: impl Into<Vec<u8>>,

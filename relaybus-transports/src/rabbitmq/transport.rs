@@ -24,9 +24,9 @@ use super::writer::Address;
 use crate::shared::background::{spawn, within};
 use crate::shared::wire::Wire;
 
-/// Sends events to an exchange of RabbitMQ, and receives them from one queue.
+/// A transport that sends events to a RabbitMQ exchange and receives events from one queue.
 ///
-/// Clones are the same transport. Dropping the last one cuts its connections.
+/// Clones share the same connections, and dropping the last clone disconnects.
 #[derive(Clone)]
 pub struct RabbitMqTransport(Arc<Inner>);
 
@@ -46,14 +46,15 @@ struct Inner {
 }
 
 impl RabbitMqTransport {
-    /// The settings for the broker at `amqp://user:password@host:5672/vhost?heartbeat=30`, or `amqps://..`
-    /// with the feature `rabbitmq-tls`.
+    /// Returns a builder for a transport that connects to a URL such as
+    /// `amqp://user:password@host:5672/vhost?heartbeat=30`. An `amqps://` URL requires the Cargo feature
+    /// `rabbitmq-tls`.
     pub fn builder(url: impl Into<String>) -> RabbitMqOptions {
         RabbitMqOptions::new(Url::Fixed(url.into()))
     }
 
-    /// The same with a URL that is asked for at every attempt to connect: for passwords that change, or to
-    /// go through the nodes of a cluster.
+    /// Like [`builder`](Self::builder), but calls `url` to get the URL before every connection attempt. Use this
+    /// for rotating passwords, or to cycle through the nodes of a cluster.
     pub fn builder_with<F>(url: impl Fn() -> F + Send + Sync + 'static) -> RabbitMqOptions
     where
         F: Future<Output = Result<String, BoxError>> + Send + 'static,
@@ -61,15 +62,16 @@ impl RabbitMqTransport {
         RabbitMqOptions::new(Url::Asked(Arc::new(move || url().boxed())))
     }
 
-    /// Whether the connection that publishes is up. Unlike [`Transport::is_ready`] it is true while the
-    /// broker blocks publishers, and while the consumer is being restored.
+    /// Returns whether the publishing connection is open. Unlike [`Transport::is_ready`], this stays `true` while
+    /// the broker blocks publishers and while the consumer is reconnecting.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         let publisher = self.0.publishing.current();
         !self.0.ended.is_cancelled() && publisher.is_ok_and(|publisher| publisher.link.is_up())
     }
 
-    /// Whether it is subscribed and receives, or stands by for an ordered queue.
+    /// Returns whether the transport is subscribed to its queue, either receiving messages or waiting as a standby
+    /// consumer of an ordered queue.
     #[must_use]
     pub fn is_consuming(&self) -> bool {
         let consuming = self.0.consuming.get();
@@ -78,10 +80,10 @@ impl RabbitMqTransport {
 }
 
 impl RabbitMqOptions {
-    /// The transport. It connects when its bus starts.
+    /// Creates the transport. It connects when its bus starts.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` for a URL, a name or a number that cannot work.
+    /// `RELAYBUS_CONFIGURATION` when the URL, a name or a numeric option is invalid.
     pub fn build(self) -> Result<RabbitMqTransport> {
         self.check()?;
         let (options, ended) = (Arc::new(self), CancellationToken::new());

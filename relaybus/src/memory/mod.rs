@@ -1,57 +1,59 @@
-//! The in-memory store: the reference for what every store means, and the store of tests
-//! and small tools.
+//! The in-memory store, for tests and small tools. It is also the reference implementation of the store contract.
 //!
-//! It keeps nothing when its process ends, so it refuses to start in production.
+//! All data is lost when the process exits, so by default the store fails to start when `RELAYBUS_ENV` is
+//! `production`.
 //!
 //! # How it works
 //!
-//! All tables are in one `State` behind one mutex. Each operation is one critical section without
-//! an await in it, so a dropped future has either done all of its work or none. Events are kept as
-//! `Arc`s and handed out by cloning those; every handler has a queue of what can be claimed,
-//! ordered by due time and commit, which holds unkeyed deliveries and only the head of each key. A
-//! claim takes from the front of the queues it names.
+//! All data lives in one `State` behind one mutex. Each operation is a single critical section without an await
+//! point, so a dropped future has done either all of its work or none of it. Events are stored in `Arc`s, and a
+//! claim clones the `Arc`. Each handler has a queue of claimable deliveries, ordered by due time and then by commit
+//! order. The queue contains the deliveries without a key, and only the first delivery of each key. A claim takes
+//! deliveries from the front of the requested handlers' queues.
 //!
 //! # Invariants
 //!
-//! 1. The statuses in the events are the truth; every queue, chain, count and set of
-//!    held deliveries is derived from them in `State::set_status`, the only place where
-//!    a status changes.
-//! 2. A key is listed in its handler's due queue exactly when it has pending deliveries, is not
-//!    paused, and no session holds one of its deliveries; what is listed is the earliest pending one.
-//! 3. A delivery is processing exactly as long as one session that exists holds it.
-//! 4. A token that was given out once is never given out again.
+//! 1. The delivery statuses stored with each event are the source of truth. All queues, per-key lists, counts and
+//!    sets of claimed deliveries are derived from them in `State::set_status`, the only function that changes a
+//!    status.
+//! 2. A key is in its handler's queue if and only if it has pending deliveries, is not paused, and has no claimed
+//!    delivery. The queue entry is the key's earliest pending delivery.
+//! 3. A delivery is processing if and only if one existing session has claimed it.
+//! 4. A fencing token is never issued twice.
 //!
-//! # Interleavings, and what the mutex makes of them
+//! # Concurrent operations
 //!
-//! - *Two claims*: the second sees the queues after the first. A delivery is in no queue
-//!   while it is held.
-//! - *A completion and a takeover*: whichever comes second finds another holder, or no delivery,
-//!   and changes nothing.
-//! - *A handler's transaction and a takeover*: the lease is checked in the critical section that
-//!   commits. A transaction that loses is rolled back whole.
-//! - *Two publishers of one key*: an event gets its position when its transaction commits, so
-//!   positions are the order of commits and no reader ever sees one appear behind a later one.
-//! - *Two publishers of one id*: the second to commit finds the event and adds only handlers it
-//!   never had; when its event is of another type, its commit fails and nothing of it is kept.
-//! - *A publisher and a purge*: the event is there, with all it remembers, or it is gone and new.
-//! - *A late session*: it exists, then its turn is as good as ever; or it was taken over, then
-//!   nothing of its turn happens.
-//! - *A requeue and a run of its key*: the run goes on to its end, then the requeued delivery is
-//!   the earliest one.
+//! The mutex serializes all operations, with these results:
 //!
-//! Wake-ups are called after the mutex is released, so they may use the store.
+//! - *Two claims*: the second claim sees the queues as the first one left them. A claimed delivery is in no queue.
+//! - *A completion and a takeover*: the operation that runs second finds that the delivery has a different owner or
+//!   no longer exists, and changes nothing.
+//! - *A handler's transaction and a takeover*: the commit checks the lease in the same critical section. If the
+//!   lease was lost, the whole transaction is rolled back.
+//! - *Two publishers with the same key*: an event gets its position when its transaction commits. Positions
+//!   therefore follow commit order, and an event never appears after one with a higher position.
+//! - *Two publishers with the same event id*: the second commit finds the stored event, and adds deliveries only
+//!   for handlers that never had one. If the event types differ, the second commit fails and is rolled back.
+//! - *A duplicate publish and a purge*: either the event still exists and the publish is deduplicated, or it has
+//!   been purged and is stored as a new event.
+//! - *A session whose lease has expired*: if the session has not been taken over yet, its turn succeeds as usual.
+//!   Otherwise the turn has no effect.
+//! - *A requeue while a run of the same key is in progress*: the run finishes first, and the requeued delivery is
+//!   then the next one for that key.
 //!
-//! # How it does the operations of a store
+//! Wake-up callbacks are called after the mutex is released, so they may use the store.
 //!
-//! | operation | here |
+//! # How each store operation is implemented
+//!
+//! | Operation | Implementation |
 //! | --- | --- |
-//! | `append` | staged in the transaction, applied in the critical section of its commit |
-//! | `turn` | one critical section: completes, renews, takes over, then claims from the front of the queues |
-//! | `settle` | one critical section |
-//! | `complete_in` | staged; the lease is checked when the transaction commits |
-//! | `watch` | a callback after the mutex was released |
-//! | `operate` | a step is one critical section; counts are exact, and a list walks all events |
-//! | `server_time` | none: the store goes by the times that it is given |
+//! | `append` | Buffered in the transaction, and applied when the transaction commits |
+//! | `turn` | One critical section that completes, renews, takes over, and then claims from the queues |
+//! | `settle` | One critical section |
+//! | `complete_in` | Buffered in the transaction; the lease is checked when the transaction commits |
+//! | `watch` | Calls the callback after the mutex is released |
+//! | `operate` | Each step is one critical section; counts are exact, and a listing scans all events |
+//! | `server_time` | `None`: the store uses the times that the caller passes |
 
 mod admin;
 mod append;
@@ -83,7 +85,7 @@ use crate::store::{
     TransactionOptions, Turn, TurnRequest, TypeRef, Verdict, WakeUp, WatchGuard, Watchers,
 };
 
-/// The family of the in-memory store: its only handle is [`MemoryTransaction`].
+/// The handle family of the in-memory store. Its only handle type is [`MemoryTransaction`].
 #[derive(Debug)]
 pub enum Memory {}
 
@@ -92,7 +94,7 @@ impl Family for Memory {
     const NAME: &'static str = "memory";
 }
 
-/// A store in memory, for tests and tools. Cloning is cheap; clones share everything.
+/// An in-memory store for tests and tools. Cloning is cheap, and all clones share the same data.
 ///
 /// ```
 /// use relaybus::memory::MemoryStore;
@@ -119,22 +121,22 @@ impl fmt::Debug for MemoryStore {
 }
 
 impl MemoryStore {
-    /// An empty store.
+    /// Creates an empty store.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether completed deliveries are kept, so that they can be listed and counted until they are
-    /// purged. Defaults to `false`: a completed delivery is deleted at once.
+    /// Sets whether the store keeps completed deliveries, so that they can be listed and counted until they are
+    /// purged. Defaults to `false`, which deletes a delivery as soon as it completes.
     #[must_use]
     pub fn completion_history(self, retain: bool) -> Self {
         self.shared.lock().completion_history = retain;
         self
     }
 
-    /// Lets the store start where the environment variable `RELAYBUS_ENV` is `production`. By
-    /// default it refuses, because everything it holds is lost when the process ends.
+    /// Allows the store to start when the environment variable `RELAYBUS_ENV` is `production`. By default that is
+    /// an error, because all stored events are lost when the process exits.
     #[must_use]
     pub fn allow_in_production(self) -> Self {
         self.shared.lock().allow_in_production = true;
@@ -180,8 +182,8 @@ impl fmt::Debug for Shared {
     }
 }
 
-/// A dispatcher's session with a [`MemoryStore`]. Dropping it is a crash: what it held
-/// waits for its expiry.
+/// A dispatcher's session with a [`MemoryStore`]. Dropping the session without closing it simulates a crash: its
+/// deliveries stay claimed until its lease expires.
 #[derive(Debug)]
 pub struct MemorySession {
     shared: Arc<Shared>,

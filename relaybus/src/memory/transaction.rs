@@ -32,15 +32,15 @@ use crate::store::{
 
 /// A transaction of a [`MemoryStore`](super::MemoryStore).
 ///
-/// It stages what is published and what is completed through it, and applies all of it when it
-/// commits. Dropping it rolls back.
+/// The transaction buffers published events and completed deliveries, and applies them atomically when it commits.
+/// Dropping it rolls it back.
 ///
-/// # Ids that two open transactions publish
+/// # When two open transactions publish the same event id
 ///
-/// The answer to an append is what would happen if the transaction committed now. If another
-/// transaction commits an event of the same id first, this one's commit adds deliveries only for
-/// handlers that event never had, and the answer that was given said too many. When that event is
-/// of another type, the commit fails with [`Error::EventIdConflict`].
+/// An append returns the result that it would have if the transaction committed immediately. If another transaction
+/// then commits an event with the same id first, this transaction's commit adds deliveries only for handlers that
+/// never had one. The number of deliveries that the append reported is then too high. If the two events have
+/// different types, the commit fails with [`Error::EventIdConflict`].
 pub struct MemoryTransaction {
     shared: Arc<Shared>,
     events: Vec<(NewEvent, Timestamp)>,
@@ -77,14 +77,14 @@ impl MemoryTransaction {
         }
     }
 
-    /// Runs `apply` as part of the commit, so that data of the application's own changes with the
-    /// events: whoever finds an event of this transaction in the store also finds what `apply` did.
-    /// Without a commit it never runs.
+    /// Registers `apply` to run as part of the commit, so that the application's own in-memory data changes
+    /// atomically with the events. Any code that sees an event of this transaction in the store also sees the
+    /// effects of `apply`. If the transaction does not commit, `apply` never runs.
     ///
-    /// Several run in the order they were given, and the closures of two transactions run in the
-    /// order of their commits. They run under the store's mutex: `apply` must be short, must not
-    /// use the store, and must not wait for a lock that somebody holds while using the store. When
-    /// it panics, the transaction is committed all the same and the closures after it do not run.
+    /// The closures of one transaction run in registration order, and those of different transactions run in commit
+    /// order. They run while the store's mutex is held. Therefore `apply` must be short, must not use the store,
+    /// and must not wait for a lock that other code holds while it uses the store. If `apply` panics, the
+    /// transaction still commits, but the remaining closures do not run.
     ///
     /// ```
     /// use std::sync::{Arc, Mutex};

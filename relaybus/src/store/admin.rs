@@ -1,4 +1,4 @@
-//! What operators ask a store: lists, counts, requeueing and purging.
+//! Types for the administrative operations of a store: listing, counting, requeueing and purging.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 
-/// The name of a delivery: one event for one handler. Written `<handler>#<event id>`.
+/// The id of a delivery, which is one event for one handler. Its text form is `<handler>#<event id>`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct DeliveryId {
     handler: HandlerId,
@@ -18,19 +18,19 @@ pub struct DeliveryId {
 }
 
 impl DeliveryId {
-    /// The delivery of `event_id` for `handler`.
+    /// Creates the id of the delivery of `event_id` to `handler`.
     #[must_use]
     pub fn new(handler: HandlerId, event_id: EventId) -> Self {
         Self { handler, event_id }
     }
 
-    /// The handler.
+    /// The handler that receives the delivery.
     #[must_use]
     pub fn handler(&self) -> &HandlerId {
         &self.handler
     }
 
-    /// The event.
+    /// The id of the delivered event.
     #[must_use]
     pub fn event_id(&self) -> &EventId {
         &self.event_id
@@ -65,37 +65,38 @@ crate::text::serde_as_text!(DeliveryId);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum DeliveryStatus {
-    /// It waits: for its time, for an earlier one of its key, or for a worker.
+    /// The delivery is waiting for its due time, for an earlier delivery with the same key, or for a free worker.
     Pending,
-    /// A worker holds it.
+    /// A worker has claimed the delivery.
     Processing,
-    /// It completed. Listed only by stores that keep a completion history.
+    /// The handler succeeded. Only stores that keep a completion history list completed deliveries.
     Completed,
-    /// It gave up and waits for an operator.
+    /// The delivery failed permanently and stays in the dead-letter queue until an operator acts on it.
+    #[doc(alias = "dead letter", alias = "dlq")]
     Dead,
 }
 
-/// Which deliveries to list.
+/// Filters and pagination for listing deliveries.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct DeliveryQuery {
-    /// Only of this status.
+    /// If set, lists only deliveries with this status.
     pub status: Option<DeliveryStatus>,
-    /// Only of this handler.
+    /// If set, lists only deliveries to this handler.
     pub handler: Option<HandlerId>,
-    /// Only of this event type.
+    /// If set, lists only deliveries of this event type.
     pub event_type: Option<EventType>,
-    /// Only of this ordering key.
+    /// If set, lists only deliveries with this ordering key.
     pub key: Option<OrderingKey>,
-    /// Continues behind this place.
+    /// If set, the page starts after this cursor.
     pub after: Option<DeliveryCursor>,
-    /// Most deliveries of a page. Defaults to 100, at most 1000.
+    /// The maximum number of deliveries per page. Defaults to 100; at most 1000.
     pub limit: usize,
 }
 
-/// Page length without a limit.
+/// The page size used when a query sets no limit.
 pub const DEFAULT_PAGE: usize = 100;
-/// Longest page.
+/// The maximum page size.
 pub const MAX_PAGE: usize = 1000;
 
 impl Default for DeliveryQuery {
@@ -112,48 +113,48 @@ impl Default for DeliveryQuery {
 }
 
 impl DeliveryQuery {
-    /// Every delivery.
+    /// Creates a query without filters.
     #[must_use]
     pub fn all() -> Self {
         Self::default()
     }
 
-    /// Only of this status.
+    /// Lists only deliveries with this status.
     #[must_use]
     pub fn status(mut self, status: DeliveryStatus) -> Self {
         self.status = Some(status);
         self
     }
 
-    /// Only of this handler.
+    /// Lists only deliveries to this handler.
     #[must_use]
     pub fn handler(mut self, handler: HandlerId) -> Self {
         self.handler = Some(handler);
         self
     }
 
-    /// Only of this ordering key.
+    /// Lists only deliveries with this ordering key.
     #[must_use]
     pub fn key(mut self, key: OrderingKey) -> Self {
         self.key = Some(key);
         self
     }
 
-    /// Only of this event type.
+    /// Lists only deliveries of this event type.
     #[must_use]
     pub fn event_type(mut self, event_type: EventType) -> Self {
         self.event_type = Some(event_type);
         self
     }
 
-    /// Continues behind the page that gave this cursor.
+    /// Starts the page after `cursor`, which is the [`DeliveryPage::next`] of the previous page.
     #[must_use]
     pub fn after(mut self, cursor: DeliveryCursor) -> Self {
         self.after = Some(cursor);
         self
     }
 
-    /// Most deliveries of the page.
+    /// Sets the page size. The value is clamped to between 1 and [`MAX_PAGE`].
     #[must_use]
     pub fn limit(mut self, limit: usize) -> Self {
         self.limit = limit.clamp(1, MAX_PAGE);
@@ -161,13 +162,15 @@ impl DeliveryQuery {
     }
 }
 
-/// A place in the list of deliveries: by the event's position and the handler, so that paging
-/// neither skips nor repeats a delivery that exists throughout.
+/// A pagination cursor for the list of deliveries.
+///
+/// The cursor consists of the event's position and the handler. Paging therefore never skips or repeats a delivery
+/// that exists for the whole time you are paging.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeliveryCursor {
-    /// The store's own number of the event.
+    /// The store's internal sequence number for the event.
     pub position: i64,
-    /// The handler.
+    /// The handler of the last delivery on the page.
     pub handler: HandlerId,
 }
 
@@ -176,38 +179,38 @@ pub struct DeliveryCursor {
 pub struct DeliveryPage {
     /// The deliveries, oldest event first.
     pub deliveries: Vec<DeliveryRecord>,
-    /// Where the next page starts; `None` on the last one.
+    /// The cursor for the next page, or `None` on the last page.
     pub next: Option<DeliveryCursor>,
 }
 
-/// A delivery as an operator sees it.
+/// One entry in a list of deliveries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeliveryRecord {
-    /// Its name.
+    /// The id of the delivery.
     pub id: DeliveryId,
-    /// The type of its event.
+    /// The type of the delivered event.
     pub event_type: EventType,
-    /// The ordering key of its event.
+    /// The ordering key of the event, if it has one.
     pub key: Option<OrderingKey>,
-    /// Its status.
+    /// The current status of the delivery.
     pub status: DeliveryStatus,
-    /// Attempts charged so far.
+    /// The number of attempts that have counted toward the attempt limit so far.
     pub attempts: u32,
-    /// When it is or was due.
+    /// When the delivery becomes due, or became due.
     pub due_at: Timestamp,
-    /// When its event was stored.
+    /// When the event was stored.
     pub stored_at: Timestamp,
-    /// When it completed or died.
+    /// When the delivery completed or was dead-lettered.
     pub ended_at: Option<Timestamp>,
-    /// The token it is held under, when processing.
+    /// The fencing token of the current claim, if the delivery is processing.
     pub token: Option<String>,
-    /// The last failure, as JSON text.
+    /// The error of the last failed attempt, as JSON text.
     pub last_error: Option<String>,
 }
 
 impl DeliveryRecord {
-    /// A pending delivery; set the rest on the value.
+    /// Creates the record of a pending delivery. Set the other fields on the returned value.
     #[must_use]
     pub fn new(
         id: DeliveryId,
@@ -230,15 +233,15 @@ impl DeliveryRecord {
     }
 }
 
-/// Which events to list.
+/// Filters and pagination for listing events.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct EventQuery {
-    /// Only of this type.
+    /// If set, lists only events of this type.
     pub event_type: Option<EventType>,
-    /// Continues behind this one.
+    /// If set, the page starts after the event with this id.
     pub after: Option<EventId>,
-    /// Most events of a page. Defaults to 100, at most 1000.
+    /// The maximum number of events per page. Defaults to 100; at most 1000.
     pub limit: usize,
 }
 
@@ -253,27 +256,27 @@ impl Default for EventQuery {
 }
 
 impl EventQuery {
-    /// Every event.
+    /// Creates a query without filters.
     #[must_use]
     pub fn all() -> Self {
         Self::default()
     }
 
-    /// Only of this type.
+    /// Lists only events of this type.
     #[must_use]
     pub fn event_type(mut self, event_type: EventType) -> Self {
         self.event_type = Some(event_type);
         self
     }
 
-    /// Continues behind the page that ended with this event.
+    /// Starts the page after `event`, which is the [`EventPage::next`] of the previous page.
     #[must_use]
     pub fn after(mut self, event: EventId) -> Self {
         self.after = Some(event);
         self
     }
 
-    /// Most events of the page.
+    /// Sets the page size. The value is clamped to between 1 and [`MAX_PAGE`].
     #[must_use]
     pub fn limit(mut self, limit: usize) -> Self {
         self.limit = limit.clamp(1, MAX_PAGE);
@@ -284,14 +287,16 @@ impl EventQuery {
 /// A page of events.
 #[derive(Clone, Debug, Default)]
 pub struct EventPage {
-    /// The events, by their ids.
+    /// The events, ordered by id.
     pub events: Vec<Envelope<RawPayload>>,
-    /// Where the next page starts; `None` on the last one.
+    /// The cursor for the next page, or `None` on the last page.
     pub next: Option<EventId>,
 }
 
 impl EventPage {
-    /// A page of what was read: one event more than `limit` tells that there are more.
+    /// Builds a page from the events that a store has read.
+    ///
+    /// Read up to `limit + 1` events. The extra event is dropped, and only shows that there is a next page.
     #[must_use]
     pub fn of(mut events: Vec<Envelope<RawPayload>>, limit: usize) -> Self {
         let more = events.len() > limit;
@@ -301,38 +306,39 @@ impl EventPage {
     }
 }
 
-/// What became of a delivery that was to be requeued.
+/// The result of requeueing one delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requeued {
-    /// It was dead and is pending again.
+    /// The delivery was a dead letter and is now pending again.
     Requeued,
-    /// It is not dead: nothing was changed.
+    /// The delivery is not a dead letter, so nothing was changed.
     NotDead,
-    /// There is no such delivery: it completed, or never was.
+    /// The delivery does not exist: it has completed, or it never existed.
     Unknown,
 }
 
-/// Counts of deliveries.
+/// The number of deliveries in each status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Statistics {
-    /// Waiting.
+    /// The number of deliveries waiting to be claimed.
     pub pending: u64,
-    /// Held by workers.
+    /// The number of deliveries that workers have claimed.
     pub processing: u64,
-    /// Completed, where the store keeps a completion history, which none does unless told to.
-    /// Without one it is 0 whatever has completed: count
-    /// [`Observer::delivery_completed`](crate::observe::Observer::delivery_completed) then.
+    /// The number of completed deliveries in the completion history.
+    ///
+    /// The history is disabled by default in every store, and this field is then always 0. To count completions
+    /// without a history, use [`Observer::delivery_completed`](crate::observe::Observer::delivery_completed).
     pub completed: u64,
-    /// In the dead letters.
+    /// The number of deliveries in the dead-letter queue.
     pub dead: u64,
-    /// When the oldest due pending delivery became due.
+    /// The due time of the oldest pending delivery that is already due.
     pub oldest_due_at: Option<Timestamp>,
 }
 
 impl Statistics {
-    /// How long the oldest due delivery has waited at `now`.
+    /// Returns how long the oldest due delivery has been waiting at `now`, or zero if no delivery is due.
     #[must_use]
     pub fn lag(&self, now: Timestamp) -> Duration {
         self.oldest_due_at
@@ -340,29 +346,29 @@ impl Statistics {
     }
 }
 
-/// Unfinished deliveries of one handler.
+/// The number of unfinished deliveries of one handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandlerBacklog {
     /// The handler.
     pub handler: HandlerId,
-    /// Its deliveries that are pending or processing.
+    /// The number of the handler's deliveries that are pending or processing.
     pub unfinished: u64,
 }
 
-/// What to purge.
+/// The retention cutoffs and the row limit of one purge call.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct PurgeRequest {
-    /// Delete events whose deliveries all completed before this; `None` keeps them.
+    /// Deletes events whose deliveries all completed before this time. `None` keeps all events.
     pub completed_before: Option<Timestamp>,
-    /// Delete dead deliveries that died before this; `None` keeps them.
+    /// Deletes deliveries that were dead-lettered before this time. `None` keeps all dead letters.
     pub dead_before: Option<Timestamp>,
-    /// Most rows to delete in this call.
+    /// The maximum number of rows to delete in this call.
     pub limit: usize,
 }
 
 impl PurgeRequest {
-    /// Nothing to purge yet, at most `limit` rows.
+    /// Creates a request for at most `limit` rows. It deletes nothing until you set a cutoff time.
     #[must_use]
     pub fn new(limit: usize) -> Self {
         Self {
@@ -373,15 +379,15 @@ impl PurgeRequest {
     }
 }
 
-/// What a purge deleted.
+/// The number of rows that a purge deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Purged {
-    /// Events deleted.
+    /// The number of events deleted.
     pub events: u64,
-    /// Dead deliveries deleted.
+    /// The number of dead letters deleted.
     pub dead: u64,
-    /// Completion records deleted.
+    /// The number of completion records deleted.
     pub records: u64,
-    /// Whether more is to be deleted.
+    /// Whether more rows remain to be deleted. If so, call `purge` again.
     pub more: bool,
 }

@@ -1,11 +1,10 @@
-//! How a store tells a dispatcher that others may soon take its session for dead, though the
-//! lease has not ended.
+//! Lets a store warn a dispatcher that other workers may take over its session before the lease expires.
 //!
-//! A store may have another sign than the lease that a process lives: a lock on a connection, for
-//! example, which the server frees when the process dies. When only the connection dies, others
-//! cannot tell the difference. So they wait a little longer than [`ALARM_TIME`] before they take
-//! over, and the process, which notices the loss at once, either tells the store in time that it
-//! lives, or has ended what it ran.
+//! Besides the lease, a store may use a liveness lock to detect dead processes: for example, a lock on a
+//! connection, which the server releases when the process dies. Other workers cannot distinguish a dead process
+//! from a lost connection, so they wait slightly longer than [`ALARM_TIME`] before they take over. A live process
+//! notices the lost connection immediately. Within that time it either confirms to the store that it is alive, or
+//! cancels its handlers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,15 +13,18 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-/// How long the leases of a session are trusted after its alarm: what still runs then is cancelled,
-/// and nothing starts, until a turn that renews has been answered.
+/// How long a dispatcher keeps running handlers after its [`LeaseAlarm`] rings.
 ///
-/// A store whose sessions have alarms waits longer than this before it gives to others what such
-/// a session holds.
+/// Once this time has passed, the dispatcher cancels the handlers that are still running, and starts no new ones
+/// until it has renewed its lease.
+///
+/// A store that rings alarms must wait longer than this before it gives the session's deliveries to other workers.
 pub const ALARM_TIME: Duration = Duration::from_secs(1);
 
-/// The alarm of a session: given to the store with
-/// [`SessionRequest`](super::SessionRequest), which rings it.
+/// A signal with which a store warns a dispatcher that its session may be taken over before the lease expires.
+///
+/// The dispatcher passes the alarm in its [`SessionRequest`](super::SessionRequest). The store rings it, for
+/// example, when it loses the connection that holds its liveness lock.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseAlarm(Arc<Alarm>);
 
@@ -36,19 +38,21 @@ struct Alarm {
 }
 
 impl LeaseAlarm {
-    /// Others may take the session for dead from now on, unless it takes a turn that renews.
+    /// Signals that other workers may consider the session dead from now on, until the session renews its lease.
     pub fn ring(&self) {
         self.0.rings.fetch_add(1, Ordering::SeqCst);
         self.0.changed.notify_one();
     }
 
-    /// It turned out that nobody can: the lease counts again, unless [`ALARM_TIME`] has passed.
+    /// Withdraws the alarm, because no other worker can take over the session early after all.
+    ///
+    /// The dispatcher relies on its lease again, unless [`ALARM_TIME`] has already passed.
     pub fn calm(&self) {
         self.0.calmed.store(self.rings(), Ordering::SeqCst);
         self.0.changed.notify_one();
     }
 
-    /// Whether the dispatcher is there that it was given for.
+    /// Returns whether the dispatcher that this alarm belongs to still exists.
     #[must_use]
     pub fn is_heard(&self) -> bool {
         Arc::strong_count(&self.0) > 1

@@ -1,9 +1,8 @@
-//! The erased store: what libraries, registered handlers and the engine name when they do not know
-//! which store it is.
+//! The type-erased store, used by libraries, registered handlers and the engine when the concrete store type is
+//! unknown.
 //!
-//! [`AnyStore`] implements [`EventStore`] over a boxed store, so the engine is one piece of code
-//! that is compiled once, in this crate. A turn or a transaction costs one boxed future more; a
-//! delivery costs nothing.
+//! [`AnyStore`] implements [`EventStore`] over a boxed store, so the engine is not generic and is compiled once, in
+//! this crate. Type erasure costs one boxed future per dispatch cycle or transaction, and nothing per delivery.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -19,7 +18,7 @@ use super::{
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 
-/// The family of an erased store: its only handle is [`AnyTransaction`].
+/// The handle [`Family`] of the type-erased [`AnyStore`]. Its only handle type is [`AnyTransaction`].
 #[derive(Debug)]
 pub enum AnyFamily {}
 
@@ -28,12 +27,12 @@ impl Family for AnyFamily {
     const NAME: &'static str = "erased";
 }
 
-/// A store of any kind. Cloning is cheap.
+/// A type-erased store, which can wrap any [`EventStore`]. Cloning is cheap.
 #[derive(Clone)]
 pub struct AnyStore(Arc<dyn DynStore>, Share);
 
 impl AnyStore {
-    /// Erases `store`.
+    /// Wraps `store` and erases its type.
     pub fn new<S: EventStore>(store: Arc<S>) -> Self {
         Self(Arc::new(Erased(store)), Share::default())
     }
@@ -45,18 +44,19 @@ impl fmt::Debug for AnyStore {
     }
 }
 
-/// A transaction of any store.
+/// A type-erased transaction, which can wrap the transaction of any store.
 pub struct AnyTransaction(Box<dyn DynTransaction>);
 
 impl AnyTransaction {
-    /// Erases a transaction.
+    /// Wraps `transaction` and erases its type.
     pub fn new<T: StoreTransaction>(transaction: T) -> Self {
         Self(Box::new(transaction))
     }
 
-    /// The database connection in it, of the type that the store's client has, such as
-    /// `sqlx::PgConnection`; or the store's own transaction, such as
-    /// [`MemoryTransaction`](crate::memory::MemoryTransaction).
+    /// Borrows the underlying database connection or transaction as type `C`.
+    ///
+    /// `C` is either the connection type of the store's database client, such as `sqlx::PgConnection`, or the
+    /// store's own transaction type, such as [`MemoryTransaction`](crate::memory::MemoryTransaction).
     ///
     /// ```
     /// # use relaybus::{AnyTransaction, Event, Result, consumer, memory::MemoryTransaction};
@@ -80,7 +80,7 @@ impl AnyTransaction {
         })
     }
 
-    /// The transaction as the type of its store.
+    /// Downcasts to the store's own transaction type. Returns `None` if the transaction is not a `T`.
     pub fn downcast_mut<T: 'static>(&mut self) -> Option<&mut T> {
         self.0.as_any_mut().downcast_mut()
     }
@@ -130,7 +130,7 @@ impl StoreTransaction for AnyTransaction {
     }
 }
 
-/// A session of any store.
+/// A type-erased session, which can wrap the session of any store.
 pub struct AnySession(Box<dyn Any + Send>);
 
 impl fmt::Debug for AnySession {

@@ -1,4 +1,4 @@
-//! What `append` takes and answers.
+//! The input and the result of `append`.
 
 use std::sync::Arc;
 
@@ -8,22 +8,23 @@ use crate::error::{Error, Result};
 use crate::event::{EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 
-/// Events to store, with their deliveries.
+/// A batch of events to store, together with their deliveries.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct AppendBatch {
     /// The events, in the order they were published.
     pub events: Vec<NewEvent>,
-    /// The time of storing.
+    /// The current time according to the publisher.
     pub now: Timestamp,
-    /// Whether a store that has a clock of its own goes by that: the events are stored at its
-    /// time, and are due as long after it as they are due after `now`. So the clock of a
-    /// publisher does not matter.
+    /// Whether the store should use its own clock instead of `now`, if it has one.
+    ///
+    /// The store then records its own time as the time of storing, and keeps each event's delay (`due_at` minus
+    /// `now`). Clock skew on the publisher therefore has no effect.
     pub by_store_clock: bool,
 }
 
 impl AppendBatch {
-    /// A batch, by the time that it says.
+    /// Creates a batch that is stored with `now` as its time, not with the store's clock.
     #[must_use]
     pub fn new(events: Vec<NewEvent>, now: Timestamp) -> Self {
         Self {
@@ -33,10 +34,10 @@ impl AppendBatch {
         }
     }
 
-    /// Refuses events that are larger than a store can keep ([`NewEvent::size`]).
+    /// Checks that no event in the batch is larger than `most` bytes, as measured by [`NewEvent::size`].
     ///
     /// # Errors
-    /// `RELAYBUS_EVENT_VALIDATION` for the first one of more than `most` bytes.
+    /// `RELAYBUS_EVENT_VALIDATION` for the first event that is too large.
     pub fn refuse_larger(&self, most: usize) -> Result<()> {
         let Some(event) = self.events.iter().find(|event| event.size() > most) else {
             return Ok(());
@@ -52,25 +53,29 @@ impl AppendBatch {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct NewEvent {
-    /// The event.
+    /// The event's envelope, with its serialized payload.
     pub envelope: Envelope<RawPayload>,
-    /// The handlers that get a delivery. May be empty: the event is stored all the same.
+    /// The handlers that each get a delivery. If the list is empty, the event is still stored.
     pub handlers: Arc<[HandlerId]>,
-    /// When its deliveries become due.
+    /// When the event's deliveries become due.
     pub due_at: Timestamp,
-    /// Whether the id was made here just now, so that no earlier event can have it.
+    /// Whether the bus has just generated the id, in which case no stored event can have the same id.
     pub fresh_id: bool,
-    /// Whether its deliveries are outside the order of its key: they wait for nothing of the key,
-    /// and nothing of it waits for them. The event keeps the key all the same.
+    /// Whether the event's deliveries are exempt from per-key ordering.
+    ///
+    /// Such deliveries neither wait for other deliveries with the same key nor block them. The envelope still
+    /// carries the key.
     pub is_unordered: bool,
-    /// Other names of its type, where that was renamed: an event that is stored under one of them
-    /// may be this one.
+    /// Other names of the event type, if it was renamed. A stored event with the same id and one of these types
+    /// counts as a duplicate of this event, not as an id conflict.
     pub other_names: Vec<EventType>,
 }
 
 impl NewEvent {
-    /// The error of a store that can never keep it. It is not retryable: a message of a broker that
-    /// brings such an event goes to the dead letters there, and holds up nobody.
+    /// Builds the error with which a store rejects an event that it can never store.
+    ///
+    /// The error is not retryable. If the event arrived from a broker, its message is dead-lettered at the broker
+    /// and does not block other messages.
     #[must_use]
     pub fn refused(&self, reason: impl Into<String>) -> Error {
         Error::EventValidation {
@@ -80,7 +85,7 @@ impl NewEvent {
         }
     }
 
-    /// An event with the caller's own id, due at once.
+    /// Creates an event with a caller-supplied id, whose deliveries become due at `due_at`.
     #[must_use]
     pub fn new(
         envelope: Envelope<RawPayload>,
@@ -97,7 +102,7 @@ impl NewEvent {
         }
     }
 
-    /// Bytes of its payload and its headers.
+    /// Returns the combined size of the payload and the headers, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         let (payload, headers) = (&self.envelope.payload, &self.envelope.headers);
@@ -107,14 +112,15 @@ impl NewEvent {
             .saturating_add(headers.as_json().len())
     }
 
-    /// The key in whose order its deliveries are.
+    /// Returns the key that orders the event's deliveries, or `None` if the event has no key or is unordered.
     #[must_use]
     pub fn order_key(&self) -> Option<&OrderingKey> {
         self.envelope.key.as_ref().filter(|_| !self.is_unordered)
     }
 
-    /// Why this event cannot be stored where its id is known with an event of type `stored`; `None`
-    /// when it is the same event.
+    /// Checks for an id conflict with an event of type `stored` that is already stored under the same id.
+    ///
+    /// Returns the conflict error if the types differ, or `None` if this event is a duplicate of the stored one.
     #[must_use]
     pub fn conflict_with(&self, stored: &EventType) -> Option<Error> {
         let refused = &self.envelope.event_type;
@@ -126,30 +132,32 @@ impl NewEvent {
     }
 }
 
-/// What became of each event of a batch, in the batch's order.
+/// The result of appending a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Appended {
-    /// One outcome an event.
+    /// One outcome per event, in the order of the batch.
     pub outcomes: Vec<AppendOutcome>,
 }
 
-/// What became of one event.
+/// The result of appending one event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOutcome {
-    /// It was stored, with this many deliveries.
+    /// The event was new and has been stored.
     Stored {
-        /// Deliveries created.
+        /// The number of deliveries created.
         deliveries: usize,
     },
-    /// It was there before; deliveries were added for handlers it never had.
+    /// An event with this id was already stored. Deliveries were added only for handlers that never had a delivery
+    /// of this event.
+    #[doc(alias = "duplicate", alias = "deduplicated")]
     Known {
-        /// Deliveries added.
+        /// The number of deliveries added.
         added: usize,
     },
 }
 
 impl AppendOutcome {
-    /// Deliveries that were created.
+    /// Returns the number of deliveries that the append created for this event.
     #[must_use]
     pub fn deliveries(self) -> usize {
         match self {

@@ -1,4 +1,4 @@
-//! What a turn takes and answers: the claim, its runs, and what they carry.
+//! The request and the result of a dispatch cycle (a turn): what to claim, and the runs that were claimed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,33 +13,37 @@ use crate::envelope::{Envelope, RawPayload};
 use crate::handler_id::HandlerId;
 use crate::observe::AttemptInfo;
 
-/// One turn of a session.
+/// The request for one dispatch cycle (a turn), in which a session completes deliveries, renews its lease and
+/// claims more deliveries.
+#[doc(alias = "dispatch cycle")]
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TurnRequest<'a> {
-    /// The time of sending, by which deliveries are due. It may jump.
+    /// The wall-clock time of the request, which decides which deliveries are due. This clock may jump.
     pub now: Timestamp,
-    /// The time of sending by the clock that only passes: leases are measured by it.
+    /// The monotonic time of the request, which is used to measure leases.
+    #[doc(alias = "monotonic")]
     pub steady: Timestamp,
-    /// Deliveries whose handlers succeeded.
+    /// The deliveries to complete, because their handlers succeeded.
     pub completed: &'a [Completed],
-    /// Leases that ended without a statement of this session: completed in their handler's
-    /// transaction, or found gone. The store forgets them; it writes nothing for them.
+    /// Leases that have already ended outside this session's own statements: the delivery was completed in its
+    /// handler's transaction, or was found to no longer exist. The store stops tracking these leases and writes
+    /// nothing for them.
     pub finished: &'a [Lease],
-    /// The new expiry of the session, in steady time, when it is time to renew.
+    /// If set, renews the session's lease until this monotonic time.
     pub renew: Option<Timestamp>,
-    /// Whether to look for expired sessions and for work that ordinary claims may have passed. Once
-    /// a poll interval.
+    /// Whether this turn also sweeps: it checks for expired sessions, and for due deliveries that ordinary claims
+    /// may have skipped. The dispatcher sets this once per poll interval.
     pub sweep: bool,
-    /// The owners of other sessions whose dispatchers are known to live. This turn does not take them
-    /// over because their leases have expired.
+    /// The owner names of other sessions whose dispatchers are known to be alive. This turn does not take over
+    /// these sessions merely because their leases have expired.
     pub living: &'a [String],
-    /// What to claim, if anything.
+    /// The deliveries to claim, or `None` to claim nothing.
     pub claim: Option<ClaimRequest<'a>>,
 }
 
 impl<'a> TurnRequest<'a> {
-    /// A turn that does nothing yet, by a clock that never jumps.
+    /// Creates an empty request, which uses `now` as both the wall-clock time and the monotonic time.
     #[must_use]
     pub fn new(now: Timestamp) -> Self {
         Self {
@@ -54,14 +58,14 @@ impl<'a> TurnRequest<'a> {
         }
     }
 
-    /// The same turn, also claiming.
+    /// Adds a claim to the request.
     #[must_use]
     pub fn claiming(mut self, claim: ClaimRequest<'a>) -> Self {
         self.claim = Some(claim);
         self
     }
 
-    /// The same turn, also completing.
+    /// Sets the deliveries that the request completes.
     #[must_use]
     pub fn completing(mut self, completed: &'a [Completed]) -> Self {
         self.completed = completed;
@@ -69,25 +73,25 @@ impl<'a> TurnRequest<'a> {
     }
 }
 
-/// What to claim: at most `limit` runs, of the handlers listed and of no others.
+/// The limits of a claim: at most `limit` runs, and only for the listed handlers.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct ClaimRequest<'a> {
-    /// The handlers with free slots, and how many.
+    /// The handlers that have free concurrency slots, with the number of free slots of each.
     pub handlers: &'a [HandlerSlots],
-    /// Most runs.
+    /// The maximum number of runs to claim.
     pub limit: usize,
-    /// Most deliveries in one run.
+    /// The maximum number of deliveries in one run.
     pub run_length: usize,
-    /// Bytes of payload and headers that all of them together may have. The delivery that reaches
-    /// it is the last one, whatever its own size: so an event that is larger than any bound still
-    /// runs. A store may leave out events of less than 4 KiB.
+    /// A soft limit on the total size of the claimed payloads and headers, in bytes.
+    ///
+    /// The delivery that reaches the limit is still claimed, whatever its size, and ends the claim. An event that
+    /// is larger than the limit can therefore still run. A store need not count events smaller than 4 KiB.
     pub bytes: usize,
 }
 
 impl<'a> ClaimRequest<'a> {
-    /// A claim of at most `limit` runs with at most `run_length` deliveries each,
-    /// whatever their size.
+    /// Creates a claim for at most `limit` runs of at most `run_length` deliveries each, without a size limit.
     #[must_use]
     pub fn new(handlers: &'a [HandlerSlots], limit: usize, run_length: usize) -> Self {
         Self {
@@ -98,7 +102,7 @@ impl<'a> ClaimRequest<'a> {
         }
     }
 
-    /// The same claim, which ends with the delivery that reaches so many bytes.
+    /// Sets the size limit: the claim ends with the delivery that brings its total size to `bytes` or more.
     #[must_use]
     pub fn bytes(mut self, bytes: usize) -> Self {
         self.bytes = bytes;
@@ -106,53 +110,59 @@ impl<'a> ClaimRequest<'a> {
     }
 }
 
-/// A handler and how many runs of it may be claimed.
+/// A handler and the number of runs that may be claimed for it.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct HandlerSlots {
     /// The handler.
     pub handler: HandlerId,
-    /// Most runs of it.
+    /// The maximum number of runs to claim for this handler.
     pub limit: usize,
 }
 
 impl HandlerSlots {
-    /// A handler and its limit.
+    /// Creates an entry that allows `limit` runs for `handler`.
     #[must_use]
     pub fn new(handler: HandlerId, limit: usize) -> Self {
         Self { handler, limit }
     }
 }
 
-/// The answer to a turn.
+/// The result of one dispatch cycle (a turn).
+#[doc(alias = "dispatch cycle")]
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Turn {
-    /// One answer for each of `completed`, in its order.
+    /// One result for each entry of [`TurnRequest::completed`], in the same order.
     pub completed: Vec<Settled>,
-    /// What was claimed.
+    /// The runs that were claimed.
     pub runs: Vec<Run>,
-    /// More may be due than was claimed: the limit or the bytes were reached, or the store stopped
-    /// looking before the end.
+    /// Whether more deliveries may be due. This is the case if the claim reached its run limit or size limit, or if
+    /// the store ended its scan early.
     pub more: bool,
-    /// The session holds as many deliveries as the store lets one hold, and more may be due: a
-    /// claim is worth it again once something has ended. Then `more` need not be set.
+    /// Whether the session holds the maximum number of deliveries that the store allows per session, while more may
+    /// be due. The dispatcher should claim again once a delivery has finished. If this is set, `more` need not be.
     pub full: bool,
-    /// Distinct groups of deliveries (lanes) that the claim touched, where the store leases groups.
+    /// The number of distinct lanes (groups of deliveries) that the claim touched, for stores that lease whole
+    /// lanes.
     pub lanes: usize,
-    /// Sessions of dead workers that this turn took over.
+    /// The number of sessions of dead workers that this turn took over.
     pub taken_over: usize,
-    /// When another look at the other sessions is worth it, if that is sooner than the next sweep.
+    /// If set, the dispatcher should check the other sessions again after this delay, instead of waiting for the
+    /// next sweep.
     pub look_again: Option<Duration>,
-    /// What the store's own clock showed during this turn, where it has one and was asked for it.
+    /// The time on the store's own clock during this turn, if the store has a clock and read it.
     pub store_time: Option<Timestamp>,
-    /// All that is paused, at least of the session's handlers, where this turn has looked: one that
-    /// sweeps does. The store claims none of it; the dispatcher goes no further in runs that it has.
+    /// The paused handlers and keys, or `None` if this turn did not read them. A turn that sweeps always reads
+    /// them.
+    ///
+    /// The list covers at least the session's own handlers. The store claims no paused deliveries, and the
+    /// dispatcher does not continue paused runs that it has already claimed.
     pub paused: Option<Vec<PauseTarget>>,
 }
 
 impl Turn {
-    /// An answer.
+    /// Creates a result. The remaining fields are zero, `false` or `None`.
     #[must_use]
     pub fn new(completed: Vec<Settled>, runs: Vec<Run>, more: bool) -> Self {
         Self {
@@ -169,11 +179,11 @@ impl Turn {
     }
 }
 
-/// Consecutive due deliveries of one handler and key, run strictly in order by one task; an
-/// unkeyed run has one.
+/// A sequence of consecutive due deliveries with the same handler and key, which one task runs strictly in order. A
+/// delivery without a key forms a run of its own.
 ///
-/// Only the first is started on the strength of the claim. By default the next one starts when the
-/// completion of the one before is durable; `order = "replay"` lets it start earlier.
+/// The claim itself only permits the first delivery to start. By default, each later delivery starts once the
+/// completion of the previous one is durable. With `order = "replay"` it may start earlier.
 #[derive(Clone, Debug)]
 pub struct Run {
     /// The deliveries; never empty.
@@ -181,7 +191,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// A run of one delivery.
+    /// Creates a run that contains one delivery.
     #[must_use]
     pub fn single(claimed: Claimed) -> Self {
         Self {
@@ -198,14 +208,14 @@ pub struct Claimed {
     pub lease: Lease,
     /// The event.
     pub event: Arc<Envelope<RawPayload>>,
-    /// Attempts that were charged before this one.
+    /// The number of earlier attempts that counted toward the attempt limit.
     pub attempts: u32,
     /// When the event was stored.
     pub stored_at: Timestamp,
 }
 
 impl Claimed {
-    /// A claimed delivery.
+    /// Creates a claimed delivery.
     #[must_use]
     pub fn new(
         lease: Lease,
@@ -221,7 +231,7 @@ impl Claimed {
         }
     }
 
-    /// What its event takes in memory: the bytes of its payload and headers.
+    /// Returns the combined size of the event's payload and headers, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.event

@@ -1,20 +1,21 @@
-//! Which database a store writes to, and on which of them the running code is inside a transaction.
+//! Identifies the database that a store writes to, and tracks the databases on which the running code has an open
+//! transaction.
 //!
-//! Two mistakes are found with it. A handle of another database would put the event where its bus
-//! never looks. And where only one transaction at a time can write, a call that opens one inside
-//! another waits for the one it is called from.
+//! This detects two mistakes. Publishing through a handle of a different database would store the event where its
+//! bus never reads. And on a database with a single writer, opening a transaction inside another one would
+//! deadlock.
 //!
-//! The marks are those of the code that is being polled, not of the task: of two futures that one
-//! task joins, only the one inside the transaction is marked. What is spawned from inside is not
-//! marked either, for it is a task of its own; unless its caller waits for it ([`with_marks`]).
+//! The marks belong to the future that is being polled, not to the task. If one task joins two futures, only the
+//! future inside the transaction is marked. A task spawned inside a transaction is not marked, unless its caller
+//! waits for it and passes the marks on ([`with_marks`]).
 
 use std::future::Future;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-/// A database, by a name that tells it apart from all others that a process may have open, such as
-/// the path of a file.
+/// The identity of a database: a name, such as a file path, that distinguishes it from all other databases that the
+/// process may have open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Database(Arc<str>);
 
@@ -23,12 +24,12 @@ tokio::task_local! {
 }
 
 impl Database {
-    /// The database of this name.
+    /// Creates the identity of the database with this name.
     pub fn new(name: impl Into<Arc<str>>) -> Self {
         Self(name.into())
     }
 
-    /// Its name.
+    /// Returns the name of the database.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

@@ -1,16 +1,18 @@
-//! Errors that are the database's doing: an attempt that meets one may cost its delivery nothing.
+//! Errors caused by the database. An attempt that fails with one may not count toward the attempt limit.
 
-/// What an error of a store's database client says about whose fault it is; see
+/// The category of an error that was caused by the database rather than by the handler. See
 /// [`EventStore::fault_in`](super::EventStore::fault_in).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreFault {
-    /// Two transactions met, and one of them was rolled back: it could not be serialized, or they
-    /// waited for each other. It succeeds when it is run again.
+    /// The transaction was rolled back because of a serialization failure or a deadlock with another transaction. A
+    /// retry is expected to succeed.
+    #[doc(alias = "deadlock", alias = "serialization failure")]
     Conflict,
-    /// The connection was lost, or the database could not do what it does at other times. A caller
-    /// may bring that about itself; then it happens every time.
+    /// The connection was lost, or an operation that normally works failed in the database. A handler can also
+    /// cause such an error itself, in which case the error recurs on every attempt.
     Broken,
-    /// The store knows by itself that the database cannot do it now.
+    /// The store has confirmed, independently of this error, that the database is currently unavailable for the
+    /// operation.
     Unavailable,
 }

@@ -1,15 +1,13 @@
-//! The operations of a store in one table, and what is written from it: everything that only passes
-//! a call on.
+//! A table of all store operations, and the macros that generate delegating code from it.
 //!
-//! Two kinds of code do that: the erased store (`any`), and stores around another one, which tests
-//! are full of. A new operation of [`EventStore`](super::EventStore) gets a line in the table, and
-//! none of them changes.
+//! Two kinds of code delegate: the type-erased store (`any`), and wrapper stores, which are common in tests. When
+//! [`EventStore`](super::EventStore) gains an operation, add it to the table; the delegating code needs no change.
 
-/// Writes the operations that a store around another one does not change.
+/// Generates the methods that a wrapper store delegates to its inner store.
 ///
-/// It stands in the `impl` of [`EventStore`](super::EventStore) and passes each operation on to the
-/// store in a field. Those that the wrapper has itself, or leaves to the trait's default, are named
-/// behind `except`:
+/// Invoke the macro inside the wrapper's `impl` of [`EventStore`](super::EventStore), with the name of the field
+/// that holds the inner store. After `except`, list the methods that the wrapper implements itself or leaves to the
+/// trait's default:
 ///
 /// ```
 /// use relaybus::memory::{Memory, MemorySession, MemoryStore, MemoryTransaction};
@@ -33,8 +31,8 @@
 /// assert_eq!(Renamed { inner: MemoryStore::new() }.name(), "renamed");
 /// ```
 ///
-/// `forward_store!(inner, through call, except name)` lets every call that may wait go through a
-/// method of the wrapper, which gets the name of the operation and its future:
+/// To intercept every async operation, write `forward_store!(inner, through call, except name)`. Each operation
+/// then goes through the wrapper's method `call`, which receives the operation's name and its future:
 /// `async fn call<T>(&self, operation: &'static str, work: impl Future<Output = Result<T>>) -> Result<T>`.
 #[doc(hidden)]
 #[macro_export]

@@ -6,18 +6,19 @@ use std::fmt;
 
 use super::Database;
 
-/// A family of handles that one kind of store writes through, such as SQLite's.
+/// A marker type that groups the handles (connection and transaction types) that one kind of store can write
+/// through. For example, all SQLite handles form one family.
 ///
-/// A store names its family, so that a store which wraps another accepts the same handles.
+/// Each store declares its family. A wrapper store declares the family of its inner store, and so accepts the same
+/// handles.
 pub trait Family: Send + Sync + 'static {
-    /// What a statement of the store needs while it runs.
+    /// The borrowed connection on which the store runs its statements.
     type Handle<'c>: Send;
     /// The name of the family, for messages.
     const NAME: &'static str;
 }
 
-/// A connection or transaction type that users hold and that the stores of family `F`
-/// can write through.
+/// A connection or transaction type that you can publish through when the bus's store belongs to family `F`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a handle of a `{F}` transaction",
     label = "this store cannot write through it",
@@ -26,13 +27,14 @@ pub trait Family: Send + Sync + 'static {
     note = "a `RelayBus` without the type of its store publishes through `&mut AnyTransaction`; beside a database client's connection take `State<RelayBus<TheStore>>`"
 )]
 pub trait HandleOf<F: Family>: Send {
-    /// Lends the handle for one statement.
+    /// Borrows the underlying connection for one statement.
     fn handle(&mut self) -> F::Handle<'_>;
 
-    /// The database that the handle writes to, where it can tell; see
+    /// Returns the database that this handle writes to, if it is known. See
     /// [`EventStore::database`](super::EventStore::database).
     ///
-    /// Defaults to none: it is not compared with the store's.
+    /// The default returns `None`, in which case the bus does not check that the handle belongs to the store's
+    /// database.
     fn database(&self) -> Option<&Database> {
         None
     }
@@ -58,11 +60,11 @@ impl<F: Family, H: HandleOf<F> + ?Sized> HandleOf<F> for &mut H {
     }
 }
 
-/// A family whose transactions lend handlers a value of type `H`: what [`StoreTransaction::lend`]
-/// does, for the compiler.
+/// Declares that the transactions of this family can be passed to a handler as `&mut H`. This is the compile-time
+/// counterpart of [`StoreTransaction::lend`].
 ///
-/// A store implements it for its family once for each type that its `lend` knows. It is what
-/// `handlers![..]` checks.
+/// A store implements this trait on its family once for each type that its `lend` supports. `handlers![..]` uses it
+/// to check the transaction parameter of each handler.
 ///
 /// [`StoreTransaction::lend`]: super::StoreTransaction::lend
 #[diagnostic::on_unimplemented(
@@ -72,7 +74,7 @@ impl<F: Family, H: HandleOf<F> + ?Sized> HandleOf<F> for &mut H {
 )]
 pub trait Lends<H>: Family {}
 
-/// A type by identity and name, to compare in a constant and to name in a message.
+/// A type's `TypeId` and name. It can be created in a constant, compared, and shown in error messages.
 #[derive(Clone, Copy)]
 pub struct TypeRef {
     id: fn() -> TypeId,
@@ -80,7 +82,7 @@ pub struct TypeRef {
 }
 
 impl TypeRef {
-    /// The reference of `T`.
+    /// Returns the `TypeRef` for `T`.
     #[must_use]
     pub const fn of<T: 'static>() -> Self {
         Self {
@@ -89,7 +91,7 @@ impl TypeRef {
         }
     }
 
-    /// The identity of the type.
+    /// Returns the type's `TypeId`.
     #[must_use]
     pub fn id(&self) -> TypeId {
         (self.id)()

@@ -1,4 +1,5 @@
-//! Leases: what names a claimed delivery, and the token that fences every write about it.
+//! Sessions, leases and fencing tokens. A lease identifies a claimed delivery, and its token guards every write to
+//! that delivery.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,33 +11,34 @@ use crate::clock::Timestamp;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 
-/// What a dispatcher says when it opens a session.
+/// The parameters with which a dispatcher opens a session.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SessionRequest {
-    /// A fresh random name, for the store's own records and for people.
+    /// A newly generated random name for the session. The store records it, and operators see it.
     pub owner: String,
-    /// Every handler that its dispatcher can run.
+    /// All handlers that the dispatcher can run.
     pub handlers: Vec<HandlerId>,
-    /// How long the session lives without a renewal.
+    /// How long the session stays valid without a renewal.
     pub lease: Duration,
-    /// The time of opening.
+    /// The wall-clock time at which the session is opened.
     pub now: Timestamp,
-    /// What a store rings when others may take the session for dead before its lease ends.
+    /// The alarm that the store rings when other workers may consider the session dead before its lease expires.
     pub alarm: LeaseAlarm,
-    /// The time of opening by the clock that only passes; see
-    /// [`TurnRequest::steady`](super::TurnRequest::steady).
+    /// The monotonic time at which the session is opened. See [`TurnRequest::steady`](super::TurnRequest::steady).
     pub steady: Timestamp,
-    /// How long what it takes over waits; nothing waits by default.
+    /// The retry delay for deliveries that this session takes over from a crashed worker. By default there is no
+    /// delay.
     pub after_crash: AfterCrash,
-    /// Other sessions that this process opens for the same handlers; none by default. A store that
-    /// divides work ahead leaves them their share, also before they are there. It is a hint: what
-    /// nobody comes for must still be run.
+    /// The number of other sessions that this process opens for the same handlers. Defaults to 0.
+    ///
+    /// A store that partitions work in advance reserves a share for those sessions, even before they are open. This
+    /// is only a hint: if they never open, the store must still let their share run.
     pub siblings: usize,
 }
 
 impl SessionRequest {
-    /// A request, by a clock that never jumps.
+    /// Creates a request that uses `now` as both the wall-clock time and the monotonic time.
     #[must_use]
     pub fn new(
         owner: impl Into<String>,
@@ -56,7 +58,7 @@ impl SessionRequest {
         }
     }
 
-    /// The same request, with the waits of what the session takes over.
+    /// Sets the retry delay for deliveries that the session takes over from a crashed worker.
     #[must_use]
     pub fn after_crash(mut self, after_crash: AfterCrash) -> Self {
         self.after_crash = after_crash;
@@ -64,25 +66,25 @@ impl SessionRequest {
     }
 }
 
-/// How long a delivery waits after a crash that it was charged for.
+/// The retry delay for a delivery whose worker crashed while running it.
 ///
-/// The first one costs no time: mostly the worker was ended from outside. From the second charged
-/// attempt on the delivery may be what ends its workers, so it waits as after a failure, and does
-/// not end one after another.
+/// If the crash happened on the first attempt, the delivery is retried immediately, because the worker was most
+/// likely killed for an unrelated reason. From the second counted attempt on, the delivery may be a poison message.
+/// It then backs off as it would after a failure, so that it does not crash one worker after another.
 #[derive(Clone, Default)]
 pub struct AfterCrash(Option<Arc<Delay>>);
 
 type Delay = dyn Fn(&HandlerId, u32) -> Duration + Send + Sync;
 
 impl AfterCrash {
-    /// Waits as long as `delay` says for a handler and the attempts that were charged, which
-    /// are at least two.
+    /// Creates a policy from a function that computes the delay. The function receives the handler and the number
+    /// of attempts counted so far, which is at least two.
     pub fn new(delay: impl Fn(&HandlerId, u32) -> Duration + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(delay)))
     }
 
-    /// When a delivery is due that a takeover at `now` charged its attempt number `attempts`;
-    /// `None` when it is due as before.
+    /// Returns the new due time of a delivery that is taken over at `now`, or `None` if its due time stays
+    /// unchanged. `attempts` is the number of counted attempts, including the one that crashed.
     #[must_use]
     pub fn due_at(&self, handler: &HandlerId, attempts: u32, now: Timestamp) -> Option<Timestamp> {
         let delay = self.0.as_ref().filter(|_| attempts > 1)?;
@@ -98,27 +100,28 @@ impl fmt::Debug for AfterCrash {
     }
 }
 
-/// A claimed delivery, named by everything a store needs to find its row again.
+/// A claim on one delivery. It contains the fencing token and everything that a store needs to find the delivery's
+/// row again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Lease {
-    /// The event.
+    /// The id of the delivered event.
     pub event_id: EventId,
-    /// The handler.
+    /// The handler that receives the delivery.
     pub handler: HandlerId,
-    /// The key in whose order the delivery is: that of the event, unless it was stored
-    /// outside of that order.
+    /// The key that orders the delivery. This is the event's key, or `None` if the event has no key or was stored
+    /// as unordered.
     pub key: Option<OrderingKey>,
-    /// The store's own number of the delivery or of its event.
+    /// The store's internal sequence number for the delivery or its event.
     pub position: i64,
-    /// When the delivery became due, as stored: part of its place in SQL stores.
+    /// The stored due time of the delivery. SQL stores use it to locate the row.
     pub due_at: Timestamp,
-    /// The token of this claim.
+    /// The fencing token of this claim.
     pub token: LeaseToken,
 }
 
 impl Lease {
-    /// A lease.
+    /// Creates a lease.
     #[must_use]
     pub fn new(
         event_id: EventId,
@@ -138,7 +141,7 @@ impl Lease {
         }
     }
 
-    /// The public name of the delivery.
+    /// Returns the id of the claimed delivery.
     #[must_use]
     pub fn delivery_id(&self) -> DeliveryId {
         DeliveryId::new(self.handler.clone(), self.event_id.clone())
@@ -148,11 +151,11 @@ impl Lease {
 /// The fencing token of a claim, printed as `<lane>:<epoch>:<claims>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LeaseToken {
-    /// The lane of the delivery: [`lane_of`] the key in whose order it is, or of its event id.
+    /// The lane of the delivery: [`lane_of`] its ordering key, or of its event id if it has no key.
     pub lane: u8,
-    /// The session (or the epoch of its ownership) that claimed it.
+    /// Identifies the session that claimed the delivery, or that session's period of ownership.
     pub epoch: i64,
-    /// Claims of this delivery that ended before this one. Strictly increasing.
+    /// The number of earlier claims of this delivery that have ended. It increases with every claim.
     pub claims: i64,
 }
 
@@ -162,33 +165,36 @@ impl fmt::Display for LeaseToken {
     }
 }
 
-/// What became of a lease whose transaction ended without an answer.
+/// The state of a lease, used to find out whether a handler's transaction committed when the response to the commit
+/// was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseState {
-    /// The delivery is there under this token: its transaction did not commit.
+    /// The delivery still exists with this lease's token, so the transaction did not commit.
     Held,
-    /// The delivery is gone: it completed.
+    /// The delivery no longer exists, so it has completed.
     Gone,
-    /// The delivery is there under another token: the lease was lost.
+    /// The delivery exists with a different token, so the lease was lost.
     Lost,
 }
 
-/// Lanes that deliveries are spread over.
+/// The number of lanes. A lane is a hash partition of the deliveries; see [`lane_of`].
 pub const LANES: usize = 256;
 
-/// A hash of a text for what stores keep: FNV-1a, 64 bit. It never changes.
+/// Returns the 64-bit FNV-1a hash of `text`. The algorithm never changes, so stores can persist the result.
 #[must_use]
 pub const fn stable_hash(text: &str) -> u64 {
     crate::event::fnv1a(text)
 }
 
-/// The lane of a delivery: [`stable_hash`], folded to 8 bit, of its key, or of its event id without
-/// one.
+/// Returns the lane (hash partition) of a delivery: the [`stable_hash`] of `text`, folded to 8 bits.
+///
+/// Pass the delivery's ordering key, or its event id if it has no key.
 ///
 /// ```
 /// use relaybus::store::lane_of;
 /// assert_eq!(lane_of("order-1"), lane_of("order-1"));
 /// ```
+#[doc(alias = "partition", alias = "shard")]
 #[must_use]
 pub fn lane_of(text: &str) -> u8 {
     let hash = stable_hash(text);

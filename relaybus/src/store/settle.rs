@@ -1,4 +1,4 @@
-//! How a claim ends: completed, rescheduled, buried or released.
+//! The ways in which a claim ends: the delivery is completed, rescheduled, dead-lettered or released.
 
 use super::lease::Lease;
 use crate::clock::Timestamp;
@@ -7,44 +7,44 @@ use crate::clock::Timestamp;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Completed {
-    /// The lease it ran under.
+    /// The lease under which the handler ran.
     pub lease: Lease,
-    /// Whether the rest of its run stays with this session.
+    /// Whether the session continues with the next delivery of the same run.
     pub part: RunPart,
 }
 
 impl Completed {
-    /// A completion.
+    /// Creates a completion for `lease`.
     #[must_use]
     pub fn new(lease: Lease, part: RunPart) -> Self {
         Self { lease, part }
     }
 }
 
-/// Where a delivery stands in its run.
+/// Whether a completed delivery ends its run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunPart {
-    /// The run ends here: the next delivery of the key is anybody's.
+    /// The run ends with this delivery. Any session may claim the next delivery with the same key.
     Last,
-    /// The session goes on with the next delivery of the run, which it already holds.
+    /// The session continues with the next delivery of the run, which it has already claimed.
     Continues,
 }
 
-/// The end of an attempt that did not complete.
+/// The outcome of a claim that did not complete its delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settlement {
-    /// The lease it ran under.
+    /// The lease under which the delivery was claimed.
     pub lease: Lease,
     /// What happens to the delivery.
     pub verdict: Verdict,
-    /// The deliveries behind it in its run. They were never started and go back as they were: no
-    /// attempt is charged, their tokens end with this settlement.
+    /// The leases of the remaining deliveries in the same run, which never started. The store releases them
+    /// unchanged, counts no attempt, and invalidates their tokens.
     pub rest: Vec<Lease>,
 }
 
 impl Settlement {
-    /// A settlement.
+    /// Creates a settlement with no remaining deliveries in `rest`.
     #[must_use]
     pub fn new(lease: Lease, verdict: Verdict) -> Self {
         Self {
@@ -58,38 +58,41 @@ impl Settlement {
 /// What happens to a delivery that did not complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It failed and runs again at `due_at`. Charges an attempt.
+    /// The attempt failed, and the delivery is retried at `due_at`. The attempt counts toward the attempt limit.
+    #[doc(alias = "retry")]
     Reschedule {
-        /// When it becomes due.
+        /// When the retry becomes due.
         due_at: Timestamp,
         /// The failure, as the JSON text of an [`crate::error_info::ErrorInfo`].
         error: String,
     },
-    /// The database failed its attempt, so the same one is made again at `due_at`. Charges nothing.
+    /// The attempt failed because of a database error, and is repeated at `due_at`. It does not count toward the
+    /// attempt limit.
     Postpone {
-        /// When it becomes due.
+        /// When the repeated attempt becomes due.
         due_at: Timestamp,
         /// The failure, as the JSON text of an [`crate::error_info::ErrorInfo`].
         error: String,
     },
-    /// It failed for good. The followers of its key are released.
+    /// Dead-letters the delivery, because it failed permanently. Later deliveries with the same key are unblocked.
+    #[doc(alias = "dead-letter", alias = "dlq")]
     Bury {
         /// The failure, as the JSON text of an [`crate::error_info::ErrorInfo`].
         error: String,
-        /// Whether this end costs an attempt: it does when the handler ran.
+        /// Whether to count an attempt. This is `true` if the handler ran.
         charge: bool,
     },
-    /// It goes back as it was, due as before. Charges nothing.
+    /// Returns the delivery to the queue with its due time unchanged. No attempt is counted.
     Release,
 }
 
-/// What became of a write that was fenced by a lease.
+/// The result of a write that is guarded by a lease's fencing token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settled {
-    /// It was applied.
+    /// The write was applied.
     Applied,
-    /// The delivery is not there any more: it completed before, under this lease or another.
+    /// The delivery no longer exists: it was completed earlier, under this lease or another one.
     Gone,
-    /// The delivery is there, but not under this lease; nothing was changed.
+    /// The delivery exists, but this lease is no longer valid. Nothing was changed.
     Lost,
 }

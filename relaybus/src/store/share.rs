@@ -1,12 +1,11 @@
-//! The buses that work with one store, and which of them closes it.
+//! Counts the buses that use a store, so that only the last one closes it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Counts the buses that work with a store or with clones of it: the last one that stops
-/// closes the store.
+/// A reference count of the buses that use a store or its clones. The last bus to stop closes the store.
 ///
-/// A store that can be cloned keeps it with what its clones have in common, and answers it in
+/// A cloneable store keeps one `Share` in the state that its clones have in common, and returns it from
 /// [`EventStore::share`](super::EventStore::share).
 #[derive(Clone, Debug, Default)]
 pub struct Share(Arc<AtomicUsize>);

@@ -1,4 +1,4 @@
-//! Transactions that the store opens: options, and how they end.
+//! Transactions that the store opens: their options, commit and rollback.
 
 use std::any::{Any, TypeId};
 use std::future::Future;
@@ -7,19 +7,19 @@ use std::time::Duration;
 use super::Database;
 use crate::error::{Error, Result};
 
-/// An isolation level, from weak to strict.
+/// A transaction isolation level. The variants are ordered from weakest to strictest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum IsolationLevel {
-    /// Each statement sees what was committed before it.
+    /// Each statement sees the data that was committed before the statement began.
     ReadCommitted,
-    /// The transaction sees one state of the database.
+    /// All statements of the transaction see the same snapshot of the database.
     RepeatableRead,
-    /// The transaction runs as if it were alone.
+    /// The transaction behaves as if no other transaction ran concurrently.
     Serializable,
 }
 
 impl IsolationLevel {
-    /// The level in SQL's words, in lower case.
+    /// Returns the SQL name of the level, in lower case.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -30,22 +30,23 @@ impl IsolationLevel {
     }
 }
 
-/// How a transaction is opened.
+/// The options for opening a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransactionOptions {
-    /// The isolation level; the database's default without one.
+    /// The isolation level, or `None` for the database's default.
     pub isolation: Option<IsolationLevel>,
-    /// The time budget that the database enforces where it can. The bus holds the transaction
-    /// to it in any case.
+    /// The timeout for the whole transaction. The bus always enforces it, and the database enforces it too where it
+    /// can.
+    #[doc(alias = "timeout")]
     pub budget: Option<Duration>,
-    /// Whether it is a handler's, in which its delivery will be completed: a store may then watch
-    /// that it stays open.
+    /// Whether this is a handler's transaction, in which a delivery will be completed. A store may then add a check
+    /// that the handler has not ended the transaction itself.
     pub completes: bool,
 }
 
 impl TransactionOptions {
-    /// The options of a handler's transaction without a budget.
+    /// Returns the options for a handler's transaction, without a timeout.
     #[must_use]
     pub fn of_handler() -> Self {
         Self {
@@ -55,12 +56,12 @@ impl TransactionOptions {
     }
 }
 
-/// The end of a commit that did not answer "committed".
+/// The error of a commit that failed or was not confirmed.
 #[derive(Debug)]
 pub enum CommitError {
-    /// Nothing of the transaction was kept.
+    /// The transaction was rolled back, and none of its writes were kept.
     RolledBack(Error),
-    /// The answer was lost: it is not known whether the transaction committed.
+    /// The response to the commit was lost, so it is unknown whether the transaction committed.
     InDoubt(Error),
 }
 
@@ -74,27 +75,28 @@ impl From<CommitError> for Error {
 
 /// A transaction that the store opened. Dropping it rolls it back.
 pub trait StoreTransaction: Send + Sized + 'static {
-    /// Commits.
+    /// Commits the transaction.
     fn commit(self) -> impl Future<Output = std::result::Result<(), CommitError>> + Send;
 
-    /// Rolls back and waits for it.
+    /// Rolls back the transaction and waits for the rollback to finish.
     fn rollback(self) -> impl Future<Output = Result<()>> + Send;
 
-    /// Lends the value of type `wanted` that a handler may take: the transaction itself, or the
-    /// client's connection in it.
+    /// Borrows the value that a transactional handler takes as its parameter: the transaction itself, or the
+    /// database client's connection inside it. Returns `None` if neither has the type `wanted`.
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)>;
 
-    /// Whether the connection to the database is known to be gone, and all of the transaction with
-    /// it. Asked when a call of the store on it has failed: whether the handler is to blame then
-    /// shows when it happens again and again.
+    /// Returns whether the database connection, and with it the whole transaction, is known to be lost.
     ///
-    /// Defaults to no, for stores whose transactions need no connection.
+    /// The bus calls this after a store operation on the transaction has failed. It attributes a lost connection to
+    /// the handler only if the loss happens repeatedly.
+    ///
+    /// The default returns `false`, which suits stores whose transactions need no connection.
     fn is_lost(&self) -> bool {
         false
     }
 
-    /// The database it writes to; see [`EventStore::database`](super::EventStore::database).
-    /// Defaults to none.
+    /// Returns the database that the transaction writes to. See
+    /// [`EventStore::database`](super::EventStore::database). The default returns `None`.
     fn database(&self) -> Option<&Database> {
         None
     }

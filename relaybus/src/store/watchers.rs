@@ -1,12 +1,14 @@
-//! Who is woken when deliveries may have become due.
+//! The list of dispatchers to wake when deliveries may have become due.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{WakeUp, WatchGuard};
 
-/// The dispatchers that watch a store: what [`EventStore::watch`](super::EventStore::watch) adds
-/// to, and what a store wakes after a commit. Cloning is cheap; clones share the list.
+/// A list of wake-up callbacks, one for each dispatcher that watches a store.
+///
+/// A store adds a callback in [`EventStore::watch`](super::EventStore::watch), and calls [`wake`](Self::wake) after
+/// a commit. Cloning is cheap, and clones share the list.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -31,7 +33,8 @@ struct List {
 }
 
 impl Watchers {
-    /// Wakes everybody. Call it without a lock: whoever is woken may use the store at once.
+    /// Calls every registered callback. Do not hold a lock of the store during this call, because a callback may
+    /// use the store immediately.
     pub fn wake(&self) {
         let wakes = Arc::clone(&self.lock().wakes);
         for (_, wake) in wakes.iter() {
@@ -39,7 +42,7 @@ impl Watchers {
         }
     }
 
-    /// Adds `wake` to the list, until the guard is dropped.
+    /// Registers the callback `wake`. It stays registered until the returned guard is dropped.
     #[must_use = "dropping the guard ends the watch"]
     pub fn add(&self, wake: WakeUp) -> WatchGuard {
         let mut list = self.lock();

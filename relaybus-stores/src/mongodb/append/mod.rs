@@ -31,8 +31,8 @@ use super::inner::Inner;
 use crate::background::within;
 use plan::Plan;
 
-/// Largest event, in bytes of its payload and its headers: a document's 16 MiB, less 256 KiB for
-/// its key, its handlers and the rest.
+/// The maximum size of an event's payload and headers together, in bytes. This is MongoDB's document limit of 16
+/// MiB, minus 256 KiB reserved for the key, the handlers and other metadata.
 pub const MAX_EVENT_BYTES: usize = (16 << 20) - (256 << 10);
 
 /// Which ids are read first.

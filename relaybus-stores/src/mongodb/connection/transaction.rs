@@ -37,7 +37,8 @@ use crate::mongodb::wakeups::Wakeups;
 /// How long a caller waits for a rollback. Nothing of the transaction is kept in any case.
 const ROLLBACK_WAIT: Duration = Duration::from_secs(2);
 
-/// The family of MongoDB's handles: the driver's `ClientSession`, and [`MongoTransaction`].
+/// The handle family of the MongoDB store: a marker type for the types that you can publish through, which are the
+/// driver's `ClientSession` and [`MongoTransaction`].
 #[derive(Debug)]
 pub enum MongoDb {}
 
@@ -61,8 +62,9 @@ impl HandleOf<MongoDb> for MongoTransaction {
     }
 }
 
-/// A transaction of the bus: a `ClientSession` with a started transaction. Give it to each of your
-/// own operations, as `.session(&mut *tx)`. Dropping it rolls it back.
+/// A transaction that the bus opened. It dereferences to a `ClientSession` with a started transaction.
+///
+/// Pass it to each of your own operations with `.session(&mut *tx)`. Dropping it rolls it back.
 pub struct MongoTransaction {
     /// There until it ends.
     session: Option<Box<ClientSession>>,

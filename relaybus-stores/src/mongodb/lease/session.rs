@@ -18,7 +18,7 @@ use crate::mongodb::claim::paused::Paused;
 use crate::mongodb::claim::search::Search;
 use crate::mongodb::documents::{BUCKETS, bucket_of, id_of};
 
-/// A dispatcher's presence in a [`MongoStore`](crate::MongoStore).
+/// A dispatcher's session with a [`MongoStore`](crate::MongoStore).
 #[derive(Debug)]
 pub struct MongoSession {
     pub(crate) owner: String,

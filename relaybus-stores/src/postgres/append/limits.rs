@@ -1,10 +1,10 @@
-//! What PostgreSQL could not keep, or would fail on in the middle of a transaction: it is refused
-//! before the first statement.
+//! Rejects events that PostgreSQL cannot store. The check runs before the first statement, because a failing
+//! statement would abort the caller's transaction.
 
 use relaybus::Result;
 use relaybus::store::AppendBatch;
 
-/// Largest event, in bytes of its payload and its headers: 256 MiB.
+/// The maximum size of an event's payload and headers together, in bytes: 256 MiB.
 pub const MAX_EVENT_BYTES: usize = 256 << 20;
 /// A payload of at most this many bytes cannot be nested too deep for the server,
 /// whatever it holds.

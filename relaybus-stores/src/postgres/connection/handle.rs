@@ -1,8 +1,7 @@
-//! Handles: the connections and transactions that the store writes through, sqlx's and those
-//! of other clients.
+//! Handles: the connections and transactions that the store writes through, from sqlx or from another client.
 //!
-//! A client that is not sqlx implements [`PgClient`] for a type that borrows its transaction, and
-//! lends it as a [`PgHandle`]; the store then sends its statements through it.
+//! To use a client other than sqlx, implement [`PgClient`] for a type that borrows the client's transaction, and
+//! wrap that type in a [`PgHandle`]. The store then sends its statements through it.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -19,7 +18,8 @@ use crate::postgres::append::own_locks::Holder;
 use crate::postgres::error::store_error;
 use crate::statements::Statement;
 
-/// The family of PostgreSQL's handles.
+/// The handle family of the PostgreSQL store: a marker type for the connection and transaction types that you can
+/// publish through.
 #[derive(Debug)]
 pub enum PostgreSql {}
 
@@ -28,7 +28,7 @@ impl Family for PostgreSql {
     const NAME: &'static str = "PostgreSQL";
 }
 
-/// What a statement of the store runs through.
+/// A borrowed connection or transaction on which the store runs its statements.
 pub struct PgHandle<'c>(pub(crate) Kind<'c>);
 
 pub(crate) enum Kind<'c> {
@@ -53,7 +53,7 @@ pub(crate) struct Marks {
 }
 
 impl<'c> PgHandle<'c> {
-    /// A handle of another client than sqlx.
+    /// Creates a handle for a PostgreSQL client other than sqlx.
     pub fn client(client: &'c mut dyn PgClient) -> Self {
         Self(Kind::Foreign(client))
     }
@@ -65,16 +65,17 @@ impl fmt::Debug for PgHandle<'_> {
     }
 }
 
-/// Another PostgreSQL client's transaction: runs one statement at a time.
+/// An adapter for publishing through the transaction of a PostgreSQL client other than sqlx. It runs one statement
+/// at a time.
 ///
-/// That a transaction is open on it is its implementor's to see to: without one each statement of
-/// the store commits by itself, and an event is stored whatever becomes of what it tells of.
+/// The implementor must ensure that a transaction is open. Otherwise each of the store's statements commits on its
+/// own, and an event is stored even if the application's related writes fail.
 pub trait PgClient: Send {
-    /// Runs `statement` with `values` for `$1`, `$2` and so on, and returns its rows: `columns`
-    /// are their types.
+    /// Runs `statement` with `values` bound to `$1`, `$2` and so on, and returns the resulting rows. `columns`
+    /// gives the type of each result column.
     ///
     /// # Errors
-    /// The client's error, with its SQLSTATE when it is the server's.
+    /// The client's error, with its SQLSTATE if the error came from the server.
     fn query<'a>(
         &'a mut self,
         statement: &'a str,
@@ -83,25 +84,25 @@ pub trait PgClient: Send {
     ) -> BoxFuture<'a, std::result::Result<PgAnswer, PgClientError>>;
 }
 
-/// What a statement answered.
+/// The result of a statement that a [`PgClient`] ran.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PgAnswer {
-    /// The rows, each with a value for each of its columns.
+    /// The returned rows, each with one value per column.
     pub rows: Vec<Vec<PgValue<'static>>>,
-    /// Rows that the statement changed.
+    /// The number of rows that the statement changed.
     pub affected: u64,
 }
 
-/// The error of another client.
+/// An error returned by a [`PgClient`].
 #[derive(Debug)]
 pub struct PgClientError {
-    /// The five letters of the server's error, when it is one.
+    /// The five-character SQLSTATE code, if the error came from the server.
     pub sqlstate: Option<String>,
     /// The client's error.
     pub source: BoxError,
 }
 
-/// The type of a column of an answer.
+/// The type of a result column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PgColumn {
     /// `bigint`, a [`PgValue::Int8`].

@@ -1,29 +1,28 @@
 //! Transactions that the store opens.
 //!
-//! Invariant: a transaction ends as a whole, and never leaves an open one in the pool.
+//! Invariant: a transaction commits or rolls back as a whole, and its connection never returns to the pool with the
+//! transaction still open.
 //!
-//! Faults and what stops them:
-//! - *A dropped `begin`*: the client forgets a transaction whose `BEGIN` was under way and gives
-//!   its connection back with it open. So `BEGIN` runs in a task of its own to its end; dropped by
-//!   its caller, its transaction rolls back.
-//! - *A statement failed and nobody looked*: PostgreSQL answers `COMMIT` of a failed transaction
-//!   with success, and the client does not show that it rolled back. So the commit begins with a
-//!   statement that fails there.
-//! - *Its code ends it*, by a `COMMIT` or `ROLLBACK` of its own, and may begin another: the
-//!   completion of its delivery would commit by itself, without the effects. So `BEGIN` leaves a
-//!   mark, a setting that lasts as long as the transaction; completing a delivery and the commit
-//!   look for it in their own statements. What is published between such an end and the commit is
-//!   stored all the same, which the statement that stores it cannot know; the error of the commit
-//!   tells of the end.
-//! - *A call of the store on it is dropped midway*: it can no longer be committed.
-//! - *Its machine is lost*, by a cut of power or net, and says nothing: the server would keep the
-//!   transaction with its locks for two hours. So it asks after a silence ([`KEEPALIVES`]). An
-//!   answer of the server that was never acknowledged is told by another timeout, which would also
-//!   end who reads slowly; it holds from the completion of a delivery on, behind which nothing but
-//!   the commit comes.
+//! Failure cases and how they are handled:
+//! - *The `begin` future is dropped.* sqlx forgets a transaction whose `BEGIN` is in flight, and returns the
+//!   connection to the pool with the transaction open. So `BEGIN` runs to completion in its own task. If the caller
+//!   has gone by then, the transaction is rolled back.
+//! - *A statement failed and the application ignored the error.* PostgreSQL reports success for the `COMMIT` of a
+//!   failed transaction, and sqlx does not reveal that it was rolled back. So the commit starts with a statement
+//!   that fails in a failed transaction.
+//! - *Application code runs its own `COMMIT` or `ROLLBACK`*, and possibly begins another transaction. The
+//!   completion of the delivery would then commit separately from the handler's writes. So `BEGIN` sets a marker, a
+//!   setting that is local to the transaction, and the statements that complete a delivery and commit both check
+//!   it. Events that are published after such an early end are still stored, because the insert cannot detect it,
+//!   but the commit returns an error that reports the early end.
+//! - *The future of a store call on the transaction is dropped midway.* The transaction can no longer be committed.
+//! - *The client's machine loses power or its network.* By default the server would keep the transaction and its
+//!   locks for two hours, so the transaction enables TCP keepalives ([`KEEPALIVES`]). Keepalives do not cover a
+//!   server response that was never acknowledged. A second timeout covers that case, but it would also disconnect
+//!   slow readers, so it only applies once the delivery has been completed and nothing but the commit remains.
 //!
-//! The commit is one round trip: it chains an empty transaction, which the client's own rollback
-//! ends while the connection goes back to the pool.
+//! The commit takes one round trip. It chains an empty transaction, which sqlx rolls back while it returns the
+//! connection to the pool.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -65,8 +64,8 @@ const PROBE: &str = "SAVEPOINT relaybus_probe; RELEASE relaybus_probe";
 /// First version whose `transaction_timeout` ends a whole transaction.
 const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 
-/// A transaction of a [`PostgresStore`](crate::PostgresStore): use it as the sqlx connection it stands for.
-/// Dropping it rolls back.
+/// A transaction of a [`PostgresStore`](crate::PostgresStore). It dereferences to a sqlx `PgConnection`, so you can
+/// run your own queries in it. Dropping it rolls it back.
 pub struct PgTransaction {
     transaction: sqlx::Transaction<'static, Postgres>,
     marks: Marks,
@@ -165,9 +164,9 @@ fn begin_text(options: &TransactionOptions, version: u32) -> String {
 }
 
 impl PgTransaction {
-    /// The connection in it, for sqlx: `query.execute(tx.connection()).await`.
+    /// Returns the transaction's connection, for use with sqlx: `query.execute(tx.connection()).await`.
     ///
-    /// It is one of the store's: do not end the transaction on it.
+    /// The store manages the transaction, so do not run `COMMIT` or `ROLLBACK` on this connection.
     pub fn connection(&mut self) -> &mut PgConnection {
         &mut self.transaction
     }

@@ -1,4 +1,4 @@
-//! The values of statements that may go through any client.
+//! The parameter and column values of statements that may run through any PostgreSQL client.
 
 use std::borrow::Cow;
 
@@ -50,7 +50,7 @@ impl<'v> Values<'v> {
     }
 }
 
-/// A value of a statement. The variant is its type in PostgreSQL.
+/// A statement parameter or a column value. Each variant corresponds to one PostgreSQL type.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PgValue<'a> {
     /// `timestamptz`
@@ -77,9 +77,9 @@ pub enum PgValue<'a> {
     BytesList(Vec<Option<Cow<'a, [u8]>>>),
     /// `text[]`
     Texts(Vec<Option<Cow<'a, str>>>),
-    /// `json`, as its text. It may be sent as `text` too: the statements cast it.
+    /// `json`, as JSON text. A client may also send it as `text`, because the statements cast it.
     Json(Option<Cow<'a, str>>),
-    /// `json[]`, as its texts; or `text[]`.
+    /// `json[]`, with each element as JSON text. A client may also send it as `text[]`.
     Jsons(Vec<Option<Cow<'a, str>>>),
 }
 

@@ -41,7 +41,8 @@ const BEGIN: &str = "BEGIN IMMEDIATE";
 /// transaction is still this one (`complete_in` in `settle.sql`). It makes large transactions a tenth to a fifth slower, so others
 /// do without: their commit tells.
 const BEGIN_WATCHED: &str = "BEGIN IMMEDIATE; SAVEPOINT relaybus_transaction";
-/// The family of SQLite's handles: sqlx's connections and transactions.
+/// The handle family of the SQLite store: a marker type for the sqlx connection and transaction types that you can
+/// publish through.
 #[derive(Debug)]
 pub enum Sqlite {}
 
@@ -91,10 +92,11 @@ enum State {
     Failed,
 }
 
-/// A transaction of a [`SqliteStore`](crate::SqliteStore): use it as the sqlx connection it stands for.
+/// A transaction of a [`SqliteStore`](crate::SqliteStore). It dereferences to a sqlx `SqliteConnection`, so you can
+/// run your own queries in it.
 ///
-/// It holds the file's only write lock: keep it short. After an error that says that the disk is
-/// full or failed, return the error and let it roll back: SQLite has already done so.
+/// The transaction holds the file's only write lock, so keep it short. If a statement fails because the disk is
+/// full or faulty, return the error and run no further statements: SQLite has already rolled back the transaction.
 pub struct SqliteTransaction {
     /// Rolls back when dropped. A connection whose rollback fails is closed when it comes
     /// back to the pool.
@@ -163,10 +165,10 @@ impl Inner {
 }
 
 impl SqliteTransaction {
-    /// The connection in it, for sqlx: `query.execute(tx.connection()).await`.
+    /// Returns the transaction's connection, for use with sqlx: `query.execute(tx.connection()).await`.
     ///
-    /// It is one of the store's: do not end the transaction on it, and expect that a connection
-    /// whose settings were changed is closed afterwards.
+    /// The store manages the transaction, so do not run `COMMIT` or `ROLLBACK` on this connection. If you change
+    /// the connection's settings, the store closes the connection after the transaction instead of reusing it.
     pub fn connection(&mut self) -> &mut SqliteConnection {
         &mut self.transaction
     }

@@ -1,26 +1,27 @@
-//! Counts that say how good they are, so that nobody has to read a whole table.
+//! Counts that state their own precision, so that a store need not scan a whole table.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Entries that a bounded count reads.
+/// The maximum number of entries that a bounded count reads.
 pub const COUNTED: u64 = 10_000;
 
-/// How far to count.
+/// How precisely a store should count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Counting {
-    /// Exactly below [`COUNTED`]; from there on as well as the store knows without reading.
+    /// Counts exactly up to [`COUNTED`] entries. For larger numbers, the store returns an estimate or a lower
+    /// bound.
     #[default]
     Bounded,
-    /// Everything, however long that takes.
+    /// Counts every entry, however long that takes.
     Exact,
-    /// Only whether there is any.
+    /// Only checks whether there is at least one entry.
     Any,
 }
 
 impl Counting {
-    /// Entries that a store reads for one count.
+    /// Returns the maximum number of entries that a store reads for one count.
     #[must_use]
     pub fn limit(self) -> u64 {
         match self {
@@ -31,20 +32,21 @@ impl Counting {
     }
 }
 
-/// How many there are. It prints as `1,826`, `~2,400,000` or `10,000+`.
+/// A count that is exact, an estimate or a lower bound. These are displayed as `1,826`, `~2,400,000` and `10,000+`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "is", content = "count", rename_all = "camelCase")]
 pub enum Count {
-    /// All were counted.
+    /// An exact count.
     Exact(u64),
-    /// The database's estimate.
+    /// An estimate by the database.
     About(u64),
-    /// Counting ended here.
+    /// A lower bound: the store stopped counting at this number.
     AtLeast(u64),
 }
 
 impl Count {
-    /// The result of counting no further than `limit`.
+    /// Converts the result of a count that stopped at `limit`. The count is exact if `found` is below the limit,
+    /// and a lower bound otherwise.
     #[must_use]
     pub fn up_to(found: u64, limit: u64) -> Self {
         if found < limit {
@@ -54,14 +56,14 @@ impl Count {
         }
     }
 
-    /// The number, however good it is.
+    /// Returns the number, regardless of its precision.
     #[must_use]
     pub fn number(self) -> u64 {
         let (Self::Exact(number) | Self::About(number) | Self::AtLeast(number)) = self;
         number
     }
 
-    /// Whether none was found.
+    /// Returns whether the count is zero.
     #[must_use]
     pub fn is_zero(self) -> bool {
         self.number() == 0

@@ -1,4 +1,4 @@
-//! One delivery and one event, as operators see them.
+//! Deliveries and events as the admin API reads them from a store.
 
 use serde::Serialize;
 
@@ -11,46 +11,47 @@ use crate::event::{EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::admin::{DeliveryId, DeliveryStatus};
 
-/// A delivery that is unfinished or dead.
+/// A delivery that is unfinished (pending or processing) or dead-lettered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Delivery {
-    /// Its name.
+    /// The id of the delivery.
     pub id: DeliveryId,
-    /// The type of its event.
+    /// The type of the delivered event.
     pub event_type: EventType,
-    /// The key in whose order it is; none where its event is outside of the order of its key.
+    /// The key that orders the delivery, or `None` if the event has no key or was stored as unordered.
     pub key: Option<OrderingKey>,
-    /// Its status. What was claimed behind the first of a run may show as pending.
+    /// The status of the delivery. In a claimed run, the deliveries after the first may be reported as pending.
     pub status: DeliveryStatus,
-    /// Attempts charged so far.
+    /// The number of attempts that have counted toward the attempt limit so far.
     pub attempts: u32,
-    /// When it is or was due.
+    /// When the delivery becomes due, or became due.
     pub due_at: Timestamp,
-    /// When its event was stored.
+    /// When the event was stored.
     pub stored_at: Timestamp,
-    /// When it became a dead letter.
+    /// When the delivery was dead-lettered, if it is a dead letter.
     pub died_at: Option<Timestamp>,
-    /// The owner of the session that holds it.
+    /// The owner name of the session that has claimed the delivery, if any.
     pub session: Option<String>,
-    /// Its last failure.
+    /// The error of the last failed attempt.
     pub error: Option<ErrorInfo>,
-    /// The kind of its last failure, when it is dead.
+    /// The error group of the last failure, if the delivery is a dead letter.
     pub error_id: Option<ErrorId>,
-    /// Its first failure and the last nine, the oldest first: one for each
-    /// [`Verdict`](crate::store::Verdict) with an error. A requeue keeps them.
+    /// The failure history, oldest first: the first failure and the nine most recent ones. Each
+    /// [`Verdict`](crate::store::Verdict) that carries an error adds one entry. A requeue keeps the history.
     pub failures: Vec<Failure>,
-    /// The store's own number of it or of its event.
+    /// The store's internal sequence number for the delivery or its event.
     #[serde(skip)]
     pub position: i64,
-    /// Claims of it that have ended: it rises with every change.
+    /// The number of claims of this delivery that have ended. It increases with every change, so it serves as a
+    /// version number.
     #[serde(skip)]
     pub claims: i64,
 }
 
 impl Delivery {
-    /// A pending delivery; set the rest on the value.
+    /// Creates a pending delivery. Set the other fields on the returned value.
     #[must_use]
     pub fn new(
         id: DeliveryId,
@@ -77,25 +78,25 @@ impl Delivery {
     }
 }
 
-/// Failures that a delivery keeps: its first, and the last ones.
+/// The maximum length of a delivery's failure history, which keeps the first failure and the most recent ones.
 pub const FAILURES_KEPT: usize = 10;
 
 /// Longest [`Failure::line`].
 const LINE_BYTES: usize = 256;
 
-/// One failed attempt, in short.
+/// A summary of one failed attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Failure {
-    /// When it was settled.
+    /// When the failure was recorded.
     pub at: Timestamp,
-    /// The beginning of its error's message.
+    /// The beginning of the error message.
     pub message: String,
 }
 
 impl Failure {
-    /// What a store keeps of the error of a verdict: a JSON array in at most 256 bytes of printable
-    /// ASCII.
+    /// Encodes an entry of the failure history for storage, from the error of a verdict. The result is a JSON array
+    /// of the time and the truncated message, in at most 256 bytes of printable ASCII.
     #[must_use]
     pub fn line(at: Timestamp, error: &str) -> String {
         let message = ErrorInfo::from_json(error).map(|error| error.message);
@@ -119,7 +120,7 @@ impl Failure {
         line + "\"]"
     }
 
-    /// Reads a [`Failure::line`].
+    /// Parses an entry that [`Failure::line`] encoded. Returns `None` if it is malformed.
     #[must_use]
     pub fn from_line(line: &str) -> Option<Self> {
         let (at, message) = serde_json::from_str(line).ok()?;
@@ -132,29 +133,29 @@ impl Failure {
 pub struct StoredEvent {
     /// The event.
     pub envelope: Envelope,
-    /// When it was stored.
+    /// When the event was stored.
     pub stored_at: Timestamp,
-    /// Every handler that it ever had a delivery for.
+    /// Every handler that has ever had a delivery of this event.
     pub handlers: Vec<HandlerId>,
 }
 
-/// An event with what is left of its deliveries.
+/// An event together with its remaining deliveries.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Located {
     /// The event.
     pub event: StoredEvent,
-    /// Those that are unfinished or dead, in any order.
+    /// The event's unfinished and dead-lettered deliveries, in any order.
     pub deliveries: Vec<Delivery>,
 }
 
-/// Where a delivery stands among the unfinished of its handler and key.
+/// The position of a delivery in the queue of unfinished deliveries that have the same handler and key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chain {
-    /// The one whose turn it is: the earliest that a session holds, or else the earliest. It may be
-    /// the delivery itself.
+    /// The delivery at the head of that queue: the earliest claimed one, or the earliest one if none is claimed.
+    /// This may be the delivery that was queried.
     pub first: Delivery,
-    /// How many are earlier than the delivery.
+    /// The number of deliveries ahead of the queried delivery.
     pub ahead: Count,
-    /// How many are later.
+    /// The number of deliveries behind the queried delivery.
     pub behind: Count,
 }

@@ -1,4 +1,4 @@
-//! Kinds of errors: what is left of a message without the parts that differ from one event to the next.
+//! Error fingerprints, computed from an error message without the parts that vary between events.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,14 +12,18 @@ use crate::text::serde_as_text;
 /// Characters of a pattern: what follows is mostly a response or a backtrace.
 const PATTERN_LENGTH: usize = 160;
 
-/// The kind of a dead letter's error, written as eight hexadecimal digits. A store writes it with each
-/// burial.
+/// The fingerprint of an error, by which dead letters are grouped. It is displayed as eight hexadecimal digits.
+///
+/// A store saves the fingerprint whenever it dead-letters a delivery.
+#[doc(alias = "fingerprint", alias = "error group")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ErrorId(pub i32);
 
 impl ErrorId {
-    /// The kind of `error`, which is the text of a verdict: a hash of the handler, the error's name,
-    /// and its message without numbers, ids, quoted text, URLs and addresses.
+    /// Computes the fingerprint of `error`, which is the error text of a [`Verdict`](crate::store::Verdict).
+    ///
+    /// The fingerprint is a hash of the handler, the error's name, and the error message with numbers, ids, quoted
+    /// text, URLs and addresses removed.
     #[must_use]
     pub fn of(handler: &HandlerId, error: &str) -> Self {
         let (name, pattern) = match ErrorInfo::from_json(error) {

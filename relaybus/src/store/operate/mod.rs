@@ -1,21 +1,22 @@
-//! What [`Admin`](crate::admin::Admin) asks of a store: facts a page at a time, and changes that are
-//! recorded with them.
+//! The store interface behind [`Admin`](crate::admin::Admin): paginated queries, and changes that are written
+//! together with their audit log entry.
 //!
-//! A store decides nothing here. Which rows an action selects, what a fact means and what is hidden
-//! from whom is the same for all stores, and is in [`crate::admin`].
+//! A store makes no policy decisions here. The logic that selects rows for an action, interprets results and
+//! redacts fields is shared by all stores, and lives in [`crate::admin`].
 //!
 //! # Invariants
 //!
-//! 1. *Free*: nothing is written for this module about a delivery that succeeds at its first attempt.
-//! 2. *Bounded*: a question reads its answer and at most [`COUNTED`] entries for each count in it,
-//!    however much is stored. The exceptions say so.
-//! 3. *Recorded*: a [`Step`] changes rows and its record together, or neither; and only once.
-//! 4. *Workers win*: a step changes a delivery only as it was read ([`Delivery::claims`]), and none
-//!    that a session holds. It ends the tokens of what it changes: so where a claim and a step pass
-//!    each other unseen, that attempt counts for nothing.
-//! 5. *Paused*: a claim hands out nothing of a paused handler or key, from a session's first turn on,
-//!    or else from its next turn that sweeps. That turn tells the pauses
-//!    ([`Turn::paused`](super::Turn::paused)). What waits is not written to.
+//! 1. *No overhead on success*: a delivery that succeeds on its first attempt causes no writes for this module.
+//! 2. *Bounded queries*: a query reads only the rows that it returns, plus at most [`COUNTED`] entries for each
+//!    count, regardless of how much is stored. Exceptions are documented on the query.
+//! 3. *Audited changes*: a [`Step`] changes rows and its audit log entry atomically, and is applied at most once.
+//! 4. *Workers take precedence*: a step changes a delivery only if the delivery is unchanged since it was read
+//!    ([`Delivery::claims`]) and no session has claimed it. The step invalidates the fencing tokens of the
+//!    deliveries that it changes. If a claim races with a step and neither sees the other, the outcome of that
+//!    attempt is therefore discarded.
+//! 5. *Pauses*: a claim returns no deliveries of a paused handler or key. A new session observes a pause from its
+//!    first turn, and a running session from its next sweep at the latest. That turn returns the pauses in
+//!    [`Turn::paused`](super::Turn::paused). Pausing does not modify the waiting deliveries.
 
 mod count;
 mod delivery;
@@ -43,22 +44,24 @@ use crate::error::Result;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 
-/// What an [`AdminStore`] answers with.
+/// The boxed future that the methods of [`AdminStore`] return.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T>>;
 
-/// The side of a store that operators use. The module page has its contract.
+/// The administrative queries and changes that a store supports. See the [module documentation](self) for the
+/// contract.
 ///
-/// Every future may be dropped at any await. A handler that the store has never heard of has nothing:
-/// asking about it is no error and writes nothing.
+/// Every returned future may be dropped at any await point. Querying a handler that is unknown to the store is not
+/// an error: the result is empty, and nothing is written.
 pub trait AdminStore: Send + Sync {
-    /// Which store this is, for people: `PostgreSQL, schema app`. It has no address or password.
+    /// Returns a human-readable description of the store, such as `PostgreSQL, schema app`. It must not contain an
+    /// address or a password.
     fn description(&self) -> String;
 
-    /// Every handler with unfinished or dead deliveries, in any order.
+    /// Returns the delivery counts of every handler that has unfinished or dead-lettered deliveries, in any order.
     fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>>;
 
-    /// Up to `limit` deliveries behind `after`, which is the [`Page::next`] of the page before. Any
-    /// other text there is `RELAYBUS_CONFIGURATION`.
+    /// Returns a page of up to `limit` deliveries. `after` is the [`Page::next`] cursor of the previous page; any
+    /// other value fails with `RELAYBUS_CONFIGURATION`.
     fn page<'a>(
         &'a self,
         listing: &'a Listing,
@@ -66,15 +69,15 @@ pub trait AdminStore: Send + Sync {
         limit: usize,
     ) -> Answer<'a, Page<Delivery>>;
 
-    /// An event with those of its deliveries that are unfinished or dead.
+    /// Looks up an event together with its unfinished and dead-lettered deliveries.
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>>;
 
-    /// Where a delivery stands among the unfinished of its handler and key. `None` when it has no
-    /// key, or the key has none of them.
+    /// Returns the position of `delivery` among the unfinished deliveries with the same handler and key. Returns
+    /// `None` if the delivery has no key, or if the key has no unfinished deliveries.
     fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>>;
 
-    /// Up to `limit` groups of dead letters, of one handler or of all, in any order. Each is counted
-    /// up to `counted`: a larger one has [`Count::AtLeast`] that.
+    /// Returns up to `limit` groups of dead letters, for one handler or for all handlers, in any order. Counting
+    /// stops at `counted` per group; a larger group is reported as [`Count::AtLeast`].
     fn dead_groups<'a>(
         &'a self,
         handler: Option<&'a HandlerId>,
@@ -82,31 +85,31 @@ pub trait AdminStore: Send + Sync {
         limit: usize,
     ) -> Answer<'a, Vec<DeadGroup>>;
 
-    /// How many dead letters are in a range.
+    /// Counts the dead letters in `range`.
     fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count>;
 
-    /// Up to `limit` events.
+    /// Returns up to `limit` events that match `search`.
     fn events<'a>(&'a self, search: EventSearch<'a>, limit: usize)
     -> Answer<'a, Page<StoredEvent>>;
 
-    /// The sessions that nobody has closed or taken over. `steady` is `now` by the clock that only
-    /// passes, for stores that measure leases by it.
+    /// Returns the sessions that have been neither closed nor taken over. `steady` is the current monotonic time,
+    /// for stores that use it to measure leases.
     fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>>;
 
-    /// All pauses.
+    /// Returns all active pauses.
     fn pauses(&self) -> Answer<'_, Vec<Pause>>;
 
-    /// Makes a change and records it, in one transaction; then wakes workers as a publish does.
-    /// Returns the record as it is afterwards.
+    /// Applies a change and updates its audit log entry in one transaction, then wakes workers as a publish does.
+    /// Returns the updated entry.
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record>;
 
-    /// Up to `limit` records with a number below `before`, the highest first.
+    /// Returns up to `limit` audit log entries whose number is below `before`, newest first.
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>>;
 
-    /// Writes reports, with one statement. It need not be durable, and wakes nobody.
+    /// Writes `reports` in one statement. The write need not be durable, and does not wake workers.
     fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()>;
 
-    /// Up to `limit` reports of a kind whose time is in `range`, the latest first. The range may reach
+    /// Returns up to `limit` reports of the given kind whose time is in `range`, newest first. The range may extend
     /// from [`Timestamp::EPOCH`] to [`Timestamp::MAX`].
     fn reports(
         &self,
@@ -115,7 +118,8 @@ pub trait AdminStore: Send + Sync {
         limit: usize,
     ) -> Answer<'_, Vec<Report>>;
 
-    /// Deletes the reports of a kind whose time is in `range`: those of one name, or all.
+    /// Deletes the reports of the given kind whose time is in `range`. If `name` is set, deletes only reports with
+    /// that name.
     fn delete_reports<'a>(
         &'a self,
         kind: ReportKind,

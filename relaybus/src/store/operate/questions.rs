@@ -1,4 +1,4 @@
-//! What operators' questions to a store select, and what comes back.
+//! The parameters and results of administrative queries.
 
 use std::ops::RangeInclusive;
 
@@ -10,26 +10,26 @@ use crate::clock::Timestamp;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 
-/// The deliveries of one handler, counted.
+/// The delivery counts of one handler.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Queue {
     /// The handler.
     pub handler: HandlerId,
-    /// Pending and due, also behind another of their key.
+    /// Pending deliveries that are due, including those that wait for an earlier delivery with the same key.
     pub waiting: Count,
-    /// Pending and not due yet.
+    /// Pending deliveries that are not due yet.
     pub later: Count,
-    /// Dead.
+    /// Deliveries in the dead-letter queue.
     pub dead: Count,
-    /// Since when the oldest of the waiting is due; where they were not all counted, it may be the
-    /// oldest of those that were.
+    /// The due time of the oldest delivery in `waiting`. If that count is not exact, this may cover only the
+    /// deliveries that were counted.
     pub oldest_due_at: Option<Timestamp>,
 }
 
 impl Queue {
-    /// An empty queue; set the rest on the value.
+    /// Creates a queue with all counts at zero. Set the fields on the returned value.
     #[must_use]
     pub fn new(handler: HandlerId) -> Self {
         Self {
@@ -45,107 +45,111 @@ impl Queue {
 /// Which deliveries to list, in which order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listing {
-    /// The unfinished of a handler, the next due first. Those that wait behind another of their key
-    /// may come after all others instead.
+    /// A handler's unfinished deliveries, earliest due time first. A store may instead list deliveries that wait
+    /// for an earlier one with the same key after all others.
     Unfinished(HandlerId),
-    /// The unfinished of a handler and key, in their order.
+    /// The unfinished deliveries with this handler and key, in delivery order.
     Key(HandlerId, OrderingKey),
-    /// The unfinished of a handler that have a key and a charged attempt, the next due first. Those
-    /// that wait behind another of their key may be left out.
+    /// A handler's unfinished deliveries that have a key and at least one counted attempt, earliest due time first.
+    /// A store may omit deliveries that wait for an earlier one with the same key.
     Failing(HandlerId),
-    /// Dead letters, kind by kind; of each kind the last to die comes first.
+    /// Dead letters, sorted by error group. Within each group, the most recently dead-lettered delivery comes
+    /// first.
     Dead(DeadRange),
-    /// Dead letters, those of each key in its order. It is for actions, and may pass over all other
-    /// dead letters.
+    /// Dead letters, with those of each key in delivery order. This listing is meant for admin actions, and may
+    /// have to scan dead letters outside the range.
     DeadInOrder(DeadRange),
 }
 
-/// Dead letters that lie together in a store's index.
+/// A selection of dead letters that is contiguous in a store's index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadRange {
-    /// Their handler.
+    /// The handler whose dead letters are selected.
     pub handler: HandlerId,
-    /// Their kind, or all kinds.
+    /// The error group to select, or `None` for all groups.
     pub error_id: Option<ErrorId>,
-    /// When they died. It may reach from [`Timestamp::EPOCH`] to [`Timestamp::MAX`].
+    /// The period in which the deliveries were dead-lettered. It may extend from [`Timestamp::EPOCH`] to
+    /// [`Timestamp::MAX`].
     pub died: RangeInclusive<Timestamp>,
 }
 
-/// The dead letters of one handler and kind of error.
+/// An error group: the dead letters of one handler that have the same error fingerprint.
+#[doc(alias = "error group")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadGroup {
     /// The handler.
     pub handler: HandlerId,
-    /// The kind.
+    /// The error fingerprint.
     pub error_id: ErrorId,
-    /// How many there are.
+    /// The number of dead letters in the group.
     pub count: Count,
-    /// When the first of them died.
+    /// When the group's first delivery was dead-lettered.
     pub first_at: Timestamp,
-    /// When the last of them died.
+    /// When the group's most recent delivery was dead-lettered.
     pub last_at: Timestamp,
 }
 
-/// A part of a list.
+/// One page of a paginated list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Page<T> {
-    /// What is on it. There may be fewer than were asked for, even none, although more follow.
+    /// The items on this page. A page may have fewer items than requested, or none, even when more pages follow.
     pub items: Vec<T>,
-    /// Where the next page begins; `None` on the last one.
+    /// The cursor for the next page, or `None` on the last page.
     pub next: Option<String>,
 }
 
 /// Which events to read.
 #[derive(Clone, Copy, Debug)]
 pub enum EventSearch<'a> {
-    /// Those of these ids, in any order.
+    /// The events with these ids, in any order.
     Ids(&'a [EventId]),
-    /// Those whose id, as it is written, begins so; in any order.
+    /// The events whose id, in its text form, starts with this prefix, in any order.
     Prefix(&'a str),
-    /// All, behind a [`Page::next`]: the newest first, as far as their ids were made by a bus.
+    /// All events, starting after an optional [`Page::next`] cursor. Events whose ids were generated by a bus are
+    /// listed newest first.
     Newest(Option<&'a str>),
 }
 
-/// One dispatcher's presence in the store.
+/// An open session, which is the registration of one dispatcher in the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Session {
-    /// Its name.
+    /// The unique name of the session.
     pub owner: String,
-    /// The handlers that it can run.
+    /// The handlers that the session's dispatcher can run.
     pub handlers: Vec<HandlerId>,
-    /// When its lease ends or ended, by the clock by which deliveries are due.
+    /// When the session's lease expires or expired, on the same wall clock as the due times of deliveries.
     pub expires_at: Timestamp,
 }
 
-/// A handler, or one key of it.
+/// The target of a pause: a whole handler, or one ordering key of a handler.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PauseTarget {
     /// The handler.
     pub handler: HandlerId,
-    /// The key; `None` is the whole handler.
+    /// The ordering key, or `None` for the whole handler.
     pub key: Option<OrderingKey>,
 }
 
 impl PauseTarget {
-    /// Whether a delivery of this handler, in the order of this key, is meant.
+    /// Returns whether this target includes a delivery with the given handler and ordering key.
     #[must_use]
     pub fn covers(&self, handler: &HandlerId, key: Option<&OrderingKey>) -> bool {
         self.handler == *handler && self.key.as_ref().is_none_or(|own| Some(own) == key)
     }
 }
 
-/// A handler or key of which nothing starts until somebody resumes it.
+/// An active pause. No delivery of the paused handler or key starts until an operator resumes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Pause {
-    /// What is paused.
+    /// The paused handler or key.
     #[serde(flatten)]
     pub target: PauseTarget,
-    /// Since when.
+    /// When the pause began.
     pub since: Timestamp,
-    /// Who did it.
+    /// The operator who requested the pause.
     pub actor: String,
-    /// Why.
+    /// The reason that the operator gave.
     pub reason: String,
 }

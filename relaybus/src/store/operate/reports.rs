@@ -1,46 +1,46 @@
-//! Reports: what workers write down about themselves. A store keeps them as text, by kind, time and
-//! name.
+//! Reports: the status and metrics that workers save in the store. A store keeps each report as text, keyed by
+//! kind, time and name.
 
 use crate::clock::Timestamp;
 
-/// What a report is about. Stores keep the number.
+/// The subject of a [`Report`]. Stores persist the numeric value of the variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ReportKind {
-    /// A worker, at the time of its start.
+    /// The status of a running worker. The report's time is when the worker started.
     Worker = 1,
-    /// A worker, at the time of its end.
+    /// The status of a worker that has stopped. The report's time is when the worker stopped.
     EndedWorker = 2,
-    /// A version of a service that started.
+    /// A version of a service that has been started.
     Version = 3,
-    /// The queues, as one worker has read them for all.
+    /// A snapshot of the queue counts, which one worker takes on behalf of all workers.
     Reading = 4,
-    /// The figures of one worker in one minute.
+    /// The built-in metrics of one worker for one minute.
     WorkerMinute = 5,
-    /// The figures of all workers in one minute.
+    /// The built-in metrics of all workers for one minute.
     Minute = 6,
-    /// The figures of all workers in one hour.
+    /// The built-in metrics of all workers for one hour.
     Hour = 7,
 }
 
-/// A report. There is one at most of each kind, time and name.
+/// A status or metrics record that a worker saves in the store. The combination of kind, time and name is unique.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// What it is about.
+    /// The subject of the report.
     pub kind: ReportKind,
-    /// Its time.
+    /// The time of the report. Its meaning depends on `kind`.
     pub at: Timestamp,
-    /// Its name: short, ASCII, and maybe empty.
+    /// A short ASCII name, which may be empty.
     pub name: String,
-    /// JSON in ASCII.
+    /// The content, as JSON that contains only ASCII characters.
     pub body: String,
 }
 
-/// What becomes of a report that is there already.
+/// What to do when a report with the same kind, time and name already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
-    /// The new one takes its place.
+    /// Replace the existing report with the new one.
     Replace,
-    /// It stays.
+    /// Keep the existing report and discard the new one.
     Keep,
 }

@@ -1,4 +1,4 @@
-//! One transaction of an operator's action, and the record that it leaves.
+//! One transaction of an admin action, and the action's audit log entry.
 
 use super::delivery::Delivery;
 use super::questions::{Pause, PauseTarget};
@@ -6,85 +6,96 @@ use crate::clock::Timestamp;
 use crate::handler_id::HandlerId;
 use crate::store::admin::{DeliveryId, PurgeRequest};
 
-/// One transaction of an action.
+/// One transaction of an admin action. A large action consists of several steps.
 ///
-/// A store first takes the record of `plan` for itself, and makes an empty one where there is none. If
-/// that is finished or has another number of steps than `steps_before`, this step is a repetition or
-/// somebody else was faster: nothing changes. Otherwise it makes the change, adds the rows that it
-/// hit to the record's count and one to its steps, and replaces its body.
+/// The store first locks the [`Record`] (audit log entry) for `plan`, and creates an empty one if none exists. If
+/// the record is already finished, or its step count differs from `steps_before`, the store changes nothing: this
+/// step is a duplicate, or another caller applied it first. Otherwise the store applies the change, adds the number
+/// of affected rows to the record's count, increments its step count and replaces its body.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// The name of the action: 32 hexadecimal digits.
+    /// The id of the action: 32 hexadecimal digits.
     pub plan: String,
-    /// Steps of it that were made before.
+    /// The number of steps of this action that have already been applied.
     pub steps_before: u32,
-    /// Who does what and why, and how far that has come with this step: JSON in ASCII.
+    /// The content of the audit log entry: the actor, the action, the reason, and the progress including this step.
+    /// It is JSON that contains only ASCII characters.
     pub body: String,
-    /// What changes.
+    /// The change to apply.
     pub change: Change,
-    /// Whether the record is finished with this step, unless the change says that it has more to do.
+    /// Whether this step finishes the action. The record stays unfinished if the change reports that it has more
+    /// work to do.
     pub is_last: bool,
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// What a step changes. Deliveries are as this store has listed or located them.
+/// The change that a [`Step`] applies. Each [`Delivery`] in it must be a value that the same store returned from a
+/// query.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// Dead letters become pending with all their attempts, each due at its time and in its old place
-    /// in the order of its key. There may be none.
+    /// Makes dead letters pending again and resets their attempt counts. Each delivery becomes due at the time
+    /// paired with it, and returns to its original position in the order of its key. The list may be empty.
     Requeue(Vec<(Delivery, Timestamp)>),
-    /// Dead letters are deleted. Their events remember that they had these handlers. There may be none.
+    /// Deletes dead letters. Their events still record that these handlers had a delivery, so publishing a
+    /// duplicate does not create it again. The list may be empty.
     Discard(Vec<Delivery>),
-    /// A pending delivery that is not due becomes due.
+    /// Makes a pending delivery that is scheduled for later due immediately.
     RunNow(Box<Delivery>),
-    /// A pending delivery becomes a dead letter with this error, as a verdict has it. It is charged
-    /// nothing and gets no further failure. The next of its key may run.
+    /// Dead-letters a pending delivery with this error, in the same JSON format as in
+    /// [`Verdict`](crate::store::Verdict). No attempt is counted and nothing is added to the delivery's failure
+    /// history. The next delivery with the same key can then run.
+    #[doc(alias = "dead-letter")]
     GiveUp(Box<Delivery>, String),
-    /// An event gets a delivery for a handler that it never had, as when it is appended again.
+    /// Creates a delivery of a stored event for a handler that never had one, as appending the event again would.
     Deliver(DeliveryId),
-    /// A pause begins, also of a handler that has no delivery yet. One that is there stays as it is,
-    /// and counts as no hit.
+    /// Pauses a handler or key, even if the handler has no deliveries yet. If the target is already paused, the
+    /// existing pause is kept and no row counts as affected.
     Pause(Pause),
-    /// The pause of exactly this target ends.
+    /// Removes the pause that has exactly this target.
     Resume(PauseTarget),
-    /// Up to `limit` pending or dead deliveries of `from` become those of `to`, with their times,
-    /// attempts, errors and error ids. It has more to do while it finds any.
+    /// Reassigns up to `limit` pending or dead-lettered deliveries from the handler `from` to the handler `to`.
+    /// They keep their times, attempts, errors and error fingerprints. The change reports more work to do as long
+    /// as it finds deliveries.
     ///
-    /// Those of a key go from the earliest on, and take their place among those of `to` by the order
-    /// of their events. Where an event has had `to` already, the delivery of `from` is deleted. Either way
-    /// the event has `to` among its handlers afterwards and no longer `from`: so a hand-over can be taken back.
+    /// Deliveries with the same key are moved earliest first, and are merged with the deliveries of `to` in event
+    /// order. If `to` has already had a delivery of an event, the delivery of `from` is deleted instead. In both
+    /// cases the event then lists `to` among its handlers and no longer `from`, so a hand-over can be reversed.
     ///
-    /// While a session has `from`, it hits nothing and has more to do. One that opens during the step
-    /// claims nothing that the step moves, and what an ended one held goes with the rest.
+    /// While any open session can run `from`, the change moves nothing and reports more work to do. A session that
+    /// opens during the step cannot claim the deliveries that the step moves. Deliveries that were claimed by a
+    /// session that has ended are moved like all others.
+    #[doc(alias = "reassign")]
     HandOver {
-        /// The handler that has them.
+        /// The handler that currently has the deliveries.
         from: HandlerId,
-        /// The handler that gets them.
+        /// The handler that receives the deliveries.
         to: HandlerId,
-        /// Most deliveries.
+        /// The maximum number of deliveries to move in this step.
         limit: usize,
     },
-    /// The session of this owner is taken over as if its lease had ended: it claims and renews no more,
-    /// and what it held is charged and anybody's, with the next sweep at the latest.
+    /// Takes over the session with this owner name as if its lease had expired. The session can no longer claim
+    /// deliveries or renew its lease. By the next sweep at the latest, its in-flight attempts are counted and its
+    /// deliveries become available to other workers.
     EndSession(String),
-    /// One call of [`purge`](crate::store::EventStore::purge). Its hits are the events and dead
-    /// letters, and it has more to do when that says so. The first step begins with the oldest event,
-    /// wherever an earlier purge has stopped.
+    /// Runs one call of [`purge`](crate::store::EventStore::purge). The deleted events and dead letters count as
+    /// the affected rows, and the change has more work to do if the purge reports so. The first step starts at the
+    /// oldest event, regardless of where an earlier purge stopped.
     Purge(PurgeRequest),
 }
 
-/// What a store keeps of an action.
+/// The audit log entry of one admin action.
+#[doc(alias = "audit log")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Its number: small, from 1, rising with time, maybe with gaps.
+    /// The number of the entry. Numbers start at 1 and increase over time, possibly with gaps.
     pub number: u64,
-    /// The [`Step::body`] of its last step.
+    /// The [`Step::body`] of the most recent step.
     pub body: String,
-    /// Steps that were made.
+    /// The number of steps that have been applied.
     pub steps: u32,
-    /// Rows that they hit.
+    /// The total number of rows that the steps affected.
     pub count: u64,
-    /// Whether nothing is left to do.
+    /// Whether the action has finished.
     pub is_finished: bool,
 }
