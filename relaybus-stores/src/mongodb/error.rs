@@ -90,7 +90,7 @@ pub(super) fn is_outage(error: &DriverError) -> bool {
 }
 
 pub(super) fn timed_out() -> DriverError {
-    io::Error::new(io::ErrorKind::TimedOut, "no primary answered in time").into()
+    io::Error::new(io::ErrorKind::TimedOut, "no primary responded in time").into()
 }
 
 /// The server says `ok` to a write command whose writes failed, or reached no majority.
@@ -120,24 +120,24 @@ pub(super) fn store_error(what: &str, error: DriverError) -> Error {
         }
         (Some(TOOK_TOO_LONG), _) => (
             true,
-            "because the command took too long: look for transactions that stay open, and try again",
+            "because the command timed out: check for long-running transactions, and try again",
         ),
         _ if is_outage(&error) || is_transient(&error) => (
             true,
-            "because the replica set has no primary that answers and reaches a majority: try again, and check the hosts of the URL if it lasts",
+            "because the replica set has no reachable primary with a majority: try again, and check the hosts in the URL if the error persists",
         ),
         (Some(14_031), _) => (true, "because the server's disk is full: free some space"),
         (Some(13), _) => (
             false,
-            "because the user lacks a right: grant it the role `readWrite` on the database",
+            "because the user lacks a privilege: grant it the role `readWrite` on the database",
         ),
         (_, ErrorKind::Authentication { .. }) => (
             false,
-            "because the server refuses the login: correct the user, the password and `authSource`",
+            "because authentication failed: check the username, the password and `authSource`",
         ),
         (_, ErrorKind::InvalidArgument { .. }) => (
             false,
-            "because the driver refuses the call: use a session of the store's own client, see the cause",
+            "because the driver rejected the call (see the cause): check that the session comes from the store's own client",
         ),
         _ => (false, "see the cause"),
     };
@@ -161,11 +161,11 @@ pub(super) fn of_url(error: DriverError) -> Error {
             error,
         ),
         ErrorKind::Io(_) | ErrorKind::InvalidTlsConfig { .. } => Error::configuration(format!(
-            "the TLS files of the MongoDB URL cannot be used ({}): correct them",
+            "the TLS files named in the MongoDB URL cannot be used ({}): check their paths and contents",
             error.kind
         )),
         _ => Error::configuration(
-            "the MongoDB URL is not valid: write `mongodb://user:password@host:27017/database?option=value` with the password percent-encoded, and for `mongodb+srv://` switch on the driver's feature `dns-resolver`",
+            "the MongoDB URL is not valid: write `mongodb://user:password@host:27017/database?option=value` with the password percent-encoded, and for `mongodb+srv://` enable the driver's feature `dns-resolver`",
         ),
     }
 }

@@ -70,7 +70,7 @@ impl Inner {
     pub(super) async fn begin(&self, asked: &TransactionOptions) -> Result<MongoTransaction> {
         if asked.isolation > STRICTEST {
             return Err(Error::configuration(
-                "MongoDB has no isolation level above `repeatable read`: ask for that",
+                "MongoDB has no isolation level above `repeatable read`: request `repeatable read` instead",
             ));
         }
         let mut options = self.options.transactions.clone();

@@ -116,7 +116,7 @@ impl MongoOptions {
             format!("`database` is `{database}`, expected 1 to 63 letters, digits, `_` and `-`")
         } else if ["admin", "config", "local"].contains(&database) {
             format!(
-                "`database` is `{database}`, which is the server's own: name that of your application"
+                "`database` is `{database}`, which is reserved for MongoDB itself: use your application's database"
             )
         } else if !is_name(&self.prefix) {
             format!(
@@ -129,15 +129,15 @@ impl MongoOptions {
                 self.purge_batch
             )
         } else if w == Some(&Acknowledgment::Nodes(0)) {
-            "`transaction_options` has `w: 0`, but a commit needs an answer: leave it out"
+            "`transaction_options` has `w: 0`, but commits must be acknowledged: remove this write concern"
                 .to_owned()
         } else if !matches!(
             level,
             Some(ReadConcernLevel::Snapshot | ReadConcernLevel::Majority | ReadConcernLevel::Local)
         ) {
-            "`transaction_options` has a read concern that transactions lack: use `snapshot`, `majority` or `local`".to_owned()
+            "`transaction_options` has a read concern that transactions do not support: use `snapshot`, `majority` or `local`".to_owned()
         } else if transactions.selection_criteria != Some(PRIMARY) {
-            "`transaction_options` selects another server than the primary: leave that out"
+            "`transaction_options` selects a server other than the primary, but transactions must run on the primary: remove the selection criteria"
                 .to_owned()
         } else {
             return Ok(());

@@ -153,7 +153,7 @@ impl Inner {
     }
 
     pub(super) async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
-        let mut commands = self.server.to("look up a commit");
+        let mut commands = self.server.to("check whether a transaction committed");
         let touch = (fence_of(lease), doc! { "$inc": { "i": 1 } });
         Ok(if commands.update(vec![touch]).await? == 1 {
             LeaseState::Held
@@ -184,7 +184,10 @@ impl Inner {
                     .map(|behind| (fence_of(behind), change(&Verdict::Release, behind, now))),
             );
         }
-        let mut commands = self.server.to("settle deliveries").within(session.limit());
+        let mut commands = self
+            .server
+            .to("record the outcome of deliveries")
+            .within(session.limit());
         let (asked, matched) = (changes.len(), commands.update(changes).await?);
         let mut answers = vec![Settled::Applied; settlements.len()];
         if matched < asked {

@@ -107,7 +107,7 @@ impl Wakeups {
             if let (Err(error), FIRST_PAUSE) = (ended, wait) {
                 tracing::warn!(
                     error = %error.kind,
-                    "there is no change stream, so events of other processes wait for the next poll until it is back"
+                    "the MongoDB change stream is unavailable: until it is restored, events from other processes are only found by polling"
                 );
             }
             pause(wait).await;

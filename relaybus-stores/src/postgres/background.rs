@@ -14,6 +14,6 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 pub(super) fn timed_out<T>() -> Result<T, sqlx::Error> {
     Err(sqlx::Error::Io(std::io::Error::new(
         std::io::ErrorKind::TimedOut,
-        "the server did not answer in time",
+        "the server did not respond in time",
     )))
 }

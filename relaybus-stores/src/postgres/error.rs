@@ -125,7 +125,7 @@ pub(super) fn budget_error(what: &str, budget: Option<Duration>, error: sqlx::Er
 /// What an append does, for messages.
 pub(super) const STORING: &str = "store events";
 /// What a turn does, for messages.
-pub(super) const TURN: &str = "take a turn";
+pub(super) const TURN: &str = "claim, complete or renew deliveries";
 
 /// The bus's error for what happened while the store did `what` (such as [`STORING`]).
 pub(super) fn store_error(what: &str, error: sqlx::Error) -> Error {
@@ -142,59 +142,59 @@ pub(super) fn store_error(what: &str, error: sqlx::Error) -> Error {
             source: Some(Box::new(error)),
         },
         "40P01" => retryable(
-            "because two transactions waited for each other: run it again, and publish several keys in one call",
+            "because of a deadlock between two transactions: retry the transaction, and publish events with different keys in a single call so that the keys are locked in a consistent order",
             error,
         ),
         "42P01" | "3F000" | "42703" => fatal(
-            "because the tables of this store are not there or are of another version: call `setup` first, or leave it to `start`",
+            "because the store's tables are missing or have a different schema version: call `setup` first, or let `start` do it",
             error,
         ),
         "42501" => fatal(
-            "because the role lacks a right: grant it USAGE on the schema and DML on the tables",
+            "because the database role lacks a privilege: grant it USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on the tables",
             error,
         ),
         "28000" | "28P01" | "3D000" => fatal(
-            "because the server refuses the login: correct the user, password and database of its URL, see the cause",
+            "because the server rejected the login (see the cause): check the user, password and database in the URL",
             error,
         ),
         "25006" => retryable(
-            "because nothing may be written: the server is a standby or fails over, the transaction began as `READ ONLY`, or `default_transaction_read_only` is on for the server, the database or the role",
+            "because the connection is read-only: the server is a standby or is failing over, the transaction began as `READ ONLY`, or `default_transaction_read_only` is on for the server, the database or the role",
             error,
         ),
         "25P02" => fatal(
-            "because an earlier statement of the transaction failed: return that error, and run the whole of it again",
+            "because an earlier statement of the transaction failed: return that error, and retry the whole transaction",
             error,
         ),
         "57014" => retryable(
-            "because the statement took too long: look for locks that are held, and try again",
+            "because the statement timed out: check for transactions that hold locks for a long time, and try again",
             error,
         ),
         "55P03" => retryable(
-            "because another transaction holds a lock it needs: keep transactions short, and try again",
+            "because another transaction holds a required lock: keep transactions short, and try again",
             error,
         ),
         "53100" => retryable(
-            "because the server's disk is full: free some space, nothing of the transaction was kept",
+            "because the server's disk is full and the transaction was rolled back: free some space",
             error,
         ),
         "53200" => retryable(
-            "because the server is out of memory: when it is that of its locks, raise `max_locks_per_transaction`",
+            "because the server is out of memory: if its lock table is full, raise `max_locks_per_transaction`",
             error,
         ),
         "53300" => retryable(
-            "because the server has no connection left: lower the pool's size or raise `max_connections`",
+            "because the server has reached its connection limit: reduce the pool size, or raise the server's `max_connections`",
             error,
         ),
         "08P01" if error.to_string().contains("unsupported startup parameter") => fatal(
-            "because a pooler refuses what a connection starts with: add `extra_float_digits` and `options` to its `ignore_startup_parameters`",
+            "because a connection pooler rejects the startup parameters: add `extra_float_digits` and `options` to its `ignore_startup_parameters`",
             error,
         ),
         "26000" | "42P05" | "08P01" => retryable(
-            "because a pooler does not keep prepared statements: give `prepared_statements(false)` and `WakeUpMode::Poll`",
+            "because a connection pooler does not support prepared statements: configure the store with `prepared_statements(false)` and `WakeUpMode::Poll`",
             error,
         ),
         "22P02" | "22P05" | "22021" => fatal(
-            "because its payload or its text is not valid JSON or UTF-8 for PostgreSQL: strip or encode it",
+            "because PostgreSQL rejects a payload or string as invalid JSON or UTF-8: remove or encode the invalid characters",
             error,
         ),
         code => match of_class(code) {
@@ -208,9 +208,9 @@ pub(super) fn store_error(what: &str, error: sqlx::Error) -> Error {
 fn of_class(code: &str) -> Option<&'static str> {
     let is_of = |classes: [&str; 2]| classes.iter().any(|class| code.starts_with(class));
     if is_of(["57P", "08"]) {
-        Some("because the server ended the connection: try again")
+        Some("because the server closed the connection: try again")
     } else if is_of(["53", "58"]) {
-        Some("because the server is short of something: see the cause")
+        Some("because the server has insufficient resources: see the cause")
     } else {
         None
     }
@@ -271,7 +271,7 @@ fn without_code(what: &str, error: sqlx::Error) -> Error {
         {
             Error::store_retryable(
                 format!(
-                    "could not {what}, because no server answers: start it, or correct the host and port of its URL"
+                    "could not {what}, because the server is unreachable: start it, or check the host and port in the URL"
                 ),
                 sqlx::Error::Io(io),
             )
@@ -285,7 +285,7 @@ fn without_code(what: &str, error: sqlx::Error) -> Error {
         ),
         sqlx::Error::PoolTimedOut => Error::store_retryable(
             format!(
-                "could not {what}, because no connection got free in time: make the pool larger or transactions shorter, unless the server does not answer"
+                "could not {what}, because no pooled connection became available in time: check that the server is reachable, then increase the pool size or shorten transactions"
             ),
             error,
         ),

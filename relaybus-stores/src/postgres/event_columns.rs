@@ -50,6 +50,6 @@ pub(super) fn envelope(
 fn id_of(bytes: &[u8], column: &str) -> Result<String, sqlx::Error> {
     decode_id(bytes).ok_or_else(|| sqlx::Error::ColumnDecode {
         index: column.to_owned(),
-        source: "it is not an id of this store".into(),
+        source: "the stored id is not in a format that this store writes".into(),
     })
 }

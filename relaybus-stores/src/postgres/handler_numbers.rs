@@ -79,7 +79,7 @@ impl Inner {
         pick(&self.read_handlers().await?, names).map_err(|name| {
             Error::store(
                 format!(
-                    "the handler `{name}` got no number: a store holds at most {NUMBERS} names"
+                    "could not register the handler `{name}`: a store supports at most {NUMBERS} handler names"
                 ),
                 None,
             )
@@ -150,7 +150,7 @@ impl Inner {
         match added.await {
             Some(added) => added.map_err(|error| store_error("register handlers", error)),
             None => Err(Error::store(
-                "the runtime ended while handlers were registered",
+                "the Tokio runtime shut down while handlers were being registered",
                 None,
             )),
         }

@@ -179,7 +179,7 @@ impl PostgresStoreBuilder {
         self.connection()?;
         if tokio::runtime::Handle::try_current().is_err() {
             return Err(Error::configuration(
-                "the PostgreSQL store was built outside of a Tokio runtime: build it within `async` code of your program",
+                "the PostgreSQL store was built outside of a Tokio runtime: call `build` from async code that runs on Tokio",
             ));
         }
         Ok(PostgresStore {

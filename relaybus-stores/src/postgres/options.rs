@@ -259,7 +259,7 @@ fn read_url(url: &str) -> Result<PgConnectOptions> {
     });
     ours.then(|| PgConnectOptions::from_str(url).ok()).flatten().ok_or_else(|| {
         Error::configuration(
-            "the URL of the PostgreSQL store cannot be read: write `postgres://user:password@host:port/database`",
+            "the URL of the PostgreSQL store is not valid: use the form `postgres://user:password@host:port/database`",
         )
     })
 }
@@ -275,7 +275,7 @@ fn check_name(what: &str, name: &str, longest: usize) -> Result<()> {
     }
     let shown: String = name.chars().filter(|c| !c.is_control()).take(80).collect();
     Err(Error::configuration(format!(
-        "`{shown}` is not a {what}: use 1 to {longest} small letters, digits and `_`, not starting with a digit"
+        "`{shown}` is not a valid {what}: use 1 to {longest} lowercase letters, digits and `_`, not starting with a digit"
     )))
 }
 
@@ -327,7 +327,7 @@ mod tests {
         ] {
             let error = PostgresStore::builder(url).build().unwrap_err().to_string();
             assert!(
-                error.contains("cannot be read") && !error.contains("secret"),
+                error.contains("is not valid") && !error.contains("secret"),
                 "{error}"
             );
         }

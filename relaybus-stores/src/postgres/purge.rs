@@ -117,8 +117,8 @@ impl Inner {
                 rows: i64::try_from(rows).unwrap_or(i64::MAX),
             };
             let ended = to_its_end(batch.run()).await;
-            let ended =
-                ended.ok_or_else(|| Error::store("the runtime ended during a purge", None))?;
+            let ended = ended
+                .ok_or_else(|| Error::store("the Tokio runtime shut down during a purge", None))?;
             let (found, events, records) = ended.map_err(|error| store_error(PURGING, error))?;
             purged.events += events;
             purged.records += records;
@@ -147,7 +147,7 @@ impl Inner {
             }
         }
         Err(Error::store(
-            "the store's settings are not there: call `setup`",
+            "the store's settings are missing from the database: call `setup`",
             None,
         ))
     }

@@ -29,7 +29,7 @@ use super::error::store_error;
 use super::inner::Inner;
 use super::lease::session::{PostgresSession, columns_of};
 
-const SETTLING: &str = "settle deliveries";
+const SETTLING: &str = "record the outcome of deliveries";
 
 /// What the tables say: an event without a recorded completion counts from its own time plus this.
 const SLACK_SECONDS: u64 = 3_600;

@@ -190,7 +190,11 @@ impl Inner {
 pub(super) fn event(row: &SqliteRow) -> std::result::Result<Envelope<RawPayload>, sqlx::Error> {
     let id = |column: usize| -> std::result::Result<Option<String>, sqlx::Error> {
         let bytes: Option<&[u8]> = row.try_get_unchecked(column)?;
-        let foreign = || sqlx::Error::Decode("an id of an event is not one of this store".into());
+        let foreign = || {
+            sqlx::Error::Decode(
+                "a stored event id is not in a format that this store writes".into(),
+            )
+        };
         bytes
             .map(|bytes| decode_id(bytes).ok_or_else(foreign))
             .transpose()
@@ -231,8 +235,9 @@ fn record(row: &SqliteRow) -> std::result::Result<(i64, DeliveryRecord), sqlx::E
     let id: &[u8] = row.try_get_unchecked(10)?;
     let event_type: String = row.try_get_unchecked(11)?;
     let created_at: i64 = row.try_get_unchecked(12)?;
-    let event_id = decode_id(id)
-        .ok_or_else(|| sqlx::Error::Decode("the id of an event is not one of this store".into()))?;
+    let event_id = decode_id(id).ok_or_else(|| {
+        sqlx::Error::Decode("the stored event id is not in a format that this store writes".into())
+    })?;
     let key: Option<String> = row.try_get_unchecked(13)?;
     let lane = lane_of(order_key.as_deref().unwrap_or(&event_id));
     let id = DeliveryId::new(HandlerId::stored(handler), EventId::stored(event_id));

@@ -63,7 +63,7 @@ pub(super) fn without_transaction(batch: &AppendBatch) -> Error {
         .map_or("", |event| event.envelope.event_type.as_str());
     Error::TransactionRequired {
         message: format!(
-            "the connection that `{event_type}` is published through has no open transaction: begin one on it, or use `publish_detached`"
+            "cannot publish `{event_type}`, because the connection has no open transaction: begin one on it, or use `publish_detached`"
         ),
     }
 }

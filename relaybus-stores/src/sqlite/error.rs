@@ -33,7 +33,7 @@ struct WaitsForItself;
 
 impl std::fmt::Display for WaitsForItself {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the write lock is held by the transaction around the call")
+        f.write_str("the write lock is held by the transaction that encloses this call")
     }
 }
 
@@ -136,7 +136,7 @@ pub(super) fn store_error(path: &Path, what: &str, error: sqlx::Error) -> Error 
     if extended == BUSY_SNAPSHOT {
         return retryable(
             format!(
-                "could not {what} in `{file}`, because its transaction read before another one wrote: open it with `BEGIN IMMEDIATE`, or run it again"
+                "could not {what} in `{file}`, because another transaction wrote after this one had started reading: open the transaction with `BEGIN IMMEDIATE`, or retry it"
             ),
             error,
         );
@@ -144,45 +144,45 @@ pub(super) fn store_error(path: &Path, what: &str, error: sqlx::Error) -> Error 
     match extended & 0xFF {
         BUSY | LOCKED => retryable(
             format!(
-                "could not {what} in `{file}`, because another transaction kept its write lock: keep transactions short, open none inside another, and try again"
+                "could not {what} in `{file}`, because another transaction held the write lock for too long: keep transactions short, do not nest them, and try again"
             ),
             error,
         ),
         FULL => retryable(
             format!(
-                "could not {what} in `{file}`, because its disk is full: free some space, nothing of the transaction was kept"
+                "could not {what} in `{file}`, because the disk is full and the transaction was rolled back: free some space"
             ),
             error,
         ),
         IOERR => retryable(
-            format!("could not {what} in `{file}`, because its disk failed: check the disk"),
+            format!("could not {what} in `{file}`, because of a disk I/O error: check the disk"),
             error,
         ),
         READONLY => fatal(
             format!(
-                "could not {what} in `{file}`, because this process may not write it: give it write permission for the file and its folder"
+                "could not {what} in `{file}`, because the file is read-only for this process: grant write permission for the file and its directory"
             ),
             error,
         ),
         CANTOPEN => fatal(
             format!(
-                "could not open `{file}`: check that its folder exists, and that this process may read and write the file and its folder"
+                "could not open `{file}`: check that its directory exists, and that this process can read and write both the file and the directory"
             ),
             error,
         ),
         NOTADB => fatal(
-            format!("`{file}` is not a SQLite file: name another file, or move this one away"),
+            format!("`{file}` is not a SQLite file: use a different path, or move this file away"),
             error,
         ),
         CORRUPT => fatal(
             format!(
-                "`{file}` is damaged: stop its processes and restore it from a backup, or recover it with `sqlite3 .recover`"
+                "`{file}` is damaged: stop all processes that use it, then restore it from a backup or recover it with `sqlite3 .recover`"
             ),
             error,
         ),
         TOOBIG => fatal(
             format!(
-                "could not {what} in `{file}`, because a value is too large for SQLite: store large data elsewhere and send its name"
+                "could not {what} in `{file}`, because a value is too large for SQLite: store large data elsewhere and publish a reference to it"
             ),
             error,
         ),
@@ -199,7 +199,7 @@ fn other_code(path: &Path, what: &str, error: sqlx::Error) -> Error {
     {
         return Error::store(
             format!(
-                "`{file}` has no tables of this store, or those of another version: call `setup` first, or leave it to `start`"
+                "the store's tables in `{file}` are missing or have a different schema version: call `setup` first, or let `start` do it"
             ),
             Some(Box::new(error)),
         );
@@ -216,26 +216,26 @@ fn without_code(path: &Path, what: &str, error: sqlx::Error) -> Error {
         sqlx::Error::Configuration(inner) if inner.is::<WaitsForItself>() => {
             Error::TransactionRequired {
                 message: format!(
-                    "could not {what} in `{file}` from inside a transaction of it, which holds its only write lock: use that transaction, as in `bus.publish(tx, ..)`, or do it after the transaction"
+                    "could not {what} in `{file}`, because the call runs inside a transaction that holds the file's only write lock: use that transaction, as in `bus.publish(tx, ..)`, or make the call after it has ended"
                 ),
             }
         }
         sqlx::Error::PoolClosed => Error::lifecycle(format!(
-            "could not {what} in `{file}`, because the store is closed, which stopping its bus does: open another store and build another bus"
+            "could not {what} in `{file}`, because the store is closed (stopping a bus closes its store): open a new store and build a new bus"
         )),
         sqlx::Error::PoolTimedOut => Error::store_retryable(
             format!(
-                "could not {what} in `{file}`, because all its connections are in use: end transactions and give readers back sooner"
+                "could not {what} in `{file}`, because all connections are in use: end transactions and drop `reader()` connections sooner"
             ),
             error,
         ),
         sqlx::Error::WorkerCrashed | sqlx::Error::Io(_) => Error::store_retryable(
-            format!("could not {what} in `{file}`, because its connection ended: try again"),
+            format!("could not {what} in `{file}`, because the connection was closed: try again"),
             error,
         ),
         error if is_decode(&error) => Error::store(
             format!(
-                "could not {what} in `{file}`, because a row has a value that another program wrote: see the cause"
+                "could not {what} in `{file}`, because a row contains an unexpected value that another program wrote: see the cause"
             ),
             Some(Box::new(error)),
         ),

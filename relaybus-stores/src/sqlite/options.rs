@@ -115,7 +115,7 @@ impl SqliteStoreBuilder {
             .take(64)
             .collect();
         Err(Error::configuration(format!(
-            "`{shown}` is not a table prefix: use 1 to {MAX_PREFIX} small letters, digits and `_`, not starting with a digit or `sqlite_`"
+            "`{shown}` is not a valid table prefix: use 1 to {MAX_PREFIX} lowercase letters, digits and `_`, not starting with a digit or `sqlite_`"
         )))
     }
 
@@ -170,21 +170,21 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
     let text = path.to_string_lossy();
     if text.is_empty() || text.contains(":memory:") || text.starts_with("file::") {
         return Err(Error::configuration(format!(
-            "`{shown}` is not a file: use the in-memory store of relaybus for events that need not last"
+            "`{shown}` is not a file, and the SQLite store requires one: use `MemoryStore` for events that do not need to be durable"
         )));
     }
     if text.contains('\0') || path.to_str().is_none() {
         return Err(Error::configuration(format!(
-            "`{shown}` is not valid as a path of SQLite: use UTF-8 without NUL"
+            "`{shown}` is not a valid SQLite path: use UTF-8 without NUL characters"
         )));
     }
     let absolute = std::path::absolute(path).map_err(|error| no_folder(path, &error))?;
     match std::fs::metadata(&absolute) {
         Ok(metadata) if metadata.is_dir() => Err(Error::configuration(format!(
-            "`{shown}` is a folder: name a file in it, such as `{shown}/bus.db`"
+            "`{shown}` is a directory: use the path of a file inside it, such as `{shown}/bus.db`"
         ))),
         Ok(metadata) if !metadata.is_file() => Err(Error::configuration(format!(
-            "`{shown}` is a pipe, a device or a socket: name a file, which need not exist yet"
+            "`{shown}` is a pipe, a device or a socket: use the path of a regular file, which does not have to exist yet"
         ))),
         Ok(metadata) => {
             refuse_hard_link(path, &metadata)?;
@@ -195,7 +195,7 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let (Some(folder), Some(name)) = (absolute.parent(), absolute.file_name()) else {
                 return Err(Error::configuration(format!(
-                    "`{shown}` names no file: write a path to a file"
+                    "`{shown}` has no file name: use a path that ends in a file name"
                 )));
             };
             Ok(folder
@@ -209,7 +209,7 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
 
 fn no_folder(path: &Path, error: &std::io::Error) -> Error {
     Error::configuration(format!(
-        "`{}` cannot be reached ({error}): create its folder first, and let this process read and write there",
+        "`{}` is not accessible ({error}): create its directory first, and give this process read and write permission there",
         path.display()
     ))
 }
@@ -221,7 +221,7 @@ fn refuse_hard_link(path: &Path, metadata: &std::fs::Metadata) -> Result<()> {
     use std::os::unix::fs::MetadataExt as _;
     if metadata.nlink() > 1 {
         return Err(Error::configuration(format!(
-            "`{}` has {} names (hard links), which damages a SQLite file: remove the other names, or use a symbolic link",
+            "`{}` has {} hard links, which can corrupt a SQLite database: remove the other links, or use a symbolic link instead",
             path.display(),
             metadata.nlink()
         )));

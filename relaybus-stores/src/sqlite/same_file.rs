@@ -47,7 +47,7 @@ impl Inner {
             }
             _ => Err(Error::store(
                 format!(
-                    "`{}` was deleted or replaced while it was open: stop its processes, put the right file there and start again",
+                    "`{}` was deleted or replaced while it was open: stop all processes that use it, put the correct file in place, and restart them",
                     self.path.display()
                 ),
                 None,

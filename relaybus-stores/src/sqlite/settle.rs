@@ -61,7 +61,9 @@ impl Inner {
         let calls = calls
             .map(|(index, settlement)| self.settle_call(settlement, now, frame(index)))
             .collect();
-        let answers = self.write("settle deliveries", calls).await?;
+        let answers = self
+            .write("record the outcome of deliveries", calls)
+            .await?;
         let mut settled = Vec::with_capacity(settlements.len());
         for (index, settlement) in settlements.iter().enumerate() {
             // The first statement after `BEGIN` is the one that tells.
@@ -191,7 +193,8 @@ impl Inner {
             let frame = Frame::of(index, broken.len());
             self.bury(&row, 0, &error.to_json(), now, frame)
         });
-        self.write("bury deliveries", calls.collect()).await?;
+        self.write("dead-letter deliveries", calls.collect())
+            .await?;
         Ok(())
     }
 

@@ -18,7 +18,7 @@ use relaybus_servers::pgbouncer::{self, Pooler};
 
 /// What an operator sets who knows what clients send.
 const IGNORING: &str = "ignore_startup_parameters = extra_float_digits,options";
-const NOT_KEPT: &str = "does not keep prepared statements";
+const NOT_KEPT: &str = "does not support prepared statements";
 
 fn start(settings: &str) -> Pooler {
     static COUNT: AtomicUsize = AtomicUsize::new(0);

@@ -58,7 +58,7 @@ async fn refused_inside<T>(what: &str, call: impl Future<Output = Result<T>>) {
         "{what}: {error}"
     );
     assert!(
-        error.to_string().contains("from inside a transaction"),
+        error.to_string().contains("runs inside a transaction"),
         "{what}: {error}"
     );
     assert!(
@@ -295,7 +295,7 @@ async fn after_a_stop_every_call_says_so() {
         let text = error.to_string();
         // The bus itself refuses to run anything.
         let names_the_stop =
-            text.contains("stopping its bus") || text.contains("the bus stops or has stopped");
+            text.contains("stopping a bus") || text.contains("the bus stops or has stopped");
         assert!(names_the_stop && !text.contains("see the cause"), "{text}");
     }
 }

@@ -295,7 +295,7 @@ async fn a_disk_that_fills_up_inside_a_transaction_takes_the_whole_of_it_back() 
         let refused = refused
             .expect_err("the effects are gone, so the completion must not stand")
             .to_string();
-        assert!(refused.contains("after an error of the disk"), "{refused}");
+        assert!(refused.contains("ignored a disk error"), "{refused}");
         transaction
             .commit()
             .await
@@ -350,7 +350,7 @@ async fn a_full_file_system_is_survived() {
         }
     };
     assert!(
-        error.to_string().contains("full") || error.to_string().contains("disk failed"),
+        error.to_string().contains("full") || error.to_string().contains("disk I/O error"),
         "{error}"
     );
     let statistics = store.statistics(at(0)).await.unwrap();

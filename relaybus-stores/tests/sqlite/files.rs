@@ -46,10 +46,10 @@ async fn paths_that_cannot_be_a_store_are_refused() {
     let root = folder.path();
     let configuration = "RELAYBUS_CONFIGURATION";
     let memory = refused(SqliteStore::builder(":memory:"), configuration).await;
-    assert!(memory.contains("in-memory store"), "{memory}");
+    assert!(memory.contains("`MemoryStore`"), "{memory}");
     let directory = refused(SqliteStore::builder(root), configuration).await;
     assert!(
-        directory.contains("is a folder") && directory.contains(&*root.to_string_lossy()),
+        directory.contains("is a directory") && directory.contains(&*root.to_string_lossy()),
         "{directory}"
     );
     let missing = refused(
@@ -58,7 +58,7 @@ async fn paths_that_cannot_be_a_store_are_refused() {
     )
     .await;
     assert!(
-        missing.contains("no/such/bus.db") && missing.contains("folder"),
+        missing.contains("no/such/bus.db") && missing.contains("create its directory"),
         "{missing}"
     );
     assert!(SqliteStore::from_url("postgres://x").is_err());

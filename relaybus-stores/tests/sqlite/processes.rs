@@ -189,10 +189,10 @@ async fn a_file_or_folder_without_permission_is_named() {
         "with permission it works"
     );
     let cases: [(u32, u32, &str); 4] = [
-        (0o444, 0o755, "may not write"),
+        (0o444, 0o755, "read-only for this process"),
         (0o000, 0o755, "could not open"),
-        (0o644, 0o000, "cannot be reached"),
-        (0o644, 0o555, "folder"),
+        (0o644, 0o000, "is not accessible"),
+        (0o644, 0o555, "its directory"),
     ];
     for (file, folder, expected) in cases {
         allow(&path, file);
@@ -212,5 +212,5 @@ async fn a_file_or_folder_without_permission_is_named() {
         "nothing was lost, nothing half written"
     );
     let answer = powerless("setup 100", &inner.join("new/bus.db"), &program);
-    assert!(answer.contains("create its folder first"), "{answer}");
+    assert!(answer.contains("create its directory first"), "{answer}");
 }

@@ -99,7 +99,7 @@ pub(super) async fn subscribe(
     };
     if let Some(reason) = forbidden {
         return Err(Error::configuration(format!(
-            "Kafka refuses the consumer with `{reason}`: give this user the right to read the topics and the group `{group}`"
+            "Kafka rejected the consumer with `{reason}`: grant this user read access to the topics and the group `{group}`"
         )));
     }
     unless_joined.disarm();
@@ -135,7 +135,7 @@ impl Subscription {
             consumer.context().leave();
             drop(consumer);
             let (error, wait) = (error?, backoff.next_wait());
-            tracing::error!(transport = options.name, %error, ?wait, "the Kafka consumer cannot go on, and is replaced");
+            tracing::error!(transport = options.name, %error, ?wait, "the Kafka consumer failed and will be replaced with a new one");
             if error.rdkafka_error_code() == Some(Code::NotImplemented) {
                 tracing::error!("records compressed by zstd need the feature `zstd` of `rdkafka`");
             }
@@ -247,7 +247,7 @@ impl Subscription {
         }
         let Partition { topic, number } = partition;
         if let Err(error) = consumer.store_offset(&topic, number, stretch.last_offset) {
-            tracing::debug!(%error, "a partition is gone: its next owner receives this batch again");
+            tracing::debug!(%error, "a partition was revoked before its batch was finished: the partition's next owner will receive the batch again");
         }
         Some(())
     }
@@ -265,7 +265,7 @@ impl Subscription {
                     stall.get_or_insert_with(|| Stall::new(&self.status));
                     tracing::warn!(
                         transport = options.name,
-                        "receiving from Kafka waits for the store or for a dead letter"
+                        "receiving from Kafka is stalled: still waiting to store a batch or to dead-letter a record"
                     );
                     running.await
                 }
@@ -275,7 +275,7 @@ impl Subscription {
                 Err(error) => {
                     stall.get_or_insert_with(|| Stall::new(&self.status));
                     let code = error.code();
-                    tracing::warn!(transport = options.name, code, %error, "receiving from Kafka is held up, and tries again");
+                    tracing::warn!(transport = options.name, code, %error, "could not store or dead-letter records received from Kafka: retrying");
                 }
             }
             self.stop

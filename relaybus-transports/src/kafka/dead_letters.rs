@@ -113,7 +113,7 @@ impl DeadLetters {
                 check_topic(&target)?;
                 if topics.contains(&target) {
                     return Err(Error::configuration(format!(
-                        "the subscription reads `{target}`, where it puts the dead letters of `{topic}`, which is a loop: read it with another transport"
+                        "the subscription reads `{target}`, which is also the dead-letter topic of `{topic}`, so invalid records would loop: read it with a separate transport"
                     )));
                 }
                 targets.insert(topic.clone(), target);
@@ -152,7 +152,7 @@ impl DeadLetters {
                 .catch_unwind()
                 .await;
             called
-                .map_err(|_| callback_failed("it panicked"))?
+                .map_err(|_| callback_failed("the callback panicked"))?
                 .map_err(callback_failed)?;
         }
         tracing::warn!(
@@ -163,7 +163,7 @@ impl DeadLetters {
             code = why.class.code,
             reason = why.reason,
             policy = ?self.policy,
-            "a record can never be stored, and was put aside"
+            "a record can never be stored in the inbox and was handled by the `on_invalid` policy"
         );
         Ok(())
     }

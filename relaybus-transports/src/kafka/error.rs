@@ -27,13 +27,13 @@ pub(super) fn refused_for_good(topic: &str, code: Code, bytes: usize) -> Error {
     let advice = advice(code);
     unencodable(
         topic,
-        format!("Kafka refuses its record of {bytes} bytes with `{code:?}`: {advice}"),
+        format!("Kafka rejected its record of {bytes} bytes with `{code:?}`: {advice}"),
     )
 }
 
 pub(super) fn refused(topic: &str, code: Code) -> Error {
     let message = format!(
-        "Kafka refuses a record for the topic `{topic}` with `{code:?}`: {}",
+        "Kafka rejected a record for the topic `{topic}` with `{code:?}`: {}",
         advice(code)
     );
     retryable("RELAYBUS_KAFKA_PUBLISH_REJECTED", message)
@@ -45,18 +45,20 @@ fn advice(code: Code) -> &'static str {
             "create the topic"
         }
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => {
-            "give this user the right to write to it"
+            "grant this user write access to the topic"
         }
         Code::MessageSizeTooLarge => "raise the topic's `max.message.bytes`",
         Code::MessageBatchTooLarge => "raise the topic's `segment.bytes`",
         Code::InvalidRecord => {
-            "check what the topic asks of records, such as a key if it is compacted"
+            "check the topic's requirements for records; for example, a compacted topic requires a key"
         }
         Code::InvalidTimestamp => {
             "check the event's time against the topic's `message.timestamp.*` settings"
         }
-        Code::Inconsistent => "it has no offset and may not be written, so it is sent again",
-        _ => "see the broker's log if it goes on",
+        Code::Inconsistent => {
+            "the broker returned no offset, so the record may not have been written and will be sent again"
+        }
+        _ => "check the broker's log if the error persists",
     }
 }
 
@@ -73,7 +75,7 @@ pub(super) fn join_timeout(group: &str, limit: Duration, cause: &str) -> Error {
 }
 
 pub(super) fn closed() -> Error {
-    let message = "the Kafka transport is closed: build a new one".to_owned();
+    let message = "the Kafka transport is closed: build a new transport".to_owned();
     retryable("RELAYBUS_KAFKA_TRANSPORT_CLOSED", message)
 }
 
@@ -95,9 +97,9 @@ fn retryable(code: &'static str, message: String) -> Error {
 pub(super) fn unusable(error: KafkaError) -> Error {
     Error::configuration(match error {
         KafkaError::ClientConfig(_, why, name, _) => {
-            format!("the Kafka client refuses the setting `{name}`: {why}")
+            format!("the Kafka client rejects the setting `{name}`: {why}")
         }
-        other => format!("the Kafka client cannot work with its settings: {other}"),
+        other => format!("the Kafka client could not be created with these settings: {other}"),
     })
 }
 
@@ -106,7 +108,7 @@ pub(super) fn check_topic(name: &str) -> Result<(), Error> {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if name.len() > 249 || matches!(name, "" | "." | "..") || !name.bytes().all(is_legal) {
         return Err(Error::configuration(format!(
-            "`{name}` cannot be a topic of Kafka: use up to 249 letters, digits, dots, dashes and underscores"
+            "`{name}` is not a valid Kafka topic name: use up to 249 letters, digits, dots, dashes and underscores"
         )));
     }
     Ok(())

@@ -61,7 +61,7 @@ impl Health {
             is_news
         });
         if is_news {
-            tracing::warn!(transport = %self.transport, "no broker of Kafka answers");
+            tracing::warn!(transport = %self.transport, "no Kafka broker is reachable");
         }
     }
 
@@ -69,9 +69,9 @@ impl Health {
     pub(super) fn cause(&self) -> String {
         match &*lock(&self.last_error) {
             Some(error) => format!("the client's last error was `{error}`"),
-            None if self.is_up() => "no connection has failed, so see the brokers' logs".to_owned(),
+            None if self.is_up() => "no connection error was reported, so check the brokers' logs".to_owned(),
             None => {
-                "no broker answers, so check their addresses and whether they ask for TLS or SASL"
+                "no broker is reachable, so check the broker addresses and whether the brokers require TLS or SASL"
                     .to_owned()
             }
         }

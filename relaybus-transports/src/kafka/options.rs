@@ -246,42 +246,45 @@ impl KafkaOptions {
         let tunes_producers = self.max_in_flight.is_some() || !self.settings.producer.is_empty();
         let needs_brokers = self.producer.is_none() || self.group.is_some();
         let faults = [
-            (self.name.is_empty(), "an empty `name`: give it one"),
+            (
+                self.name.is_empty(),
+                "an empty `name`: set a non-empty name",
+            ),
             (
                 needs_brokers && self.brokers.trim().is_empty(),
-                "no brokers: name at least one, as `host:9092`",
+                "no brokers: specify at least one, as `host:9092`",
             ),
             (
                 self.brokers.contains(['@', '/']),
-                "a URL for its brokers: write `host:9092,other:9092`, and use `tls` and `sasl`",
+                "a URL as its broker list: write `host:9092,other:9092`, and configure security with `tls` and `sasl`",
             ),
             (
                 self.group.as_deref() == Some(""),
-                "an empty `group`: name it after the service",
+                "an empty `group`: set a consumer group, such as the name of the service",
             ),
             (
                 self.batch_size == 0,
-                "a `batch_size` of 0: make it at least 1",
+                "a `batch_size` of 0: set it to at least 1",
             ),
             (
                 matches!(self.max_in_flight, Some(0 | 6..)),
-                "a `max_in_flight` that cannot keep order: make it 1 to 5",
+                "a `max_in_flight` outside the range that preserves ordering: set it to between 1 and 5",
             ),
             (
                 self.publish_timeout.is_zero(),
-                "a `publish_timeout` of 0: make it longer",
+                "a `publish_timeout` of 0: set a positive duration",
             ),
             (
                 self.startup_timeout.is_zero(),
-                "a `startup_timeout` of 0: make it longer",
+                "a `startup_timeout` of 0: set a positive duration",
             ),
             (
                 self.producer.is_some() && tunes_producers,
-                "the application's `producer`, which `producer_set` and `max_in_flight` cannot change: set them where it is made",
+                "a `producer` supplied by the application, so `producer_set` and `max_in_flight` cannot apply: configure these settings where you create the producer",
             ),
             (
                 self.settings.has_tls && !cfg!(feature = "kafka-tls"),
-                "no TLS built in: switch on the feature `kafka-tls`",
+                "no TLS support compiled in: enable the Cargo feature `kafka-tls`",
             ),
         ];
         if let Some((_, fault)) = faults.iter().find(|(is_so, _)| *is_so) {

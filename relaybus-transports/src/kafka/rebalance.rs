@@ -102,7 +102,11 @@ impl Member {
         let (handle, registration) = AbortHandle::new_pair();
         lock(&self.paused).insert(partition.clone(), handle);
         let (topic, partition) = (&partition.topic, partition.number);
-        tracing::warn!(topic, partition, "a partition waits for its dead letters");
+        tracing::warn!(
+            topic,
+            partition,
+            "a partition is paused until its invalid records have been dead-lettered"
+        );
         Ok(registration)
     }
 
@@ -146,7 +150,7 @@ impl Member {
         } else {
             consumer.unassign()
         };
-        log("gave up", partitions, given);
+        log("released", partitions, given);
     }
 }
 
@@ -163,7 +167,9 @@ fn log(done: &str, partitions: &TopicPartitionList, outcome: KafkaResult<()>) {
             count = partitions.count(),
             "the Kafka consumer {done} partitions"
         ),
-        Err(error) => tracing::warn!(%error, "the Kafka consumer could not change its partitions"),
+        Err(error) => {
+            tracing::warn!(%error, "the Kafka consumer could not update its partition assignment")
+        }
     }
 }
 

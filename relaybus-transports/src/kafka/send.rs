@@ -110,13 +110,13 @@ impl<'a> Run<'a> {
         if bytes > LARGEST_RECORD {
             return Err(unencodable(
                 topic,
-                format!("it has {bytes} bytes, and {LARGEST_RECORD} are the most"),
+                format!("it has {bytes} bytes, but the maximum is {LARGEST_RECORD}"),
             ));
         }
         if message.timestamp.is_some_and(|time| time.as_millis() <= 0) {
             return Err(unencodable(
                 topic,
-                "a record's timestamp must lie after the start of 1970",
+                "a record's timestamp must be later than the Unix epoch (1970-01-01)",
             ));
         }
         Ok(Encoded {

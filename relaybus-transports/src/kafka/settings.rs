@@ -157,7 +157,7 @@ fn above(config: &mut ClientConfig, fixed: Layer<'_>) {
             tracing::warn!(
                 setting = name,
                 value,
-                "the Kafka transport keeps its own value of this setting"
+                "ignoring a configured Kafka setting, because the delivery guarantees require the transport's own value"
             );
         }
         config.set(name, value);

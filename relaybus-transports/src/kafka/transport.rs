@@ -122,12 +122,12 @@ impl Transport for KafkaTransport {
             let config = self.0.consumer.lock().await;
             let Some(config) = &*config else {
                 return Err(refusal(
-                    "cannot receive without a consumer group: name one with `.group(..)`",
+                    "cannot receive without a consumer group: set one with `.group(..)`",
                 ));
             };
             if self.0.subscription.get().is_some() {
                 return Err(refusal(
-                    "has a subscription already: list all topics in one `receive_from`",
+                    "already has a subscription: list all topics in one `receive_from`",
                 ));
             }
             let status =
@@ -164,7 +164,7 @@ impl Transport for KafkaTransport {
                 connection.end();
                 tracing::warn!(
                     transport = self.name(),
-                    "the Kafka transport was cut off at its `close_timeout`: what is unconfirmed is sent or received again"
+                    "the Kafka transport did not close within its `close_timeout`: unacknowledged records will be sent or received again"
                 );
             }
             Ok(())

@@ -59,7 +59,7 @@ impl Endpoint {
             Url::Asked(find) => match ask(find.as_ref()).await {
                 Ok(url) => self.parse(&url),
                 Err(error) => Err(unavailable(format!(
-                    "cannot get the URL of RabbitMQ ({error})"
+                    "cannot get the RabbitMQ URL ({error})"
                 ))),
             },
         }
@@ -70,15 +70,17 @@ impl Endpoint {
         let refuse = |why: &str| Err(Error::configuration(format!("the URL of RabbitMQ {why}")));
         let Ok(mut uri) = url.parse::<AMQPUri>() else {
             return refuse(
-                "cannot be read: write `amqp://user:password@host:5672/vhost`, with special characters percent-encoded",
+                "is not valid: use the form `amqp://user:password@host:5672/vhost`, with special characters percent-encoded",
             );
         };
         let has_certificates = self.tls.identity.is_some() || self.tls.cert_chain.is_some();
         if uri.scheme == AMQPScheme::AMQP && has_certificates {
-            return refuse("is without TLS, and certificates are given: begin it with `amqps://`");
+            return refuse(
+                "does not use TLS, but certificates are configured: start the URL with `amqps://`",
+            );
         }
         if uri.scheme == AMQPScheme::AMQPS && !cfg!(feature = "rabbitmq-tls") {
-            return refuse("asks for TLS: switch on the feature `rabbitmq-tls`");
+            return refuse("requires TLS: enable the Cargo feature `rabbitmq-tls`");
         }
         // `amqp://host/` names the empty virtual host, which no broker has.
         if uri.vhost.is_empty() {
@@ -94,7 +96,7 @@ async fn ask(find: &FindUrl) -> Result<String, BoxError> {
     let asked = AssertUnwindSafe(async { find().await }).catch_unwind();
     asked
         .await
-        .unwrap_or_else(|_| Err("its function panicked".into()))
+        .unwrap_or_else(|_| Err("the function that provides the URL panicked".into()))
 }
 
 /// A connection. Dropping it cuts it.
@@ -161,10 +163,17 @@ impl Link {
             };
             match event {
                 Event::ConnectionBlocked(reason) => {
-                    tracing::warn!(transport, reason, "RabbitMQ takes no messages for now");
+                    tracing::warn!(
+                        transport,
+                        reason,
+                        "RabbitMQ has blocked publishing on this connection"
+                    );
                 }
                 Event::ConnectionUnblocked => {
-                    tracing::info!(transport, "RabbitMQ takes messages again");
+                    tracing::info!(
+                        transport,
+                        "RabbitMQ has unblocked publishing on this connection"
+                    );
                 }
                 Event::Error(error) if !self.is_up() => {
                     return unavailable(format!("the connection was lost ({error})"));

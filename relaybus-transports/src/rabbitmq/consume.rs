@@ -172,7 +172,7 @@ impl Consuming {
         loop {
             pause(options.redeclare_interval).await;
             if let Err(error) = self.settler.topology.declare(link, &self.patterns).await {
-                tracing::warn!(transport = options.name, %error, "queues or bindings may be missing");
+                tracing::warn!(transport = options.name, %error, "could not redeclare the queues and bindings, so some may be missing");
             }
         }
     }

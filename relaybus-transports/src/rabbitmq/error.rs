@@ -27,10 +27,10 @@ pub(super) fn reply_code(error: &lapin::Error) -> Option<u16> {
 pub(super) fn cannot(what: &str, error: &lapin::Error) -> Error {
     let advice = match reply_code(error) {
         Some(ACCESS_REFUSED | NOT_ALLOWED) => {
-            "check the user, its password and its permissions in the virtual host"
+            "check the username, the password and the user's permissions in the virtual host"
         }
         Some(PRECONDITION_FAILED) => {
-            "use the options that it was declared with, or another name; it is never altered"
+            "it already exists with different options, and the transport never alters it; use the same options or a different name"
         }
         _ => return unavailable(format!("cannot {what} ({error})")),
     };
@@ -43,7 +43,7 @@ pub(super) fn unavailable(message: impl Into<String>) -> Error {
 
 pub(super) fn rejected(routing_key: &str) -> Error {
     let message = format!(
-        "the broker did not take a message for `{routing_key}`: see whether a queue is full or down"
+        "the broker rejected a message for `{routing_key}`: check whether a queue is full or unavailable"
     );
     for_now("RELAYBUS_RABBITMQ_PUBLISH_REJECTED", message)
 }

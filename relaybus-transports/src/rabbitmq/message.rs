@@ -36,7 +36,7 @@ impl Outgoing {
         let limit = frame_max - FRAME_RESERVE.min(frame_max / 2);
         if size > limit {
             return Err(limit_exceeded(format!(
-                "the headers have {size} bytes and a frame has room for {limit}: move data into the payload"
+                "the headers have {size} bytes, but an AMQP frame has room for only {limit}: move data into the payload"
             )));
         }
         let properties = properties.with_delivery_mode(PERSISTENT);
@@ -47,7 +47,7 @@ impl Outgoing {
         type Setter = fn(BasicProperties, ShortString) -> BasicProperties;
         let mut headers = FieldTable::default();
         for (name, value) in message.headers {
-            headers.insert(short("the name of a header", name)?, text(value));
+            headers.insert(short("a header name", name)?, text(value));
         }
         let mut properties = BasicProperties::default().with_headers(headers);
         let given = message.properties;
@@ -105,7 +105,7 @@ pub(super) fn short(what: &str, text: impl Into<String>) -> Result<ShortString> 
         .filter(|text| !text.as_str().contains('\0'))
         .ok_or_else(|| {
             limit_exceeded(format!(
-                "{what} does not fit into AMQP: use at most 255 bytes without NUL"
+                "{what} is not valid in AMQP: use at most 255 bytes without NUL characters"
             ))
         })
 }

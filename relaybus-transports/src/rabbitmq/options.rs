@@ -302,17 +302,17 @@ impl RabbitMqOptions {
         ];
         if let Some((option, _)) = nothings.iter().find(|(_, is_nothing)| *is_nothing) {
             return Err(Error::configuration(format!(
-                "`{option}` of the RabbitMQ transport is zero or empty: give it a value, or leave it out"
+                "`{option}` of the RabbitMQ transport is zero or empty: set a value, or omit the option to use its default"
             )));
         }
         if self.ordered && self.prefetch_count() > 1 {
             return Err(Error::configuration(
-                "`ordered` needs a `prefetch` of 1, because the broker may redeliver several messages in another order: leave `prefetch` out",
+                "`ordered` requires a `prefetch` of 1, because the broker may redeliver several messages in a different order: remove the `prefetch` option",
             ));
         }
         if !self.reconnect && !self.fail_on_connect_error {
             return Err(Error::configuration(
-                "with neither `reconnect` nor `fail_on_connect_error` a service could start and never connect: leave one of them on",
+                "`reconnect` and `fail_on_connect_error` are both disabled, so the service could start and never connect: enable at least one of them",
             ));
         }
         Ok(())

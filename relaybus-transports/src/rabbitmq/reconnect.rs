@@ -66,11 +66,11 @@ async fn keep<D: Duty>(
         };
         duty.went_down(&error);
         if !options.reconnect {
-            tracing::error!(transport, role, %error, "no connection to RabbitMQ, and `reconnect` is off");
+            tracing::error!(transport, role, %error, "not connected to RabbitMQ, and not retrying because `reconnect` is disabled");
             return;
         }
         let wait = backoff.next_wait();
-        tracing::warn!(transport, role, %error, ?wait, "no connection to RabbitMQ: trying again");
+        tracing::warn!(transport, role, %error, ?wait, "not connected to RabbitMQ: retrying");
         let again = async {
             pause(wait).await;
             open(duty, options).await
@@ -91,7 +91,7 @@ async fn open<D: Duty>(duty: &D, options: &RabbitMqOptions) -> Result<D::Session
     let limit = options.startup_timeout;
     within(limit, Box::pin(opening)).await.unwrap_or_else(|| {
         Err(unavailable(format!(
-            "RabbitMQ did not answer within {limit:?}: check its address, or raise `startup_timeout`"
+            "RabbitMQ did not respond within {limit:?}: check its address, or raise `startup_timeout`"
         )))
     })
 }

@@ -27,7 +27,7 @@ impl Tiers {
         let Self { first, last } = self;
         if first == 0 || first > last || last > u32::MAX.into() {
             return Err(Error::configuration(format!(
-                "`redelivery_backoff` goes from {first} ms to {last} ms: let it rise, between 1 ms and 49 days"
+                "`redelivery_backoff` ranges from {first} ms to {last} ms: both values must be between 1 ms and 49 days, and the initial delay must not exceed the maximum"
             )));
         }
         Ok(())

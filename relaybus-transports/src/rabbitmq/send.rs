@@ -53,7 +53,7 @@ impl Sending<'_> {
         let size = message.body.as_ref().map_or(0, |body| body.len());
         if size > self.max_message_size {
             return Err(error::limit_exceeded(format!(
-                "the message has {size} bytes and `max_message_size` is {}: send less, or raise it together with the broker's",
+                "the message has {size} bytes, but `max_message_size` is {}: publish a smaller event, or raise the limit on both the transport and the broker",
                 self.max_message_size
             )));
         }
@@ -73,7 +73,7 @@ impl Sending<'_> {
         {
             Answer::Closed(error) if reply_code(&error) == Some(PRECONDITION_FAILED) => {
                 Err(error::limit_exceeded(format!(
-                    "the broker refuses this message ({error}): change the event or the broker's limit, and requeue it"
+                    "the broker rejected this message ({error}): change the event or the broker's limit, and requeue the delivery"
                 )))
             }
             answer => outcome(answer, &self.to),
@@ -92,7 +92,7 @@ pub(super) fn outcome(answer: Answer, to: &Address) -> Result<()> {
             error::unavailable(format!("cannot send to `{routing_key}` ({error})"))
         }
         Answer::Missing => error::unavailable(format!(
-            "RabbitMQ has not confirmed a message for `{routing_key}`: see whether it is down, or short of memory or disk"
+            "RabbitMQ has not confirmed a message for `{routing_key}`: check whether the broker is down, or low on memory or disk space"
         )),
     })
 }

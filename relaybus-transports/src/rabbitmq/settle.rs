@@ -122,7 +122,7 @@ impl Settler {
         error: &Error,
     ) -> lapin::Result<Vec<Delivery>> {
         let (transport, messages) = (self.options.name.as_str(), held.len());
-        tracing::warn!(transport, messages, %error, code = error.code(), "received messages cannot be stored for now");
+        tracing::warn!(transport, messages, %error, code = error.code(), "could not store received messages in the inbox");
         let now = SystemClock::default().now();
         let since = held
             .first()
@@ -193,7 +193,7 @@ impl Settler {
             .copy(&ShortString::default(), queue, properties, delivery)
             .await;
         copied
-            .inspect_err(|error| tracing::debug!(%queue, %error, "a message waits in hand"))
+            .inspect_err(|error| tracing::debug!(%queue, %error, "could not copy a message to its retry queue: the consumer holds it until the next attempt"))
             .is_ok()
     }
 
@@ -234,7 +234,7 @@ impl Settler {
             reason = why.reason,
             error_name = why.class.name,
             code = why.class.code,
-            "a message goes to the dead letters"
+            "dead-lettering a received message"
         );
         let properties = copy_headers::for_dead_letters(delivery, why);
         let Err(error) = self
@@ -243,7 +243,7 @@ impl Settler {
         else {
             return acknowledge(channel, delivery).await;
         };
-        tracing::warn!(transport, %error, "the broker moves the dead letter itself, without its reason");
+        tracing::warn!(transport, %error, "could not copy a message to the dead-letter exchange: rejecting it, so the broker dead-letters it without the failure reason");
         channel
             .basic_reject(delivery.delivery_tag, BasicRejectOptions { requeue: false })
             .await
@@ -259,7 +259,7 @@ impl Settler {
         let publisher = self.publishing.current()?;
         // Waiting here would stop the consumer, which is who can end the broker's shortage.
         if publisher.link.is_blocked() {
-            return Err(unavailable("the broker takes no messages for now"));
+            return Err(unavailable("the broker is currently blocking publishers"));
         }
         let to = Address {
             exchange: exchange.clone(),

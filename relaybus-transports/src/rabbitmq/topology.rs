@@ -40,7 +40,7 @@ impl Topology {
         let dead_queue = dead(&options.dead_letter_queue, &queue)?;
         if dead_exchange == exchange || dead_queue == queue {
             return Err(Error::configuration(format!(
-                "the dead letters of `{queue}` would come back to it: give them an exchange and a queue of their own"
+                "dead letters from `{queue}` would be routed back to the same queue: configure a separate dead-letter exchange and queue"
             )));
         }
         let mut arguments = passing_on(dead_exchange.as_str(), &queue);
@@ -112,7 +112,7 @@ pub(super) fn name(name: &str) -> Result<ShortString> {
     let fitting = short("a name", name).ok().filter(|name| !name.is_empty());
     fitting.ok_or_else(|| {
         Error::configuration(format!(
-            "`{name}` cannot be a name in AMQP: use 1 to 255 bytes without NUL"
+            "`{name}` is not a valid AMQP name: use 1 to 255 bytes without NUL characters"
         ))
     })
 }

@@ -140,7 +140,7 @@ impl Transport for RabbitMqTransport {
             self.0.consuming.get_or_try_init(subscribe).await?;
             is_first.then_some(()).ok_or_else(|| {
                 Error::configuration(format!(
-                    "the transport `{}` has one queue and is subscribed already: name all destinations in one subscription",
+                    "the transport `{}` consumes one queue and already has a subscription: list all destinations in one subscription",
                     self.name()
                 ))
             })
@@ -201,7 +201,7 @@ impl Inner {
         let work = self.begin_work()?;
         let Some(topology) = self.topology.clone() else {
             return Err(Error::configuration(format!(
-                "the transport `{}` has no queue to subscribe with: set `group` or `queue`",
+                "the transport `{}` has no queue to consume from: set `group` or `queue`",
                 self.options.name
             )));
         };
@@ -243,7 +243,7 @@ impl Inner {
         if within(self.options.close_timeout, closing).await.is_none() {
             tracing::warn!(
                 transport = self.options.name,
-                "`close_timeout` has passed: cutting the connections"
+                "the RabbitMQ transport did not close within its `close_timeout`: dropping the connections"
             );
         }
     }
@@ -270,9 +270,9 @@ impl Inner {
 
     fn timed_out(&self) -> Error {
         let why = if self.is_blocked() {
-            "it is short of memory or disk and blocks publishers"
+            "the broker is low on memory or disk space and blocks publishers"
         } else {
-            "see whether it and its queues are up"
+            "check that the broker and its queues are available"
         };
         let limit = self.options.publish_timeout;
         unavailable(format!("RabbitMQ did not confirm within {limit:?}: {why}"))

@@ -20,7 +20,7 @@ impl Backoff {
     pub(crate) fn check(&self, option: &str) -> Result<()> {
         if self.next.is_zero() || self.next > self.max {
             return Err(Error::configuration(format!(
-                "`{option}` goes from {:?} to {:?}: start above zero, and not above the end",
+                "`{option}` ranges from {:?} to {:?}: the initial delay must be greater than zero and must not exceed the maximum",
                 self.next, self.max
             )));
         }

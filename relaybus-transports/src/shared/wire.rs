@@ -35,7 +35,7 @@ impl Wire {
         if self.settled.get().is_some() {
             return Err(Error::WireTypesUnsupported {
                 message: format!(
-                    "the transport `{transport}` is in use already, or has the wire names of another bus: give each bus a new transport"
+                    "the transport `{transport}` is already in use, or is configured with the wire names of another bus: create a separate transport for each bus"
                 ),
             });
         }
@@ -60,5 +60,6 @@ impl Wire {
 
 /// A codec is pure: one that panics would do so at every delivery, and hold up all that stands behind.
 fn guarded<T>(call: impl FnOnce() -> Result<T, Refusal>) -> Result<T, Refusal> {
-    catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|_| Err("the codec panicked on it".into()))
+    catch_unwind(AssertUnwindSafe(call))
+        .unwrap_or_else(|_| Err("the codec panicked while processing it".into()))
 }

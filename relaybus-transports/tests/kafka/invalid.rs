@@ -273,7 +273,10 @@ async fn a_callback_is_called_until_it_succeeds_and_skipping_copies_nothing() {
         .await;
         receiver.close().await.unwrap();
     }
-    assert_eq!(*calls.lock().unwrap(), ["{}: the codec panicked on it"; 3]);
+    assert_eq!(
+        *calls.lock().unwrap(),
+        ["{}: the codec panicked while processing it"; 3]
+    );
     assert!(cluster.records(&format!("{topic}.dead")).await.is_empty());
 }
 

@@ -23,7 +23,7 @@ fn wrong_options_are_named_and_secrets_are_not() {
             options().producer(producer).max_in_flight(1),
             "`max_in_flight`",
         ),
-        (options().max_in_flight(6), "1 to 5"),
+        (options().max_in_flight(6), "between 1 and 5"),
         (options().batch_size(0), "`batch_size`"),
         (options().group(""), "`group`"),
         (
@@ -61,9 +61,9 @@ async fn subscriptions_that_cannot_work_are_refused() {
         cluster.member(&topic).build().unwrap(),
     );
     refused(&sender, &["orders"], "`.group(..)`").await;
-    refused(&member, &["orders", "orders.dead"], "a loop").await;
+    refused(&member, &["orders", "orders.dead"], "would loop").await;
     for name in ["^orders.*", "", "a\0b"] {
-        refused(&member, &[name], "cannot be a topic").await;
+        refused(&member, &[name], "not a valid Kafka topic name").await;
         assert!(
             refusal(&sender, name, &event("e1", None))
                 .await

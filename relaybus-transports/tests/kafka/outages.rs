@@ -194,7 +194,7 @@ async fn lets_a_sender_start_and_no_consumer(kafka: &Kafka) {
     let runs = runs(50, 0..10);
     let says_why = async || {
         let error = refusal(&sender, &topic, &runs[0][0]).await.to_string();
-        error.contains("no broker answers") || error.contains(&cluster.0)
+        error.contains("no broker is reachable") || error.contains(&cluster.0)
     };
     eventually("the timeout names its cause", says_why).await;
 

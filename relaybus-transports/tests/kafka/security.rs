@@ -81,12 +81,11 @@ async fn rights_come_and_go(kafka: &Kafka, guest: KafkaOptions) {
     let error = subscribe(&guest, &[&topic], heard.clone())
         .await
         .unwrap_err();
-    assert_error(&error, "RELAYBUS_CONFIGURATION", "the right to read");
+    assert_error(&error, "RELAYBUS_CONFIGURATION", "read access");
     let is_forbidden = async || {
         let (_, answer) = send(&guest, &topic, &[&event("0-0", Some("key-0"))]).await;
-        answer.is_err_and(|error| {
-            error.is_retryable() && error.to_string().contains("the right to write")
-        })
+        answer
+            .is_err_and(|error| error.is_retryable() && error.to_string().contains("write access"))
     };
     assert!(is_forbidden().await);
 

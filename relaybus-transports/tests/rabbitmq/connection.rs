@@ -15,18 +15,18 @@ fn settings_that_cannot_work_are_refused_and_no_text_has_the_password() {
     for (options, words) in [
         (
             RabbitMqTransport::builder("amqp://user:secret@host:port"),
-            "cannot be read",
+            "is not valid",
         ),
         (options().ca_certificates("pem"), "amqps://"),
         (options().prefetch(0), "`prefetch`"),
         (options().ordered(true).prefetch(2), "`ordered`"),
-        (options().exchange(""), "cannot be a name"),
+        (options().exchange(""), "is not a valid AMQP name"),
         (
             options().queue("q".repeat(248)),
-            ".retry.2000` cannot be a name",
+            ".retry.2000` is not a valid AMQP name",
         ),
-        (options().dead_letter_queue("relaybus.g"), "come back"),
-        (options().dead_letter_exchange("relaybus"), "come back"),
+        (options().dead_letter_queue("relaybus.g"), "routed back"),
+        (options().dead_letter_exchange("relaybus"), "routed back"),
         (
             options().redelivery_backoff(NEVER, SOON),
             "`redelivery_backoff`",
@@ -48,7 +48,10 @@ fn settings_that_cannot_work_are_refused_and_no_text_has_the_password() {
 async fn subscriptions_that_cannot_work_are_refused() {
     let rig = Rig::new();
     for (transport, words) in [
-        (listening(rig.options()).await.0, "subscribed already"),
+        (
+            listening(rig.options()).await.0,
+            "already has a subscription",
+        ),
         (
             connected(rig.options().delivery_limit(3)).await,
             "x-delivery-limit",

@@ -74,7 +74,7 @@ async fn short_of_memory(broker: &RabbitMq) {
     for blocked in [&transport, &leaving] {
         until("blocked", async || {
             let (_, answer) = send(blocked, THERE, &[&event("e0", None)]).await;
-            answer.is_err_and(|error| error.to_string().contains("short of memory"))
+            answer.is_err_and(|error| error.to_string().contains("low on memory"))
                 && !blocked.is_ready()
         })
         .await;

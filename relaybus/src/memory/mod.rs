@@ -148,8 +148,8 @@ impl MemoryStore {
         let is_production = environment.is_some_and(|value| value == PRODUCTION);
         if is_production && !self.shared.lock().allow_in_production {
             return Err(Error::configuration(format!(
-                "the in-memory store loses every event when the process ends and `{ENVIRONMENT_VARIABLE}` is \
-                 `{PRODUCTION}`: use a database store, or call `allow_in_production`"
+                "`{ENVIRONMENT_VARIABLE}` is `{PRODUCTION}`, but the in-memory store loses every event when the \
+                 process exits: use a database store, or call `allow_in_production`"
             )));
         }
         Ok(())
@@ -197,7 +197,7 @@ impl MemorySession {
             return Ok(());
         }
         Err(Error::configuration(
-            "this session belongs to another in-memory store: open one with the store it is used with",
+            "this session belongs to another in-memory store: use a session only with the store that opened it",
         ))
     }
 }
@@ -236,7 +236,7 @@ impl EventStore for MemoryStore {
     async fn begin(&self, options: &TransactionOptions) -> Result<MemoryTransaction> {
         if let Some(level) = options.isolation {
             return Err(Error::configuration(format!(
-                "the in-memory store has no isolation levels, `{}` was asked for: leave it out",
+                "the in-memory store has no isolation levels, but `{}` was requested: omit the isolation level",
                 level.as_str()
             )));
         }

@@ -112,7 +112,7 @@ impl MemoryTransaction {
             return Ok(());
         }
         Err(Error::configuration(
-            "this transaction belongs to another in-memory store: pass one of the bus's own store",
+            "this transaction belongs to another in-memory store: use a transaction from this bus's store",
         ))
     }
 

@@ -74,7 +74,7 @@ impl AnyTransaction {
         let name = self.0.name();
         self.0.lend(TypeId::of::<C>()).and_then(|lent| lent.downcast_mut()).ok_or_else(|| {
             Error::configuration(format!(
-                "the transaction (`{name}`) has no `{}`: ask for the connection type of the store that the bus was built with",
+                "the transaction (`{name}`) has no `{}`: request the connection type of the store that the bus was built with",
                 std::any::type_name::<C>()
             ))
         })
@@ -216,7 +216,7 @@ struct Erased<S>(Arc<S>);
 
 fn foreign(what: &str) -> Error {
     Error::configuration(format!(
-        "this {what} belongs to another store: pass one of the bus's own store"
+        "this {what} belongs to another store: use one from this bus's store"
     ))
 }
 

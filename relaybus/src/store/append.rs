@@ -43,7 +43,7 @@ impl AppendBatch {
             return Ok(());
         };
         Err(event.refused(format!(
-            "it has {} bytes, more than {most}: store large data elsewhere and send its name",
+            "it has {} bytes, more than the limit of {most}: store large data elsewhere and publish a reference to it",
             event.size()
         )))
     }

@@ -21,10 +21,10 @@ pub trait Family: Send + Sync + 'static {
 /// A connection or transaction type that you can publish through when the bus's store belongs to family `F`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a handle of a `{F}` transaction",
-    label = "this store cannot write through it",
+    label = "the bus's store cannot write through this type",
     note = "pass the transaction of `bus.transaction`, or a connection or transaction of the store's own database client",
-    note = "a pool or a bus is no transaction: begin one on it, or store the event by itself with `publish_detached`",
-    note = "a `RelayBus` without the type of its store publishes through `&mut AnyTransaction`; beside a database client's connection take `State<RelayBus<TheStore>>`"
+    note = "a pool or a bus is not a transaction: begin one, or use `publish_detached` to publish the event in its own transaction",
+    note = "a `RelayBus` without a store type can only publish through `&mut AnyTransaction`; to publish through a database client's connection, take `State<RelayBus<TheStore>>`"
 )]
 pub trait HandleOf<F: Family>: Send {
     /// Borrows the underlying connection for one statement.
@@ -69,8 +69,8 @@ impl<F: Family, H: HandleOf<F> + ?Sized> HandleOf<F> for &mut H {
 /// [`StoreTransaction::lend`]: super::StoreTransaction::lend
 #[diagnostic::on_unimplemented(
     message = "`{H}` is not a transaction handle of this bus's store (`{Self}`)",
-    label = "takes `&mut {H}`, which this store does not lend",
-    note = "take the handle of the bus's own store, or leave a consumer of another store out of this bus"
+    label = "takes `&mut {H}`, which this store does not provide",
+    note = "use a transaction or connection type of the bus's store, or do not register this handler on this bus"
 )]
 pub trait Lends<H>: Family {}
 

@@ -56,7 +56,7 @@ impl Inner {
         if !is_open(session).await {
             return Err(Error::TransactionRequired {
                 message: format!(
-                    "the session that `{}` is published through has no started transaction: call `start_transaction` on it, or use `publish_detached`",
+                    "cannot publish `{}`, because the session has no started transaction: call `start_transaction` on it, or use `publish_detached`",
                     first.envelope.event_type
                 ),
             });
@@ -146,7 +146,7 @@ impl Inner {
                 Some(holder) if holder == own.name => continue,
                 Some(holder) if holder.is_around() => {
                     return Err(Error::TransactionRequired {
-                        message: "this call is made inside a transaction that has published the same key or id, and would wait for it: publish through that transaction".to_owned(),
+                        message: "this call would deadlock, because it runs inside a transaction that has published an event with the same key or id: publish through that transaction".to_owned(),
                     });
                 }
                 _ if may_wait => within(

@@ -45,7 +45,7 @@ impl Together {
         detach(Arc::clone(self).send(Arc::clone(server)));
         answer.await.unwrap_or_else(|_| {
             Err(Error::store(
-                "the runtime ended while an event was stored",
+                "the Tokio runtime shut down while an event was being stored",
                 None,
             ))
         })
@@ -82,7 +82,7 @@ fn answer(error: &Error, place: usize) -> Result<bool> {
             Ok(refused.iter().all(|one| one.index != place))
         }
         _ if is_outage(cause) => Err(Error::store_retryable(
-            "it is not known whether the event was stored, because no majority has confirmed it: to repeat a publish safely, give it an id of your own",
+            "it is not known whether the event was stored, because a majority of the replica set has not acknowledged the write: set your own event id, so that a retry is deduplicated",
             cause.clone(),
         )),
         _ => Err(store_error(STORING, cause.clone())),

@@ -39,7 +39,10 @@ impl Inner {
         if latest <= now.after(SMALL_STEP) {
             return Ok(false);
         }
-        let mut commands = self.server.to("follow the clock").within(session.limit());
+        let mut commands = self
+            .server
+            .to("adjust due times after a clock jump")
+            .within(session.limit());
         let mut changes = Vec::new();
         for due in ["u", "d"] {
             let queries = self.waiting(session, due, latest, now);

@@ -78,7 +78,7 @@ impl Server {
         let hello = self.call("reach MongoDB", PATIENCE * 2, hello).await?;
         if !hello.contains_key("setName") && hello.get_str("msg").ok() != Some("isdbgrid") {
             return Err(Error::configuration(
-                "the MongoDB server is standalone, and only a replica set has transactions: start it with `mongod --replSet rs0` and run `rs.initiate()` once, a set of one will do",
+                "the MongoDB server is standalone, but transactions require a replica set: start it with `mongod --replSet rs0` and run `rs.initiate()` once; a single member is enough",
             ));
         }
         match (
@@ -131,7 +131,7 @@ impl Server {
     fn require_open(&self) -> Result<()> {
         if self.is_closed.load(Ordering::Relaxed) {
             return Err(Error::store(
-                "the MongoDB store is closed: open a new one",
+                "the MongoDB store is closed: create a new store",
                 None,
             ));
         }

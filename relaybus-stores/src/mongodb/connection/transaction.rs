@@ -184,7 +184,7 @@ pub(crate) async fn abort(session: &mut ClientSession) {
 
 pub(crate) fn ended_early() -> Error {
     Error::store(
-        "the transaction was committed or aborted by its own code: leave its end to the bus, and return errors",
+        "application code committed or aborted a transaction that the bus manages: let the bus end the transaction, and return an error to roll it back",
         None,
     )
 }
@@ -231,7 +231,7 @@ impl Ending {
         if self.own.is_torn.load(Ordering::Relaxed) {
             detach(self.roll_back());
             return Err(CommitError::RolledBack(Error::store(
-                "the transaction was rolled back, because a publish in it failed or was dropped half-way: await each publish, and return its error",
+                "the transaction was rolled back, because a publish in it failed or was cancelled midway: await each publish, and return its error",
                 None,
             )));
         }
@@ -310,7 +310,7 @@ impl Ending {
 
 fn in_doubt(cause: Option<DriverError>) -> CommitError {
     CommitError::InDoubt(Error::Store {
-        message: "it is not known whether the transaction committed: look before you repeat it, or give its events ids of your own".to_owned(),
+        message: "it is not known whether the transaction committed: check its effects before you retry it, or set your own event ids so that a retry is deduplicated".to_owned(),
         retryable: true,
         source: cause.filter(|cause| !is_transient(cause)).map(Into::into),
     })

@@ -73,7 +73,10 @@ impl Inner {
         }
         let statement =
             doc! { "q": { "_id": &session.owner, "t": { "$lt": session.number } }, "u": change };
-        let mut commands = self.server.to("record a turn").within(session.limit());
+        let mut commands = self
+            .server
+            .to("record the session's claims and lease")
+            .within(session.limit());
         if commands
             .each("update", &self.server.sessions, vec![statement])
             .await?

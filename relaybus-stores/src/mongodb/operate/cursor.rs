@@ -74,7 +74,7 @@ impl Stretch {
         let place: Option<Place> = text.split('.').map(|part| part.parse().ok()).collect();
         place.filter(|place| place.len() == self.order.len() + 1).ok_or_else(|| {
             Error::configuration(format!(
-                "`{}` is no place in this list: give the `next` of the page before, or begin anew",
+                "`{}` is not a valid cursor for this list: pass the `next` value of the previous page, or omit the cursor to start from the first page",
                 text.escape_debug()
             ))
         })

@@ -151,7 +151,7 @@ impl Inner {
     }
 
     fn looking(&self) -> Commands<'_> {
-        self.server.to("look into the store")
+        self.server.to("run an admin query")
     }
 
     /// Commands that count, and how far they do.

@@ -47,7 +47,7 @@ impl Inner {
         let mut transaction = self.begin_own(None).await?;
         let mut commands = self
             .server
-            .to("carry out an action")
+            .to("apply an admin action")
             .inside(&mut transaction);
         let own = Query::on(&self.server.actions, doc! { "plan": &step.plan });
         let mut record = record_in(&commands.ask(vec![own]).await?.pop().unwrap_or_default());

@@ -25,8 +25,8 @@ pub(super) fn documents(
 ) -> Result<(EventId, Vec<Document>)> {
     convert(Old(event), number, options).map_err(|name| {
         Error::configuration(format!(
-            "`{name}` of the event `{}` in `{}events`, or of one of its deliveries, is missing or not as the TypeScript edition writes it: mend or delete the document, and start again",
-            event.get_str("_id").unwrap_or("without a text as its id"),
+            "the field `{name}` of the event `{}` in `{}events`, or of one of its deliveries, is missing or not in the format that the TypeScript package writes: fix or delete the document, and start again",
+            event.get_str("_id").unwrap_or("(id is not a string)"),
             options.prefix
         ))
     })

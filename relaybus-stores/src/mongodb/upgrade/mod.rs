@@ -24,7 +24,7 @@ use super::connection::transaction::Tries;
 use super::error::{code_in, malformed, may_run_again};
 use super::inner::Inner;
 
-const UPGRADING: &str = "copy the events of the TypeScript edition";
+const UPGRADING: &str = "copy the events of the TypeScript package";
 const UNAUTHORIZED: i32 = 13;
 /// Events of one transaction, and the bytes after which it takes no more.
 const BATCH: usize = 200;
@@ -53,7 +53,7 @@ impl Inner {
     pub(super) async fn require_upgraded(&self) -> Result<()> {
         if self.must_upgrade().await? {
             return Err(Error::configuration(format!(
-                "`{}` has events of the TypeScript edition that are not copied yet: stop its processes and call `setup`",
+                "`{}` has events from the TypeScript package that have not been migrated yet: stop the TypeScript processes and call `setup`",
                 self.old("events")
             )));
         }

@@ -24,11 +24,13 @@ pub(crate) fn check(batch: &AppendBatch) -> Result<()> {
             &envelope.source,
         ];
         if texts.iter().any(|text| text.contains('\0')) {
-            return Err(event.refused("it has a NUL character: strip or encode it"));
+            return Err(event.refused(
+                "it contains a NUL character, which PostgreSQL cannot store: remove or encode it",
+            ));
         }
         if is_too_deep(envelope.payload.as_str()) {
             return Err(event.refused(format!(
-                "it is nested more than {MAX_DEPTH} deep: flatten it"
+                "it is nested more than {MAX_DEPTH} levels deep: flatten it"
             )));
         }
     }

@@ -215,8 +215,8 @@ impl Inner {
             }
         }
         Err(Error::store_retryable(
-            "could not store events, because others change them all the time: try again",
-            "no end",
+            "could not store events, because other transactions kept changing events with the same ids: try again",
+            "the retry limit was reached",
         ))
     }
 }

@@ -59,7 +59,7 @@ impl OwnLocks {
             {
                 return Err(Error::TransactionRequired {
                     message: format!(
-                        "could not store `{}` from inside a transaction that has published with the same key or id, which it holds to its end: publish through that transaction, as in `bus.publish(tx, ..)`, or after it",
+                        "could not store `{}`, because the call runs inside a transaction that has locked the same key or event id, and would deadlock: publish through that transaction, as in `bus.publish(tx, ..)`, or after it has ended",
                         event.envelope.event_type
                     ),
                 });

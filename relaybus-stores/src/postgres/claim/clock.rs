@@ -141,7 +141,7 @@ impl Inner {
         session: &mut PostgresSession,
         now: Timestamp,
     ) -> Result<Option<Timestamp>> {
-        let failed = |error| store_error("look at the events", error);
+        let failed = |error| store_error("check the events for a clock jump", error);
         let connection = &mut session.connection;
         let newest = Binds::default().bind("now", Time::from(now));
         // The index of that column answers nothing but bitmap scans, which the settings of this

@@ -91,8 +91,8 @@ impl Inner {
             return Ok((summary, rows));
         }
         Err(Error::store_retryable(
-            "could not take a turn, because earlier ones of this session still run: try again",
-            "the row of the session was written meanwhile",
+            "could not claim, complete or renew deliveries, because earlier statements of this session are still running: try again",
+            "another statement updated the session's row concurrently",
         ))
     }
 

@@ -94,7 +94,10 @@ impl Inner {
 
     pub(crate) fn failed(&self, what: &str, error: Option<sqlx::Error>) -> Error {
         let Some(error) = error else {
-            return Error::store(format!("the runtime ended, could not {what}"), None);
+            return Error::store(
+                format!("could not {what}, because the Tokio runtime shut down"),
+                None,
+            );
         };
         self.way.note(&error);
         store_error(what, error)
@@ -118,7 +121,7 @@ impl Inner {
         let rows = self.ask(READING, &self.sql.clock, Binds::default()).await?;
         let row = rows
             .first()
-            .ok_or_else(|| Error::store("the server told no time", None))?;
+            .ok_or_else(|| Error::store("the server did not return its current time", None))?;
         row.try_get_unchecked::<Time, _>(0)
             .map(Timestamp::from)
             .map_err(|error| store_error(READING, error))

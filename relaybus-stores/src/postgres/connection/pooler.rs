@@ -147,8 +147,8 @@ impl Way {
 
 fn warn() {
     tracing::warn!(
-        "the server does not keep prepared statements per connection, as behind PgBouncer before 1.21 in transaction mode: \
-         none is prepared any more; give `prepared_statements(false)`, or set `max_prepared_statements` of the pooler"
+        "the connection does not support prepared statements, as with PgBouncer before 1.21 in transaction mode, so they are now disabled: \
+         set `prepared_statements(false)` on the store, or `max_prepared_statements` on the pooler"
     );
 }
 
@@ -196,7 +196,7 @@ async fn look(options: &PgConnectOptions) -> Result<(Reach, Option<u32>), sqlx::
         ));
     }
     tracing::info!(
-        "a pooler in transaction mode is between the store and the server: other processes find work when they poll"
+        "detected a connection pooler in transaction mode, which does not deliver notifications: events from other processes are only found by polling"
     );
     Ok((
         Reach {

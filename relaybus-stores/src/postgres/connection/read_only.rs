@@ -72,10 +72,10 @@ impl ReadOnly {
         }
         if is_server {
             tracing::warn!(
-                "the PostgreSQL server lets new connections write nothing: it is a standby, or read-only"
+                "the PostgreSQL server rejects writes on new connections: it is a standby or is configured as read-only"
             );
         } else {
-            tracing::info!("the PostgreSQL server can be written to again");
+            tracing::info!("the PostgreSQL server accepts writes again");
         }
     }
 }
@@ -120,7 +120,7 @@ pub(crate) async fn replace(way: Arc<Way>, pools: Vec<PgPool>, login: Login) {
                         if closed > 0 {
                             tracing::info!(
                                 closed,
-                                "connections that could write nothing are replaced"
+                                "replacing read-only connections, because the server accepts writes on new connections"
                             );
                             looks = LOOKS;
                         }

@@ -37,7 +37,7 @@ pub(crate) struct Shares {
 /// The right to one connection of a share.
 #[derive(Debug)]
 pub(crate) struct Share(
-    #[allow(dead_code, reason = "it is given back when dropped")] OwnedSemaphorePermit,
+    #[allow(dead_code, reason = "the share is released when it is dropped")] OwnedSemaphorePermit,
 );
 
 impl Shares {

@@ -122,7 +122,10 @@ impl Inner {
         let pool = self.pool.clone();
         let begun = to_its_end(async move { pool.begin_with(AssertSqlSafe(text)).await }).await;
         let begun = begun.ok_or_else(|| {
-            Error::store("the runtime ended while a transaction was opened", None)
+            Error::store(
+                "the Tokio runtime shut down while a transaction was being opened",
+                None,
+            )
         })?;
         let transaction = begun.map_err(|error| store_error("open a transaction", error))?;
         Ok(PgTransaction {
@@ -194,7 +197,7 @@ impl PgTransaction {
 /// The error of a transaction that its own code ended before the store did.
 pub(crate) fn ended_early(source: Option<BoxError>) -> Error {
     Error::store(
-        "the transaction had ended before the bus could commit it, by a `COMMIT` or `ROLLBACK` of its own code: leave its end to the bus, and return errors",
+        "the transaction had ended before the bus could commit it, because application code ran `COMMIT` or `ROLLBACK`: let the bus end the transaction, and return an error to roll it back",
         source,
     )
 }
@@ -216,7 +219,7 @@ pub(crate) async fn require_open(handle: &mut PgHandle<'_>, batch: &AppendBatch)
         Ok(_) => Ok(()),
         Err(error) if is_outside(&error) => Err(Error::TransactionRequired {
             message: format!(
-                "the connection that `{}` is published through has no open transaction: begin one on it, or use `publish_detached`",
+                "cannot publish `{}`, because the connection has no open transaction: begin one on it, or use `publish_detached`",
                 event.envelope.event_type
             ),
         }),
@@ -226,7 +229,7 @@ pub(crate) async fn require_open(handle: &mut PgHandle<'_>, batch: &AppendBatch)
 
 pub(crate) fn unusable() -> Error {
     Error::store(
-        "a call on the transaction was dropped before its end, so it was rolled back: await its calls",
+        "the transaction was rolled back, because a call on it was dropped before it finished: await every call on the transaction",
         None,
     )
 }

@@ -29,7 +29,7 @@ impl Inner {
     /// Writes the session's sign into its row, by a numbered statement: what was sent before it and
     /// runs later does nothing.
     pub(crate) async fn sign(&self, session: &mut PostgresSession, wants: bool) -> Result<()> {
-        const SIGNING: &str = "write a session's sign of life";
+        const SIGNING: &str = "update the session's liveness lock";
         let failed = |error| store_error(SIGNING, error);
         for _ in 0..ATTEMPTS {
             let (mark, turn) = (self.wakeups.signs.mark(), session.next_turn());
@@ -52,8 +52,8 @@ impl Inner {
             session.halted(row.try_get_unchecked(0).map_err(failed)?);
         }
         Err(Error::store_retryable(
-            "could not write a session's sign of life: try again",
-            "others halt it again and again",
+            "could not update the session's liveness lock: try again",
+            "other workers repeatedly suspended the session",
         ))
     }
 
@@ -68,8 +68,8 @@ impl Inner {
     pub(crate) async fn refused(&self, session: &mut PostgresSession) -> Error {
         match self.sign(session, session.wants).await {
             Ok(()) => Error::store_retryable(
-                "the call was refused, because the connection with the session's sign of life was lost: try again",
-                "the session was halted, and goes on",
+                "the call was rejected, because the connection that held the session's liveness lock was lost: try again",
+                "the session was suspended by another worker and has resumed",
             ),
             Err(error) => error,
         }
@@ -92,7 +92,10 @@ impl Inner {
                 Err(error) => {
                     // What is open ends with the connection.
                     session.connection.hang_up();
-                    return Err(store_error("halt a session without a sign of life", error));
+                    return Err(store_error(
+                        "suspend a session that lost its liveness lock",
+                        error,
+                    ));
                 }
             }
         }

@@ -30,7 +30,7 @@ use crate::postgres::args::{Binds, Time, clock_number};
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 
-const SHARING: &str = "share the lanes";
+const SHARING: &str = "distribute lanes among the workers";
 impl Inner {
     /// Reads what is owned, free and shared, and who has ended; hands back what is too much, takes
     /// what is missing. The keys of those whose sign of life is missing.

@@ -134,14 +134,14 @@ impl Inner {
             }
             if free == 0 && self.take_over_ended(session, request.now).await == 0 {
                 return Err(Error::store_retryable(
-                    "could not open a session, because 255 are open: wait until one ends",
-                    "no number is free",
+                    "could not open a session, because the maximum of 255 sessions are open: wait until one closes, or run fewer dispatchers",
+                    "all session numbers are in use",
                 ));
             }
         }
         Err(Error::store_retryable(
-            "could not open a session, because others open theirs: try again",
-            "no number was got",
+            "could not open a session, because other workers are opening sessions at the same time: try again",
+            "could not allocate a session number",
         ))
     }
 

@@ -194,7 +194,7 @@ impl Inner {
                     let pause = passed_since(began) * PAUSE;
                     session.no_takeover = Some((instant(), pause));
                     let error = store_error(TAKING_OVER, error);
-                    tracing::warn!(%error, ?pause, "a dead session was not taken over, which is tried again");
+                    tracing::warn!(%error, ?pause, "could not take over the deliveries of a dead worker: will try again");
                     break;
                 }
             }

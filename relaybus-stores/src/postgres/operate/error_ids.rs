@@ -11,7 +11,7 @@ use crate::postgres::args::Binds;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 
-const NAMING: &str = "give dead letters their error ids";
+const NAMING: &str = "compute the error fingerprints of dead letters";
 /// Dead letters of one statement.
 const ROWS: i64 = 1_000;
 

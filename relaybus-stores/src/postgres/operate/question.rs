@@ -110,8 +110,8 @@ pub(super) async fn seat(seats: &Arc<Semaphore>, what: &str) -> Result<OwnedSema
     match within(SHORT, Arc::clone(seats).acquire_owned()).await {
         Some(Ok(seat)) => Ok(seat),
         _ => Err(Error::store_retryable(
-            format!("could not {what}, because earlier calls of operators still run: try again"),
-            "their connections are in use",
+            format!("could not {what}, because earlier admin calls are still running: try again"),
+            "all connections for admin calls are in use",
         )),
     }
 }

@@ -80,6 +80,6 @@ pub(super) fn storable(text: &str) -> String {
 pub(super) fn not_a_place(text: &str) -> Error {
     let shown: String = text.escape_debug().take(80).collect();
     Error::configuration(format!(
-        "`{shown}` is not a place in this list: give the `next` of the page before, or nothing"
+        "`{shown}` is not a valid cursor for this list: pass the `next` value of the previous page, or omit the cursor to start from the first page"
     ))
 }

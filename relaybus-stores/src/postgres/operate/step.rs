@@ -21,7 +21,7 @@ use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::error::{sqlstate, store_error};
 use crate::postgres::inner::Inner;
 
-const ACTING: &str = "carry out an action";
+const ACTING: &str = "apply an admin action";
 /// An operator's process that is stopped in the middle of a step must not keep its locks.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; \
     SET LOCAL statement_timeout = '10s'; SET LOCAL lock_timeout = '250ms'; \
@@ -77,8 +77,10 @@ pub(super) async fn make(store: &Inner, step: &Step) -> Result<Record> {
         pause(GIVE_WAY).await;
     }
     Err(Error::store_retryable(
-        format!("could not {ACTING}, because another transaction holds what it changes: try again"),
-        "a lock was not got",
+        format!(
+            "could not {ACTING}, because another transaction has locked the affected rows: try again"
+        ),
+        "timed out waiting for a lock",
     ))
 }
 

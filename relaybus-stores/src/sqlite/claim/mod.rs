@@ -124,7 +124,7 @@ impl Inner {
             Ok(outcomes) => outcomes,
             Err(error) => {
                 session.connection = None;
-                return Err(self.error("look what is due", error));
+                return Err(self.error("check for due deliveries", error));
             }
         };
         if session.paused.is_none() {
@@ -163,7 +163,7 @@ impl Inner {
                 turn.more = wanted.is_some();
                 return Ok(());
             }
-            Err(error) => return Err(self.error("settle and claim deliveries", error)),
+            Err(error) => return Err(self.error("complete and claim deliveries", error)),
         };
         let claim = self.read_claim(&outcomes, wanted)?;
         self.forget_completed(completed);
@@ -206,7 +206,7 @@ impl Inner {
             settled.push(match self.writer.run(vec![call]).await {
                 Ok(_) => Settled::Applied,
                 Err(error) if is_missed(&error) => gone_or_lost(self.locate(&done.lease).await?),
-                Err(error) => return Err(self.error("settle deliveries", error)),
+                Err(error) => return Err(self.error("record the outcome of deliveries", error)),
             });
             self.forget_completed(one);
         }

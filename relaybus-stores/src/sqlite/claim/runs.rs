@@ -69,7 +69,7 @@ impl Inner {
         };
         let malformed = |Malformed| {
             Error::store(
-                "a claim came back cut off: check the file's integrity",
+                "the result of a claim query is truncated: check the file with `PRAGMA integrity_check`",
                 None,
             )
         };
@@ -151,7 +151,7 @@ impl Inner {
         let outcomes = self.read(&self.sql.fixed.large, binds).await?;
         let Some(row) = rows(&outcomes).first() else {
             return Err(Error::store(
-                "the event of a claimed delivery is gone: restore the file",
+                "the event of a claimed delivery is missing from the database: restore the file from a backup",
                 None,
             ));
         };

@@ -211,10 +211,10 @@ impl SqliteTransaction {
         Error::store(
             match self.state {
                 State::Running => {
-                    "a call on the transaction was dropped before its end, so it was rolled back: await its calls"
+                    "the transaction was rolled back, because a call on it was dropped before it finished: await every call on the transaction"
                 }
                 _ => {
-                    "the transaction was rolled back after an earlier error: return that error, and run the whole of it again"
+                    "the transaction was rolled back after an earlier error: return that error, and retry the whole transaction"
                 }
             },
             None,
@@ -226,7 +226,7 @@ impl SqliteTransaction {
 /// before the store did.
 fn ended_early(error: sqlx::Error) -> Error {
     Error::store(
-        "the transaction had ended before the bus could commit it, by a `COMMIT` or `ROLLBACK` of its own code or after an error of the disk: leave its end to the bus, and return errors",
+        "the transaction had ended before the bus could commit it, because application code ran `COMMIT` or `ROLLBACK`, or ignored a disk error: let the bus end the transaction, and return errors instead of ignoring them",
         Some(Box::new(error)),
     )
 }

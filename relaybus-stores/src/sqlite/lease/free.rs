@@ -74,7 +74,7 @@ impl Inner {
     ) -> Result<()> {
         // Behind everything that the lost call may still do.
         let lock = &self.sql.fixed.write_lock;
-        self.write_one("settle deliveries", lock, Binds::default())
+        self.write_one("record the outcome of deliveries", lock, Binds::default())
             .await?;
         let mut rows = self.rows_of(session.id).await?;
         {
@@ -115,7 +115,7 @@ impl Inner {
                 Call::new(&sql.delete_session, binds)
             }
         });
-        let answers = self.write("free deliveries", calls).await?;
+        let answers = self.write("release deliveries", calls).await?;
         let last = answers.last().and_then(|last| last.first());
         Ok(last.is_some_and(|delete| delete.changes > 0))
     }

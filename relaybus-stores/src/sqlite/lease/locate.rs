@@ -31,7 +31,7 @@ impl Inner {
     /// its way: taking the write lock waits for it.
     pub(crate) async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
         let lock = &self.sql.fixed.write_lock;
-        self.write_one("look a delivery up", lock, Binds::default())
+        self.write_one("look up a delivery", lock, Binds::default())
             .await?;
         Ok(match self.locate(lease).await? {
             Place::Gone => LeaseState::Gone,

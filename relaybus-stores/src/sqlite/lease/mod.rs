@@ -136,7 +136,7 @@ impl Inner {
             .await?;
         let Some(row) = first_row(&outcomes) else {
             return Err(Error::store(
-                "the new session has no number: set the store up again",
+                "the database returned no number for the new session: run `setup` again",
                 None,
             ));
         };

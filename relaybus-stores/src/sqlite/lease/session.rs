@@ -50,6 +50,6 @@ impl Inner {
         session
             .connection
             .as_mut()
-            .ok_or_else(|| Error::store("the session has no connection: open a new one", None))
+            .ok_or_else(|| Error::store("the session has no connection: open a new session", None))
     }
 }

@@ -23,7 +23,7 @@ impl Cursor {
             cursor.ok_or_else(|| {
                 let shown: String = text.escape_debug().take(64).collect();
                 Error::configuration(format!(
-                    "`{shown}` is not a place in this list: pass the `next` of the page before, or begin again"
+                    "`{shown}` is not a valid cursor for this list: pass the `next` value of the previous page, or omit the cursor to start from the first page"
                 ))
             })
         };

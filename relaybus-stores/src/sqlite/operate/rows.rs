@@ -42,8 +42,9 @@ impl Inner {
 pub(super) fn delivery(row: &SqliteRow) -> sqlx::Result<Delivery> {
     let text = |name: &str| row.try_get::<Option<&str>, _>(name);
     let number = |name: &str| row.try_get::<Option<i64>, _>(name);
-    let event_id = decode_id(row.try_get("id")?)
-        .ok_or_else(|| sqlx::Error::Decode("the id of an event is not one of this store".into()))?;
+    let event_id = decode_id(row.try_get("id")?).ok_or_else(|| {
+        sqlx::Error::Decode("the stored event id is not in a format that this store writes".into())
+    })?;
     let handler = HandlerId::stored(row.try_get("handler")?);
     let mut delivery = Delivery::new(
         DeliveryId::new(handler, EventId::stored(event_id)),

@@ -22,7 +22,7 @@ struct Changed {
 pub(super) async fn step(store: &Inner, step: &Step) -> Result<Record> {
     store.recheck_file()?;
     let sql = &store.sql.operate;
-    let failed = |error| store.error("carry out an action", error);
+    let failed = |error| store.error("apply an admin action", error);
     // Choosing them reads all that is unfinished, so it comes before the lock.
     let mut deletes = match &step.change {
         Change::Purge(request) => store.deletes_of_step(step, request).await?,

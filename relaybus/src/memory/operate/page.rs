@@ -180,7 +180,7 @@ fn read_rank(text: &str) -> Result<Rank> {
     let rank = numbers.and_then(|numbers| numbers.try_into().ok());
     rank.ok_or_else(|| {
         Error::configuration(format!(
-            "`{}` is not where a page ended: begin with the first page",
+            "`{}` is not a valid cursor for this list: pass the `next` value of the previous page, or omit the cursor to start from the first page",
             text.escape_debug()
         ))
     })

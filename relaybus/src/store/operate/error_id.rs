@@ -50,7 +50,7 @@ impl FromStr for ErrorId {
             .filter(|_| text.len() == 8);
         number.map(|number| Self(number.cast_signed())).ok_or_else(|| {
             Error::configuration(format!(
-                "`{}` is not the id of an error: write the eight digits that the list of dead letters shows",
+                "`{}` is not an error group id: use the eight hexadecimal digits shown in the list of dead letters",
                 text.escape_debug()
             ))
         })
