@@ -1,8 +1,8 @@
-//! What operators ask: lists, counts, requeueing.
+//! Listing, counting and requeueing deliveries for operators.
 //!
-//! A list goes by the deliveries' numbers, which rise with their storing: a page neither skips nor
-//! repeats what exists throughout. Requeueing compares and sets: it changes what is dead at that
-//! moment and nothing else.
+//! Lists are ordered by delivery number, which increases as deliveries are stored. Paging therefore never skips or
+//! repeats a delivery that exists for the whole time. Requeueing is a compare-and-set: it only changes deliveries
+//! that are dead letters at that moment.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,4 +1,4 @@
-//! Values as PostgreSQL sends and takes them: times, row places and the hash of a key.
+//! Conversions to and from PostgreSQL values: timestamps, physical row locations and key hashes.
 
 use relaybus::clock::Timestamp;
 use sqlx::encode::IsNull;

@@ -1,5 +1,4 @@
-//! How the PostgreSQL store waits for its server; the tasks and waits themselves are
-//! those of every store.
+//! The timeout for connecting to the server, and re-exports of the task and timer helpers that all stores share.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Reading an event from its columns.
+//! Decodes an event from the columns of its row.
 
 use relaybus::Envelope;
 use relaybus::clock::Timestamp;

@@ -1,39 +1,37 @@
-//! The numbers of handlers: deliveries and events name a handler by a small number.
+//! Maps handler names to the small integers by which delivery and event rows refer to handlers.
 //!
-//! Invariant: a number is given once and never taken back or used again, because events remember
-//! the handlers they had. Names are registered on the store's own connection, outside of every
-//! transaction, so that a number that this process remembers cannot be rolled back; the
-//! registration holds nothing but its advisory lock.
+//! Invariant: a number is assigned once and is never revoked or reused, because events record which handlers they
+//! have had. Names are registered on an internal connection, outside any application transaction, so a number that
+//! this process has cached cannot be rolled back. The registration holds no lock except its own advisory lock.
 //!
-//! # What a process remembers
+//! # The cache
 //!
-//! A publish looks its numbers up in memory. That memory is wrong when somebody restores the tables
-//! under it: after a fail-over to a replica that lacks the newest names, a restore from a backup, a
-//! drop and a new setup. A delivery would then be stored for another handler. Two things are in the
-//! way, neither of which costs a publish anything:
+//! A publish looks up handler numbers in an in-process cache. The cache becomes stale if the tables are restored
+//! while the process runs: by a failover to a replica that lacks the newest names, by a restore from backup, or by
+//! dropping and recreating the tables. A delivery could then be stored for the wrong handler. Two safeguards
+//! prevent this, and neither adds any cost to a publish:
 //!
-//! - *A number follows from its name.* It is the name's hash, or the next free one: a name that is
-//!   lost and registered again gets the number it had. What a process remembers is right again as
-//!   soon as anybody registers the name, and until then it is nobody's. Left are names whose hashes
-//!   collide, one pair in 32767, and numbers that were given in another way.
-//! - *Numbers are as old as the connections.* A server that is restored, or fails over, ends its
-//!   connections. So the numbers are forgotten when the store opens one that something is written
-//!   through, and are read again: whoever has a connection to the server as it is now finds no
-//!   number of the server as it was.
+//! - *Numbers are derived from names.* A number is the hash of the name, or the next free number after it. A name
+//!   that is lost and registered again therefore gets the same number. The cached number is correct again as soon
+//!   as any process registers the name, and refers to no handler until then. This does not cover names whose hashes
+//!   collide (one pair in 32767), or numbers that were assigned differently.
+//! - *New connections clear the cache.* A restore or failover closes the server's connections. So the store clears
+//!   the cache whenever it opens a connection for writing, and reads the numbers again. A connection to the
+//!   restored server is never used with numbers from before the restore.
 //!
-//! # Interleavings
+//! # Races
 //!
-//! - *The restore comes between the look-up and the statement*: the connection is taken first and
-//!   looked up for then, so the statement fails on it; on another one it is looked up for again.
-//! - *The restore comes while the numbers are read*: the count of opened connections is noted
-//!   before they are asked for, and they are kept only where it has not changed.
-//! - *The reading connection is older than the restore*: it is dead, and the next one is asked.
-//! - *The restore ends no connection*: somebody rewrites the rows of `handlers` by hand, or a
-//!   fail-over leaves the old server answering. Dispatchers find out when they look at their lanes,
-//!   and their sessions end; each new session reads again.
-//! - *The connection is the application's*, opened by its own pool, or *leads to a pooler* in
-//!   transaction mode, where it outlives the server: its opening is not seen or tells nothing, and
-//!   numbers follow from their names alone.
+//! - *The restore happens between the lookup and the statement.* The connection is acquired before the lookup, so
+//!   the statement fails on it. A retry on another connection repeats the lookup.
+//! - *The restore happens while the numbers are being read.* The store notes how many connections it has opened
+//!   before the query, and caches the result only if that count is unchanged afterwards.
+//! - *The connection used for reading predates the restore.* That connection is dead, so the next one is used.
+//! - *The restore closes no connections*, because someone edits the rows of `handlers` manually, or the old server
+//!   keeps responding after a failover. Dispatchers detect this when they check their lanes, and their sessions
+//!   end. Each new session reads the numbers again.
+//! - *The connection comes from the application's own pool, or goes through a pooler* in transaction mode and
+//!   outlives the server. The store then cannot learn anything from new connections, and relies only on numbers
+//!   being derived from names.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

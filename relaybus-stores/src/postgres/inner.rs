@@ -1,4 +1,4 @@
-//! What the clones of a store share: its texts, its connections, and what this process knows.
+//! The state that all clones of a store share: SQL statements, connections and in-process caches.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, RwLock};

@@ -1,13 +1,13 @@
-//! Purging: what is past its retention goes, in transactions of a bounded number of rows.
+//! Deletes rows whose retention period has ended, in transactions of bounded size.
 //!
-//! An event goes when it has no delivery and its last completion is before the cut. A completion
-//! soon after its event is not recorded; such an event counts from its own time plus a slack that
-//! is stored in the database. A writer leaves out less than that, so nothing goes too early.
+//! An event is deleted when it has no deliveries left and its last completion is older than the cutoff. To save a
+//! write, a completion that happens soon after the event was stored is not recorded. Such an event counts as
+//! completed at its time of storing plus a slack, which is stored in the database. Workers only omit the record
+//! within less than that slack, so no event is deleted too early.
 //!
-//! Interleavings: the events are found and locked by one statement, and deleted by the next,
-//! which sees what was committed before the locks and asks every condition again. An append
-//! that adds a handler holds the same lock: whoever comes second sees the first. Two purges
-//! skip each other's rows.
+//! Races: one statement finds and locks the events. A second statement, which sees everything committed before the
+//! locks were taken, rechecks all conditions and deletes them. An append that adds a handler takes the same lock,
+//! so the later of the two sees the other's change. Concurrent purges skip each other's locked rows.
 
 use relaybus::store::{PurgeRequest, Purged};
 use relaybus::{Error, Result, clock::Timestamp};

@@ -1,18 +1,18 @@
-//! Ending attempts that did not complete, and completing a delivery in its handler's transaction.
+//! Records the outcome of attempts that did not complete, and completes a delivery inside its handler's
+//! transaction.
 //!
 //! Invariants:
-//! - A reschedule, a burial and a release count `claims` up, so no later write of that
-//!   attempt matches.
-//! - What the session runs is rewritten in the same statement: a takeover right after it charges
-//!   nothing that has ended.
-//! - A completion in a handler's transaction compares `claims` alone. A takeover that meets it
-//!   finds the row locked and comes back later; one that was first has counted `claims` up, so the
-//!   completion finds nothing.
-//! - Where the handler's transaction is not the one that the store began, nothing is completed:
-//!   see `connection/transaction`.
+//! - Rescheduling, dead-lettering and releasing a delivery all increment `claims`, so any later write from the same
+//!   attempt has no effect.
+//! - The same statement updates the session's list of in-flight deliveries, so an immediate takeover does not count
+//!   an attempt for a delivery that has already been settled.
+//! - A completion in a handler's transaction checks only `claims`. A concurrent takeover finds the row locked and
+//!   retries later. An earlier takeover has incremented `claims`, so the completion matches no row.
+//! - If the handler has ended the transaction that the store began, nothing is completed. See
+//!   `connection/transaction`.
 //!
-//! Interleavings: a repeated settlement finds other claims and changes nothing. A row that moved (a
-//! rewrite of the table) is found again by its place in the index.
+//! Races: a repeated settlement finds a different value of `claims` and changes nothing. If a table rewrite has
+//! moved a row, the row is located again through the index.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;

@@ -1,7 +1,6 @@
-//! The statements of the store. Their texts are in the files of `sql/`, which are written as
-//! `statements` says.
+//! Loads the store's SQL statements from the files in `sql/`. The `statements` module describes the file format.
 //!
-//! Tables are named with their schema and quoted in every text, so that no `search_path` matters.
+//! Every statement uses quoted, schema-qualified table names, so `search_path` has no effect.
 
 use relaybus::store::operate::FAILURES_KEPT;
 

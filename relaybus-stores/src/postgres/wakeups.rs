@@ -1,26 +1,27 @@
-//! Telling dispatchers that something may be due: those of this process at once, those of
-//! others by `NOTIFY`.
+//! Wakes dispatchers when deliveries may be due: directly in this process, and with `NOTIFY` in other processes.
 //!
-//! Invariant: a wake-up is a hint of constant size. Nothing is lost without it; the poll
-//! finds everything.
+//! Invariant: a wake-up is only a hint, and has a constant size. If it is lost, polling still finds every delivery.
 //!
-//! `NOTIFY` inside a publishing transaction makes publishers queue behind one lock of the server.
-//! So what the store commits itself is announced after the commit, on a connection of its own, at
-//! most once in [`PACE`]. In the application's own transactions the store cannot know the commit:
-//! there the notification is part of the transaction, at most one in [`PACE`]. One that carries
-//! none may commit much later than the next notification of the store: so the store repeats that
-//! one at growing distances. The transaction is heard of no later after its commit than as long
-//! again as it took, and [`PACE`]; one that takes longer than a few seconds waits for the poll.
+//! A `NOTIFY` inside a publishing transaction serializes all publishers on one server-wide lock. So when the store
+//! commits a transaction itself, it notifies after the commit, on a dedicated connection, at most once per
+//! [`PACE`].
 //!
-//! One commit wakes a process once. What the store commits itself wakes this process at once, so
-//! its notification carries the tag of this store, which does not listen to it. What others must
-//! hear of in any case has none.
+//! The store cannot observe the commit of a transaction that the application manages. There the `NOTIFY` is part of
+//! the transaction, but only one transaction per [`PACE`] includes it. A transaction without one may commit long
+//! after the store's next notification, so the store repeats that notification at increasing intervals. The delay
+//! between such a commit and a notification is at most the transaction's own duration plus [`PACE`]. Events from a
+//! transaction that takes longer than a few seconds are found by polling.
 //!
-//! The listening connection is outside of every pool, one for the store, and holds the process's
-//! sign of life (`lease/sign`). When it was lost, the order is: listen again, then wake, so that nothing
-//! that was committed in between waits for the poll. It is tested every [`QUIET`] without a word.
-//! Through a pooler in transaction mode nothing is heard, so nobody listens there; what is sent
-//! through it reaches those who listen directly.
+//! Each commit wakes a process only once. The store's own commits wake this process directly, so their
+//! notifications carry the store's tag, and the store ignores notifications with its own tag. Notifications that
+//! every listener must act on have no tag.
+//!
+//! Each store has one listening connection, outside all pools, which also holds the process's liveness lock
+//! (`lease/liveness_lock`). After losing that connection, the store first listens again and then wakes its
+//! dispatchers, so that events committed in between do not have to wait for a poll. The connection is tested
+//! whenever it has been silent for [`QUIET`]. A pooler in transaction mode delivers no notifications, so the store
+//! does not listen behind one. Notifications sent through such a pooler still reach listeners that are connected
+//! directly.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};

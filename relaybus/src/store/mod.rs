@@ -1,64 +1,67 @@
-//! The store: where events and deliveries live, and the contract that every store keeps.
+//! The store interface: the trait for persisting events and deliveries, and the contract that every store must
+//! meet.
 //!
-//! One trait, [`EventStore`], with few methods and batch inputs. Its meaning is fixed by the
-//! contract suite of `relaybus-testing`, which every store passes unchanged. A store does storage
-//! and nothing else: spans, budgets, validation and retries of a call are around it, not in it. It
-//! uses the times it is given. Only a store whose server has a clock that all its workers share
-//! tells them that time ([`EventStore::server_time`]), and stores events by it when it is asked to
+//! You need this module only to implement or wrap a store. A store implements one trait, [`EventStore`], whose
+//! methods work on batches. The contract test suite in `relaybus-testing` defines the required behaviour, and every
+//! store passes it unchanged.
+//!
+//! A store only does storage. The bus adds tracing, timeouts, validation and retries around each call. A store uses
+//! the timestamps that the bus passes in, with one exception: if its server has a clock that all workers share, the
+//! store reports that time ([`EventStore::server_time`]) and, on request, uses it to timestamp events
 //! ([`AppendBatch::by_store_clock`]).
 //!
-//! # Words
+//! # Terms
 //!
-//! - A **delivery** is one event for one handler: pending, processing, dead, or completed (then
-//!   its row is gone).
-//! - A **session** is one dispatcher's presence in the store. It is created by
-//!   [`EventStore::open_session`], lives as long as it is renewed, and is a fresh one each time:
-//!   never a host name, never reused. `&mut Session` makes the statements of one session run one
-//!   after another, which the lease protocol needs: a late answer can never meet a newer statement
-//!   of the same session.
-//! - A **lease** names a delivery together with the token under which it was claimed. Every later
-//!   write carries it.
-//! - The **token** is `<lane>:<epoch>:<claims>`. `claims` counts the claims of this delivery
-//!   that ended before, so an older attempt's token never matches a newer claim, not even by
-//!   the same worker.
-//! - **Steady time** is that of a clock that never jumps. Leases are measured by it; what is due is
-//!   told by `now`, a wall clock.
-//! - A **run** is a series of consecutive due deliveries of one handler and key,
-//!   handed to one worker.
-//! - To **claim** is to take due deliveries under leases, so that nobody else gets them.
-//! - A **turn** is one call of a session: it settles, renews and claims ([`EventStore::turn`]). A
-//!   turn that **sweeps** also looks at others: it takes over sessions that have ended.
-//! - A **lane** is one of the [`LANES`] groups that deliveries are spread over by their keys. Some
-//!   stores give whole lanes to sessions.
+//! - A **delivery** is one event for one handler. It is pending, processing, dead (dead-lettered) or completed.
+//!   Completing a delivery deletes its row.
+//! - A **session** is the registration of one dispatcher in the store. [`EventStore::open_session`] creates it, and
+//!   it stays valid as long as it is renewed. Every session is new: it is never identified by a host name and never
+//!   reused. Session methods take `&mut Session`, so the statements of one session run one at a time. The lease
+//!   protocol relies on this, so that a late response is never confused with a newer statement.
+//! - To **claim** a due delivery is to take a lease on it, so that no other session receives it.
+//! - A **lease** identifies a claimed delivery and carries its fencing token. Every later write to the delivery
+//!   must present the lease.
+//! - The **fencing token** has the form `<lane>:<epoch>:<claims>`. `claims` is the number of earlier claims of the
+//!   delivery that have ended, so the token of an older attempt never matches a newer claim, even one by the same
+//!   worker.
+//! - **Steady time** is monotonic time, and is used to measure leases. The wall-clock time `now` decides which
+//!   deliveries are due.
+//! - A **run** is a sequence of consecutive due deliveries with the same handler and key, claimed together by one
+//!   worker.
+//! - A **turn** is one dispatch cycle: a single call that completes deliveries, renews the session's lease and
+//!   claims more deliveries ([`EventStore::turn`]). A turn that **sweeps** also checks the other sessions and takes
+//!   over dead ones.
+//! - A **lane** is one of the [`LANES`] hash partitions into which deliveries are divided by key. Some stores
+//!   assign whole lanes to sessions.
 //!
 //! # Invariants
 //!
-//! 1. *Atomic*: [`append`](EventStore::append) writes in the caller's transaction, and only there.
-//! 2. *Once by id*: an event id is stored once. Appending it again adds deliveries only for
-//!    handlers the event never had, whatever has completed since. An event of another type is
-//!    refused with [`crate::Error::EventIdConflict`], and with it all of its batch, while the
+//! 1. *Atomic*: [`append`](EventStore::append) writes only in the caller's transaction.
+//! 2. *Deduplicated by id*: each event id is stored once. Appending the event again adds deliveries only for
+//!    handlers that never had one, even if the earlier deliveries have completed. An event with the same id but a
+//!    different type is rejected with [`crate::Error::EventIdConflict`], together with the rest of its batch. The
 //!    caller's transaction stays usable.
-//! 3. *Fenced*: completing, rescheduling, burying and releasing change nothing unless the lease's
-//!    token still stands.
-//! 4. *Order*: a keyed delivery is handed out only when no earlier one of its handler and key is
-//!    unfinished. Earlier means earlier committed. A dead delivery releases its followers. An event
-//!    that is stored outside of the order of its key ([`NewEvent::is_unordered`]) has deliveries
-//!    without a key; one that a handler gets later is so too.
-//! 5. *One owner*: a delivery is processing under at most one live session.
-//! 6. *Charged*: a session that ended without a word costs an attempt for each delivery it may have
-//!    started: every unkeyed one it held and the first unfinished of each key. Followers of a run
-//!    that never started are not charged. When a charged delivery is due again, the [`AfterCrash`]
-//!    of the session that takes over decides.
-//! 7. *Untouched*: a claim neither reads nor marks deliveries of handlers it was not asked for.
-//! 8. *Clocks may be set*: a step of a wall clock neither ends a lease nor stretches one, and holds
-//!    up nothing that is due. The next sweep finds an event without a delay whatever `now` says,
-//!    and a retry too when the clock went back. What was delayed is due by the clock as it is.
+//! 3. *Fenced*: completing, rescheduling, dead-lettering or releasing a delivery has no effect unless the lease's
+//!    token is still valid.
+//! 4. *Ordered*: a delivery with a key can be claimed only when no earlier delivery with the same handler and key
+//!    is unfinished. "Earlier" means committed earlier. Dead-lettering a delivery unblocks the later ones. The
+//!    deliveries of an unordered event ([`NewEvent::is_unordered`]) have no key, including deliveries that are
+//!    added later.
+//! 5. *Single owner*: at most one live session is processing a delivery at any time.
+//! 6. *Crashes count as attempts*: when a session ends without being closed, one attempt is counted for each
+//!    delivery that it may have started. These are all its deliveries without a key, and the first unfinished
+//!    delivery of each key. No attempt is counted for the later deliveries of a run. The [`AfterCrash`] policy of
+//!    the session that takes over decides when the deliveries are due again.
+//! 7. *Isolated handlers*: a claim neither reads nor modifies the deliveries of handlers that it did not request.
+//! 8. *Tolerant of clock jumps*: a jump of the wall clock neither shortens nor extends a lease, and does not block
+//!    a due delivery. The next sweep finds an event without a delay regardless of `now`, and also finds retries
+//!    after the clock has jumped back. Delayed events become due according to the new time.
 //!
-//! How a store does all that is on its own page: [`crate::memory`], and those of `relaybus-stores`.
+//! Each store documents how it meets this contract: see [`crate::memory`] and the modules of `relaybus-stores`.
 //!
-//! Where a store owns groups of deliveries (lanes), two claimers may not see each other's
-//! unclaimed work; the trait promises only that a claimer that keeps taking turns drains what
-//! nobody else holds.
+//! In a store that assigns lanes to sessions, a session may not see unclaimed deliveries in another session's
+//! lanes. The trait only guarantees that a session that keeps calling `turn` eventually claims every delivery that
+//! no other session holds.
 
 mod admin;
 mod alarm;
@@ -108,25 +111,26 @@ use std::sync::Arc;
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 
-/// What a store can and cannot do. Each `false` has a contract case that shows the
-/// weaker behaviour.
+/// The optional features that a store supports. For each feature that is `false`, the contract test suite checks
+/// the weaker behaviour instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Capabilities {
-    /// Events survive the end of the process.
+    /// Events are persisted and survive a restart of the process.
     pub durable: bool,
-    /// Several processes can work on one store.
+    /// Several processes can use the same store concurrently.
     pub several_processes: bool,
     /// The store keeps a record of completed deliveries.
     pub completion_history: bool,
-    /// Several transactions can be open for writing at once.
+    /// Several write transactions can be open at the same time.
     pub concurrent_writers: bool,
-    /// [`EventStore::watch`] reports commits of the caller's own transactions too, of any process.
+    /// [`EventStore::watch`] also reports commits of transactions that the application manages itself, in any
+    /// process.
     pub reports_commits: bool,
-    /// The strictest level that [`EventStore::begin`] accepts; it accepts the weaker ones too.
+    /// The strictest isolation level that [`EventStore::begin`] accepts. It also accepts all weaker levels.
     pub strictest_isolation: Option<IsolationLevel>,
-    /// Transactions of handlers that can be open at once, where the store has such a limit:
-    /// more of them wait.
+    /// The maximum number of handler transactions that can be open at once, if the store has such a limit. Further
+    /// handlers wait.
     pub handler_transactions: Option<usize>,
     /// Whether [`EventStore::begin`] accepts every isolation level. When this is `true`, it takes
     /// precedence over `strictest_isolation`.
@@ -138,7 +142,7 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// A store that can do nothing of it; set what it can.
+    /// Returns a value with no features enabled. Set the fields for the features that the store supports.
     #[must_use]
     #[allow(deprecated, reason = "every field needs a value")]
     pub const fn none() -> Self {
@@ -167,72 +171,76 @@ impl Capabilities {
     }
 }
 
-/// Called by a store when deliveries may have become due: a hint, never the truth. Cheap
-/// and never blocking.
+/// A callback that a store calls when deliveries may have become due. The call is only a hint. The callback must be
+/// cheap and must not block.
 pub type WakeUp = Arc<dyn Fn() + Send + Sync>;
 
-/// Keeps a watch alive; dropping it ends the watch.
+/// A guard that keeps a watch active. Dropping it unregisters the [`WakeUp`] callback.
 pub type WatchGuard = Box<dyn Any + Send + Sync>;
 
-/// A store of events and deliveries. The module page has its contract.
+/// A storage backend for events and deliveries. See the [module documentation](self) for the contract.
 ///
-/// A store around another one writes what it changes and leaves the rest to [`forward_store`].
+/// To wrap another store, implement the methods that you want to change and generate the rest with
+/// [`forward_store`].
 ///
-/// Every future may be dropped at any await: a store leaves no open transaction and no lock
-/// behind. A dropped call may still have taken effect; the dispatcher repeats it, and every
-/// operation can be repeated.
+/// Every returned future may be dropped at any await point, and must then leave no open transaction or lock behind.
+/// A dropped call may still have taken effect. The dispatcher retries such calls, so every operation must be safe
+/// to repeat.
+#[doc(alias = "outbox", alias = "storage backend")]
 pub trait EventStore: Send + Sync + 'static {
     /// The family of transaction handles this store writes through.
     type Family: Family;
-    /// The transaction that [`EventStore::begin`] opens. It has no lifetime parameter, so that
-    /// closures over it can be spawned.
+    /// The transaction type that [`EventStore::begin`] returns. It has no lifetime parameter, so that closures that
+    /// use it can be spawned.
     type Transaction: HandleOf<Self::Family> + StoreTransaction;
-    /// One dispatcher's presence in the store; see the module page.
+    /// The store's state for one dispatcher's session. See the [module documentation](self).
     type Session: Send + 'static;
 
     /// A short name for messages and spans, such as `sqlite`.
     fn name(&self) -> &'static str;
 
-    /// What this store can do.
+    /// Returns the optional features that this store supports.
     fn capabilities(&self) -> Capabilities;
 
-    /// The handle types that a transactional handler may take, for the boot check.
+    /// Returns the handle types that a transactional handler may take as a parameter. The bus checks its handlers
+    /// against this list at startup.
     fn handles(&self) -> &'static [TypeRef];
 
-    /// The database that the store writes to: a handle that is known to belong to
-    /// another one is refused.
+    /// Returns the database that the store writes to. The bus rejects a handle that is known to belong to a
+    /// different database.
     ///
-    /// Defaults to none: handles are not compared.
+    /// The default returns `None`, which disables this check.
     fn database(&self) -> Option<&Database> {
         None
     }
 
-    /// Whether `error` is one in which the store's database client says that the transaction could
-    /// not be serialized: a transaction at an isolation level then runs again. Asked of what its
-    /// work returned and of each cause of that.
+    /// Returns whether `error` is a serialization failure from the store's database client. If so, the bus retries
+    /// a transaction that was opened with an isolation level. The bus calls this for the error that the
+    /// transaction's closure returned, and for each error in its source chain.
     ///
-    /// Defaults to no: only the store's own errors say so.
+    /// The default returns `false`, so only the store's own errors count as serialization failures.
     fn is_serialization_failure(&self, error: &(dyn std::error::Error + 'static)) -> bool {
         let _ = error;
         false
     }
 
-    /// What `error` says about whose fault it is, where it is one of the store's database client.
-    /// Asked of what a handler returned and of each cause of that: an attempt that the database
-    /// failed may cost its delivery nothing.
+    /// Classifies `error` if it comes from the store's database client and was caused by the database.
     ///
-    /// Defaults to nothing: each error is the handler's.
+    /// The bus calls this for the error that a handler returned, and for each error in its source chain. An attempt
+    /// that failed because of the database may not count toward the attempt limit.
+    ///
+    /// The default returns `None`, which attributes every error to the handler.
     fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
         let _ = error;
         None
     }
 
-    /// Creates or upgrades what the store needs. Idempotent, and safe when many
-    /// processes start at once.
+    /// Creates or upgrades the store's schema. This is idempotent, and safe to call from many processes at once.
+    #[doc(alias = "migrate")]
     fn setup(&self) -> impl Future<Output = Result<()>> + Send;
 
-    /// Checks that the store can be used as it is, without creating anything: what `start`
-    /// does with setup off.
+    /// Checks that the store is ready to use, without creating or changing anything. `start` calls this instead of
+    /// `setup` when automatic setup is disabled.
     fn verify(&self) -> impl Future<Output = Result<()>> + Send;
 
     /// Opens a transaction.
@@ -243,49 +251,53 @@ pub trait EventStore: Send + Sync + 'static {
 
     /// Writes events and their deliveries through `handle`, in the caller's transaction.
     ///
-    /// What cannot be stored fails before the first statement, and an id that belongs to an event
-    /// of another type ([`NewEvent::conflict_with`]) takes back the whole batch: the caller's
-    /// transaction stays usable. A store that learns of the other event only when it commits
-    /// fails the commit.
+    /// An event that cannot be stored is rejected before the first statement runs. If an id belongs to a stored
+    /// event of a different type ([`NewEvent::conflict_with`]), the whole batch is undone. In both cases the
+    /// caller's transaction stays usable. A store that can only detect the id conflict at commit time fails the
+    /// commit instead.
     fn append<'c>(
         &'c self,
         handle: <Self::Family as Family>::Handle<'c>,
         batch: &AppendBatch,
     ) -> impl Future<Output = Result<Appended>> + Send;
 
-    /// Writes events and their deliveries in a transaction of the store's own, in as few round
-    /// trips as it can.
+    /// Writes events and their deliveries in a transaction of their own, with as few round trips as possible.
     fn append_alone<'a>(
         &'a self,
         batch: &'a AppendBatch,
     ) -> impl Future<Output = Result<Appended>> + Send + 'a;
 
-    /// Opens a session for a dispatcher. A store that can take a session for dead before its lease
-    /// ends, and may be wrong, rings the request's [`LeaseAlarm`] when that threatens.
+    /// Opens a session for a dispatcher.
+    ///
+    /// Some stores can declare a session dead before its lease expires, and may do so wrongly. Such a store must
+    /// ring the request's [`LeaseAlarm`] whenever the session is at risk of this.
     fn open_session<'a>(
         &'a self,
         request: &'a SessionRequest,
     ) -> impl Future<Output = Result<Self::Session>> + Send + 'a;
 
-    /// One turn of a session: settle what completed, renew, take over what is orphaned, then
-    /// claim what is due.
+    /// Runs one dispatch cycle: completes deliveries, renews the lease, takes over dead sessions, and then claims
+    /// due deliveries.
     ///
-    /// `Err` means that nothing is known: the caller sends its completions again, which answers
-    /// [`Settled::Gone`] for those that were applied. What the lost turn claimed was never handed
-    /// out: the store gives it back before the session's next claim, and charges nothing.
-    /// [`crate::Error::SessionLost`] means that the session was taken over: nothing of this turn
-    /// was claimed, and the caller opens a new one.
+    /// After an `Err`, the outcome of the call is unknown. The caller resends its completions, and the store
+    /// returns [`Settled::Gone`] for those that were already applied. Deliveries that the failed call claimed never
+    /// reached the caller, so the store releases them before the session's next claim and counts no attempt.
+    ///
+    /// [`crate::Error::SessionLost`] means that the session was taken over. The call claimed nothing, and the
+    /// caller must open a new session.
+    #[doc(alias = "dispatch cycle", alias = "claim")]
     fn turn<'a>(
         &'a self,
         session: &'a mut Self::Session,
         request: &'a TurnRequest<'a>,
     ) -> impl Future<Output = Result<Turn>> + Send + 'a;
 
-    /// Ends attempts that did not complete: reschedules, buries or releases each,
-    /// fenced by its lease.
+    /// Records the outcome of attempts that did not complete: reschedules, dead-letters or releases each delivery,
+    /// provided that its lease is still valid.
     ///
-    /// Returns one answer for each. Settling again what was settled before answers
-    /// [`Settled::Lost`] or [`Settled::Gone`] and changes nothing.
+    /// Returns one result per settlement. Repeating a settlement changes nothing, and returns [`Settled::Lost`] or
+    /// [`Settled::Gone`].
+    #[doc(alias = "nack")]
     fn settle<'a>(
         &'a self,
         session: &'a mut Self::Session,
@@ -293,8 +305,8 @@ pub trait EventStore: Send + Sync + 'static {
         now: Timestamp,
     ) -> impl Future<Output = Result<Vec<Settled>>> + Send + 'a;
 
-    /// Completes a delivery inside its handler's transaction. Anything but [`Settled::Applied`]
-    /// means that the lease is gone: the caller rolls back.
+    /// Completes a delivery inside its handler's transaction. Any result other than [`Settled::Applied`] means that
+    /// the lease is no longer valid, and the caller must roll back.
     fn complete_in<'a>(
         &'a self,
         transaction: &'a mut Self::Transaction,
@@ -302,29 +314,32 @@ pub trait EventStore: Send + Sync + 'static {
         now: Timestamp,
     ) -> impl Future<Output = Result<Settled>> + Send + 'a;
 
-    /// What became of a lease whose transaction ended without an answer.
+    /// Looks up the state of a lease, to find out whether its handler's transaction committed after the response to
+    /// the commit was lost.
     fn inspect<'a>(
         &'a self,
         lease: &'a Lease,
     ) -> impl Future<Output = Result<LeaseState>> + Send + 'a;
 
-    /// Ends a session and hands back everything it holds without charging an attempt.
+    /// Closes a session and releases all its claimed deliveries, without counting an attempt.
     fn close_session(
         &self,
         session: Self::Session,
         now: Timestamp,
     ) -> impl Future<Output = Result<()>> + Send;
 
-    /// Deliveries, oldest event first, a page at a time.
+    /// Returns one page of deliveries, oldest event first.
     fn list_deliveries<'a>(
         &'a self,
         query: &'a DeliveryQuery,
         now: Timestamp,
     ) -> impl Future<Output = Result<DeliveryPage>> + Send + 'a;
 
-    /// Stored events, with or without deliveries, until they are purged: a page at a time, in the
-    /// order of their ids. Those of ids that a bus made are in the order in which it published
-    /// them. Others have an order of the store's own.
+    /// Returns one page of stored events, ordered by id. Events are listed until they are purged, whether or not
+    /// they still have deliveries.
+    ///
+    /// Events whose ids a bus generated appear in the order in which that bus published them. The order of other
+    /// ids depends on the store.
     ///
     /// # Errors
     /// The default implementation returns `RELAYBUS_CONFIGURATION`.
@@ -339,61 +354,62 @@ pub trait EventStore: Send + Sync + 'static {
         ))))
     }
 
-    /// Makes dead deliveries pending again, with all their attempts. One answer for each; only
-    /// dead ones change.
+    /// Makes dead letters pending again and resets their attempt counts. Returns one result per id. Deliveries that
+    /// are not dead letters are left unchanged.
     fn requeue<'a>(
         &'a self,
         ids: &'a [DeliveryId],
         now: Timestamp,
     ) -> impl Future<Output = Result<Vec<Requeued>>> + Send + 'a;
 
-    /// How many deliveries there are, by status, and when the oldest due one became due.
+    /// Returns the number of deliveries in each status, and the due time of the oldest due delivery.
     fn statistics(&self, now: Timestamp) -> impl Future<Output = Result<Statistics>> + Send;
 
-    /// Every handler with unfinished deliveries and how many it has, known to this process or not.
+    /// Returns the number of unfinished deliveries of every handler that has any, including handlers that are not
+    /// registered in this process.
     fn backlog(&self) -> impl Future<Output = Result<Vec<HandlerBacklog>>> + Send;
 
-    /// Deletes what is past its retention, at most about `limit` rows. Call again
-    /// while `more` is true.
+    /// Deletes rows whose retention period has ended, up to approximately `limit` rows. Call it again while the
+    /// result's `more` is `true`.
     fn purge<'a>(
         &'a self,
         request: &'a PurgeRequest,
     ) -> impl Future<Output = Result<Purged>> + Send + 'a;
 
-    /// The store's own time, where it has a clock that workers on several machines share. The bus
-    /// goes by it; a session is also told it with its turns ([`Turn::store_time`]).
+    /// Returns the store's current time, if it has a clock that workers on different machines share. The bus then
+    /// uses that clock. Sessions also receive this time in [`Turn::store_time`].
     ///
-    /// Defaults to none: the store is on the machine of its workers.
+    /// The default returns `None`, which suits stores that run on the same machine as their workers.
     fn server_time(&self) -> impl Future<Output = Result<Option<Timestamp>>> + Send {
         std::future::ready(Ok(None))
     }
 
-    /// Starts calling `wake` whenever deliveries may have become due, from any process where the
-    /// store can tell: once for a commit that stored something due, and not for one that did not,
-    /// because each call costs a claim.
+    /// Registers `wake` to be called whenever deliveries may have become due, including through commits in other
+    /// processes if the store can detect them. Each call triggers a claim, so call `wake` once for a commit that
+    /// stored due deliveries, and not for other commits.
     ///
-    /// `None` when the store has nothing to report: then the bus looks after each commit of its
-    /// own, and the poll finds the rest.
+    /// Returns `None` if the store cannot report commits. The bus then checks for deliveries after each of its own
+    /// commits, and finds all others by polling.
     fn watch(&self, wake: WakeUp) -> impl Future<Output = Result<Option<WatchGuard>>> + Send;
 
-    /// What [`Admin`](crate::admin::Admin) asks and changes.
+    /// Returns the interface through which [`Admin`](crate::admin::Admin) queries and changes the store.
     ///
-    /// Defaults to none: the store works, and nobody can look into it.
+    /// The default returns `None`. Such a store delivers events, but does not support the admin API.
     fn operate(&self) -> Option<&dyn operate::AdminStore> {
         None
     }
 
-    /// Who works with this store and its clones, where it can be cloned: a bus that stops closes it
-    /// unless others do.
+    /// Returns the count of buses that use this store and its clones, if the store can be cloned. A stopping bus
+    /// closes the store only if no other bus still uses it.
     ///
-    /// Defaults to none: each bus closes its store.
+    /// The default returns `None`, so every bus closes its store when it stops.
     fn share(&self) -> Option<&Share> {
         None
     }
 
-    /// Closes what the store opened itself, for all clones. Idempotent.
+    /// Closes the connections that the store opened itself, for all clones. This is idempotent.
     fn close(&self) -> impl Future<Output = Result<()>> + Send;
 
-    /// Closes at once what the store opened itself, without waiting for statements that hang.
+    /// Immediately closes the connections that the store opened itself, without waiting for running statements.
     fn force_close(&self);
 }

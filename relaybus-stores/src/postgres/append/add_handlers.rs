@@ -1,4 +1,4 @@
-//! Adding to events that are there the handlers they never had.
+//! Adds deliveries to events that are already stored, for handlers that never had one.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};

@@ -1,8 +1,8 @@
-//! Keys whose lock somebody keeps: what is published with them goes by the pool at once.
+//! Tracks contended keys, so that publishes with such a key skip the shared connections and use the pool.
 //!
-//! An event whose key is locked by a transaction of the application costs a publishing connection
-//! its whole `lock_timeout`. With many of them, everybody else would wait behind; so a key that a
-//! statement waited for in vain is remembered for a while.
+//! When an application transaction holds the lock on a key, a publish with that key occupies a shared connection
+//! for the whole `lock_timeout`. Many such publishes would block all other publishers. So when a statement times
+//! out on a key, the key is remembered for a short time.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};

@@ -1,14 +1,16 @@
-//! Publishing without a transaction: one statement that commits by itself, and what is done when it
-//! could not be one.
+//! Publishing without a caller's transaction: normally one autocommit statement, with fallbacks where that is not
+//! enough.
 //!
-//! Three ways, each for what the one before leaves: a connection for publishing, alone or with
-//! others (`shared_connections`); a connection of the pool, where a statement may wait for locks as long as
-//! it must, and where anything goes that is large; a transaction, where events that are there
-//! already get the handlers they never had.
+//! A publish tries up to three paths, in this order:
 //!
-//! Invariant: whatever was sent and not answered is sent again only by a text that takes an event
-//! that is there for stored. The ids tell, so a publish that was answered is stored once, and one
-//! that failed may be called again.
+//! 1. A shared publishing connection, alone or batched with other publishes (`shared_connections`).
+//! 2. A connection from the pool, where a statement may wait for locks as long as necessary. Large batches start
+//!    here.
+//! 3. A transaction, which adds deliveries to events that are already stored, for handlers that never had one.
+//!
+//! Invariant: if a statement was sent but its response was lost, the events are only resent with a statement that
+//! treats an existing event as successfully stored. Events are deduplicated by id, so a successful publish is
+//! stored exactly once, and a failed publish can be retried.
 
 use std::time::Duration;
 

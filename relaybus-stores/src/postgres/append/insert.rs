@@ -1,7 +1,7 @@
-//! Inserting events with their deliveries: one statement, of the cheapest text that fits them.
+//! Inserts events and their deliveries with one statement, choosing the cheapest statement that fits the batch.
 //!
-//! The texts for few keys store nothing while a transaction has many (`key_locks`). Then the text
-//! for many keys goes.
+//! The statements for few keys store nothing while any transaction is in many-keys mode (see `key_locks`). The
+//! insert is then repeated with the statement for many keys.
 
 use std::collections::HashSet;
 

@@ -1,25 +1,26 @@
-//! How a transaction has the keys that it publishes with for itself.
+//! How a transaction locks the ordering keys that it publishes with.
 //!
-//! A key is an advisory lock of the server, which costs nothing but a place in its lock table; that
-//! table is everybody's, and has some thousands. So a transaction takes at most
-//! [`MOST_KEY_LOCKS`] of them. What it publishes beyond gets a row of
-//! `busy_keys` each: a row that is written belongs to its transaction, and takes no place anywhere.
+//! A key is normally locked with an advisory lock. That is cheap, but uses an entry in the server's lock table,
+//! which is shared by all clients and has only a few thousand entries. A transaction therefore takes at most
+//! [`MOST_KEY_LOCKS`] advisory locks. For each further key it writes a row in `busy_keys` instead: a written row
+//! stays locked until the transaction ends, and uses no entry in the lock table.
 //!
-//! Who has few keys must see the rows of those who have many, and looks only when there are any.
-//! All in this order:
+//! A transaction with few keys must respect those rows, but only checks them while some transaction holds the
+//! many-keys marker. The two modes proceed in this order:
 //!
-//! - *few*: take the lock of the key; look whether somebody has the mark of many keys. If so, take
-//!   the row of the key too.
-//! - *many*: share the mark; where the key's row is not one's own yet, wait until its lock is free,
-//!   without keeping it; take the row.
+//! - *Few keys*: take the key's advisory lock, then check whether any transaction holds the many-keys marker. If
+//!   so, also lock the key's row.
+//! - *Many keys*: take the marker in shared mode. Unless this transaction already owns the key's row, wait until
+//!   the key's advisory lock is free, without keeping the lock. Then lock the row.
 //!
-//! Each first shows itself and then looks for the other, so one of them sees the other, whatever
-//! comes in between. Who has few and waits for the row has the lock; who has many never asks for
-//! that lock again once it has the row. So they wait for each other only where they publish the
-//! same keys in another order, as everywhere. Nobody waits for a key that nobody has.
+//! Each side first announces itself and then checks for the other, so at least one of them sees the other under any
+//! interleaving. A few-keys transaction holds the advisory lock while it waits for the row, but a many-keys
+//! transaction never requests that lock again once it has the row. The two can therefore only deadlock by
+//! publishing the same keys in different orders, as any two transactions can. No transaction waits for a key that
+//! is not locked.
 //!
-//! The rows have no meaning behind the end of their transaction; a purge deletes them. A crash of
-//! the server does too, and the transactions with them.
+//! The rows are meaningless once their transaction has ended, and a purge deletes them. A server crash also removes
+//! them, together with the open transactions.
 
 use crate::postgres::connection::handle::{Kind, PgHandle};
 use crate::postgres::sql::MOST_KEY_LOCKS;

@@ -1,19 +1,21 @@
-//! Appending: events and their deliveries in one statement.
+//! Appending: stores events and their deliveries in one statement.
 //!
 //! Invariants:
-//! - *Commit order of a key*: its sequence is drawn while the transaction has the key for itself,
-//!   and it keeps the key to its end. An event outside of that order has a key and no sequence.
-//! - *Once by id*: the primary key decides. Whoever finds the event there locks its row and adds
-//!   the handlers it never had; a purge locks the same row, so one of them sees the other.
-//! - *Nothing half*: what cannot be stored is refused before the first statement. An id that
-//!   belongs to an event of another type shows only when its event was not inserted; a batch that
-//!   may meet one has a savepoint, to which all of it goes back.
+//! - *Each key is ordered by commit.* An event's sequence number is assigned while the transaction holds the lock
+//!   on its key, and the transaction keeps that lock until it ends. An unordered event has a key but no sequence
+//!   number.
+//! - *Events are deduplicated by id*, through the primary key. An append that finds an existing event locks its row
+//!   and adds deliveries for handlers that never had one. A purge locks the same row, so the two are serialized.
+//! - *A batch is all or nothing.* Events that cannot be stored are rejected before the first statement. A conflict
+//!   with an event of a different type is only detected after an insert was skipped, so a batch that may have such
+//!   a conflict sets a savepoint and rolls back to it.
 //!
-//! Interleavings: two appends of one id: the second waits for the first's end and finds the event,
-//! or stores it; what it finds is read after that wait, so an event of another type is always
-//! noticed. An append and a purge: the append finds the row gone after its wait and stores the
-//! event anew. Two that add a handler to one event without a transaction: the second adds to a row
-//! that has it by then, so it adds nothing and looks again.
+//! Races:
+//! - *Two appends with the same id.* The second waits for the first transaction to end, and then either finds the
+//!   event or stores it. It reads the existing event after that wait, so it always detects a different event type.
+//! - *An append and a purge.* After its wait, the append finds that the row is gone and stores the event as new.
+//! - *Two appends outside a transaction add the same handler to one event.* The second finds that the row already
+//!   lists the handler, so it adds nothing and reads the event again.
 
 mod add_handlers;
 pub(super) mod contended_keys;

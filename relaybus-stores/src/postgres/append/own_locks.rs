@@ -1,14 +1,13 @@
-//! What transactions of this process hold: who asks for it from inside such a transaction would
-//! wait for itself.
+//! Tracks the keys and ids that this process's transactions have locked, to prevent self-deadlocks.
 //!
-//! A publish holds its key, and an id of the caller's own, until its transaction ends. A publish on
-//! another connection that needs one of them waits for that end; called from inside the
-//! transaction, it waits for its own caller, and no deadlock is seen by the server, which knows of
-//! one side only. Such a publish is refused before it sends anything.
+//! A publish locks its key, and any caller-supplied event id, until its transaction ends. A publish on another
+//! connection that needs the same key or id has to wait. If that second publish is called from inside the
+//! transaction, it waits for its own caller forever. The server cannot detect this deadlock, because it sees only
+//! one of the two waits. The store therefore rejects such a publish before sending anything.
 //!
-//! Known are the transactions that the bus runs (`bus.transaction`, handlers), by the code
-//! that is being polled. Those that the application opened are not, and neither is a task
-//! that was spawned inside.
+//! Detection covers the transactions that the bus runs (`bus.transaction` and transactional handlers), and works by
+//! marking the future that is being polled. It does not cover transactions that the application opened itself, or
+//! tasks spawned inside a transaction.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};

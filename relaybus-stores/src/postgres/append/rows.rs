@@ -1,4 +1,4 @@
-//! What the columns of events and deliveries hold when they are stored.
+//! Computes the column values of new event and delivery rows.
 
 use std::borrow::Cow;
 use std::time::Duration;

@@ -1,40 +1,37 @@
-//! The connections of publishes that have no transaction: who sends on which, and what
-//! waits meanwhile.
+//! The dedicated connections for publishes without a transaction, and the queue of publishers waiting for them.
 //!
-//! A pool asks the server about each connection that comes back, which costs a publish a second
-//! round trip; and a statement that carries many events costs little more than one that carries
-//! one. So these publishes have a few connections of their own. Who finds one free sends on it, in
-//! its own future. Who does not waits in a line; who gets a connection that was given back sends
-//! what waits behind it too, in one statement, and tells the others.
+//! The pool pings each connection that is returned to it, which would cost every publish a second round trip. Also,
+//! a statement with many events costs little more than a statement with one. These publishes therefore share a few
+//! dedicated connections. A publisher that finds a free connection sends on it, in its own future. Otherwise it
+//! joins a queue. The publisher that gets the next returned connection sends its own events and the queued ones in
+//! one statement, then notifies the other publishers.
 //!
 //! Invariants:
-//! - *A slot is held or free*: each slot, with its connection or without one, is held by exactly
-//!   one [`Slot`], lies in `free`, or is not taken yet. Who drops a [`Slot`], for whatever reason,
-//!   gives it to the first that waits. So somebody waits only while every slot is held.
-//! - *A connection comes back unused or answered*: it is out of its [`Slot`] while a statement
-//!   runs, so that a statement that is dropped, or whose answer is unknown, takes its
-//!   connection with it.
-//! - *Told, or in doubt*: who waits is told that its events are stored, gets the slot, or finds
-//!   that nobody will tell, and then must reckon with either.
-//! - *No lock of a key is waited for long*: a transaction of the application may hold one for as
-//!   long as it likes, and what waits for it would hold up events of other keys, and could make
-//!   that transaction a deadlock's victim. The connections have a `lock_timeout`; whoever it ends
-//!   goes by the pool, alone, and waits there as its own statement does. For a second after that,
-//!   what has its key goes by the pool at once (`contended_keys`).
+//! - *Every slot is held or free.* Each slot, with or without an open connection, is held by exactly one [`Slot`],
+//!   is in `free`, or has not been used yet. Dropping a [`Slot`] for any reason passes it to the first waiting
+//!   publisher. A publisher therefore only waits while all slots are held.
+//! - *A connection is only reused when it is idle.* It is taken out of its [`Slot`] while a statement runs. If the
+//!   statement's future is dropped or its result is unknown, the connection is closed.
+//! - *Every waiting publisher gets an outcome.* It is notified that its events are stored, or it receives the slot,
+//!   or it finds that the sender has gone. In the last case its events may or may not be stored.
+//! - *Key locks are only waited for briefly.* An application transaction may hold a key's lock indefinitely.
+//!   Waiting for it here would block events with other keys, and could make that transaction the victim of a
+//!   deadlock. The connections therefore have a `lock_timeout`. A publish that hits it retries alone on a pool
+//!   connection, and waits for the lock there. For the next second, publishes with that key go directly to the pool
+//!   (`contended_keys`).
 //!
-//! Interleavings:
-//! - *Who waits is dropped*: what it brought is passed over, unless it is in a statement already.
-//! - *Who sends is dropped*: its connection is closed; the statement may still be run. The
-//!   others send again, each alone and by a text that takes an event that is there for stored:
-//!   the primary key lets one of the two in, and the other waits for its end. The statement
-//!   takes the locks of its keys before it writes and they hold nothing but theirs, so they
-//!   cannot wait for each other.
-//! - *A statement fails*: nothing of it is stored, and each sends again alone, so nobody gets the
-//!   error of another.
-//! - *No connection can be opened, or the line stands still*: the pool's way is left.
-//! - *Two statements with events of one key*: its sequence is drawn under the key's lock, as in
-//!   every append. A statement takes the locks in the order of their numbers, one of a single event
-//!   takes one, so these connections cannot wait for each other in a circle.
+//! Races and failures:
+//! - *A waiting publisher is dropped.* Its events are skipped, unless they are already part of a statement.
+//! - *The sending publisher is dropped.* Its connection is closed, but the server may still run the statement. The
+//!   other publishers each resend alone, with a statement that treats an existing event as stored. The primary key
+//!   admits one of the two inserts, and the other waits for it to end. They cannot deadlock, because the batched
+//!   statement takes all its key locks before it writes, and each resend holds only its own locks.
+//! - *A statement fails.* None of its events are stored. Each publisher resends alone, so no publisher receives
+//!   another publisher's error.
+//! - *No connection can be opened, or the queue stalls.* The publisher falls back to the pool.
+//! - *Two statements contain events with the same key.* As in every append, the sequence number is assigned under
+//!   the key's lock. A statement takes its locks in numeric order, so these connections cannot deadlock with each
+//!   other.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

@@ -1,4 +1,4 @@
-//! What a turn answers, as read.
+//! The parsed result of a dispatch cycle's statement.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a turn asks of the deliveries, and what it read of them, in the words of `search`.
+//! The types that `search` uses to describe which deliveries a dispatch cycle should scan, and what the scan found.
 
 use relaybus::clock::Timestamp;
 

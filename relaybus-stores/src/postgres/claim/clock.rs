@@ -1,21 +1,24 @@
-//! Clocks that are set: nothing that is due waits for one.
+//! Handles clock jumps, so that a jump never delays a delivery that is due.
 //!
-//! Deliveries are due by the server's clock. An event without a delay gets the time of the
-//! statement that stores it, so it is due when it commits, whatever its publisher's clock says, and
-//! a worker is told the server's time with each sweep. What is left is the server's clock itself.
+//! Due times use the server's clock. An event without a delay is stamped with the time of the statement that stores
+//! it, so it is due when it commits, regardless of the publisher's clock. Each worker reads the server's time with
+//! every sweep. That leaves jumps of the server's own clock:
 //!
-//! - *It is set forwards*: what is stored from then on is ahead of a worker until its next sweep.
-//! - *It is set back*: what was stored before is due in the future. The worker sees that its time
-//!   went back, or, when it opens its session, that an event was stored later than now. It brings
-//!   the times forward in its own lanes: of events without a delay, of what it has seen due, and of
-//!   retries. Nobody else claims there, so nothing that is being run is touched; and what is in
-//!   hand keeps its time, which is part of its lease, and is due at once when it is handed back.
-//! - *The session was taken over, or its statement arrives late*: the lanes that it names may be
-//!   another's, who runs what lies there. So the statement holds the session's row, under its number.
-//! - *A transaction was open meanwhile*, or *lanes came later* from somebody who had not done it:
-//!   each sweep looks again for a while.
+//! - *The clock jumps forward.* Events stored after the jump appear to be in the future until the worker's next
+//!   sweep.
+//! - *The clock jumps back.* Deliveries stored before the jump are now due in the future. The worker notices that
+//!   its time went backwards or, when it opens its session, that an event was stored later than the current time.
+//!   It then moves due times earlier in its own lanes, for events without a delay, for deliveries that it has
+//!   already seen as due, and for retries. No other worker claims from those lanes, so no running delivery is
+//!   modified. The worker's own in-flight deliveries keep their due time, which is part of their lease, and become
+//!   due immediately if they are released.
+//! - *The session was taken over, or its statement arrives late.* The lanes in the statement may now belong to
+//!   another worker that is running their deliveries. The statement therefore locks the session's row and checks
+//!   its statement number.
+//! - *A transaction was open during the jump*, or *the worker later receives lanes* that their previous owner had
+//!   not adjusted. To cover these cases, each sweep repeats the check for a while.
 //!
-//! What was delayed and not due yet stays delayed, by the clock as it is.
+//! Delayed deliveries that were not yet due keep their due time, which is now measured on the new clock.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! How far the deliveries of one handler were looked at. Pure state; `search` has the rules.
+//! The scan positions in one handler's deliveries. This is pure state without I/O; `search` documents the rules.
 
 use relaybus::store::LANES;
 

@@ -1,5 +1,5 @@
-//! Random histories of [`Search`] against a model of the tables: whatever commits late, is given
-//! back, waits behind followers or comes with new lanes, nothing that can be claimed is starved.
+//! Randomized tests of [`Search`] against a model of the tables. They check that no claimable delivery is starved,
+//! whether it commits late, is released, is hidden behind blocked deliveries, or arrives with newly acquired lanes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 

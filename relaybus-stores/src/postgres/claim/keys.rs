@@ -1,5 +1,5 @@
-//! Keys that a turn need not find by their due time: those whose run ends with it, those that became
-//! free before, and those that are looked up one by one.
+//! Keys that a dispatch cycle claims directly instead of finding them by due time: keys whose run ends in this
+//! cycle, keys that became free earlier, and keys that are looked up one at a time.
 
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;

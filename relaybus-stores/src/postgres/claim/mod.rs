@@ -1,28 +1,29 @@
-//! The turn: one statement deletes what completed, claims what is due and records it.
+//! The dispatch cycle (a turn): one statement deletes completed deliveries, claims due deliveries, and records the
+//! claim in the session's row.
 //!
-//! # How a claim looks
+//! # How a claim finds deliveries
 //!
-//! Unkeyed deliveries are read in due order behind a cursor of their handler, those in hand left
-//! out, so every row that is read can be picked. Keyed ones are read the same way only to learn
-//! their keys; of each key the first delivery decides, and a run goes on from it. A key that ended
-//! in this very turn goes on behind its last sequence without being found again.
+//! Deliveries without a key are read in due order, starting at a per-handler cursor and excluding those in flight,
+//! so every row that is read can be claimed. Deliveries with a key are scanned the same way, but only to discover
+//! their keys. A key can be claimed if its first delivery can, and the run starts at that delivery. If a key's run
+//! ended in this same cycle, the claim continues after the run's last sequence number without rediscovering the
+//! key.
 //!
-//! Which deliveries it looks at, and what it passes by, is told in `search`.
+//! `search` decides which deliveries are scanned and which are skipped.
 //!
-//! # Interleavings
+//! # Races and failures
 //!
-//! - *The answer is lost*: the rows are deleted or not, and the claim is recorded or not. The
-//!   caller sends its completions again; what was claimed unseen is not in hand, so a later turn
-//!   claims it again, and its record is overwritten.
-//! - *A late statement*: its number is lower than the session row's, so it records nothing and
-//!   hands out nothing.
-//! - *A late statement that commits while this one waits for it*: the session's row is not
-//!   where it was when this one began, so nothing is recorded or handed out, though what
-//!   completed is deleted. The row is there, so the session is not lost: the turn goes again
-//!   with the next number.
-//! - *The session was taken over*: its row is gone; nothing is recorded, nothing handed out.
-//! - *A completion misses its row because the table was rewritten*: it is found again by its index
-//!   before anything of its key is handed out.
+//! - *The response is lost.* The worker does not know whether the rows were deleted or the claim was recorded. The
+//!   caller resends its completions. Any deliveries that were claimed are not in flight, so a later cycle claims
+//!   them again and overwrites the recorded claim.
+//! - *A statement arrives late.* Its statement number is lower than the one in the session's row, so it records and
+//!   claims nothing.
+//! - *A late statement commits while the current one waits for it.* The session's row has moved since the current
+//!   statement began, so nothing is recorded or claimed, although completed deliveries are deleted. The row still
+//!   exists, so the session is not lost, and the cycle is repeated with the next statement number.
+//! - *The session was taken over.* Its row no longer exists, so nothing is recorded or claimed.
+//! - *A completion misses its row because the table was rewritten.* The row is located again through the index
+//!   before any later delivery with the same key is claimed.
 
 mod answer;
 mod asks;

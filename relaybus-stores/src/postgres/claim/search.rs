@@ -1,32 +1,32 @@
-//! Where the next turn looks: at which handlers, from where on, and how far.
+//! Plans the scan of the next dispatch cycle (turn): which handlers, from which position, and how many rows.
 //!
-//! Pure state. A turn asks ([`Search::ask`]), the server reads, and the search learns what was read
-//! ([`Search::learn`]). What a failed turn did not learn is asked again.
+//! This is pure state without I/O. A turn gets its plan from [`Search::ask`], the server runs the scan, and
+//! [`Search::learn`] records the result. If a turn fails, the same scan is planned again.
 //!
 //! # Rules
 //!
-//! 1. *On from where it ended.* A look that found as much as it asked for is followed by one behind
-//!    its last row. Else the next look begins a little before now.
-//! 2. *Sweeps.* What commits late or is given back lies behind the cursor. So at least once a second
-//!    a sweep begins. It walks each handler from the beginning to the end, in turns of its own. While
-//!    turns find as much as they take, every second one is a normal one. A sweep of which a turn
-//!    failed ends there, and the next one begins after twice as long: what completed and the lease
-//!    must not wait for a look that takes longer than the server allows.
-//! 3. *Handlers take turns.* A claim looks at 64 handlers at most, and takes from each its share,
-//!    but at least 20. The next turn begins behind those that were served.
-//! 4. *Full claims look at little.* While claims are full, few handlers fill the next one. Where
-//!    nothing was keyed, only every eighth of them looks whether something is.
-//! 5. *Followers.* A scan of keyed deliveries finds keys. One that finds no key to begin with reads
-//!    twice as much the next time. Where the largest scan finds none, followers of blocked keys hide
-//!    the rest: then the first delivery of each key is looked up, key by key, until the next sweep
-//!    tries the scan again.
-//! 6. *Keys that became free* are claimed from their first delivery on, wherever the cursor is.
+//! 1. *Continue from the cursor.* If a scan returned as many rows as it requested, the next scan starts after its
+//!    last row. Otherwise the next scan starts slightly before the current time.
+//! 2. *Sweep regularly.* Deliveries that commit late or are released end up before the cursor. So a sweep starts at
+//!    least once per second, and scans each handler from beginning to end in separate turns. While claims are full,
+//!    every second turn is a normal one. If a turn of a sweep fails, the sweep ends and the interval before the
+//!    next sweep doubles. Completions and lease renewals must not be blocked by a scan that exceeds the statement
+//!    timeout.
+//! 3. *Rotate through handlers.* A claim scans at most 64 handlers, and takes an equal share, but at least 20
+//!    deliveries, from each. The next turn starts after the handlers that were served.
+//! 4. *Keep full claims cheap.* While claims are full, a few handlers are enough to fill the next one. If no
+//!    deliveries with a key were found, only every eighth claim checks for them.
+//! 5. *Skip blocked keys.* Scanning deliveries with a key discovers keys. If a scan finds no claimable key, the
+//!    next scan reads twice as many rows. If even the largest scan finds none, deliveries queued behind blocked
+//!    keys are hiding the rest. The search then looks up the first delivery of each key, one key at a time, until
+//!    the next sweep tries a scan again.
+//! 6. *Claim freed keys directly*, from their first delivery, regardless of the cursor.
 //!
-//! So nothing is starved: what is due and can be claimed lies before a cursor, or the next sweep
-//! comes to it. `histories` tries that against a checker.
+//! No delivery is starved: a claimable delivery is either ahead of a cursor or is reached by the next sweep. The
+//! randomized tests in `histories` check this.
 //!
-//! A scan of keyed deliveries reads the lanes of other workers too, and its cursor is behind what was
-//! *read*. Else a worker would read a million followers of another's key to find nothing.
+//! A scan of deliveries with a key also reads other workers' lanes, and its cursor advances past every row that was
+//! *read*. Otherwise a worker could read a million deliveries of another worker's key and find nothing.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,10 +1,10 @@
-//! What a turn sends, and the reading of its answer.
+//! Builds the statement of a dispatch cycle and parses its result.
 //!
-//! Three texts, because what the server spends on a statement before it runs it grows with the
-//! text: one that claims nothing, one that claims while nothing keyed is at work, and one that
-//! claims everything. The second also tells whether anything keyed is due, so the next turn can be
-//! of the third kind; of the third kind is the first one of a session, and each behind one that
-//! found something keyed.
+//! There are three statements, because the server's overhead before execution grows with the size of a statement.
+//! The first claims nothing. The second claims only deliveries without a key, and is used while no keyed deliveries
+//! are active. The third claims both kinds. The second statement also reports whether any keyed delivery is due, so
+//! that the next cycle can switch to the third. A session uses the third statement for its first cycle, and after
+//! every cycle that found keyed deliveries.
 
 use std::collections::{HashMap, HashSet};
 

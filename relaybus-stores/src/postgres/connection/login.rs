@@ -1,8 +1,7 @@
-//! How the store's own connections log in: as the pool for transactions does at that moment.
+//! Gives the store's internal connections the current connect options of the transaction pool.
 //!
-//! Passwords and tokens are changed while a process runs, with `set_connect_options` of the pool. A
-//! connection that kept the options of its beginning could not be replaced any more once it is
-//! lost.
+//! An application can rotate passwords and tokens at runtime with the pool's `set_connect_options`. If the store
+//! kept the options from startup, it could not replace a lost connection after a rotation.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

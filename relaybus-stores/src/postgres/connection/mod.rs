@@ -1,14 +1,14 @@
-//! Connections: the application's, and the store's own.
+//! The connections that the store uses.
 //!
-//! | how many | for | file |
+//! | Connections | Purpose | Module |
 //! | --- | --- | --- |
-//! | a pool | transactions; handlers never take all of it | `transaction`, `shares` |
-//! | two | publishing without a transaction | `append/shared_connections` |
-//! | one a dispatcher | its session | `session_connection` |
-//! | up to four | lists, look-ups, purges | `own_statements` |
-//! | two | notifications: one hears, one sends | `wakeups` |
+//! | The pool | Transactions; handlers never use the whole pool | `transaction`, `shares` |
+//! | Two | Publishing without a transaction | `append/shared_connections` |
+//! | One per dispatcher | The dispatcher's session | `session_connection` |
+//! | Up to four | Lists, lookups and purges | `own_statements` |
+//! | Two | Notifications: one listens, one sends | `wakeups` |
 //!
-//! The store's own work never waits for the pool, and logs in as that does (`login`).
+//! The store's internal work never waits for the pool. All connections use the pool's credentials (`login`).
 
 pub(super) mod handle;
 pub(super) mod login;

@@ -1,8 +1,7 @@
-//! The store's own statements that belong to no session: look-ups, lists, counts, the
-//! parts of a purge.
+//! Runs the store's internal statements that do not belong to a session: lookups, lists, counts and purge batches.
 //!
-//! Each is a transaction of its own. Through a pooler it is sent as one, because the client sends a
-//! statement in two parts, and between them the pooler may change the session.
+//! Each statement is its own transaction. Behind a pooler it is wrapped in an explicit transaction, because sqlx
+//! sends a statement in two parts and the pooler could switch the server session between them.
 
 use std::sync::Arc;
 

@@ -1,21 +1,20 @@
-//! What lies between the store and the server: nothing, or a pooler that hands out other sessions.
+//! Detects a connection pooler, such as PgBouncer, between the store and the server.
 //!
-//! A pooler in transaction mode gives each transaction a session of its own, so what lives in a
-//! session does not work as it looks: settings of the start are dropped or refused, a prepared
-//! statement is on another session or is another client's, and notifications are never delivered.
-//! The store looks once, before its first statement, and then leaves out what would not work.
+//! A pooler in transaction mode may run each transaction on a different server session, which breaks everything
+//! that depends on session state. Startup settings are dropped or rejected, a prepared statement may be missing or
+//! belong to another client, and notifications are never delivered. The store probes for a pooler once, before its
+//! first statement, and then avoids the features that would not work.
 //!
-//! - *Settings*: one that means nothing is sent with the start of a connection. Where it does not
-//!   arrive, a pooler is in between. Then each statement of the store is sent in a transaction with
-//!   its settings: even one that is not prepared is sent in two parts, and the second could land on
-//!   another session.
-//! - *Sessions*: two connections that are open at once and share a session, or one that changes it,
-//!   show transaction mode.
-//! - *Prepared statements*: a pooler that keeps them gives them names of its own, which
-//!   the server lists.
+//! - *Settings.* The probe sends a dummy setting at connection startup. If the setting does not reach the server,
+//!   there is a pooler. The store then wraps each statement and its settings in a transaction, because even an
+//!   unprepared statement is sent in two parts, which could reach different sessions.
+//! - *Sessions.* The pooler is in transaction mode if two open connections share a server session, or if one
+//!   connection's session changes.
+//! - *Prepared statements.* A pooler that supports them gives them its own names, which are visible in the server's
+//!   list of prepared statements.
 //!
-//! Should a pooler appear later, the first statement that lands on a session without it fails once;
-//! from there on none is prepared.
+//! If a pooler is introduced later, the first prepared statement that reaches the wrong session fails once. The
+//! store then stops preparing statements.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -1,24 +1,22 @@
-//! Connections that can write nothing although the server can: after a fail-over they are replaced.
+//! Replaces connections that remain read-only after a failover, although the server accepts writes.
 //!
-//! A session is read-only for its whole life when `default_transaction_read_only` was on for the
-//! database or the role as it began. One that leads to a server which has handed its part to
-//! another stays with that server, while its name or a proxy leads elsewhere by now. Neither ends
-//! by itself, and a pool lends such a connection as long as it lives. (A standby that is promoted
-//! is no such case: its sessions write from then on.)
+//! A connection can be stuck in two ways. It is read-only for its whole life if `default_transaction_read_only` was
+//! on for the database or role when it was opened. Or it is still connected to a demoted primary, while the host
+//! name or proxy now points to the new one. Neither kind closes by itself, and the pool keeps reusing it.
+//! (Connections to a promoted standby are not affected: they can write after the promotion.)
 //!
-//! The store's own connections are closed by whoever is refused on them. Those of the pools meet
-//! statements of the application, which the store does not see. So each transaction that did not
-//! commit, and each `25006`, is a reason to look at the idle connections of the pools, at most once
-//! in [`PACE`]. When one of them can write nothing, a new connection tells whether the server can:
+//! The store closes an internal connection as soon as a write on it is rejected. Pool connections also run
+//! application statements, whose errors the store does not see. So every transaction that does not commit, and
+//! every SQLSTATE `25006`, triggers a check of the pools' idle connections, at most once per [`PACE`]. If one of
+//! them is read-only, the store opens a new connection to test whether the server accepts writes:
 //!
-//! - It cannot: nothing is closed, because what would replace it is no better. The server is asked
-//!   again after [`PACE`], and until then the store knows that a refusal is nobody's fault.
-//! - It can: the idle connections that cannot are closed, and it looks again for those
-//!   that were in use.
+//! - If it does not, nothing is closed, because a replacement would be read-only too. The store tests again after
+//!   [`PACE`], and until then attributes rejected writes to the database rather than to handlers.
+//! - If it does, the store closes the idle read-only connections, and checks again later for those that were in
+//!   use.
 //!
-//! So a refused transaction is at most [`PACE`] and a look behind a server that can write.
-//! Behind a pooler in transaction mode the sessions are the pooler's, and closing a
-//! connection would end none.
+//! Transactions therefore recover within [`PACE`] plus one check after the server becomes writable. Behind a pooler
+//! in transaction mode, the server sessions belong to the pooler, so closing a connection would not help.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,8 +1,8 @@
-//! A session's own connection.
+//! The dedicated connection of a session.
 //!
-//! Invariant: a statement that did not answer is never waited for again. Its connection is closed,
-//! so a late answer cannot meet a newer statement, and what was open on it is rolled back; that it
-//! may still run on the server is what the numbers of the statements are for.
+//! Invariant: once a statement has failed to respond, the store never waits for it again, and closes the
+//! connection. A late response therefore cannot be mistaken for that of a newer statement, and any open transaction
+//! is rolled back. The server may still run the old statement; statement numbers make that harmless.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,18 +1,18 @@
-//! Who may use how many connections of the pool, so that the application always finds one.
+//! Limits how many pool connections the store uses, so that some always remain for the application.
 //!
-//! A transactional handler keeps a connection for as long as it runs, and a publish without a
-//! transaction that waits for a key or an id keeps one until the transaction that holds it ends.
-//! Both take a share of the pool and wait for their turn outside of it. What is left belongs to the
-//! application alone:
+//! A transactional handler holds a connection for as long as it runs. A publish without a transaction that waits
+//! for a locked key or id holds a connection until the locking transaction ends. Each of these two groups gets a
+//! fixed share of the pool, and waits outside the pool when its share is used up. The remaining connections are
+//! reserved for the application:
 //!
-//! | connections | handlers | publishes that may wait | the application alone |
+//! | Pool size | Handlers | Publishes that may wait | Reserved for the application |
 //! | --- | --- | --- | --- |
 //! | 16 | 10 | 4 | 2 |
 //! | 10 | 7 | 2 | 1 |
 //! | 4 | 2 | 1 | 1 |
 //!
-//! A pool of one or two connections cannot be shared so: there each may take the last one. A
-//! handler waits as long as it must, because its dispatcher can call it back; a publish as long as
+//! A pool of one or two connections is too small to divide, so either group may take its last connection. A handler
+//! waits for its share without a timeout, because its dispatcher can cancel it. A publish waits as long as it would
 //! for a connection.
 
 use std::sync::Arc;

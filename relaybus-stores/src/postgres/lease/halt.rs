@@ -1,7 +1,7 @@
-//! Halting sessions whose sign of life is missing, and what a session does that was halted.
+//! Halts (suspends) sessions whose liveness lock is missing, and lets a halted session recover.
 //!
-//! `sign` has the rules. A halt frees the lanes in which nothing is in flight; the rest is taken
-//! over later.
+//! `liveness_lock` documents the rules. A halt frees the session's lanes that have no deliveries in flight. The
+//! other lanes are taken over later.
 
 use relaybus::{Error, Result};
 use sqlx::Row;

@@ -1,19 +1,18 @@
-//! The statements about lanes: looking at them, taking, handing back. What is decided about them is
-//! in `lanes/sharing`.
+//! The statements that read, acquire and release lanes. `lanes/sharing` decides which lanes a session should own.
 //!
-//! The pairs of a handler are one row, a byte a lane: the number of the owning session, 0 for
-//! nobody's. So a statement about the lanes of a handler locks one row.
+//! The lane owners of each handler are stored in one row, with one byte per lane. The byte is the number of the
+//! owning session, or 0 if the lane is free. A statement about one handler's lanes therefore locks one row.
 //!
 //! # Rules
 //!
-//! - Every statement about lanes first locks the session's own row and advances its number; without
-//!   the row it does nothing.
-//! - Taking changes only free bytes, handing back only the session's own; both compose the bytes
-//!   from the locked row.
-//! - After a lost answer the own bytes are read again, behind a numbered statement; lanes that are
-//!   leaving stay leaving.
-//! - Lock order: own session, handlers by number, deliveries. Who holds a handler's row
-//!   waits for no session.
+//! - Every statement about lanes first locks the session's own row and advances its statement number. If the row no
+//!   longer exists, the statement does nothing.
+//! - Acquiring changes only free lanes, and releasing changes only the session's own lanes. Both compute the new
+//!   bytes from the locked row.
+//! - After a lost response, the session runs a numbered statement and then rereads which lanes it owns. Lanes that
+//!   it was releasing remain marked for release.
+//! - The lock order is the session's own row, then handlers by number, then deliveries. A transaction that has
+//!   locked a handler's row never waits for a session's row.
 
 use std::sync::PoisonError;
 use std::time::Duration;

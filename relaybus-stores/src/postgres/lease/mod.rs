@@ -1,6 +1,6 @@
-//! Sessions: opening and ending one, and looking up a lease in doubt.
+//! Opens and closes sessions, and looks up the state of a lease after a commit with an unknown outcome.
 //!
-//! A session that expired but was not taken over goes on: only a takeover ends it (`takeover`).
+//! A session whose lease has expired continues to work until another worker takes it over (`takeover`).
 
 pub(super) mod halt;
 pub(super) mod lanes;

@@ -1,4 +1,4 @@
-//! Where the row of a session was last written.
+//! The physical location at which a session's row was last written.
 
 use crate::postgres::args::Tid;
 

@@ -1,9 +1,9 @@
-//! What a session remembers: its statements' number, what it owns, what it holds, and where it
-//! looks (`claim/search`).
+//! The in-process state of a session: its statement number, its lanes, its claimed deliveries, and its scan
+//! positions (`claim/search`).
 //!
-//! Pure state, no I/O. The database's row of the session is the truth for everybody else; this is
-//! the truth for the process: a lane counts as owned only from the answer of the statement that
-//! took it, and no longer from the moment the statement that hands it back is sent.
+//! This is pure state without I/O. Other workers rely on the session's row in the database, while this process
+//! relies on this state, which is conservative. A lane counts as owned only once the statement that acquired it has
+//! returned, and no longer counts as owned as soon as the statement that releases it is sent.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::{Duration, Instant};

@@ -1,37 +1,37 @@
-//! Signs of life: a lock on the listening connection, so that a dead process need
-//! not be waited for.
+//! The liveness lock: an advisory lock on the listening connection, which lets other workers detect a dead process
+//! without waiting for its lease to expire.
 //!
-//! The server frees the lock within milliseconds when the process dies. A worker that looks at the
-//! lanes, once a poll interval, tries the locks of the other sessions. Where one is free, it halts
-//! the session: its idle lanes become anybody's at once. What the session had in flight is taken
-//! over [`GRACE`] later, as if its lease had ended. A sign only shortens a lease.
+//! When a process dies, the server releases its lock within milliseconds. Once per poll interval, when a worker
+//! checks the lanes, it tries to take the locks of the other sessions. If a lock is free, the worker halts that
+//! session, which immediately frees the session's idle lanes. The session's in-flight deliveries are taken over
+//! [`GRACE`] later, as if its lease had expired. The liveness lock can only shorten a lease, never extend it.
 //!
 //! # Rules
 //!
-//! - *A fresh key for each connection*, locked before it is written into the rows of the process's
-//!   sessions. So a key that was found free stays free, and whoever found it can wait by its own
-//!   clock: the takeover finds the same key free, or nothing.
-//! - *A key counts for the start of the server at which it was locked*, which is half of it. A
-//!   restart, a fail-over or the crash of a backend frees every lock, and takes over nobody.
-//! - *A connection that is lost while its process lives* rings the alarm of its sessions. They
-//!   write that they have no sign, and from the answer on their lease alone counts. Without an
-//!   answer they end what they run after [`ALARM_TIME`](relaybus::store::ALARM_TIME), before
-//!   anybody takes it over. A new connection puts off nothing.
-//! - *After a restart of the server* the alarm is taken back: nobody can use the old keys any more.
-//! - *A halt sets the session's number ahead*, so a turn that is on its way hands out nothing from
-//!   lanes that are others' by now. A session that finds itself behind takes the row's number,
-//!   reads its lanes again, and keeps what it holds.
-//! - *The connection with the sign sends nothing else*: a transaction of its own could be ended by
-//!   the server's timeouts. Neither these nor the net end it while its process lives: what is
-//!   silent is left to the lease.
+//! - *Each connection uses a new lock key*, and locks it before the key is written to the rows of the process's
+//!   sessions. A key that was found free therefore stays free. The worker that found it can time the grace period
+//!   on its own clock: at takeover, the session either still has the same free key or is not taken over.
+//! - *A key is valid only for the server start during which it was locked.* Half of the key identifies that start.
+//!   A restart, a failover or a backend crash releases every lock, but causes no takeover.
+//! - *If a live process loses the connection*, the alarm of each of its sessions rings. Each session records in its
+//!   row that it has no liveness lock, and once the server confirms this, only its lease counts. Without a
+//!   confirmation, the session cancels its handlers after [`ALARM_TIME`](relaybus::store::ALARM_TIME), before any
+//!   takeover can happen. Reconnecting does not extend that deadline.
+//! - *After a server restart* the alarm is withdrawn, because the old keys are no longer valid.
+//! - *A halt advances the session's statement number*, so that a turn in progress cannot claim from lanes that now
+//!   belong to other workers. A session that finds its number outdated adopts the number in its row, rereads its
+//!   lanes, and keeps the deliveries that it has claimed.
+//! - *The connection that holds the lock runs no transactions*, because the server's timeouts could end them and
+//!   close the connection. Neither those timeouts nor a silent network release the lock while the process is alive.
+//!   An unreachable worker is detected by its lease instead.
 //!
-//! These rules are searched by the model of the lease protocol, with lost connections and restarts
-//! at every moment. Two faults at once may run a delivery twice, as a pause beyond the lease does:
-//! a process that stands still while its connection is cut.
+//! The model checker for the lease protocol explores these rules with lost connections and restarts at every point.
+//! One combination of two faults can run a delivery twice, as a pause longer than the lease can: the process is
+//! frozen while its connection is cut.
 //!
-//! Through a pooler in transaction mode there is no sign, and the lease alone decides. So it
-//! does for a session that was dropped without being closed, whose handlers may still run: its
-//! store keeps the lock.
+//! Behind a pooler in transaction mode there is no liveness lock, and only the lease counts. The same applies to a
+//! session that was dropped without being closed: its handlers may still be running, and its store still holds the
+//! lock.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

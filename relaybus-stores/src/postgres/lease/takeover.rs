@@ -1,21 +1,26 @@
-//! Takeover: what a dead session held becomes anybody's.
+//! Takeover: releases the lanes and deliveries of a dead session to all other workers.
 //!
-//! Who has ended is told in `lanes/ended_sessions`, whose process is dead in `sign`.
+//! `lanes/ended_sessions` decides which leases have expired, and `liveness_lock` detects dead processes.
 //!
-//! One short transaction at READ COMMITTED, separate statements, so that each sees what was
-//! committed before it: the ended session's row (if its expiry is still the one that was judged;
-//! skipped when locked), every handler's row that has its number, the deliveries it may have been
-//! running. If one of these is locked, its handler's transaction may commit: everything is rolled
-//! back and tried later, and the next ended session has its turn. Else all of them get a new claim (their old tokens end), what may have started is
-//! charged: every unkeyed one and the first of each key, and from its second attempt on is due
-//! later, as after a failure. Its lanes become free, its row goes, and with it its number. A
-//! takeover gives nothing to the taker.
+//! A takeover is one short READ COMMITTED transaction. It uses separate statements, so that each one sees
+//! everything committed before it:
 //!
-//! A taker that stops in the middle holds up the others for half a second: then the server ends
-//! its transaction.
+//! 1. Lock the dead session's row, provided that its expiry has not changed since the session was judged dead. Skip
+//!    the session if the row is already locked.
+//! 2. Lock every handler row in which the session owns lanes.
+//! 3. Lock the deliveries that the session may have been running. If one is already locked, its handler's
+//!    transaction may still commit. In that case roll back, retry later, and continue with the next dead session.
+//! 4. Increment `claims` on these deliveries, which invalidates their tokens. Count an attempt for each delivery
+//!    that may have started: every delivery without a key, and the first of each key. From its second attempt on,
+//!    such a delivery backs off as it would after a failure.
+//! 5. Free the session's lanes and delete its row, which frees its session number.
 //!
-//! Lock order: session, handlers by number, deliveries without waiting. Who holds a delivery
-//! waits for no session.
+//! The worker that performs the takeover does not receive the deliveries; they are claimed as usual afterwards. If
+//! that worker stalls in the middle, it blocks other workers for half a second, after which the server ends its
+//! transaction.
+//!
+//! The lock order is the session, then handlers by number, then deliveries without waiting. A transaction that has
+//! locked a delivery never waits for a session's row.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Dead letters by their kind of error. Who asks for all kinds pays a look into the index for each.
+//! Queries dead letters by error group. A query for all groups costs one index lookup per group.
 
 use relaybus::store::operate::{Count, Counting, DeadGroup, DeadRange, ErrorId};
 use relaybus::{Result, registry::HandlerId};

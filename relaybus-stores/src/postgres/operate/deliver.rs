@@ -1,4 +1,5 @@
-//! A delivery for a handler that its event never had, by the statements of a repeated publish.
+//! Creates a delivery of a stored event for a handler that never had one, with the same statements as a duplicate
+//! publish.
 
 use relaybus::store::lane_of;
 use relaybus::{clock::Timestamp, event::EventId};

@@ -1,5 +1,7 @@
-//! Error ids for what an older version has buried. No SQL can compute them, so an upgrade by `setup`
-//! adds them behind its commit, and each purge those that are left. Until then their kind is 0.
+//! Backfills error fingerprints for deliveries that an older version dead-lettered.
+//!
+//! Fingerprints cannot be computed in SQL. So `setup` adds them after its upgrade has committed, and each purge
+//! adds any that are still missing. Until then, the fingerprint is 0.
 
 use relaybus::Result;
 use relaybus::store::operate::ErrorId;

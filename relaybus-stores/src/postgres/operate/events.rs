@@ -1,4 +1,4 @@
-//! Events by their ids, which rise with time where a bus made them.
+//! Queries events by id. Ids that a bus generated increase over time.
 
 use relaybus::Result;
 use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent};

@@ -1,5 +1,5 @@
-//! Deliveries of one handler become those of another. They keep their sequences, which are those of
-//! their events: so they are in their places among the other's.
+//! Reassigns deliveries from one handler to another. The deliveries keep the sequence numbers of their events, so
+//! they merge with the other handler's deliveries in the correct order.
 
 use sqlx::Row;
 

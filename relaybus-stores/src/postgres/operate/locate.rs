@@ -1,13 +1,14 @@
-//! From an event to its deliveries, without an index that every publish would have to write.
+//! Finds the deliveries of an event, without an index that every publish would have to update.
 //!
-//! A delivery is in one of three places:
+//! A delivery can be found in one of three ways:
 //!
-//! 1. With `updated_at`, in an index by event. That is set by whoever buries it, or makes one without
-//!    a key due at another time than its event was stored: a delay, a late handler, a retry, a
-//!    takeover, a clock that was set back, an operator. Nobody takes it away.
-//! 2. In the order of its key, at the sequence of its event.
-//! 3. Among those that are due when its event was stored. They are read one by one: by the server's
-//!    clock they are what one statement has published for the handler.
+//! 1. If it has `updated_at`, through an index by event. That column is set when a delivery is dead-lettered, or
+//!    when a delivery without a key gets a due time that differs from its event's time of storing. The causes are a
+//!    delay, a handler added later, a retry, a takeover, a backward clock jump, or an admin action. The column is
+//!    never cleared.
+//! 2. If it has a key, through the key's order, at the sequence number of its event.
+//! 3. Otherwise, among the deliveries whose due time equals the event's time of storing. These are scanned one by
+//!    one. With the server's clock, they are only the deliveries that one statement published for that handler.
 
 use relaybus::store::operate::{COUNTED, Chain, Delivery, EventSearch, Located};
 use relaybus::{Result, event::EventId, event::OrderingKey};

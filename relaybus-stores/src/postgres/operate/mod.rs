@@ -1,32 +1,32 @@
-//! What operators ask and change: this store's [`AdminStore`].
+//! The admin queries and actions of the PostgreSQL store: its implementation of [`AdminStore`].
 //!
 //! # Invariant
 //!
-//! A step holds the row of its record from before its change until its commit. It changes a
-//! delivery only where no session's row lists it, and counts its `claims` up.
+//! A step locks its audit log row before it makes its change, and holds the lock until it commits. It changes a
+//! delivery only if no session's row lists the delivery as claimed, and it increments the delivery's `claims`.
 //!
-//! # Interleavings
+//! # Races
 //!
-//! - *The same step twice at once*: the second waits for the record, and finds another number of
-//!   steps there.
-//! - *A claim*: it locks no delivery, so one that has not committed passes a step unseen. It hands
-//!   out the old `claims`, under which nothing is completed or settled any more.
-//! - *A worker of the old handler starts during a hand-over*: the step locks the handler's lanes and
-//!   then looks for sessions. So it sees that one, or the session gets no lane before the commit.
-//! - *A settlement, a takeover, another action*: they count `claims` up as well. A step that has
-//!   waited for such a row compares again, and leaves it.
-//! - *A session goes on with a key behind a sequence*, and a step puts deliveries before and behind
-//!   that: the turn takes one with `claims` only where it is the first of its key. What lies behind
-//!   a cursor is found by the next sweep.
-//! - *A publish on the same key*: a step draws no sequence, so it needs no lock of the key.
-//! - *A publish of the same event*: both hold the event's row when they add a handler, so the
-//!   second sees it.
-//! - *A purge*: it skips the dead letters and events that a step holds; of what it has deleted the
-//!   step finds nothing.
-//! - *Locks in another order*: a step waits for none as long as the server does before it looks for
-//!   a deadlock. It gives all of its own back, and begins again.
+//! - *The same step runs twice concurrently.* The second waits for the audit log row, finds a different step count,
+//!   and changes nothing.
+//! - *A claim.* A claim does not lock deliveries, so a step cannot see an uncommitted claim. That claim returns the
+//!   old value of `claims`, with which the worker can no longer complete or settle the delivery.
+//! - *A worker for the old handler starts during a hand-over.* The step locks the handler's lanes before it checks
+//!   for sessions. Either it sees the new session, or that session cannot acquire a lane until the step commits.
+//! - *A settlement, a takeover or another action.* These also increment `claims`. A step that waited for such a row
+//!   compares `claims` again and skips the row.
+//! - *A session continues a key after a sequence number*, while a step inserts deliveries before and after that
+//!   number. The turn claims a delivery with nonzero `claims` only if it is the first of its key. The next sweep
+//!   finds any delivery that a cursor has already passed.
+//! - *A publish with the same key.* A step assigns no sequence numbers, so it does not need the key's lock.
+//! - *A publish of the same event.* Both lock the event's row to add a handler, so the second sees the first one's
+//!   change.
+//! - *A purge.* The purge skips dead letters and events that a step has locked, and the step does not find rows
+//!   that the purge has deleted.
+//! - *Locks are taken in a different order.* A step's lock timeout is shorter than the server's deadlock detection
+//!   delay. When it expires, the step releases all its locks and starts again.
 //!
-//! A question locks no row; `question` has its limits.
+//! Queries lock no rows. `admin_query` documents their limits.
 
 mod dead;
 mod deliver;

@@ -1,4 +1,4 @@
-//! Pages of deliveries: each goes on in its index behind the last row of the page before.
+//! Keyset pagination of deliveries: each page continues in its index after the last row of the previous page.
 
 use relaybus::store::operate::{Counting, Delivery, Listing, Page};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};

@@ -1,5 +1,5 @@
-//! Pauses: a row for a handler or one of its keys. Each look at the lanes tells whether there are
-//! any; only then does a session read them.
+//! Pauses, each stored as one row for a handler or for one of its keys. Every check of the lanes also reports
+//! whether any pauses exist, and a session only reads them if so.
 
 use std::collections::HashSet;
 

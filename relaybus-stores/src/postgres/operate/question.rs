@@ -1,8 +1,7 @@
-//! How an operator's question is sent: in a transaction with a time limit, on one of a few
-//! connections.
+//! Runs an admin query in a transaction with a timeout, on one of a few connections.
 //!
-//! Questions get half of the pool that workers look things up through, and nothing of the others.
-//! They are not prepared: a plan that was made for empty tables would be kept.
+//! Admin queries may use half of the internal pool that workers use for lookups, and no other connections. They are
+//! not prepared, because the server would keep using a plan that it made while the tables were empty.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The deliveries of each handler, counted along the indexes of the claim.
+//! Counts each handler's deliveries, using the same indexes as a claim.
 
 use relaybus::store::operate::{Counting, Queue};
 use relaybus::{Result, clock::Timestamp};

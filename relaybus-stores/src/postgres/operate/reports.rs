@@ -1,4 +1,4 @@
-//! What workers write down about themselves.
+//! Reads and writes reports: the status and metrics that workers save in the store.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Columns and binds that several questions and changes have.
+//! Column decoding and bind parameters that several admin queries and actions share.
 
 use relaybus::event::{EventId, EventType, OrderingKey};
 use relaybus::store::operate::{Count, Delivery, ErrorId, Failure};

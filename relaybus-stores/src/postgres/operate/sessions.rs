@@ -1,4 +1,4 @@
-//! The sessions that are open, and ending one by a takeover.
+//! Lists the open sessions, and ends a session by taking it over.
 
 use relaybus::store::AfterCrash;
 use relaybus::store::operate::Session;

@@ -1,6 +1,7 @@
-//! One transaction of an action: the record, the change, the record again.
+//! One transaction of an admin action: lock the audit log entry, apply the change, and update the entry.
 //!
-//! It has a connection of its own, as a session does: a step that is dropped is rolled back with it.
+//! Like a session, a step has a dedicated connection. Dropping the step closes the connection, which rolls the step
+//! back.
 
 use std::collections::HashMap;
 use std::sync::Arc;
