@@ -7,7 +7,7 @@ pub(super) use crate::background::{
 };
 
 /// How long a connection may take to open, and a test to answer.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The answer of a server that gave none in time.
 pub(super) fn timed_out<T>() -> Result<T, sqlx::Error> {

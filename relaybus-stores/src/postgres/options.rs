@@ -10,7 +10,7 @@ use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
 use super::args::learn_types;
 use super::connection::pooler::Way;
 use super::schema::{DEFAULT_SCHEMA, STEPS, schema_sql};
-use super::sql::{LONGEST_SUFFIX, Names};
+use super::sql::{MAX_SUFFIX, Names};
 
 /// The default prefix of the store's table names.
 pub const DEFAULT_TABLE_PREFIX: &str = "relaybus_";
@@ -185,7 +185,7 @@ impl PostgresStoreBuilder {
 
     pub(super) fn check(&self) -> Result<()> {
         check_name("schema", &self.schema, MAX_NAME)?;
-        check_name("table prefix", &self.prefix, MAX_NAME - LONGEST_SUFFIX)
+        check_name("table prefix", &self.prefix, MAX_NAME - MAX_SUFFIX)
     }
 
     /// The pool for transactions and publishing, and whether it is the store's own.
@@ -313,8 +313,8 @@ mod tests {
                 "{bad}"
             );
         }
-        assert!(of("public", &"p".repeat(MAX_NAME - LONGEST_SUFFIX)).is_ok());
-        assert!(of("public", &"p".repeat(MAX_NAME - LONGEST_SUFFIX + 1)).is_err());
+        assert!(of("public", &"p".repeat(MAX_NAME - MAX_SUFFIX)).is_ok());
+        assert!(of("public", &"p".repeat(MAX_NAME - MAX_SUFFIX + 1)).is_err());
     }
 
     #[test]

@@ -9,9 +9,9 @@ use crate::statements::{Texts, statements};
 /// Opens a transaction on a connection whose settings may be anybody's.
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 /// Keys of a transaction that get a lock of the server's table each; see `append/key_locks`.
-pub(super) const MOST_KEY_LOCKS: usize = 128;
+pub(super) const MAX_KEY_LOCKS: usize = 128;
 /// Longest name of a table or an index behind its prefix.
-pub(super) const LONGEST_SUFFIX: usize = "deliveries_dead_listed".len();
+pub(super) const MAX_SUFFIX: usize = "deliveries_dead_listed".len();
 
 /// The names of the tables, qualified and quoted.
 #[derive(Clone, Debug)]
@@ -104,7 +104,7 @@ const FILES: [&str; 8] = [
     include_str!("sql/session.sql"),
     include_str!("sql/admin.sql"),
     include_str!("sql/purge.sql"),
-    include_str!("sql/questions.sql"),
+    include_str!("sql/queries.sql"),
     include_str!("sql/step.sql"),
 ];
 
@@ -221,7 +221,7 @@ statements! {
 pub(super) fn texts(names: &Names, history: bool) -> Texts {
     let parts = if history { vec!["history"] } else { Vec::new() };
     Texts::new(&FILES, parts, |word| match word {
-        "most_key_locks" => MOST_KEY_LOCKS.to_string(),
+        "most_key_locks" => MAX_KEY_LOCKS.to_string(),
         "failures_kept" => FAILURES_KEPT.to_string(),
         table => names.fill(&format!("{{{table}}}")),
     })

@@ -33,12 +33,12 @@ use sqlx::postgres::{PgConnectOptions, PgConnection, PgListener, PgPoolOptions};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row};
 use tokio::sync::Notify;
 
-use super::background::{AbortOnDrop, PATIENCE, pause, spawn, within};
+use super::background::{AbortOnDrop, SERVER_TIMEOUT, pause, spawn, within};
 use super::connection::login::Login;
 use super::connection::pooler::Way;
 use super::connection::pooler::reached;
 use super::error::sqlstate;
-use super::lease::sign::{Mark, Signs, lock_key};
+use super::lease::liveness_lock::{Mark, Signs, lock_key};
 use super::options::WakeUpMode;
 use crate::statements::Statement;
 
@@ -202,7 +202,7 @@ impl Sending {
 
     async fn send(&self, connection: &mut Option<PgConnection>, tag: &str) {
         if connection.is_none() {
-            *connection = within(PATIENCE, self.options().connect())
+            *connection = within(SERVER_TIMEOUT, self.options().connect())
                 .await
                 .and_then(Result::ok);
         }
@@ -212,7 +212,10 @@ impl Sending {
             "NOTIFY \"{}\", '{tag}'",
             self.channel
         )));
-        if !matches!(within(PATIENCE, notify.execute(open)).await, Some(Ok(_))) {
+        if !matches!(
+            within(SERVER_TIMEOUT, notify.execute(open)).await,
+            Some(Ok(_))
+        ) {
             // The hint is lost: the poll finds what it was about.
             *connection = None;
         }
@@ -329,7 +332,7 @@ async fn hear(wakeups: Deaf, first: Option<PgListener>) {
             None => {
                 // One that can write nothing may listen to a server that nobody publishes
                 // on any more.
-                let answer = within(PATIENCE, open.fetch_one("SHOW transaction_read_only"))
+                let answer = within(SERVER_TIMEOUT, open.fetch_one("SHOW transaction_read_only"))
                     .await
                     .and_then(Result::ok);
                 answer.is_some_and(|row| {
@@ -355,7 +358,7 @@ impl Wakeups {
 
     /// Whether a connection can be opened. A pool would keep to itself that the server is starting.
     async fn is_server_there(&self) -> bool {
-        match within(PATIENCE, self.login.options().connect()).await {
+        match within(SERVER_TIMEOUT, self.login.options().connect()).await {
             Some(Ok(_)) => true,
             Some(Err(error)) => {
                 if sqlstate(&error).is_some_and(|code| code == "57P03") {
@@ -368,7 +371,7 @@ impl Wakeups {
     }
 
     async fn listen(&self) -> Option<PgListener> {
-        let (listener, mark) = within(PATIENCE, self.try_listen())
+        let (listener, mark) = within(SERVER_TIMEOUT, self.try_listen())
             .await
             .and_then(Result::ok)?;
         self.signs.begin(mark);

@@ -16,7 +16,7 @@ use super::connection::writer::{Counters, Writer};
 use super::error::store_error;
 use super::foreign_commits::Own;
 use super::lease::held::HeldLeases;
-use super::lease::sign::Signs;
+use super::lease::liveness_lock::Signs;
 use super::options::SqliteStoreBuilder;
 use super::sql::Sql;
 use crate::statements::Statement;

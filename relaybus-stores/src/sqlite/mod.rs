@@ -115,7 +115,7 @@ use connection::pool;
 use connection::writer::{Counters, Writer};
 use foreign_commits::Others;
 use inner::Inner;
-use lease::sign::Signs;
+use lease::liveness_lock::Signs;
 use sql::Sql;
 
 use crate::statements::Texts;

@@ -16,7 +16,7 @@ const FILES: [&str; 12] = [
     include_str!("sql/clock.sql"),
     include_str!("sql/lease.sql"),
     include_str!("sql/purge.sql"),
-    include_str!("sql/questions.sql"),
+    include_str!("sql/queries.sql"),
     include_str!("sql/schema.sql"),
     include_str!("sql/settle.sql"),
     include_str!("sql/setup.sql"),

@@ -22,7 +22,9 @@ use relaybus::{Error, Result};
 use super::is_due;
 use super::limits::check;
 use super::rows::{Row, all_stored};
-use super::shared_connections::{Companion, MOST_BYTES, MOST_EVENTS, Parcel, Slot, Turn, bytes_of};
+use super::shared_connections::{
+    Companion, MAX_BYTES, MAX_EVENTS, Parcel, SendOutcome, Slot, bytes_of,
+};
 use crate::postgres::background::pause;
 use crate::postgres::connection::handle::{Kind, PgHandle, RunError};
 use crate::postgres::error::STORING;
@@ -115,7 +117,7 @@ impl Inner {
     /// Stores a batch on one of the connections for publishing, with those of others or by them.
     async fn publish(&self, batch: &AppendBatch) -> Result<Sent> {
         let mut fresh = batch.events.iter().all(|event| event.fresh_id);
-        let is_small = batch.events.len() <= MOST_EVENTS && bytes_of(batch) <= MOST_BYTES;
+        let is_small = batch.events.len() <= MAX_EVENTS && bytes_of(batch) <= MAX_BYTES;
         // Through a pooler a statement needs a transaction.
         if !is_small || !self.way.reach().settings {
             return Ok(Sent::Unsent);
@@ -131,10 +133,10 @@ impl Inner {
                 .enter(|| fresh.then(|| Parcel::of(batch)))
                 .await
             {
-                Turn::Send(slot) => self.send(slot, batch, fresh).await?,
-                Turn::Stored => Sent::Stored,
-                Turn::InDoubt => Sent::InDoubt,
-                Turn::Unsent => break,
+                SendOutcome::Send(slot) => self.send(slot, batch, fresh).await?,
+                SendOutcome::Stored => Sent::Stored,
+                SendOutcome::InDoubt => Sent::InDoubt,
+                SendOutcome::Unsent => break,
             };
             if !matches!(sent, Sent::InDoubt) {
                 break;

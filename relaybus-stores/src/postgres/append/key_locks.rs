@@ -2,7 +2,7 @@
 //!
 //! A key is normally locked with an advisory lock. That is cheap, but uses an entry in the server's lock table,
 //! which is shared by all clients and has only a few thousand entries. A transaction therefore takes at most
-//! [`MOST_KEY_LOCKS`] advisory locks. For each further key it writes a row in `busy_keys` instead: a written row
+//! [`MAX_KEY_LOCKS`] advisory locks. For each further key it writes a row in `busy_keys` instead: a written row
 //! stays locked until the transaction ends, and uses no entry in the lock table.
 //!
 //! A transaction with few keys must respect those rows, but only checks them while some transaction holds the
@@ -23,7 +23,7 @@
 //! them, together with the open transactions.
 
 use crate::postgres::connection::handle::{Kind, PgHandle};
-use crate::postgres::sql::MOST_KEY_LOCKS;
+use crate::postgres::sql::MAX_KEY_LOCKS;
 
 /// How the keys of a batch are locked; the numbers are those of the texts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,8 +40,8 @@ impl KeyLocks {
     /// How the transaction of a handle locks `more` keys beside those that it has.
     pub(crate) fn of(handle: &PgHandle<'_>, more: usize) -> Self {
         match &handle.0 {
-            _ if more > MOST_KEY_LOCKS => Self::Many,
-            Kind::Own(_, marks) if marks.holder.count() > MOST_KEY_LOCKS => Self::Many,
+            _ if more > MAX_KEY_LOCKS => Self::Many,
+            Kind::Own(_, marks) if marks.holder.count() > MAX_KEY_LOCKS => Self::Many,
             Kind::Own(..) | Kind::Alone(_) => Self::Few,
             Kind::Sqlx(_) | Kind::Foreign(_) => Self::Counted,
         }

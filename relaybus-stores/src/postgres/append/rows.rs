@@ -27,7 +27,7 @@ pub(crate) fn slots_of(rows: &[Row<'_>]) -> Vec<i32> {
 const SMALL_BYTES: usize = 4_096;
 
 /// Longest delay: with it the server's calendar does not end.
-const LONGEST_DELAY: Duration = Duration::from_secs(250_000 * 365 * 86_400);
+const MAX_DELAY: Duration = Duration::from_secs(250_000 * 365 * 86_400);
 
 /// The numbers of an event's handlers, each once, in their order.
 pub(crate) type Numbers = SmallVec<[i16; 4]>;
@@ -91,7 +91,7 @@ impl<'e> Row<'e> {
         if self.is_given {
             due_at
         } else {
-            Timestamp::EPOCH.after(due_at.since(self.now).min(LONGEST_DELAY))
+            Timestamp::EPOCH.after(due_at.since(self.now).min(MAX_DELAY))
         }
     }
 

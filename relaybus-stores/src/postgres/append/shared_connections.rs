@@ -42,7 +42,7 @@ use sqlx::postgres::PgConnection;
 use sqlx::{ConnectOptions, Connection};
 use tokio::sync::oneshot;
 
-use crate::postgres::background::{AbortOnDrop, PATIENCE, pause, spawn, timed_out, within};
+use crate::postgres::background::{AbortOnDrop, SERVER_TIMEOUT, pause, spawn, timed_out, within};
 use crate::postgres::connection::login::Login;
 use crate::postgres::connection::pooler::Way;
 use crate::postgres::connection::pooler::reached;
@@ -52,13 +52,13 @@ use crate::postgres::connection::pooler::reached;
 pub(crate) const PUBLISHING_CONNECTIONS: usize = 2;
 /// What one statement carries at most. What is larger by itself goes by the pool, so that nothing
 /// small waits behind it.
-pub(crate) const MOST_EVENTS: usize = 100;
-pub(crate) const MOST_BYTES: usize = 256 << 10;
+pub(crate) const MAX_EVENTS: usize = 100;
+pub(crate) const MAX_BYTES: usize = 256 << 10;
 /// A connection that lay idle from one look to the next is closed.
 const IDLE: Duration = Duration::from_secs(30);
 /// How long a publish waits for a connection before it takes the pool's way: longer than a disk
 /// makes commits wait, because then the pool's commits wait too.
-const WAIT: Duration = PATIENCE;
+const WAIT: Duration = SERVER_TIMEOUT;
 const SETTINGS: [(&str, &str); 4] = [
     ("default_transaction_isolation", "read committed"),
     // Milliseconds: longer than commits take, shorter than a server lets a deadlock last.
@@ -90,15 +90,15 @@ pub(crate) fn bytes_of(batch: &AppendBatch) -> usize {
     batch.events.iter().map(of).sum()
 }
 
-/// What became of a publish that waited or did not have to.
-pub(crate) enum Turn {
-    /// It may send.
+/// The result of a publisher's request for a shared connection.
+pub(crate) enum SendOutcome {
+    /// The publisher got a slot and sends its events itself.
     Send(Slot),
-    /// Another sent it.
+    /// Another publisher has stored the events.
     Stored,
-    /// It goes its own way: nobody has sent it.
+    /// The events were not sent. The publisher falls back to the pool.
     Unsent,
-    /// It goes its own way: it may be stored, or be stored later.
+    /// The events were sent, but the result is unknown. The publisher resends them on its own.
     InDoubt,
 }
 
@@ -173,18 +173,21 @@ impl Publishing {
     }
 
     /// Waits for a turn, or until another has sent what `parcel` makes.
-    pub(crate) async fn enter(self: &Arc<Self>, parcel: impl FnOnce() -> Option<Parcel>) -> Turn {
+    pub(crate) async fn enter(
+        self: &Arc<Self>,
+        parcel: impl FnOnce() -> Option<Parcel>,
+    ) -> SendOutcome {
         let (number, mut answer) = {
             let mut state = self.state();
             if state.is_closed {
-                return Turn::Unsent;
+                return SendOutcome::Unsent;
             }
             if let Some(free) = state.free.pop() {
-                return Turn::Send(self.slot(Some(free.connection), free.is_shared));
+                return SendOutcome::Send(self.slot(Some(free.connection), free.is_shared));
             }
             if state.taken < PUBLISHING_CONNECTIONS {
                 state.taken += 1;
-                return Turn::Send(self.slot(None, false));
+                return SendOutcome::Send(self.slot(None, false));
             }
             state.last += 1;
             let number = state.last;
@@ -198,14 +201,14 @@ impl Publishing {
         };
         let heard = match within(WAIT, &mut answer).await {
             Some(heard) => heard,
-            None if self.leave(number) => return Turn::Unsent,
+            None if self.leave(number) => return SendOutcome::Unsent,
             // It is in a statement, or the slot is on its way.
             None => answer.await,
         };
         match heard {
-            Ok(Answer::Send(slot)) => Turn::Send(slot),
-            Ok(Answer::Stored) => Turn::Stored,
-            Err(_) => Turn::InDoubt,
+            Ok(Answer::Send(slot)) => SendOutcome::Send(slot),
+            Ok(Answer::Stored) => SendOutcome::Stored,
+            Err(_) => SendOutcome::InDoubt,
         }
     }
 
@@ -265,7 +268,7 @@ impl Publishing {
     /// Ends the connections that nobody uses, and those in use when they come back.
     pub(crate) async fn close(&self) {
         for free in self.end() {
-            let _ = within(PATIENCE, free.connection.close()).await;
+            let _ = within(SERVER_TIMEOUT, free.connection.close()).await;
         }
     }
 
@@ -313,7 +316,7 @@ async fn close_idle(publishing: Weak<Publishing>) {
             idle
         };
         for free in idle {
-            let _ = within(PATIENCE, free.connection.close()).await;
+            let _ = within(SERVER_TIMEOUT, free.connection.close()).await;
         }
     }
 }
@@ -337,7 +340,7 @@ impl Slot {
             self.publishing.way.reach(),
             &SETTINGS,
         );
-        let opened = within(PATIENCE, options.connect())
+        let opened = within(SERVER_TIMEOUT, options.connect())
             .await
             .unwrap_or_else(timed_out)?;
         self.publishing.way.note_opened();
@@ -369,8 +372,8 @@ impl Slot {
                     parcel: Some(parcel),
                     answer,
                     ..
-                } if events + parcel.batch.events.len() <= MOST_EVENTS
-                    && bytes + parcel.bytes <= MOST_BYTES =>
+                } if events + parcel.batch.events.len() <= MAX_EVENTS
+                    && bytes + parcel.bytes <= MAX_BYTES =>
                 {
                     events += parcel.batch.events.len();
                     bytes += parcel.bytes;

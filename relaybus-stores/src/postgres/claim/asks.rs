@@ -5,7 +5,7 @@ use relaybus::clock::Timestamp;
 /// Keyed rows that a scan reads of a handler at least, and at most when it finds nothing.
 pub(crate) const KEYED_ROWS: (usize, usize) = (32, 1_024);
 /// Keys that one look-up reads at most.
-pub(crate) const MOST_KEYS: usize = 256;
+pub(crate) const MAX_KEYS: usize = 256;
 
 /// A place in the order of due deliveries. A look goes on behind it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

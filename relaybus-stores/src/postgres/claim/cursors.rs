@@ -2,7 +2,7 @@
 
 use relaybus::store::LANES;
 
-use super::asks::{Ask, Cursor, Found, Free, KEYED_ROWS, KeyLook, Look, MOST_KEYS, NextKeys, Pass};
+use super::asks::{Ask, Cursor, Found, Free, KEYED_ROWS, KeyLook, Look, MAX_KEYS, NextKeys, Pass};
 
 /// Rows that a keyed scan reads while keys are looked up one by one.
 const ROWS_BESIDE_KEYS: usize = 1;
@@ -94,7 +94,7 @@ impl Cursors {
             keyed: keyed.map(look(keyed_rows)),
             keys: behind.map(|behind| KeyLook {
                 behind,
-                keys: keys.min(MOST_KEYS),
+                keys: keys.min(MAX_KEYS),
                 next: None,
             }),
         }

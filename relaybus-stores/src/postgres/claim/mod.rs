@@ -53,7 +53,7 @@ use crate::postgres::lease::session::PostgresSession;
 
 /// Deliveries in hand beyond which nothing is claimed: what fits into the session's row. The turn
 /// says so, because more may be due.
-const MOST_HELD: usize = 900;
+const MAX_HELD: usize = 900;
 
 /// The error of a delivery whose event is not there.
 const GONE: &str =
@@ -77,7 +77,7 @@ impl Inner {
         self.follow_the_clock(session, request).await?;
         let ended = self.ended(session, request);
         let stays = session.held.len() - ended.ids.len() - ended.dropped.len();
-        let room = MOST_HELD.saturating_sub(stays);
+        let room = MAX_HELD.saturating_sub(stays);
         let mut claim = request.claim;
         if let Some(claim) = &mut claim {
             claim.limit = claim.limit.min(room);

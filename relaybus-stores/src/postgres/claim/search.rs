@@ -34,14 +34,14 @@ use std::time::Duration;
 use relaybus::clock::Timestamp;
 
 use super::asks::{
-    Ask, Asks, Claim, Cursor, Free, GoesOn, KEYED_ROWS, Keyed, MOST_KEYS, Pass, Read, Scan,
+    Ask, Asks, Claim, Cursor, Free, GoesOn, KEYED_ROWS, Keyed, MAX_KEYS, Pass, Read, Scan,
 };
 use super::cursors::{Cursors, FindKeys, Learned};
 
 /// A sweep begins at least this often,
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// and after failures at least this often.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// How far before now a look begins that goes on from nowhere, when nobody knows which transactions
 /// are open.
 const LOOK_BACK: Duration = Duration::from_secs(30);
@@ -59,7 +59,7 @@ const FAIR_ROWS: usize = 20;
 /// While claims are full, every so many of them look whether anything keyed is due.
 const KEYED_LOOK_EVERY: u8 = 8;
 /// Keys that are remembered because they became free.
-const MOST_FREED: usize = 1_024;
+const MAX_FREED: usize = 1_024;
 
 /// Where a session has looked, and where it looks next.
 #[derive(Debug)]
@@ -170,7 +170,7 @@ impl Search {
     fn choose_pass(&mut self, free: &mut Vec<Free>, claim: Claim) -> Pass {
         if std::mem::take(&mut self.is_unanswered) {
             (self.is_sweeping, self.swept_at) = (false, Some(claim.now));
-            self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+            self.pause = (self.pause * 2).min(MAX_PAUSE);
         }
         let is_time = self
             .swept_at
@@ -303,7 +303,7 @@ impl Search {
     /// The run of a key ended.
     pub(crate) fn key_freed(&mut self, handler: usize, key: i64, lane: u8) {
         self.freed.insert((handler, key), lane);
-        if self.freed.len() > MOST_FREED {
+        if self.freed.len() > MAX_FREED {
             // The scans find them, from the beginning.
             self.freed.clear();
             for handler in &mut self.handlers {
@@ -332,7 +332,7 @@ impl Search {
             .retain(|&(handler, _), lane| is_owned(handler, *lane));
         let is_asked = |wanted: usize| asks.handlers.iter().any(|ask| ask.handler == wanted);
         let keys = self.freed.keys().filter(|(handler, _)| is_asked(*handler));
-        keys.take(most.min(MOST_KEYS))
+        keys.take(most.min(MAX_KEYS))
             .map(|&(handler, key)| GoesOn {
                 handler,
                 key,

@@ -23,7 +23,7 @@ use sqlx::{ConnectOptions, Connection, Row};
 use tokio::sync::OnceCell;
 
 use super::read_only::ReadOnly;
-use crate::postgres::background::{PATIENCE, timed_out, within};
+use crate::postgres::background::{SERVER_TIMEOUT, timed_out, within};
 use crate::postgres::error::sqlstate;
 
 /// The setting that tells whether settings arrive.
@@ -162,7 +162,7 @@ fn refuses_settings(error: &sqlx::Error) -> bool {
 }
 
 async fn connect(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
-    within(PATIENCE, options.connect())
+    within(SERVER_TIMEOUT, options.connect())
         .await
         .unwrap_or_else(timed_out)
 }

@@ -28,7 +28,7 @@ use tokio::sync::Notify;
 
 use super::login::Login;
 use super::pooler::Way;
-use crate::postgres::background::{PATIENCE, pause, within};
+use crate::postgres::background::{SERVER_TIMEOUT, pause, within};
 use crate::postgres::error::sqlstate;
 
 /// At most one look in this time.
@@ -144,7 +144,7 @@ async fn look(pools: &[PgPool], close: bool) -> usize {
             let Some(mut connection) = pool.try_acquire() else {
                 break;
             };
-            if within(PATIENCE, is_read_only(&mut connection)).await == Some(true) {
+            if within(SERVER_TIMEOUT, is_read_only(&mut connection)).await == Some(true) {
                 found += 1;
                 if close {
                     connection.close_on_drop();
@@ -157,9 +157,9 @@ async fn look(pools: &[PgPool], close: bool) -> usize {
 
 /// Whether a new connection can write; nothing when there is none.
 async fn can_write(options: &PgConnectOptions) -> Option<bool> {
-    let mut connection = within(PATIENCE, options.connect()).await?.ok()?;
-    let answer = within(PATIENCE, is_read_only(&mut connection)).await?;
-    let _ = within(PATIENCE, connection.close()).await;
+    let mut connection = within(SERVER_TIMEOUT, options.connect()).await?.ok()?;
+    let answer = within(SERVER_TIMEOUT, is_read_only(&mut connection)).await?;
+    let _ = within(SERVER_TIMEOUT, connection.close()).await;
     Some(!answer)
 }
 

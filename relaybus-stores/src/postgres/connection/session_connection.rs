@@ -14,7 +14,7 @@ use super::login::Login;
 use super::pooler::Way;
 use super::pooler::reached;
 use crate::postgres::args::{Binds, learn_types, query};
-use crate::postgres::background::{PATIENCE, timed_out, within};
+use crate::postgres::background::{SERVER_TIMEOUT, timed_out, within};
 use crate::postgres::error::{is_disconnect, is_outdated};
 use crate::postgres::sql::BEGIN;
 use crate::statements::Statement;
@@ -54,7 +54,7 @@ impl SessionConnection {
 
     /// How long an answer may take.
     fn limit(&self) -> Duration {
-        self.statement_timeout + PATIENCE
+        self.statement_timeout + SERVER_TIMEOUT
     }
 
     /// Its plans must not depend on what the server knows of the tables: generic ones over indexes,
@@ -134,14 +134,14 @@ impl SessionConnection {
     /// Closes it with a goodbye, so that the server logs no lost client.
     pub(crate) async fn close(self) {
         if let Some(connection) = self.connection {
-            let _ = within(PATIENCE, sqlx::Connection::close(connection)).await;
+            let _ = within(SERVER_TIMEOUT, sqlx::Connection::close(connection)).await;
         }
     }
 
     async fn take(&mut self) -> Result<PgConnection, sqlx::Error> {
         match self.connection.take() {
             Some(connection) => Ok(connection),
-            None => within(PATIENCE, self.open())
+            None => within(SERVER_TIMEOUT, self.open())
                 .await
                 .unwrap_or_else(timed_out),
         }

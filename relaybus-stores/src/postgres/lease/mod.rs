@@ -4,9 +4,9 @@
 
 pub(super) mod halt;
 pub(super) mod lanes;
+pub(super) mod liveness_lock;
 mod row_place;
 pub(super) mod session;
-pub(super) mod sign;
 pub(super) mod takeover;
 
 use std::sync::Arc;
@@ -28,8 +28,8 @@ use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::attend;
 
 /// A session's statements time out after a third of its lease, within these bounds.
-const SHORTEST_TIMEOUT: Duration = Duration::from_secs(1);
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(30);
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 const OPENING: &str = "open a session";
 const LOOKING: &str = "look up a delivery";
 /// How often a number is tried that others want at the same moment.
@@ -47,7 +47,7 @@ impl Inner {
             })
             .collect();
         handlers.sort_by_key(|own| own.id);
-        let timeout = (request.lease / 3).clamp(SHORTEST_TIMEOUT, LONGEST_TIMEOUT);
+        let timeout = (request.lease / 3).clamp(MIN_TIMEOUT, MAX_TIMEOUT);
         let connection = SessionConnection::new(self.login.clone(), timeout, Arc::clone(&self.way));
         let mut session = PostgresSession::new(request.owner.clone(), 0, 0, connection, handlers);
         session.after_crash = request.after_crash.clone();

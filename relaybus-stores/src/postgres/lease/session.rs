@@ -12,8 +12,8 @@ use relaybus::store::operate::PauseTarget;
 use relaybus::store::{AfterCrash, Lease};
 use relaybus::{clock::Timestamp, registry::HandlerId};
 
+use super::liveness_lock::{Mark, Missed};
 use super::row_place::RowPlace;
-use super::sign::{Mark, Missed};
 use crate::lanes::Mask;
 use crate::lanes::ended_sessions::Other;
 use crate::lanes::sharing::Owned;

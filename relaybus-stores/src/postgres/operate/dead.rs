@@ -4,7 +4,7 @@ use relaybus::store::operate::{Count, Counting, DeadGroup, DeadRange, ErrorId};
 use relaybus::{Result, registry::HandlerId};
 use sqlx::Row;
 
-use super::question::Question;
+use super::admin_query::AdminQuery;
 use super::rows;
 use crate::postgres::args::{Binds, Time};
 use crate::postgres::inner::Inner;
@@ -24,7 +24,7 @@ pub(super) async fn groups(
         // The first one tells when the kind began.
         .bind("counted", rows::bigint(counted.max(1)))
         .bind("limit", rows::bigint(limit));
-    let groups = Question::new(COUNTING, &store.sql.dead_groups, binds).ask(store, |row| {
+    let groups = AdminQuery::new(COUNTING, &store.sql.dead_groups, binds).ask(store, |row| {
         Ok(DeadGroup {
             handler: rows::handler(row, "name")?,
             error_id: ErrorId(row.try_get("kind")?),
@@ -39,7 +39,7 @@ pub(super) async fn groups(
 pub(super) async fn count(store: &Inner, range: &DeadRange, counting: Counting) -> Result<Count> {
     let counted = counting.limit();
     let binds = range_binds(range, i32::MIN).bind("counted", rows::bigint(counted));
-    let question = Question::new(COUNTING, &store.sql.count_dead, binds).reading(counting);
+    let question = AdminQuery::new(COUNTING, &store.sql.count_dead, binds).reading(counting);
     let counts = question.ask(store, |row| rows::count(row, "letters", counted));
     Ok(counts.await?.pop().unwrap_or_default())
 }

@@ -7,7 +7,7 @@ use relaybus::Result;
 use relaybus::store::operate::ErrorId;
 use sqlx::Row;
 
-use super::question::Question;
+use super::admin_query::AdminQuery;
 use super::rows;
 use crate::postgres::args::Binds;
 use crate::postgres::error::store_error;
@@ -28,7 +28,7 @@ impl Inner {
                 return Ok(());
             }
             let binds = named(&found).map_err(|error| store_error(NAMING, error))?;
-            let question = Question::new(NAMING, &self.sql.name_errors, binds);
+            let question = AdminQuery::new(NAMING, &self.sql.name_errors, binds);
             if question.ask(self, |_| Ok(())).await?.is_empty() {
                 return Ok(());
             }

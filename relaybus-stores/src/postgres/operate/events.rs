@@ -5,7 +5,7 @@ use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::question::Question;
+use super::admin_query::AdminQuery;
 use super::rows;
 use crate::ids::uuid_bytes;
 use crate::postgres::args::{Binds, encode_id};
@@ -39,7 +39,7 @@ pub(super) async fn search(
     };
     let limit = limit.max(1);
     let binds = binds.bind("limit", rows::bigint(limit.saturating_add(1)));
-    let found = Question::new("read events", statement, binds)
+    let found = AdminQuery::new("read events", statement, binds)
         .ask(store, read)
         .await?;
     let goes_on = matches!(search, EventSearch::Newest(_)) && found.len() > limit;

@@ -14,7 +14,7 @@ use relaybus::store::operate::{COUNTED, Chain, Delivery, EventSearch, Located};
 use relaybus::{Result, event::EventId, event::OrderingKey};
 use sqlx::Row;
 
-use super::question::Question;
+use super::admin_query::AdminQuery;
 use super::{events, rows};
 use crate::postgres::args::{Binds, encode_id, key_number};
 use crate::postgres::inner::Inner;
@@ -35,7 +35,7 @@ impl Inner {
     /// What is left of the deliveries of events, whose ids are as they are stored.
     pub(crate) async fn deliveries_of(&self, events: &[&[u8]]) -> Result<Vec<Delivery>> {
         let binds = Binds::default().bind("events", events);
-        let keys = Question::new(LOOKING, &self.sql.event_keys, binds)
+        let keys = AdminQuery::new(LOOKING, &self.sql.event_keys, binds)
             .ask(self, |row| Ok((row.try_get("id")?, rows::key(row)?)));
         deliveries(self, keys.await?).await
     }
@@ -50,7 +50,7 @@ async fn deliveries(
         .map(|(id, key)| (id, key.map(|key| key_number(key.as_str()))))
         .unzip();
     let binds = Binds::default().bind("events", events).bind("keys", keys);
-    let question = Question::new(LOOKING, &store.sql.deliveries_of, binds);
+    let question = AdminQuery::new(LOOKING, &store.sql.deliveries_of, binds);
     question.ask(store, rows::delivery).await
 }
 
@@ -63,7 +63,7 @@ pub(super) async fn chain(store: &Inner, delivery: &Delivery) -> Result<Option<C
         .bind("key", key_number(key.as_str()))
         .bind("event", encode_id(delivery.id.event_id().as_str()))
         .bind("counted", rows::bigint(COUNTED));
-    let chains = Question::new(LOOKING, &store.sql.chain, binds).ask(store, |row| {
+    let chains = AdminQuery::new(LOOKING, &store.sql.chain, binds).ask(store, |row| {
         Ok(Chain {
             first: rows::delivery(row)?,
             ahead: rows::count(row, "ahead", COUNTED)?,

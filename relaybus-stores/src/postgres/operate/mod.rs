@@ -28,6 +28,7 @@
 //!
 //! Queries lock no rows. `admin_query` documents their limits.
 
+mod admin_query;
 mod dead;
 mod deliver;
 mod error_ids;
@@ -36,7 +37,6 @@ mod hand_over;
 mod locate;
 mod page;
 mod pauses;
-mod question;
 mod queues;
 mod reports;
 mod rows;

@@ -4,8 +4,8 @@ use relaybus::store::operate::{Counting, Delivery, Listing, Page};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 
+use super::admin_query::AdminQuery;
 use super::dead::range_binds;
-use super::question::Question;
 use super::rows;
 use crate::postgres::args::{Binds, Time, key_number};
 use crate::postgres::inner::Inner;
@@ -22,7 +22,7 @@ pub(super) async fn read(
     let (statement, binds) = statement(&store.sql, listing, after.transpose()?);
     let limit = limit.max(1);
     let binds = binds.bind("limit", rows::bigint(limit.saturating_add(1)));
-    let mut question = Question::new("list deliveries", statement, binds);
+    let mut question = AdminQuery::new("list deliveries", statement, binds);
     if matches!(listing, Listing::DeadInOrder(_)) {
         question = question.reading(Counting::Exact);
     }

@@ -8,14 +8,14 @@ use relaybus::store::operate::{Pause, PauseTarget};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::question::Question;
+use super::admin_query::AdminQuery;
 use super::rows;
 use crate::postgres::args::{Binds, Time, key_number};
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
 
 pub(super) async fn list(store: &Inner) -> Result<Vec<Pause>> {
-    let question = Question::new("list pauses", &store.sql.all_pauses, Binds::default());
+    let question = AdminQuery::new("list pauses", &store.sql.all_pauses, Binds::default());
     let pauses = question.ask(store, |row| {
         Ok(Pause {
             target: target(row)?,

@@ -4,7 +4,7 @@ use relaybus::store::operate::{Counting, Queue};
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
-use super::question::Question;
+use super::admin_query::AdminQuery;
 use super::rows;
 use crate::postgres::args::{Binds, Time};
 use crate::postgres::inner::Inner;
@@ -14,7 +14,7 @@ pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> 
     let binds = Binds::default()
         .bind("now", Time::from(now))
         .bind("counted", rows::bigint(counted));
-    let question = Question::new("count deliveries", &store.sql.queues, binds);
+    let question = AdminQuery::new("count deliveries", &store.sql.queues, binds);
     let queues = question.reading(counting).ask(store, |row| {
         let mut queue = Queue::new(rows::handler(row, "name")?);
         queue.waiting = rows::count(row, "waiting", counted)?;

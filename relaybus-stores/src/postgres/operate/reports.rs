@@ -6,7 +6,7 @@ use relaybus::store::operate::{Existing, Report, ReportKind};
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
-use super::question::Question;
+use super::admin_query::AdminQuery;
 use super::rows;
 use crate::postgres::args::{Binds, Time};
 use crate::postgres::inner::Inner;
@@ -36,14 +36,15 @@ pub(super) async fn read(
     limit: usize,
 ) -> Result<Vec<Report>> {
     let binds = range_binds(kind, range).bind("limit", rows::bigint(limit));
-    let reports = Question::new("read reports", &store.sql.read_reports, binds).ask(store, |row| {
-        Ok(Report {
-            kind,
-            at: rows::time(row, "at")?,
-            name: row.try_get("name")?,
-            body: row.try_get("body")?,
-        })
-    });
+    let reports =
+        AdminQuery::new("read reports", &store.sql.read_reports, binds).ask(store, |row| {
+            Ok(Report {
+                kind,
+                at: rows::time(row, "at")?,
+                name: row.try_get("name")?,
+                body: row.try_get("body")?,
+            })
+        });
     reports.await
 }
 
@@ -54,7 +55,7 @@ pub(super) async fn delete(
     name: Option<&str>,
 ) -> Result<()> {
     let binds = range_binds(kind, range).bind("name", name);
-    let question = Question::new("delete reports", &store.sql.delete_reports, binds);
+    let question = AdminQuery::new("delete reports", &store.sql.delete_reports, binds);
     question.ask(store, |_| Ok(())).await.map(drop)
 }
 

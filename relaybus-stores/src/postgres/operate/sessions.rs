@@ -5,7 +5,7 @@ use relaybus::store::operate::Session;
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
-use super::question::Question;
+use super::admin_query::AdminQuery;
 use super::rows;
 use crate::postgres::args::{Binds, clock_number};
 use crate::postgres::connection::session_connection::SessionConnection;
@@ -14,7 +14,7 @@ use crate::postgres::lease::takeover::{Freeing, Locked};
 
 pub(super) async fn list(store: &Inner, now: Timestamp, steady: Timestamp) -> Result<Vec<Session>> {
     let ahead = now.as_micros().saturating_sub(steady.as_micros());
-    let question = Question::new("list sessions", &store.sql.open_sessions, Binds::default());
+    let question = AdminQuery::new("list sessions", &store.sql.open_sessions, Binds::default());
     let sessions = question.ask(store, |row| {
         let mut ends = rows::time(row, "lease_expires_at")?.as_micros();
         // The column is by the server's clock as it was at the opening. Whether that was set since

@@ -12,9 +12,9 @@ use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
+use super::admin_query::{AdminQuery, BY_INDEXES, LONG, SHORT, seat};
 use super::deliver::deliver;
 use super::hand_over::hand_over;
-use super::question::{BY_INDEXES, LONG, Question, SHORT, seat};
 use super::{pauses, rows, sessions};
 use crate::postgres::args::{Binds, Time, claims_column};
 use crate::postgres::background::{instant, passed_since, pause};
@@ -41,7 +41,7 @@ pub(super) async fn records(
     let binds = Binds::default()
         .bind("before", before.map_or(i64::MAX, rows::bigint))
         .bind("limit", rows::bigint(limit));
-    let question = Question::new("list actions", &store.sql.records, binds);
+    let question = AdminQuery::new("list actions", &store.sql.records, binds);
     question.ask(store, record).await
 }
 

@@ -1,4 +1,4 @@
--- The steps of operators' actions, planned as `questions.sql` says. A change answers with a row for each hit.
+-- The steps of operators' actions, planned as `queries.sql` says. A change answers with a row for each hit.
 
 -- name: open_record
 -- A conflict uses up a number: so it looks first.

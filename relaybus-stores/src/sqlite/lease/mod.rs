@@ -44,14 +44,14 @@
 //! A session that expired but was not taken over goes on: renewal asks only whether
 //! its row is there.
 //!
-//! A session whose process is dead for certain (`sign`) has no lease to wait for: the same steps
+//! A session whose process is dead for certain (`liveness_lock`) has no lease to wait for: the same steps
 //! begin at the next sweep of anybody.
 
 pub(super) mod free;
 pub(super) mod held;
+pub(super) mod liveness_lock;
 pub(super) mod locate;
 pub(super) mod session;
-pub(super) mod sign;
 mod takeover;
 
 use std::sync::{MutexGuard, PoisonError};

@@ -38,7 +38,7 @@ impl Inner {
     }
 }
 
-/// Reads `delivery` of `questions.sql`.
+/// Reads `delivery` of `queries.sql`.
 pub(super) fn delivery(row: &SqliteRow) -> sqlx::Result<Delivery> {
     let text = |name: &str| row.try_get::<Option<&str>, _>(name);
     let number = |name: &str| row.try_get::<Option<i64>, _>(name);
@@ -75,7 +75,7 @@ pub(super) fn owner(stored: &str) -> String {
     stored.strip_suffix(' ').unwrap_or(stored).to_owned()
 }
 
-/// Reads `event` of `questions.sql`.
+/// Reads `event` of `queries.sql`.
 pub(super) fn stored_event(row: &SqliteRow) -> sqlx::Result<StoredEvent> {
     Ok(StoredEvent {
         envelope: event(row)?,

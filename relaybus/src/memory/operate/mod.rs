@@ -6,7 +6,7 @@
 //! events: they are written to be plainly right, and do not keep the bound of stores with indexes.
 
 mod page;
-mod questions;
+mod queries;
 mod step;
 
 use std::cmp::Reverse;

@@ -21,7 +21,7 @@
 mod count;
 mod delivery;
 mod error_id;
-mod questions;
+mod queries;
 mod reports;
 mod step;
 
@@ -29,7 +29,7 @@ pub use count::{COUNTED, Count, Counting};
 pub use delivery::{Chain, Delivery, FAILURES_KEPT, Failure, Located, StoredEvent};
 pub use error_id::ErrorId;
 pub(crate) use error_id::pattern_of;
-pub use questions::{
+pub use queries::{
     DeadGroup, DeadRange, EventSearch, Listing, Page, Pause, PauseTarget, Queue, Session,
 };
 pub use reports::{Existing, Report, ReportKind};

@@ -1,7 +1,7 @@
 //! One transaction of an admin action, and the action's audit log entry.
 
 use super::delivery::Delivery;
-use super::questions::{Pause, PauseTarget};
+use super::queries::{Pause, PauseTarget};
 use crate::clock::Timestamp;
 use crate::handler_id::HandlerId;
 use crate::store::admin::{DeliveryId, PurgeRequest};

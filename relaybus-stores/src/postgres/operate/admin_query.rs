@@ -13,7 +13,7 @@ use sqlx::postgres::PgRow;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::postgres::args::{Binds, query};
-use crate::postgres::background::{PATIENCE, timed_out, to_its_end, within};
+use crate::postgres::background::{SERVER_TIMEOUT, timed_out, to_its_end, within};
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::sql::BEGIN;
@@ -31,7 +31,7 @@ pub(super) const BY_INDEXES: &str = "SET LOCAL plan_cache_mode = force_generic_p
     SET LOCAL enable_mergejoin = off; SET LOCAL max_parallel_workers_per_gather = 0";
 
 /// A statement of an operator.
-pub(super) struct Question<'a> {
+pub(super) struct AdminQuery<'a> {
     /// What it does, for messages.
     what: &'static str,
     statement: &'a Statement,
@@ -39,7 +39,7 @@ pub(super) struct Question<'a> {
     limit: Duration,
 }
 
-impl<'a> Question<'a> {
+impl<'a> AdminQuery<'a> {
     pub(super) fn new(what: &'static str, statement: &'a Statement, binds: Binds) -> Self {
         Self {
             what,
@@ -79,7 +79,7 @@ impl<'a> Question<'a> {
              SET LOCAL idle_in_transaction_session_timeout = {millis}; {BY_INDEXES}"
         );
         let query = query(self.statement, self.binds).persistent(false);
-        let patience = self.limit + PATIENCE;
+        let patience = self.limit + SERVER_TIMEOUT;
         let ended = to_its_end(async move {
             // Kept while the server works, also when nobody waits for the answer any more.
             let _seat = seat;
