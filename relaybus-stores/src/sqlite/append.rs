@@ -28,7 +28,7 @@ use crate::statements::Statement;
 
 /// Most events in one statement.
 pub(super) const MAX_EVENTS_A_CALL: usize = 128;
-/// Most bytes of an event's payload and headers. SQLite's own limit is 1 GB.
+/// The maximum size of an event's payload and headers together, in bytes: 256 MiB. SQLite's own limit is 1 GB.
 pub const MAX_EVENT_BYTES: usize = 256 * 1024 * 1024;
 /// What an append does, for messages.
 pub(super) const STORING: &str = "store events";
@@ -63,7 +63,7 @@ pub(super) fn without_transaction(batch: &AppendBatch) -> Error {
         .map_or("", |event| event.envelope.event_type.as_str());
     Error::TransactionRequired {
         message: format!(
-            "the connection that `{event_type}` is published through has no open transaction: begin one on it, or use `publish_detached`"
+            "cannot publish `{event_type}`, because the connection has no open transaction: begin one on it, or use `publish_detached`"
         ),
     }
 }

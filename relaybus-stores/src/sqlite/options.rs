@@ -1,4 +1,4 @@
-//! How a store is opened: the path, the durability, the names of its tables.
+//! The options of the store: the path, the durability and the table prefix.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use relaybus::{Error, Result};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 
-/// Prefix of the tables without one of your own.
+/// The default prefix of the store's table names.
 pub const DEFAULT_TABLE_PREFIX: &str = "relaybus_";
 /// Longest table prefix, in bytes.
 const MAX_PREFIX: usize = 40;
@@ -23,19 +23,20 @@ const STATEMENTS: usize = 128;
 /// store asks for one.
 const LOG_LIMIT: u64 = 64 * 1024 * 1024;
 
-/// What a commit survives.
+/// Which failures a committed transaction survives. This controls SQLite's `PRAGMA synchronous`.
+#[doc(alias = "synchronous", alias = "fsync")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// A commit survives the end of the process, killed or not. A power failure or a crash of
-    /// the operating system may take back the last commits, always whole ones and the newest
-    /// first. The default.
+    /// A commit survives a crash or kill of the process. A power failure or an operating system crash may lose the
+    /// most recent transactions, but never part of a transaction. This is the default.
     #[default]
     Normal,
-    /// A commit also survives a power failure: each one waits for the disk.
+    /// A commit also survives a power failure, because every commit waits until the data is on disk.
     Full,
 }
 
-/// The options of a [`SqliteStore`](crate::SqliteStore); made by [`SqliteStore::builder`](crate::SqliteStore::builder).
+/// A builder for a [`SqliteStore`](crate::SqliteStore), returned by
+/// [`SqliteStore::builder`](crate::SqliteStore::builder).
 #[derive(Clone, Debug)]
 #[must_use = "call `build` to open the store"]
 pub struct SqliteStoreBuilder {
@@ -59,22 +60,22 @@ impl SqliteStoreBuilder {
         }
     }
 
-    /// What a commit survives. Defaults to [`Durability::Normal`].
+    /// Sets which failures a committed transaction survives. Defaults to [`Durability::Normal`].
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = durability;
         self
     }
 
-    /// The prefix of the store's tables: small letters, digits and `_`, at most 40.
-    /// Defaults to `relaybus_`.
+    /// Sets the prefix of the store's table names: up to 40 lowercase letters, digits and `_`. Defaults to
+    /// `relaybus_`.
     ///
-    /// Stores with different prefixes share a file without seeing each other's events.
+    /// Stores with different prefixes can share a file without seeing each other's events.
     pub fn table_prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = prefix.into();
         self
     }
 
-    /// Whether to keep a record of every completed delivery. Defaults to `false`; give the same
+    /// Sets whether the store keeps a record of every completed delivery. Defaults to `false`. Use the same value
     /// in every process.
     pub fn completion_history(mut self, keep: bool) -> Self {
         self.history = keep;
@@ -114,7 +115,7 @@ impl SqliteStoreBuilder {
             .take(64)
             .collect();
         Err(Error::configuration(format!(
-            "`{shown}` is not a table prefix: use 1 to {MAX_PREFIX} small letters, digits and `_`, not starting with a digit or `sqlite_`"
+            "`{shown}` is not a valid table prefix: use 1 to {MAX_PREFIX} lowercase letters, digits and `_`, not starting with a digit or `sqlite_`"
         )))
     }
 
@@ -169,21 +170,21 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
     let text = path.to_string_lossy();
     if text.is_empty() || text.contains(":memory:") || text.starts_with("file::") {
         return Err(Error::configuration(format!(
-            "`{shown}` is not a file: use the in-memory store of relaybus for events that need not last"
+            "`{shown}` is not a file, and the SQLite store requires one: use `MemoryStore` for events that do not need to be durable"
         )));
     }
     if text.contains('\0') || path.to_str().is_none() {
         return Err(Error::configuration(format!(
-            "`{shown}` is not valid as a path of SQLite: use UTF-8 without NUL"
+            "`{shown}` is not a valid SQLite path: use UTF-8 without NUL characters"
         )));
     }
     let absolute = std::path::absolute(path).map_err(|error| no_folder(path, &error))?;
     match std::fs::metadata(&absolute) {
         Ok(metadata) if metadata.is_dir() => Err(Error::configuration(format!(
-            "`{shown}` is a folder: name a file in it, such as `{shown}/bus.db`"
+            "`{shown}` is a directory: use the path of a file inside it, such as `{shown}/bus.db`"
         ))),
         Ok(metadata) if !metadata.is_file() => Err(Error::configuration(format!(
-            "`{shown}` is a pipe, a device or a socket: name a file, which need not exist yet"
+            "`{shown}` is a pipe, a device or a socket: use the path of a regular file, which does not have to exist yet"
         ))),
         Ok(metadata) => {
             refuse_hard_link(path, &metadata)?;
@@ -194,7 +195,7 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let (Some(folder), Some(name)) = (absolute.parent(), absolute.file_name()) else {
                 return Err(Error::configuration(format!(
-                    "`{shown}` names no file: write a path to a file"
+                    "`{shown}` has no file name: use a path that ends in a file name"
                 )));
             };
             Ok(folder
@@ -208,7 +209,7 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
 
 fn no_folder(path: &Path, error: &std::io::Error) -> Error {
     Error::configuration(format!(
-        "`{}` cannot be reached ({error}): create its folder first, and let this process read and write there",
+        "`{}` is not accessible ({error}): create its directory first, and give this process read and write permission there",
         path.display()
     ))
 }
@@ -220,7 +221,7 @@ fn refuse_hard_link(path: &Path, metadata: &std::fs::Metadata) -> Result<()> {
     use std::os::unix::fs::MetadataExt as _;
     if metadata.nlink() > 1 {
         return Err(Error::configuration(format!(
-            "`{}` has {} names (hard links), which damages a SQLite file: remove the other names, or use a symbolic link",
+            "`{}` has {} hard links, which can corrupt a SQLite database: remove the other links, or use a symbolic link instead",
             path.display(),
             metadata.nlink()
         )));

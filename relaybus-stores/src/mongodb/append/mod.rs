@@ -31,8 +31,8 @@ use super::inner::Inner;
 use crate::background::within;
 use plan::Plan;
 
-/// Largest event, in bytes of its payload and its headers: a document's 16 MiB, less 256 KiB for
-/// its key, its handlers and the rest.
+/// The maximum size of an event's payload and headers together, in bytes. This is MongoDB's document limit of 16
+/// MiB, minus 256 KiB reserved for the key, the handlers and other metadata.
 pub const MAX_EVENT_BYTES: usize = (16 << 20) - (256 << 10);
 
 /// Which ids are read first.
@@ -56,7 +56,7 @@ impl Inner {
         if !is_open(session).await {
             return Err(Error::TransactionRequired {
                 message: format!(
-                    "the session that `{}` is published through has no started transaction: call `start_transaction` on it, or use `publish_detached`",
+                    "cannot publish `{}`, because the session has no started transaction: call `start_transaction` on it, or use `publish_detached`",
                     first.envelope.event_type
                 ),
             });
@@ -146,7 +146,7 @@ impl Inner {
                 Some(holder) if holder == own.name => continue,
                 Some(holder) if holder.is_around() => {
                     return Err(Error::TransactionRequired {
-                        message: "this call is made inside a transaction that has published the same key or id, and would wait for it: publish through that transaction".to_owned(),
+                        message: "this call would deadlock, because it runs inside a transaction that has published an event with the same key or id: publish through that transaction".to_owned(),
                     });
                 }
                 _ if may_wait => within(

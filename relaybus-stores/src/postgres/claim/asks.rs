@@ -1,11 +1,11 @@
-//! What a turn asks of the deliveries, and what it read of them, in the words of `search`.
+//! The types that `search` uses to describe which deliveries a dispatch cycle should scan, and what the scan found.
 
 use relaybus::clock::Timestamp;
 
 /// Keyed rows that a scan reads of a handler at least, and at most when it finds nothing.
 pub(crate) const KEYED_ROWS: (usize, usize) = (32, 1_024);
 /// Keys that one look-up reads at most.
-pub(crate) const MOST_KEYS: usize = 256;
+pub(crate) const MAX_KEYS: usize = 256;
 
 /// A place in the order of due deliveries. A look goes on behind it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,8 +1,7 @@
-//! The store's own statements that belong to no session: look-ups, lists, counts, the
-//! parts of a purge.
+//! Runs the store's internal statements that do not belong to a session: lookups, lists, counts and purge batches.
 //!
-//! Each is a transaction of its own. Through a pooler it is sent as one, because the client sends a
-//! statement in two parts, and between them the pooler may change the session.
+//! Each statement is its own transaction. Behind a pooler it is wrapped in an explicit transaction, because sqlx
+//! sends a statement in two parts and the pooler could switch the server session between them.
 
 use std::sync::Arc;
 
@@ -94,7 +93,10 @@ impl Inner {
 
     pub(crate) fn failed(&self, what: &str, error: Option<sqlx::Error>) -> Error {
         let Some(error) = error else {
-            return Error::store(format!("the runtime ended, could not {what}"), None);
+            return Error::store(
+                format!("could not {what}, because the Tokio runtime shut down"),
+                None,
+            );
         };
         self.way.note(&error);
         store_error(what, error)
@@ -118,7 +120,7 @@ impl Inner {
         let rows = self.ask(READING, &self.sql.clock, Binds::default()).await?;
         let row = rows
             .first()
-            .ok_or_else(|| Error::store("the server told no time", None))?;
+            .ok_or_else(|| Error::store("the server did not return its current time", None))?;
         row.try_get_unchecked::<Time, _>(0)
             .map(Timestamp::from)
             .map_err(|error| store_error(READING, error))

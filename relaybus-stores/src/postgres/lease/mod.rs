@@ -1,12 +1,12 @@
-//! Sessions: opening and ending one, and looking up a lease in doubt.
+//! Opens and closes sessions, and looks up the state of a lease after a commit with an unknown outcome.
 //!
-//! A session that expired but was not taken over goes on: only a takeover ends it (`takeover`).
+//! A session whose lease has expired continues to work until another worker takes it over (`takeover`).
 
 pub(super) mod halt;
 pub(super) mod lanes;
+pub(super) mod liveness_lock;
 mod row_place;
 pub(super) mod session;
-pub(super) mod sign;
 pub(super) mod takeover;
 
 use std::sync::Arc;
@@ -28,8 +28,8 @@ use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::attend;
 
 /// A session's statements time out after a third of its lease, within these bounds.
-const SHORTEST_TIMEOUT: Duration = Duration::from_secs(1);
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(30);
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 const OPENING: &str = "open a session";
 const LOOKING: &str = "look up a delivery";
 /// How often a number is tried that others want at the same moment.
@@ -47,7 +47,7 @@ impl Inner {
             })
             .collect();
         handlers.sort_by_key(|own| own.id);
-        let timeout = (request.lease / 3).clamp(SHORTEST_TIMEOUT, LONGEST_TIMEOUT);
+        let timeout = (request.lease / 3).clamp(MIN_TIMEOUT, MAX_TIMEOUT);
         let connection = SessionConnection::new(self.login.clone(), timeout, Arc::clone(&self.way));
         let mut session = PostgresSession::new(request.owner.clone(), 0, 0, connection, handlers);
         session.after_crash = request.after_crash.clone();
@@ -135,14 +135,14 @@ impl Inner {
             }
             if free == 0 && self.take_over_ended(session, request.now).await == 0 {
                 return Err(Error::store_retryable(
-                    "could not open a session, because 255 are open: wait until one ends",
-                    "no number is free",
+                    "could not open a session, because the maximum of 255 sessions are open: wait until one closes, or run fewer dispatchers",
+                    "all session numbers are in use",
                 ));
             }
         }
         Err(Error::store_retryable(
-            "could not open a session, because others open theirs: try again",
-            "no number was got",
+            "could not open a session, because other workers are opening sessions at the same time: try again",
+            "could not allocate a session number",
         ))
     }
 

@@ -1,17 +1,19 @@
-//! Error ids for what an older version has buried. No SQL can compute them, so an upgrade by `setup`
-//! adds them behind its commit, and each purge those that are left. Until then their kind is 0.
+//! Backfills error fingerprints for deliveries that an older version dead-lettered.
+//!
+//! Fingerprints cannot be computed in SQL. So `setup` adds them after its upgrade has committed, and each purge
+//! adds any that are still missing. Until then, the fingerprint is 0.
 
 use relaybus::Result;
 use relaybus::store::operate::ErrorId;
 use sqlx::Row;
 
-use super::question::Question;
+use super::admin_query::AdminQuery;
 use super::rows;
 use crate::postgres::args::Binds;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 
-const NAMING: &str = "give dead letters their error ids";
+const NAMING: &str = "compute the error fingerprints of dead letters";
 /// Dead letters of one statement.
 const ROWS: i64 = 1_000;
 
@@ -26,7 +28,7 @@ impl Inner {
                 return Ok(());
             }
             let binds = named(&found).map_err(|error| store_error(NAMING, error))?;
-            let question = Question::new(NAMING, &self.sql.name_errors, binds);
+            let question = AdminQuery::new(NAMING, &self.sql.name_errors, binds);
             if question.ask(self, |_| Ok(())).await?.is_empty() {
                 return Ok(());
             }

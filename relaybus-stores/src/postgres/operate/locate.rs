@@ -1,19 +1,20 @@
-//! From an event to its deliveries, without an index that every publish would have to write.
+//! Finds the deliveries of an event, without an index that every publish would have to update.
 //!
-//! A delivery is in one of three places:
+//! A delivery can be found in one of three ways:
 //!
-//! 1. With `updated_at`, in an index by event. That is set by whoever buries it, or makes one without
-//!    a key due at another time than its event was stored: a delay, a late handler, a retry, a
-//!    takeover, a clock that was set back, an operator. Nobody takes it away.
-//! 2. In the order of its key, at the sequence of its event.
-//! 3. Among those that are due when its event was stored. They are read one by one: by the server's
-//!    clock they are what one statement has published for the handler.
+//! 1. If it has `updated_at`, through an index by event. That column is set when a delivery is dead-lettered, or
+//!    when a delivery without a key gets a due time that differs from its event's time of storing. The causes are a
+//!    delay, a handler added later, a retry, a takeover, a backward clock jump, or an admin action. The column is
+//!    never cleared.
+//! 2. If it has a key, through the key's order, at the sequence number of its event.
+//! 3. Otherwise, among the deliveries whose due time equals the event's time of storing. These are scanned one by
+//!    one. With the server's clock, they are only the deliveries that one statement published for that handler.
 
 use relaybus::store::operate::{COUNTED, Chain, Delivery, EventSearch, Located};
 use relaybus::{Result, event::EventId, event::OrderingKey};
 use sqlx::Row;
 
-use super::question::Question;
+use super::admin_query::AdminQuery;
 use super::{events, rows};
 use crate::postgres::args::{Binds, encode_id, key_number};
 use crate::postgres::inner::Inner;
@@ -34,7 +35,7 @@ impl Inner {
     /// What is left of the deliveries of events, whose ids are as they are stored.
     pub(crate) async fn deliveries_of(&self, events: &[&[u8]]) -> Result<Vec<Delivery>> {
         let binds = Binds::default().bind("events", events);
-        let keys = Question::new(LOOKING, &self.sql.event_keys, binds)
+        let keys = AdminQuery::new(LOOKING, &self.sql.event_keys, binds)
             .ask(self, |row| Ok((row.try_get("id")?, rows::key(row)?)));
         deliveries(self, keys.await?).await
     }
@@ -49,7 +50,7 @@ async fn deliveries(
         .map(|(id, key)| (id, key.map(|key| key_number(key.as_str()))))
         .unzip();
     let binds = Binds::default().bind("events", events).bind("keys", keys);
-    let question = Question::new(LOOKING, &store.sql.deliveries_of, binds);
+    let question = AdminQuery::new(LOOKING, &store.sql.deliveries_of, binds);
     question.ask(store, rows::delivery).await
 }
 
@@ -62,7 +63,7 @@ pub(super) async fn chain(store: &Inner, delivery: &Delivery) -> Result<Option<C
         .bind("key", key_number(key.as_str()))
         .bind("event", encode_id(delivery.id.event_id().as_str()))
         .bind("counted", rows::bigint(COUNTED));
-    let chains = Question::new(LOOKING, &store.sql.chain, binds).ask(store, |row| {
+    let chains = AdminQuery::new(LOOKING, &store.sql.chain, binds).ask(store, |row| {
         Ok(Chain {
             first: rows::delivery(row)?,
             ahead: rows::count(row, "ahead", COUNTED)?,

@@ -1,6 +1,7 @@
-//! One transaction of an action: the record, the change, the record again.
+//! One transaction of an admin action: lock the audit log entry, apply the change, and update the entry.
 //!
-//! It has a connection of its own, as a session does: a step that is dropped is rolled back with it.
+//! Like a session, a step has a dedicated connection. Dropping the step closes the connection, which rolls the step
+//! back.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,9 +12,9 @@ use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
+use super::admin_query::{AdminQuery, BY_INDEXES, LONG, SHORT, seat};
 use super::deliver::deliver;
 use super::hand_over::hand_over;
-use super::question::{BY_INDEXES, LONG, Question, SHORT, seat};
 use super::{pauses, rows, sessions};
 use crate::postgres::args::{Binds, Time, claims_column};
 use crate::postgres::background::{instant, passed_since, pause};
@@ -21,7 +22,7 @@ use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::error::{sqlstate, store_error};
 use crate::postgres::inner::Inner;
 
-const ACTING: &str = "carry out an action";
+const ACTING: &str = "apply an admin action";
 /// An operator's process that is stopped in the middle of a step must not keep its locks.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; \
     SET LOCAL statement_timeout = '10s'; SET LOCAL lock_timeout = '250ms'; \
@@ -40,7 +41,7 @@ pub(super) async fn records(
     let binds = Binds::default()
         .bind("before", before.map_or(i64::MAX, rows::bigint))
         .bind("limit", rows::bigint(limit));
-    let question = Question::new("list actions", &store.sql.records, binds);
+    let question = AdminQuery::new("list actions", &store.sql.records, binds);
     question.ask(store, record).await
 }
 
@@ -77,8 +78,10 @@ pub(super) async fn make(store: &Inner, step: &Step) -> Result<Record> {
         pause(GIVE_WAY).await;
     }
     Err(Error::store_retryable(
-        format!("could not {ACTING}, because another transaction holds what it changes: try again"),
-        "a lock was not got",
+        format!(
+            "could not {ACTING}, because another transaction has locked the affected rows: try again"
+        ),
+        "timed out waiting for a lock",
     ))
 }
 

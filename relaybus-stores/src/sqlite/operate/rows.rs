@@ -38,12 +38,13 @@ impl Inner {
     }
 }
 
-/// Reads `delivery` of `questions.sql`.
+/// Reads `delivery` of `queries.sql`.
 pub(super) fn delivery(row: &SqliteRow) -> sqlx::Result<Delivery> {
     let text = |name: &str| row.try_get::<Option<&str>, _>(name);
     let number = |name: &str| row.try_get::<Option<i64>, _>(name);
-    let event_id = decode_id(row.try_get("id")?)
-        .ok_or_else(|| sqlx::Error::Decode("the id of an event is not one of this store".into()))?;
+    let event_id = decode_id(row.try_get("id")?).ok_or_else(|| {
+        sqlx::Error::Decode("the stored event id is not in a format that this store writes".into())
+    })?;
     let handler = HandlerId::stored(row.try_get("handler")?);
     let mut delivery = Delivery::new(
         DeliveryId::new(handler, EventId::stored(event_id)),
@@ -74,7 +75,7 @@ pub(super) fn owner(stored: &str) -> String {
     stored.strip_suffix(' ').unwrap_or(stored).to_owned()
 }
 
-/// Reads `event` of `questions.sql`.
+/// Reads `event` of `queries.sql`.
 pub(super) fn stored_event(row: &SqliteRow) -> sqlx::Result<StoredEvent> {
     Ok(StoredEvent {
         envelope: event(row)?,

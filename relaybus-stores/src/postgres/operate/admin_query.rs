@@ -1,8 +1,7 @@
-//! How an operator's question is sent: in a transaction with a time limit, on one of a few
-//! connections.
+//! Runs an admin query in a transaction with a timeout, on one of a few connections.
 //!
-//! Questions get half of the pool that workers look things up through, and nothing of the others.
-//! They are not prepared: a plan that was made for empty tables would be kept.
+//! Admin queries may use half of the internal pool that workers use for lookups, and no other connections. They are
+//! not prepared, because the server would keep using a plan that it made while the tables were empty.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use sqlx::postgres::PgRow;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::postgres::args::{Binds, query};
-use crate::postgres::background::{PATIENCE, timed_out, to_its_end, within};
+use crate::postgres::background::{SERVER_TIMEOUT, timed_out, to_its_end, within};
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::sql::BEGIN;
@@ -32,7 +31,7 @@ pub(super) const BY_INDEXES: &str = "SET LOCAL plan_cache_mode = force_generic_p
     SET LOCAL enable_mergejoin = off; SET LOCAL max_parallel_workers_per_gather = 0";
 
 /// A statement of an operator.
-pub(super) struct Question<'a> {
+pub(super) struct AdminQuery<'a> {
     /// What it does, for messages.
     what: &'static str,
     statement: &'a Statement,
@@ -40,7 +39,7 @@ pub(super) struct Question<'a> {
     limit: Duration,
 }
 
-impl<'a> Question<'a> {
+impl<'a> AdminQuery<'a> {
     pub(super) fn new(what: &'static str, statement: &'a Statement, binds: Binds) -> Self {
         Self {
             what,
@@ -80,7 +79,7 @@ impl<'a> Question<'a> {
              SET LOCAL idle_in_transaction_session_timeout = {millis}; {BY_INDEXES}"
         );
         let query = query(self.statement, self.binds).persistent(false);
-        let patience = self.limit + PATIENCE;
+        let patience = self.limit + SERVER_TIMEOUT;
         let ended = to_its_end(async move {
             // Kept while the server works, also when nobody waits for the answer any more.
             let _seat = seat;
@@ -110,8 +109,8 @@ pub(super) async fn seat(seats: &Arc<Semaphore>, what: &str) -> Result<OwnedSema
     match within(SHORT, Arc::clone(seats).acquire_owned()).await {
         Some(Ok(seat)) => Ok(seat),
         _ => Err(Error::store_retryable(
-            format!("could not {what}, because earlier calls of operators still run: try again"),
-            "their connections are in use",
+            format!("could not {what}, because earlier admin calls are still running: try again"),
+            "all connections for admin calls are in use",
         )),
     }
 }
