@@ -1,7 +1,7 @@
-//! What the programs `relaybus` and `cargo relaybus` do. The checks of source code are in `commands`, and
-//! what concerns a store is in `operate`.
+//! The implementation of the `relaybus` and `cargo relaybus` CLI. The source code checks are in the `commands`
+//! module, and the commands that work on a store are in `operate`.
 //!
-//! Exit codes, for scripts: 0 when all is well, 1 when a check found something, 2 when the
+//! The exit code is 0 on success, 1 when a check found a problem or an action changed nothing, and 2 when the
 //! command could not run.
 
 mod commands;
@@ -24,7 +24,7 @@ const FOUND: u8 = 1;
 /// The command could not run.
 const CANNOT_RUN: u8 = 2;
 
-/// Operates and checks applications of relaybus. Times are UTC.
+/// Inspect and operate a relaybus store, and check the source code that uses it. All times are UTC.
 #[derive(Parser)]
 #[command(name = "relaybus", version, arg_required_else_help = true)]
 struct Arguments {
@@ -42,21 +42,21 @@ enum Command {
     Operate(operate::Command),
     #[command(flatten)]
     Check(Check),
-    /// Print the script that completes commands in a shell.
+    /// Print a shell completion script.
     Completions { shell: clap_complete::Shell },
 }
 
 #[derive(Parser)]
 #[command(name = "relaybus")]
 enum Check {
-    /// Find calls to other services, and publishes outside of the transaction, inside transactions.
+    /// Check transactions for calls to external services and for events published outside the transaction.
     Lint(commands::lint::Arguments),
-    /// Compare catalogs with their committed snapshots, write these, and export schemas and
-    /// AsyncAPI documents.
+    /// Check event catalogs for breaking changes, update their snapshots, or export JSON Schema and AsyncAPI
+    /// documents.
     Catalog(commands::catalog::Arguments),
 }
 
-/// Runs the command that `arguments` name; the first is the program.
+/// Runs the CLI with `arguments` and returns its exit code. The first argument is the name of the executable.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<_> = arguments.into_iter().collect();
     let name = arguments.get(1).and_then(|name| name.to_str());

@@ -193,7 +193,7 @@ fn a_breaking_change_fails_and_is_written_only_when_accepted() {
     schemas.make_older();
     let older = schemas.file("books.json");
     let expected = format!(
-        "relaybus-cli-shelf: BookEvents breaks what its snapshot promises (schemas/books.json)\n{BREAKING}{CAUTION}\
+        "relaybus-cli-shelf: BookEvents has breaking changes compared with its snapshot (schemas/books.json)\n{BREAKING}{CAUTION}\
          relaybus-cli-shelf: readers is unchanged (schemas/readers.json)\n\
          relaybus catalog: 2 catalogs, 1 failing; 1 breaking change, 1 to roll out with care, 0 compatible\n"
     );
@@ -255,8 +255,7 @@ fn a_change_to_roll_out_with_care_passes_and_fails_when_strict() {
     });
     let checked = schemas.run(&["check"]);
     assert_eq!(checked.code, Some(0));
-    let words =
-        "BookEvents breaks nobody; `cargo relaybus catalog update` brings its snapshot up to date";
+    let words = "BookEvents has no breaking changes; `cargo relaybus catalog update` brings its snapshot up to date";
     assert!(
         checked.stdout.contains(words) && checked.stdout.contains(CAUTION),
         "{}",
@@ -287,7 +286,7 @@ fn an_earlier_revision_is_what_a_release_promised() {
     assert_eq!(
         checked.stdout,
         format!(
-            "relaybus-cli-shelf: BookEvents breaks what it promised at v1 (schemas/books.json)\n{BREAKING}{CAUTION}\
+            "relaybus-cli-shelf: BookEvents has breaking changes since v1 (schemas/books.json)\n{BREAKING}{CAUTION}\
              relaybus-cli-shelf: readers is new since v1 (schemas/readers.json)\n\
              relaybus catalog: 2 catalogs, 1 failing; 1 breaking change, 1 to roll out with care, 0 compatible\n"
         )
@@ -297,7 +296,7 @@ fn an_earlier_revision_is_what_a_release_promised() {
     assert!(
         unknown
             .stderr
-            .ends_with("error: git knows no revision `v2` in `schemas`: fetch it first\n"),
+            .ends_with("error: cannot find the git revision `v2` in `schemas`: fetch it first\n"),
         "{}",
         unknown.stderr
     );
@@ -327,9 +326,9 @@ fn a_snapshot_that_was_moved_is_still_what_a_release_promised_and_one_that_is_go
     assert_eq!(
         checked.stdout,
         format!(
-            "relaybus-cli-shelf: BookEvents breaks what it promised at HEAD (schemas/books.json)\n{BREAKING}{CAUTION}\
+            "relaybus-cli-shelf: BookEvents has breaking changes since HEAD (schemas/books.json)\n{BREAKING}{CAUTION}\
              relaybus-cli-shelf: readers is unchanged (schemas/readers.json)\n\
-             guests is gone since HEAD (schemas/guests.json)\n{GONE}\
+             guests was removed since HEAD (schemas/guests.json)\n{GONE}\
              relaybus catalog: 3 catalogs, 2 failing; 2 breaking changes, 1 to roll out with care, 0 compatible\n"
         )
     );
@@ -399,7 +398,7 @@ fn what_is_not_there_is_said() {
     let schemas = Schemas::committed("unknown");
     let catalog = schemas.run(&["check", "--catalog", "Readers"]);
     assert_eq!(catalog.code, Some(2));
-    let words = "error: no test has the catalog `Readers`: add it to a `relaybus_testing::catalog_snapshots!`\n";
+    let words = "error: no test declares the catalog `Readers`: add it to `relaybus_testing::catalog_snapshots!`\n";
     assert!(catalog.stderr.ends_with(words), "{}", catalog.stderr);
     let package = schemas.run(&["check", "--package", "shelves"]);
     assert_eq!(package.code, Some(2));

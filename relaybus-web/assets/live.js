@@ -1,4 +1,4 @@
-// What the dashboard does with JavaScript: it keeps a page current, and knows some keys.
+// The dashboard's optional JavaScript: it refreshes the page automatically and adds keyboard shortcuts.
 (() => {
   const root = document.documentElement;
   const one = (selector, within = document) => within.querySelector(selector);
@@ -6,7 +6,7 @@
   let goes = false;
   root.classList.add("scripted");
 
-  // What a person has opened, typed or chosen is theirs; hidden fields belong to the reading.
+  // A refresh keeps what the user has expanded, typed or selected. Hidden inputs are updated from the server.
   const callbacks = {
     beforeAttributeUpdated: (name) => name !== "open",
     beforeNodeMorphed: (node) => !node.matches?.("input:not([type=hidden]), select"),
@@ -25,7 +25,7 @@
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
     if (!answer.ok || !one("#trouble", page)) {
       const why = one("#failure", page)?.textContent || one("#trouble", page)?.textContent;
-      return goStale(why || `The dashboard answers ${answer.status}: load this page again.`);
+      return goStale(why || `The server responded with status ${answer.status}: reload this page.`);
     }
     if (!isWanted()) return;
     tag = answer.headers.get("ETag") ?? "";
@@ -34,7 +34,7 @@
   }
 
   async function tick() {
-    if (isWanted()) await refresh().catch(() => goStale("The dashboard does not answer. This is its last reading."));
+    if (isWanted()) await refresh().catch(() => goStale("The server is not responding. This page shows the last data that it sent."));
     setTimeout(tick, 5000);
   }
   if (one("#pause")) setTimeout(tick, 5000);

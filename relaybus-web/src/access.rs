@@ -1,4 +1,4 @@
-//! Who may enter, and as whom.
+//! Authentication: decides whether a request is allowed, and which actor it belongs to.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -13,23 +13,28 @@ use subtle::ConstantTimeEq;
 
 type Identify = dyn Fn(&Parts) -> Option<Actor> + Send + Sync;
 
-/// Who may enter. Everybody who does may act, unless [`Access::at_most`] or their [`Actor`] says less. An
-/// empty password or token lets nobody in.
+/// The authentication method for a dashboard.
+///
+/// Every authenticated user has full access, unless [`Access::at_most`] or the user's [`Actor`] sets a lower
+/// level. An empty password or token never authenticates anyone.
+#[doc(alias("auth", "authentication", "login"))]
 #[derive(Clone)]
 pub struct Access {
     identify: Arc<Identify>,
-    /// Browsers are to ask for a name and a password.
+    /// Whether browsers should prompt for a user name and password.
     pub(crate) asks: bool,
 }
 
 impl Access {
-    /// Whom your own middleware has put into the extensions of the request.
+    /// Uses your own authentication middleware. The middleware must insert a value of type `T` into the
+    /// request's extensions, and that value is converted to the [`Actor`]. Requests without one are rejected.
     #[must_use]
     pub fn from_extension<T: Into<Actor> + Clone + Send + Sync + 'static>() -> Self {
         Self::by(|request| request.extensions.get::<T>().cloned().map(Into::into))
     }
 
-    /// Who knows this name and password. They travel readably: use TLS.
+    /// Requires HTTP Basic authentication with this user name and password. Basic authentication sends the
+    /// password unencrypted, so serve the dashboard over TLS.
     pub fn basic(name: impl Into<String>, password: impl Into<String>) -> Self {
         let (name, password) = (name.into(), password.into());
         let secret = BASE64_STANDARD.encode(format!("{name}:{password}"));
@@ -44,7 +49,8 @@ impl Access {
         }
     }
 
-    /// Programs that send `Authorization: Bearer <token>`. They are recorded as `token`.
+    /// Requires the header `Authorization: Bearer <token>`, which suits scripts and other API clients. The audit
+    /// log records their actions under the name `token`.
     pub fn bearer(token: impl Into<String>) -> Self {
         let token = token.into();
         Self::by(move |request| {
@@ -52,12 +58,13 @@ impl Access {
         })
     }
 
-    /// Whom a proxy that signs people in names in this header.
+    /// Takes the user name from this request header, which an authenticating reverse proxy sets. Call
+    /// [`HeaderAccess::only_from`] on the result to specify the proxy's address.
     pub fn header(name: impl Into<String>) -> HeaderAccess {
         HeaderAccess(name.into())
     }
 
-    /// The same people, who may do no more than `level`.
+    /// Limits the users of this authentication method to the access level `level`.
     #[must_use]
     pub fn at_most(self, level: Level) -> Self {
         Self {
@@ -66,7 +73,7 @@ impl Access {
         }
     }
 
-    /// These, or else those.
+    /// Combines two authentication methods. A request that `self` does not authenticate is passed to `other`.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         Self {
@@ -93,13 +100,15 @@ impl fmt::Debug for Access {
     }
 }
 
-/// A header that anybody could send: it is no [`Access`] before it is said who does.
+/// Header authentication that does not have a trusted proxy yet. Any client could send the header, so you must
+/// call [`HeaderAccess::only_from`] to get an [`Access`].
 #[derive(Clone, Debug)]
 pub struct HeaderAccess(String);
 
 impl HeaderAccess {
-    /// Believes it only on connections from this address. Serve with
-    /// `into_make_service_with_connect_info::<SocketAddr>()`, or nobody gets in.
+    /// Trusts the header only on connections from the address `proxy`. Serve your router with
+    /// `into_make_service_with_connect_info::<SocketAddr>()`. Otherwise the peer address is unknown, and every
+    /// request is rejected.
     #[must_use]
     pub fn only_from(self, proxy: IpAddr) -> Access {
         Access::by(move |request| {

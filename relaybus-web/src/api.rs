@@ -1,4 +1,5 @@
-//! `/api/v1`: the answers of `relaybus::admin` as they are. And two downloads.
+//! The JSON API under `/api/v1`, which returns the results of `relaybus::admin` unchanged, and the downloads of
+//! payloads and dead letters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +99,7 @@ pub(crate) async fn payload(visit: Visit) -> Answer {
         .into_response())
 }
 
-/// Dead letters with their events, a line each, a page at a time.
+/// Streams dead letters with their events as JSON lines, reading one page at a time.
 pub(crate) async fn save(visit: Visit) -> Answer {
     let mut query = visit.deliveries(visit.admin.now().await?)?;
     query.status = Some(DeliveryStatus::Dead);

@@ -1,4 +1,4 @@
-//! The options of a dashboard. Its type tells whether it was said who may enter.
+//! The dashboard builder. Its type parameter records whether authentication has been configured.
 
 use std::net::SocketAddr;
 
@@ -12,7 +12,10 @@ use crate::routes;
 use crate::server::Server;
 use crate::site::{Settings, Site};
 
-/// A dashboard that is being put together; see [the crate](crate).
+/// A builder for the dashboard. See [the crate documentation](crate) for an example.
+///
+/// The type parameter `A` becomes [`Access`] when you call [`Dashboard::access`]. Only then can you build the
+/// router.
 #[derive(Debug)]
 #[must_use]
 pub struct Dashboard<A = ()> {
@@ -21,7 +24,8 @@ pub struct Dashboard<A = ()> {
 }
 
 impl Dashboard {
-    /// A dashboard over what `admin` sees and may do.
+    /// Creates a dashboard for the store of `admin`. The access level and redacted fields of `admin` apply to
+    /// all users.
     pub fn new(admin: Admin) -> Self {
         let environment = std::env::var("RELAYBUS_ENV").ok();
         let settings = Settings {
@@ -37,7 +41,8 @@ impl Dashboard {
         }
     }
 
-    /// Says who may enter.
+    /// Sets the authentication method.
+    #[doc(alias("auth", "authentication"))]
     pub fn access(self, access: Access) -> Dashboard<Access> {
         Dashboard {
             settings: self.settings,
@@ -45,20 +50,23 @@ impl Dashboard {
         }
     }
 
-    /// Listens on this machine alone. [`Server::link`] signs one browser in, as `actor`.
+    /// Binds a standalone server to a loopback address, without requiring a password. [`Server::link`] returns a
+    /// single-use link that signs one browser in as `actor`.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when others could reach the address, or it cannot be listened on.
+    /// Returns `RELAYBUS_CONFIGURATION` if `address` is not a loopback address or cannot be bound.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves nothing behind.
+    /// Dropping the future has no side effects.
     pub async fn listen_locally(self, address: SocketAddr, actor: Actor) -> Result<Server> {
         Server::with_link(address, actor, |access| self.access(access).router()).await
     }
 }
 
 impl<A> Dashboard<A> {
-    /// The names under which browsers reach it. `localhost` and IP addresses are always known.
+    /// Adds host names that browsers may use to reach the dashboard. Requests for other host names are rejected,
+    /// to prevent DNS rebinding attacks. `localhost` and IP addresses are always allowed.
+    #[doc(alias = "allowed_hosts")]
     pub fn hosts(mut self, hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.settings
             .hosts
@@ -66,31 +74,36 @@ impl<A> Dashboard<A> {
         self
     }
 
-    /// Hides more fields of payloads, as [`Admin::hide`].
+    /// Redacts additional payload and header fields. See [`Admin::hide`] for how the names are matched.
+    #[doc(alias = "redact")]
     pub fn hide(mut self, fields: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         self.settings.admin = self.settings.admin.hide(fields);
         self
     }
 
-    /// Nobody may act.
+    /// Disables all actions that change the store, for every user.
     pub fn read_only(mut self) -> Self {
         self.settings.admin = self.settings.admin.at_most(Level::Read);
         self
     }
 
-    /// Where a trace is shown: an address with `{trace_id}` in it. Defaults to no link.
+    /// Sets the URL template for links to your tracing UI. `{trace_id}` in the template is replaced by the
+    /// event's trace id. By default, no trace links are shown.
     pub fn trace_link(mut self, address: impl Into<String>) -> Self {
         self.settings.trace_link = Some(address.into());
         self
     }
 
-    /// A word on every page, such as `production`. Defaults to `RELAYBUS_ENV`.
+    /// Sets the environment label that is shown on every page, such as `production`. Defaults to the environment
+    /// variable `RELAYBUS_ENV`.
     pub fn environment(mut self, name: impl Into<String>) -> Self {
         self.settings.environment = Some(name.into());
         self
     }
 
-    /// `/health` and `/ready` answer for this bus. By default they tell whether the store answers.
+    /// Makes the `/health` and `/ready` endpoints report the health and readiness of `bus`. By default, they
+    /// report only whether the store is reachable.
+    #[doc(alias("health_check", "readiness"))]
     pub fn probes(mut self, bus: &RelayBus<impl EventStore>) -> Self {
         self.settings.bus = Some(bus.any());
         self
@@ -98,18 +111,19 @@ impl<A> Dashboard<A> {
 }
 
 impl Dashboard<Access> {
-    /// The router, to be nested under any path.
+    /// Builds the axum router, which you can nest under any path.
     pub fn router<S: Clone + Send + Sync + 'static>(self) -> Router<S> {
         routes::router(Site::new(self.settings, self.access))
     }
 
-    /// Listens on any address, without TLS.
+    /// Binds a standalone server to `address`, which may be reachable from other machines. The server does not
+    /// use TLS.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when it cannot be listened on.
+    /// Returns `RELAYBUS_CONFIGURATION` if `address` cannot be bound.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves nothing behind.
+    /// Dropping the future has no side effects.
     pub async fn listen(self, address: SocketAddr) -> Result<Server> {
         Server::bind(address, self.router()).await
     }

@@ -1,4 +1,4 @@
-//! Planning and acting, for pages and the API alike.
+//! Plans and executes admin actions, for both the pages and the API.
 
 use relaybus::admin::{Action, ActionRecord, Plan};
 use relaybus::{Error, Result};
@@ -20,13 +20,13 @@ pub(crate) fn admit(visit: &Visit) -> Result {
     Ok(())
 }
 
-/// A plan counts to the end, so it is only for those who could carry it out.
+/// Planning counts a selection exactly, which can be slow, so it requires the same access as executing.
 pub(crate) async fn plan(visit: &Visit, action: Action) -> Result<Plan> {
     admit(visit)?;
     visit.admin.plan(action).await
 }
 
-/// In a task of its own: a browser that leaves, or a proxy that loses its patience, interrupts nothing.
+/// Runs in a separate task, so that a closed browser tab or a proxy timeout does not interrupt the action.
 pub(crate) async fn act(visit: &Visit, deed: Deed) -> Result<ActionRecord> {
     let (site, admin, actor) = (visit.site.clone(), visit.admin.clone(), visit.actor.clone());
     let done = tokio::spawn(async move {
@@ -39,7 +39,7 @@ pub(crate) async fn act(visit: &Visit, deed: Deed) -> Result<ActionRecord> {
     });
     done.await.map_err(|error| {
         Error::store(
-            "the action was interrupted: see the list of actions",
+            "the action was interrupted: check its progress in the audit log",
             Some(error.into()),
         )
     })?

@@ -1,4 +1,4 @@
-//! What keeps foreign sites out, whoever is signed in; and the headers of every answer.
+//! Protection against CSRF and DNS rebinding for all requests, and the security headers of every response.
 
 use std::net::IpAddr;
 
@@ -17,7 +17,8 @@ const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; c
 pub(crate) fn check(request: &Parts, hosts: &[String]) -> Result<(), (StatusCode, &'static str)> {
     let host = header(request, "host").or(request.uri.authority().map(Authority::as_str));
     let Some(host) = host.filter(|host| is_known(host, hosts)) else {
-        let advice = "The dashboard does not know this name of its host: add it with `hosts(..)` or `--host`.";
+        let advice =
+            "This host name is not allowed for the dashboard: add it with `hosts(..)` or `--host`.";
         return Err((StatusCode::MISDIRECTED_REQUEST, advice));
     };
     if request.method.is_safe() || is_our_own(request, host) {
@@ -25,11 +26,12 @@ pub(crate) fn check(request: &Parts, hosts: &[String]) -> Result<(), (StatusCode
     }
     Err((
         StatusCode::FORBIDDEN,
-        "A change must come from the dashboard's own pages, or with a bearer token.",
+        "Rejected by CSRF protection: a change must come from the dashboard's own pages or carry a bearer token.",
     ))
 }
 
-/// The owner of any other name can point it at this server, and their pages are then of its origin.
+/// The owner of any other host name could point it at this server, which would give their pages the dashboard's
+/// origin.
 fn is_known(host: &str, hosts: &[String]) -> bool {
     host.parse::<Authority>().is_ok_and(|authority| {
         let name = authority.host().trim_matches(['[', ']']);
@@ -39,7 +41,8 @@ fn is_known(host: &str, hosts: &[String]) -> bool {
     })
 }
 
-/// Browsers leave `Sec-Fetch-Site` out over plain HTTP, and no page makes them send a token elsewhere.
+/// Browsers omit `Sec-Fetch-Site` over plain HTTP. A page cannot make a browser send a bearer token to another
+/// origin.
 fn is_our_own(request: &Parts, host: &str) -> bool {
     match (header(request, "sec-fetch-site"), header(request, "origin")) {
         (Some(site), _) => site == "same-origin",
@@ -50,7 +53,8 @@ fn is_our_own(request: &Parts, host: &str) -> bool {
     }
 }
 
-/// Keys, ids and secrets are all in queries, so the log has only the path.
+/// Adds the security headers and logs the request. Query strings contain keys, ids and secrets, so only the path
+/// is logged.
 pub(crate) async fn finish(request: Request, next: Next) -> Response {
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
     let mut response = next.run(request).await;

@@ -1,4 +1,5 @@
-//! The dashboard of [relaybus](https://docs.rs/relaybus): what needs you, why, and the remedy beside it.
+//! The web dashboard for [relaybus](https://docs.rs/relaybus). It shows the problems that need an operator, with
+//! the cause and the fix for each. Mount it in your axum application:
 //!
 //! ```
 //! # fn example(bus: relaybus::RelayBus) -> axum::Router {
@@ -6,7 +7,7 @@
 //! use relaybus_web::{Access, Dashboard};
 //!
 //! let dashboard = Dashboard::new(bus.admin())
-//!     .access(Access::from_extension::<Actor>()) // your own middleware says who it is
+//!     .access(Access::from_extension::<Actor>()) // your authentication middleware inserts the `Actor`
 //!     .hosts(["orders.example"])
 //!     .hide(["email", "phone"])
 //!     .router();
@@ -14,7 +15,7 @@
 //! # }
 //! ```
 //!
-//! There is no router before it is said who may enter:
+//! You must configure authentication before you can build the router, so this does not compile:
 //!
 //! ```compile_fail,E0599
 //! # fn example(bus: relaybus::RelayBus) -> axum::Router {
@@ -22,8 +23,10 @@
 //! # }
 //! ```
 //!
-//! The server makes every page, and every action is a form: both work without JavaScript. A request passes
-//! `guard` and `access`, becomes a `visit`, and is answered by one of `pages` or by `api`.
+//! All pages are rendered on the server and all actions are HTML forms, so the dashboard works without
+//! JavaScript. Each request is checked for an allowed host name and for cross-site request forgery (CSRF), and
+//! is then authenticated with your [`Access`]. The static assets and the `/health` and `/ready` endpoints do not
+//! require authentication.
 #![allow(
     clippy::disallowed_methods,
     reason = "a server runs in real time, in the tasks of its requests"

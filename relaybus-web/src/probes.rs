@@ -1,4 +1,5 @@
-//! What machines ask, without signing in. For them the store is read no more often than for viewers.
+//! The health, readiness and metrics endpoints, which need no authentication. The probes share the cached
+//! overview with the pages.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use relaybus::bus::HealthStatus;
 use crate::site::Site;
 use crate::visit::Visit;
 
-/// The report is for those who may look, because its errors name hosts.
+/// Only authenticated requests get the health report, because its errors contain host names.
 pub(crate) async fn health(
     State(site): State<Arc<Site>>,
     visit: Result<Visit, Response>,
@@ -40,8 +41,9 @@ fn status(is_well: bool) -> StatusCode {
     }
 }
 
-/// `/metrics` of a registry, for everybody who reaches it. Merge it with the dashboard, or serve it on a port
-/// of its own.
+/// Returns a router that serves the Prometheus metrics of `registry` at `/metrics`, without authentication.
+/// Merge it with the dashboard's router, or serve it on a separate port.
+#[doc(alias = "prometheus")]
 #[cfg(feature = "prometheus")]
 pub fn metrics<S: Clone + Send + Sync + 'static>(
     registry: prometheus::Registry,

@@ -1,5 +1,5 @@
-//! One reading for all viewers: however many look, the store is asked once at a time, and at most every few
-//! seconds. The last reading stays when the store does not answer.
+//! A cache of the overview that all viewers share. However many viewers there are, only one query runs at a
+//! time, and at most one every few seconds. The last result is kept while the store is unavailable.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -7,14 +7,14 @@ use std::time::Duration;
 use relaybus::{Error, Result};
 use tokio::time::{Instant, timeout};
 
-/// So long a reading is served without another.
+/// How long a cached result is served without being refreshed.
 const FRESH: Duration = Duration::from_secs(4);
-/// So long it is served rather than waiting more than a [`MOMENT`] for the next.
+/// Up to this age, a request waits at most [`MOMENT`] for a refresh before it uses the cached result.
 const RECENT: Duration = Duration::from_secs(15);
 const MOMENT: Duration = Duration::from_millis(30);
-/// How long a viewer waits who could be shown an old reading.
+/// How long a request waits for a refresh if the cached result is older than that.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// How long the store may take.
+/// The timeout for a query to the store.
 const LIMIT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Shared<T> {
@@ -29,7 +29,7 @@ struct State<T> {
     actions: u64,
 }
 
-/// The last answer, and why there is no newer one.
+/// The last successful result, and the error if the latest refresh failed.
 pub(crate) struct Reading<T> {
     pub(crate) value: Option<Arc<T>>,
     pub(crate) error: Option<Arc<Error>>,
@@ -87,7 +87,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
         }
     }
 
-    /// Who has acted wants to see what came of it.
+    /// Invalidates the cache after an action, so that the user sees its effect.
     pub(crate) fn outdate(&self) {
         let mut state = self.lock();
         state.actions += 1;
@@ -132,5 +132,5 @@ pub(crate) async fn in_time<T, E: From<Error>>(
 }
 
 fn silence() -> Error {
-    Error::store("the store does not answer in time", None)
+    Error::store("the query to the store timed out", None)
 }

@@ -1,4 +1,5 @@
-//! The addresses. Each but assets and probes takes a [`Visit`], which only those get who may enter.
+//! The routes. All of them except the assets and probes take a [`Visit`], which exists only for an authenticated
+//! request.
 
 use std::sync::Arc;
 
@@ -106,7 +107,7 @@ async fn carry_out(visit: &Visit, form: Confirmed) -> Result<ActionRecord, Error
     };
     if let Some(count) = to_type.filter(|count| count.to_string() != form.typed) {
         return Err(Error::configuration(format!(
-            "nothing was deleted: go back and type `{count}`"
+            "nothing was deleted: go back and type `{count}` to confirm"
         )));
     }
     deeds::act(visit, deed).await

@@ -1,4 +1,4 @@
-//! The dashboard as a server of its own, and the link that signs in once.
+//! The standalone dashboard server and its single-use sign-in link.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use crate::access::{Access, cookie, is_secret};
 use crate::guard;
 
-/// A dashboard that listens, and answers once it is [run](Server::run).
+/// A standalone dashboard server that is bound to its address. Call [`Server::run`] to start serving requests.
 #[must_use]
 pub struct Server {
     listener: TcpListener,
@@ -28,19 +28,21 @@ pub struct Server {
 }
 
 impl Server {
-    /// What to open in a browser.
+    /// Returns the URL to open in a browser. For a server from
+    /// [`Dashboard::listen_locally`](crate::Dashboard::listen_locally), this is a sign-in link that works only
+    /// once.
     #[must_use]
     pub fn link(&self) -> &str {
         &self.link
     }
 
-    /// Answers until the future is dropped.
+    /// Serves requests until the future is dropped.
     ///
     /// # Errors
-    /// Those of the listener.
+    /// Returns any I/O error from the listener.
     ///
     /// # Cancel safety
-    /// Requests and actions that have begun go on.
+    /// Dropping the future stops accepting connections. Requests and actions that have already started continue.
     pub async fn run(self) -> std::io::Result<()> {
         axum::serve(
             self.listener,
@@ -53,7 +55,7 @@ impl Server {
     pub(crate) async fn bind(address: SocketAddr, router: Router) -> Result<Self> {
         let refused = |error| {
             Error::configuration(format!(
-                "nobody can listen on `{address}` ({error}): choose another address"
+                "cannot listen on `{address}` ({error}): choose another address"
             ))
         };
         let listener = TcpListener::bind(address).await.map_err(refused)?;
@@ -65,7 +67,7 @@ impl Server {
         })
     }
 
-    /// The link stays in a terminal's and a browser's history, so it is worth nothing after its first use.
+    /// The link remains in the terminal's and the browser's history, so it is valid only once.
     pub(crate) async fn with_link(
         address: SocketAddr,
         actor: Actor,
@@ -73,7 +75,8 @@ impl Server {
     ) -> Result<Self> {
         if !address.ip().is_loopback() {
             return Err(Error::configuration(format!(
-                "others can reach `{address}`: say who may enter (`--basic`, `--token`), or listen on `127.0.0.1`"
+                "`{address}` is reachable from other machines: configure authentication (`--basic` or `--token`), \
+                 or listen on `127.0.0.1`"
             )));
         }
         let (ticket, session) = (secret()?, secret()?);
@@ -96,7 +99,7 @@ impl Server {
             }
             Err((
                 StatusCode::UNAUTHORIZED,
-                "This link signs in once: start the dashboard again for a new one.",
+                "This sign-in link is invalid or was already used: restart the dashboard to get a new link.",
             ))
         });
         let access = Access::by(move |request| {
@@ -108,7 +111,7 @@ impl Server {
             .nest(&base, router(access))
             .fallback((
                 StatusCode::UNAUTHORIZED,
-                "Open the link that was printed when the dashboard started.",
+                "Open the sign-in link that was printed when the dashboard started.",
             ));
         let mut server = Self::bind(address, router).await?;
         server.link += &link;
@@ -128,7 +131,7 @@ fn secret() -> Result<String> {
     let mut bytes = [0; 24];
     getrandom::fill(&mut bytes).map_err(|error| {
         Error::configuration(format!(
-            "the system gives no random numbers ({error}): sign in with a password"
+            "cannot get random numbers from the operating system ({error}): use password authentication instead"
         ))
     })?;
     Ok(BASE64_URL_SAFE_NO_PAD.encode(bytes))

@@ -1,4 +1,4 @@
-//! What all requests to one dashboard share: its settings, and its reading.
+//! The state that all requests to one dashboard share: its settings and the cached overview.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A request that may enter: who it is, what it asks for, and the links that lead on from it.
+//! An authenticated request: its actor, its query parameters, and helpers for building links.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(crate) const ROWS: usize = 50;
 pub(crate) struct Visit {
     pub(crate) site: Arc<Site>,
     pub(crate) actor: Actor,
-    /// At the visitor's level.
+    /// The admin handle, restricted to the actor's access level.
     pub(crate) admin: Admin,
     /// The path that the dashboard is nested under, and the one below it.
     base: String,
@@ -191,7 +191,7 @@ pub(crate) fn unpacked<T: DeserializeOwned>(name: &str, text: &str) -> Result<T>
 
 fn unreadable(name: &str) -> Error {
     Error::configuration(format!(
-        "`{name}` is missing or cannot be read: follow a link of the dashboard"
+        "the parameter `{name}` is missing or invalid: use the dashboard's own links and forms"
     ))
 }
 

@@ -129,7 +129,7 @@ async fn only_who_is_named_gets_in() {
     ] {
         let (answer, page, _) = ask(&router, "", headers, "").await;
         assert_eq!(
-            (answer, page.contains("<b>maria</b> may act")),
+            (answer, page.contains("<b>maria</b> has full access")),
             (status, status == 200),
             "{headers:?}"
         );
@@ -217,7 +217,7 @@ async fn a_hidden_field_is_in_no_answer_and_no_log_and_who_looks_reads_no_payloa
     assert!(
         page(router, "/find?q=nightingale")
             .await
-            .contains("None was found")
+            .contains("No events were found")
     );
     let lines = std::fs::read_to_string(&file).unwrap();
     let ours: String = lines
@@ -287,7 +287,7 @@ async fn one_reading_serves_all_and_stays_when_the_store_hangs() {
             page(router, "").await;
         }
         let page = page(router, "").await;
-        assert!(page.contains("gave up on 1 delivery"));
+        assert!(page.contains("has 1 dead letter"));
         assert_eq!(page.contains("class=\"stale\""), is_away);
         assert_eq!(page.contains("RELAYBUS_ERROR"), is_away);
         assert_eq!(ask(router, "/ready", &[], "").await.0 == 503, is_away);

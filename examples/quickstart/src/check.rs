@@ -43,7 +43,7 @@ fn check_import(
             match webhooks.get(id.as_str()) {
                 Some((_, row)) if row.kind == line.kind && row.repository == line.repository => {}
                 Some((_, row)) => problems.push(format!(
-                    "line {} of round {round} is not {row:?}",
+                    "line {} of round {round} does not match its stored row {row:?}",
                     line.number
                 )),
                 None => problems.push(format!(
@@ -125,8 +125,8 @@ fn check_deliveries(
                 ) {
                     (false, true, false) | (true, false, true) => {}
                     (_, false, false) => problems.push(format!("{handler} never handled {id}")),
-                    (true, ..) => problems.push(format!("{handler} should have refused {id}")),
-                    (false, ..) => problems.push(format!("{handler} gave up on {id}")),
+                    (true, ..) => problems.push(format!("{handler} should have rejected {id}")),
+                    (false, ..) => problems.push(format!("{handler} dead-lettered {id}")),
                 }
             }
         }
@@ -174,7 +174,7 @@ fn check_order(
         match latest.insert((&row.handler, &webhook.repository), *place) {
             Some(before) if before > *place => {
                 problems.push(format!(
-                    "{} handled {} too late for its order",
+                    "{} handled {} out of order",
                     row.handler, row.event_id
                 ));
             }

@@ -3,12 +3,12 @@
 //! 1. `activity.*` counts every event in a projection. It is transactional: what it writes
 //!    commits together with the completion of its delivery, so it takes effect exactly once,
 //!    whatever happens.
-//! 2. `announce` tells a chat room about pushes. The room does not answer at times, so it is tried
-//!    again. It is not transactional: after a crash it may announce a push twice.
-//! 3. `archive` keeps the other webhooks and refuses large ones for good: these end in
-//!    the dead letters.
+//! 2. `announce` posts pushes to a chat room. The room sometimes does not respond, so the delivery is
+//!    retried. It is not transactional: after a crash it may announce a push twice.
+//! 3. `archive` stores the other webhooks. It rejects large ones with a non-retryable error, so those go to
+//!    the dead-letter queue.
 //!
-//! Each writes a line of the order log, from which the program checks itself at the end.
+//! Each handler writes a row to the `order_log` table, which the final check reads.
 
 use relaybus::{
     AnyTransaction, BoxError, Envelope, Error, Event, HandlerContext, RelayBus, Result, State,
@@ -122,7 +122,7 @@ async fn announce(
     // attempt, a little later.
     let is_unlucky = event.id.as_str().ends_with(['0', '2', '4', '6', '8']);
     if is_unlucky && context.attempt() == 1 {
-        return Err("the chat room does not answer".into());
+        return Err("the chat room is not responding".into());
     }
     let note = format!("announced {}", event.payload.branch);
     bus.transaction(async |tx| ledger.log(tx, note).await)
@@ -137,9 +137,9 @@ pub const ARCHIVE_LIMIT: usize = 8_000;
 async fn archive(event: &Other, ledger: Ledger, tx: &mut AnyTransaction) -> Result {
     let bytes = event.payload.len();
     if bytes > ARCHIVE_LIMIT {
-        // No other attempt will find it smaller.
+        // A retry would fail in the same way.
         return Err(Error::non_retryable(format!(
-            "the archive takes {ARCHIVE_LIMIT} bytes, not {bytes}"
+            "the payload has {bytes} bytes, but the archive accepts at most {ARCHIVE_LIMIT}"
         )));
     }
     ledger.log(tx, format!("archived {bytes} bytes")).await

@@ -58,13 +58,13 @@ impl File {
             let line = Line::parse(number, line).map_err(|error| {
                 // It knows only of this one line.
                 let error = error.to_string().replace(" at line 1 column", " at column");
-                format!("line {number} of {name} is no webhook ({error}): write `{{\"type\": .., \"payload\": ..}}`")
+                format!("line {number} of {name} is not a webhook ({error}): expected `{{\"type\": .., \"payload\": ..}}`")
             })?;
             lines.push(line);
         }
         if lines.is_empty() {
             return Err(format!(
-                "{name} has no webhooks: write one a line, `{{\"type\": .., \"payload\": ..}}`"
+                "{name} has no webhooks: write one per line, `{{\"type\": .., \"payload\": ..}}`"
             )
             .into());
         }

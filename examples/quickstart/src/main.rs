@@ -1,9 +1,9 @@
 //! The quickstart: imports webhooks, publishes each as an event in the transaction of its row,
 //! handles them, and checks that every event took effect exactly once and in order.
 //!
-//! Read it in this order: `events` (what happens), `handlers` (what is done about it), `main` (the
-//! bus), `import` (publishing), `check` (what is guaranteed). `tables` has the SQL; `options`,
-//! `report` and `workers` are around it; `postgres` and `mongodb` are `tables` for those databases.
+//! Read the modules in this order: `events` (the event types), `handlers`, `main` (building the bus), `import`
+//! (publishing), `check` (the guarantees). `tables` contains the SQL for SQLite, and `postgres` and `mongodb`
+//! are its equivalents for those databases. `options`, `report` and `workers` are support code.
 #![allow(
     unreachable_pub,
     reason = "a program has no callers: `pub` is short for its own modules"
@@ -67,7 +67,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Does what was asked for. The answer is whether the check at the end found everything right.
+/// Runs the program, and returns whether the final check passed.
 async fn run(options: &Options) -> Result<bool> {
     if options.help {
         say(HELP);
@@ -150,7 +150,7 @@ async fn open(url: &str, is_handling: bool) -> Result<(RelayBus, Tables)> {
         let known = "use `sqlite://path`, `memory:`, or `postgres://..` and `mongodb://..` in a build with \
             `--features postgres` or `--features mongodb`";
         return Err(format!(
-            "`{}` names no store that this program knows: {known}",
+            "`{}` is not a supported store URL: {known}",
             without_password(url)
         )
         .into());
@@ -197,8 +197,8 @@ fn build<S: EventStore>(
     Ok(bus.any())
 }
 
-/// Waits until nothing is left to do. When no worker is left to do it, this process does: the
-/// answer is its bus.
+/// Waits until all deliveries have finished. If all workers have exited, this process starts a bus to handle the
+/// rest, and returns that bus.
 async fn finish(
     bus: &RelayBus,
     workers: &mut Workers,
@@ -221,7 +221,7 @@ async fn finish(
         }
         workers.notice_losses()?;
         if workers.started > 0 && workers.are_gone() && helper.is_none() {
-            say("no worker is left: this process goes on");
+            say("all workers have exited: this process will handle the remaining deliveries");
             let (own, _) = open(store, true).await?;
             own.start().await?;
             helper = Some(own);

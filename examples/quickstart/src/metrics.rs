@@ -23,7 +23,9 @@ pub async fn serve(address: Option<&str>) -> Result {
         return Ok(());
     };
     let listener = TcpListener::bind(address).await.map_err(|error| {
-        format!("`--metrics {address}` is not possible ({error}): try `127.0.0.1:9464`")
+        format!(
+            "cannot listen on the address in `--metrics {address}` ({error}): try `127.0.0.1:9464`"
+        )
     })?;
     let registry = Registry::new();
     // The dashboard and the alerts need these as labels of every series.
@@ -44,7 +46,7 @@ pub async fn serve(address: Option<&str>) -> Result {
     });
     let address = listener.local_addr()?;
     say(format_args!(
-        "metrics, until Ctrl-C: http://{address}/metrics"
+        "serving metrics (Ctrl-C to stop): http://{address}/metrics"
     ));
     tokio::spawn(axum::serve(listener, Router::new().route("/metrics", page)).into_future());
     Ok(())

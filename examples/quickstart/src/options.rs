@@ -3,21 +3,24 @@
 use std::path::PathBuf;
 
 pub const HELP: &str = "\
-Imports webhooks into a store, handles them, and checks the result.
+Imports webhooks into a store as events, runs the handlers, and checks the result.
 
 Usage: cargo run -p quickstart [-- OPTIONS]
 
-  --file PATH    webhooks to import, one JSON object a line: {\"type\": .., \"payload\": ..}
-                 [default: 91 webhooks that come with the program]
-  --store URL    sqlite://path, memory: or, in a build with `--features postgres`, postgres://user:password@host/database
-                 or, with `--features mongodb`, mongodb://host/database?replicaSet=name
-                 [default: sqlite://quickstart.db, with --web sqlite://quickstart-web.db]
+  --file PATH    webhooks to import, one JSON object per line: {\"type\": .., \"payload\": ..}
+                 [default: 91 built-in sample webhooks]
+  --store URL    the store to use, one of:
+                   sqlite://path
+                   memory:
+                   postgres://user:password@host/database (needs `--features postgres`)
+                   mongodb://host/database?replicaSet=name (needs `--features mongodb`)
+                 [default: sqlite://quickstart.db, or sqlite://quickstart-web.db with --web]
   --times N      import the file N times [default: 1]
-  --workers N    run the handlers in N processes of their own [default: 0, in this process]
+  --workers N    run the handlers in N separate worker processes [default: 0, in this process]
   --json         print the report as one JSON object, on the last line
-  --web          show the dashboard, and go on importing the file, until Ctrl-C
-  --metrics ADDR in a build with `--features metrics`: serve those of this process to Prometheus, until Ctrl-C
-  --help         print this";
+  --web          serve the dashboard and keep importing the file until Ctrl-C
+  --metrics ADDR serve this process's Prometheus metrics at ADDR until Ctrl-C (needs `--features metrics`)
+  --help         print this help";
 
 /// What was asked for.
 #[derive(Clone, Debug)]
@@ -73,7 +76,7 @@ impl Options {
             options.store = "sqlite://quickstart-web.db".to_owned();
         }
         if options.workers > 0 && options.store == "memory:" {
-            return Err("`memory:` is the memory of one process: leave `--workers` out, or use `sqlite://path`".into());
+            return Err("`memory:` cannot be shared between processes: omit `--workers`, or use `sqlite://path`".into());
         }
         Ok(options)
     }
@@ -83,7 +86,7 @@ fn number(option: &str, value: &str, least: usize) -> Result<usize, String> {
     match value.parse() {
         Ok(number) if (least..=100_000).contains(&number) => Ok(number),
         _ => Err(format!(
-            "`{option} {value}` is not possible: expected a number from {least} to 100000"
+            "`{option} {value}` is invalid: expected a number from {least} to 100000"
         )),
     }
 }

@@ -215,11 +215,11 @@ impl Display for Report {
         match self.problems.len() {
             0 => write!(
                 f,
-                "checked: every event took effect once, in the order of its repository"
+                "checked: every event took effect once, in order within its repository"
             ),
             problems => write!(
                 f,
-                "WRONG: {problems} problems, such as: {}",
+                "CHECK FAILED: {problems} problems, for example: {}",
                 self.problems.first().map_or("", |p| p)
             ),
         }

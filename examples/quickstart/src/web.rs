@@ -21,10 +21,10 @@ pub async fn show(bus: &RelayBus, tables: &Tables, file: &File, before: &Rows) -
         .listen_locally(([127, 0, 0, 1], 0).into(), Actor::new("you"))
         .await?;
     say(format_args!(
-        "The dashboard, until Ctrl-C: {}",
+        "Serving the dashboard (Ctrl-C to stop): {}",
         server.link()
     ));
-    say("See why `archive` gives up, or pause a handler and watch its events wait.");
+    say("Find out why `archive` has dead letters, or pause a handler and watch its backlog grow.");
     tokio::select! {
         ended = server.run() => Ok(ended?),
         ended = keep_importing(bus, tables, file, before) => ended,

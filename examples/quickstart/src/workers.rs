@@ -50,7 +50,10 @@ impl Workers {
                 None => running.push(worker),
                 Some(status) => {
                     self.lost += 1;
-                    say(format_args!("worker {} was lost ({status})", worker.id()));
+                    say(format_args!(
+                        "worker {} exited unexpectedly ({status})",
+                        worker.id()
+                    ));
                 }
             }
         }
@@ -110,7 +113,7 @@ pub async fn be_the_only_one(store: &str) -> Result<Option<Lock>> {
         .truncate(false)
         .open(&path);
     let file = file.map_err(|error| {
-        format!("`{path}` cannot be opened ({error}): let this process write in its folder")
+        format!("`{path}` cannot be opened ({error}): make its directory writable")
     })?;
     match file.try_lock() {
         Ok(()) => Ok(Some(Box::new(file))),
@@ -135,7 +138,7 @@ fn place_of_lock(store: &str) -> Option<String> {
 fn another(store: &str) -> BoxError {
     let store = without_password(store);
     format!(
-        "another quickstart works on `{store}`: wait until it has ended, or name another `--store`"
+        "another quickstart is using `{store}`: wait for it to finish, or pass a different `--store`"
     )
     .into()
 }

@@ -157,7 +157,7 @@ fn two_at_once_on_one_store_do_not_disturb_each_other() {
     let second = folder.quickstart(&[]).output().unwrap();
     let errors = String::from_utf8_lossy(&second.stderr);
     assert!(
-        !second.status.success() && errors.contains("another quickstart works on"),
+        !second.status.success() && errors.contains("another quickstart is using"),
         "{errors}"
     );
     let last = lines.last().unwrap().unwrap();
@@ -256,7 +256,7 @@ fn what_cannot_run_says_why() {
     for (arguments, expected) in [
         (
             ["--file", "bad.jsonl"],
-            "line 2 of `bad.jsonl` is no webhook (invalid type: integer `7`, expected a string at column",
+            "line 2 of `bad.jsonl` is not a webhook (invalid type: integer `7`, expected a string at column",
         ),
         (["--file", "empty.jsonl"], "`empty.jsonl` has no webhooks"),
         (
@@ -265,14 +265,14 @@ fn what_cannot_run_says_why() {
         ),
         (
             ["--store", "mysql://me:secret@localhost"],
-            "`mysql://me@localhost` names no store",
+            "`mysql://me@localhost` is not a supported store URL",
         ),
         (
             ["--store", "postgres://me:secret@127.0.0.1:1/none"],
             if cfg!(feature = "postgres") {
                 "cannot be reached"
             } else {
-                "`postgres://me@127.0.0.1:1/none` names no store"
+                "`postgres://me@127.0.0.1:1/none` is not a supported store URL"
             },
         ),
         (["--store", "sqlite://"], "`sqlite://`"),
@@ -310,13 +310,10 @@ fn the_check_sees_what_is_wrong() {
         ),
         // A row that is gone is imported again, and its event is known: the order of the rows is no
         // longer that of the log.
-        (
-            "DELETE FROM webhooks WHERE line = 5",
-            "too late for its order",
-        ),
+        ("DELETE FROM webhooks WHERE line = 5", "out of order"),
         (
             "UPDATE webhooks SET type = 'x' WHERE line = 5",
-            "line 5 of round 1 is not",
+            "line 5 of round 1 does not match",
         ),
         (
             "DELETE FROM order_log WHERE handler = 'archive'",
@@ -326,10 +323,7 @@ fn the_check_sees_what_is_wrong() {
             "INSERT INTO order_log SELECT 1000 + n, handler, event_id, 1, 1, '' FROM order_log",
             "twice",
         ),
-        (
-            "UPDATE order_log SET n = 2000 - n",
-            "too late for its order",
-        ),
+        ("UPDATE order_log SET n = 2000 - n", "out of order"),
         ("DELETE FROM relaybus_dead", "archive never handled"),
     ] {
         let folder = Folder::new("check");

@@ -1,4 +1,4 @@
-//! The program that Cargo starts for `cargo relaybus`.
+//! The executable that Cargo runs for `cargo relaybus`.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The program `relaybus`.
+//! The `relaybus` executable.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Actions: from the command to its plan, the question, the deed and what came of it.
+//! The commands that change the store: plan the action, ask for confirmation, run it and print the outcome.
 
 use std::io::{IsTerminal, stderr, stdin};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::text::Text;
 use super::views;
 use crate::outcome::{Failure, Outcome};
 
-/// A trial is looked at so often, four times a second.
+/// How many times the result of a trial requeue is polled, at four polls per second.
 const LOOKS: usize = 20;
 
 pub(super) async fn run(
@@ -168,7 +168,8 @@ pub(super) async fn on_begun(
     })
 }
 
-/// Shows the plan, and returns when it is agreed to. The question goes where no pipe takes it away.
+/// Shows the plan and returns once the user has confirmed it. The prompt goes to standard error, so that it
+/// stays visible when the output is piped.
 fn confirm(
     plan: &Text,
     verb: &str,
@@ -184,12 +185,12 @@ fn confirm(
         .for_each(|(_, line)| eprintln!("{line}"));
     if !stdin().is_terminal() || !stderr().is_terminal() {
         return Err(Error::configuration(
-            "there is no terminal to ask at: pass `--yes`, or `--dry-run`",
+            "cannot ask for confirmation without a terminal: pass `--yes` or `--dry-run`",
         )
         .into());
     }
     match to_type {
-        Some(count) => eprint!("{verb}? Type {count}: "),
+        Some(count) => eprint!("{verb}? Type {count} to confirm: "),
         None => eprint!("{verb}? [y/N] "),
     }
     let mut answer = String::new();
@@ -220,7 +221,8 @@ async fn follow(admin: &Admin, record: &ActionRecord, out: &Output) -> Result<Ou
     })
 }
 
-/// Who sits here, by their own word: the database decides what they may.
+/// The name for the audit log. It comes from the environment and is not verified: the database's privileges
+/// decide what the user may do.
 pub(super) fn actor() -> Actor {
     let mut names = ["RELAYBUS_ACTOR", "SUDO_USER", "USER", "USERNAME"]
         .into_iter()

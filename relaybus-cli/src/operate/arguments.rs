@@ -1,4 +1,4 @@
-//! The command line. The doc comments are its help.
+//! The command-line arguments. clap generates the help text from these doc comments.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use relaybus::event::{EventType, OrderingKey};
 #[derive(Args)]
 #[command(next_help_heading = "Store and output")]
 pub(crate) struct Options {
-    /// A SQLite file, `postgres://..` or `mongodb://..`; else `DATABASE_URL`. Others see arguments: give a
-    /// password in the environment.
+    /// The store to open: a SQLite file, `postgres://..` or `mongodb://..`. Defaults to `DATABASE_URL`. Other
+    /// users can see command-line arguments, so put a URL that contains a password in the environment.
     #[arg(long, global = true, env = "RELAYBUS_STORE", hide_env_values = true)]
     pub(super) store: Option<String>,
-    /// The schema on PostgreSQL, the database on MongoDB.
+    /// The PostgreSQL schema or MongoDB database that contains the store.
     #[arg(long, global = true, env = "RELAYBUS_SCHEMA")]
     pub(super) schema: Option<String>,
-    /// What the names of the tables begin with.
+    /// The prefix of the store's table or collection names.
     #[arg(
         long,
         global = true,
@@ -27,13 +27,14 @@ pub(crate) struct Options {
         default_value = "relaybus_"
     )]
     pub(super) table_prefix: String,
-    /// The store keeps completed deliveries: `setup` and `purge` must know.
+    /// Pass this to `setup` and `purge` if the store keeps completed deliveries (completion history).
     #[arg(long, global = true)]
     pub(super) completion_history: bool,
-    /// Fields of payloads to hide, beside password, secret, token, authorization, card and `RELAYBUS_HIDE`.
+    /// Comma-separated payload and header fields to redact, in addition to password, secret, token,
+    /// authorization, card and the fields in `RELAYBUS_HIDE`.
     #[arg(long, global = true, value_delimiter = ',')]
     pub(super) hide: Vec<String>,
-    /// Print JSON.
+    /// Print JSON instead of text.
     #[arg(long, global = true)]
     pub(super) json: bool,
 }
@@ -42,94 +43,96 @@ pub(crate) struct Options {
 pub(crate) enum Command {
     #[command(flatten)]
     Question(Question),
-    /// The live view.
+    /// Show a live, interactive view of the store in the terminal.
     Top {
-        /// Without the keys that change something.
+        /// Disable the keyboard shortcuts that change the store.
         #[arg(long)]
         read_only: bool,
     },
-    /// Dead letters by the kind of their error; requeue, discard or save them.
+    /// List the dead-letter queue by error group, or requeue, discard or save dead letters.
     Dead {
         #[command(subcommand)]
         command: Option<DeadCommand>,
-        /// Only of this handler.
+        /// List only this handler's dead letters.
         #[arg(value_parser = handler)]
         handler: Option<HandlerId>,
-        /// Most kinds [default: 20].
+        /// The maximum number of error groups to list [default: 20].
         #[arg(long)]
         limit: Option<usize>,
     },
     #[command(flatten)]
     Action(ActionCommand),
-    /// Who did what, and why.
+    /// Show the audit log of admin actions, or continue or abandon an interrupted action.
     Actions {
         #[command(subcommand)]
         command: Option<ActionsCommand>,
-        /// Only those with a lower number.
+        /// List only actions with a number lower than this one.
         #[arg(long)]
         before: Option<u64>,
-        /// Most actions.
+        /// The maximum number of actions to list.
         #[arg(long, default_value_t = 20)]
         limit: usize,
     },
-    /// Create or upgrade the tables.
+    /// Create or upgrade the store's tables.
     Setup {
-        /// Print their SQL instead.
+        /// Print the SQL statements instead of running them.
         #[arg(long)]
         print: bool,
     },
-    /// Serve the dashboard, and print a link that signs in.
+    /// Serve the web dashboard and print the link to open it.
     Web(Web),
 }
 
 #[derive(Subcommand)]
 pub(crate) enum Question {
-    /// What needs you. Exits with 1 when something does.
+    /// Show the problems that need attention. Exits with 1 if there are any.
     Status {
-        /// Again and again, such as `2s`.
+        /// Refresh at this interval, such as `2s`.
         #[arg(long, value_parser = parse_duration, conflicts_with = "quiet")]
         watch: Option<Duration>,
-        /// Print nothing.
+        /// Print nothing; report the result only through the exit code.
         #[arg(long)]
         quiet: bool,
-        /// Count beyond 10,000, however long that takes.
+        /// Count exactly instead of stopping at 10,000. This can be slow on a large backlog.
         #[arg(long)]
         exact: bool,
     },
-    /// Backlog, rate, run time and slots; of one handler also its options and errors.
+    /// List handlers with their backlog, throughput, run time and concurrency slots.
     Handlers {
+        /// Show only this handler, with its options, next deliveries and error groups.
         #[arg(value_parser = handler)]
         id: Option<HandlerId>,
     },
-    /// Workers with their versions, slots and leases.
+    /// List workers with their versions, concurrency slots and session leases.
     Workers {
-        /// The last hundred that have ended instead.
+        /// List the last 100 workers that stopped or died instead.
         #[arg(long)]
         ended: bool,
     },
-    /// Keys that are held up by a delivery that fails.
+    /// List ordering keys that are blocked by a failing delivery.
     Keys(Paging),
-    /// Deliveries that are pending or processing, or those of another status.
+    /// List deliveries. By default, lists those that are pending or processing.
     List {
         #[command(flatten)]
         paging: Paging,
         #[command(flatten)]
         filter: Filter,
-        /// Only of this status.
+        /// List only deliveries with this status.
         #[arg(long)]
         status: Option<Status>,
-        /// Every page; with `--json`, a line for each delivery.
+        /// Print all pages. With `--json`, prints one line per delivery.
         #[arg(long)]
         all: bool,
     },
-    /// One delivery with its payload and its story.
+    /// Show one delivery with its event, payload and failure history.
     Show(Named),
-    /// Why a delivery is where it is. Exits with 1 unless it runs or is done.
+    /// Explain the state of a delivery, such as why it has not run. Exits with 1 unless it is running or done.
     Explain(Named),
-    /// Look for an id, a key, a handler, a trace, or text in payloads.
+    /// Search for an event id, ordering key, handler, trace id, or text in payloads.
     Find {
+        /// The text to search for.
         text: String,
-        /// Go on where the last search ended.
+        /// Continue from the cursor that the previous search printed.
         #[arg(long)]
         after: Option<String>,
     },
@@ -144,45 +147,47 @@ pub(crate) enum Status {
 
 #[derive(Args)]
 pub(crate) struct Named {
-    /// `<handler>#<event id>`; a UUID may be shortened.
+    /// The delivery, as `<handler>#<event id>`. A UUID may be shortened to its first eight or more characters.
     pub(super) id: String,
 }
 
 #[derive(Args)]
 pub(crate) struct Paging {
-    /// Only of this handler.
+    /// List only entries for this handler.
     #[arg(long, value_parser = handler)]
     pub(super) handler: Option<HandlerId>,
-    /// About so many.
+    /// The approximate number of entries per page.
     #[arg(long, default_value_t = 50)]
     pub(super) limit: usize,
-    /// Go on where the last page ended.
+    /// Continue from the cursor that the previous page printed.
     #[arg(long)]
     pub(super) after: Option<String>,
 }
 
 #[derive(Args)]
 pub(crate) struct Filter {
-    /// Only dead letters of this kind.
+    /// Select only dead letters in this error group. `relaybus dead` lists the ids.
     #[arg(long)]
     pub(super) error: Option<ErrorId>,
-    /// Only of this type of event.
+    /// Select only events of this type.
     #[arg(long = "type", value_parser = |text: &str| EventType::new(text))]
     pub(super) event_type: Option<EventType>,
-    /// Only of this ordering key.
+    /// Select only events with this ordering key.
     #[arg(long, value_parser = key)]
     pub(super) key: Option<OrderingKey>,
-    /// Stored, or dead, since: `2h` ago, or `2026-01-01T14:00:00Z`.
+    /// Select only deliveries stored (for dead letters: dead-lettered) at or after this time. Give an age such
+    /// as `2h`, or a timestamp such as `2026-01-01T14:00:00Z`.
     #[arg(long, value_parser = Moment::parse)]
     pub(super) since: Option<Moment>,
-    /// The same, until.
+    /// Select only deliveries stored (for dead letters: dead-lettered) at or before this time. Takes the same
+    /// formats as `--since`.
     #[arg(long, value_parser = Moment::parse)]
     pub(super) until: Option<Moment>,
 }
 
 #[derive(Args)]
 pub(crate) struct Selection {
-    /// A handler, or one dead letter as `<handler>#<event id>`.
+    /// A handler id, or a single dead letter as `<handler>#<event id>`.
     pub(super) of: String,
     #[command(flatten)]
     pub(super) filter: Filter,
@@ -192,11 +197,11 @@ pub(crate) struct Selection {
 pub(crate) enum DeadCommand {
     #[command(flatten)]
     Action(DeadAction),
-    /// Print them with their events, a line of JSON each.
+    /// Export dead letters with their events to standard output, one JSON object per line.
     Save {
         #[command(flatten)]
         selection: Selection,
-        /// With the hidden fields too.
+        /// Include the values of redacted fields.
         #[arg(long)]
         unhidden: bool,
     },
@@ -204,38 +209,38 @@ pub(crate) enum DeadCommand {
 
 #[derive(Subcommand)]
 pub(crate) enum DeadAction {
-    /// Run them again, with all their attempts.
+    /// Retry dead letters, with their attempt counts reset.
     Requeue {
         #[command(flatten)]
         deed: Deed<Selection>,
-        /// Only so many, to see how they end.
+        /// Requeue only this many of the earliest dead letters, to test whether they now succeed.
         #[arg(long)]
         first: Option<u64>,
-        /// One after another over this time, such as `10m`.
+        /// Spread the deliveries evenly over this duration, such as `10m`.
         #[arg(long, value_parser = parse_duration)]
         spread: Option<Duration>,
     },
-    /// Delete them for good.
+    /// Delete dead letters permanently.
     Discard(Deed<Selection>),
 }
 
 #[derive(Subcommand)]
 pub(crate) enum ActionCommand {
-    /// Make a retry or a delayed delivery due.
+    /// Run a scheduled retry or a delayed delivery now.
     RunNow(Deed<Named>),
-    /// Make a waiting delivery a dead letter, so that the next of its key runs.
+    /// Dead-letter a pending delivery, so that the next delivery with the same key can run.
     GiveUp(Deed<Named>),
-    /// Give an event to a handler that it never had.
+    /// Deliver a stored event to a handler that it was not published for.
     Deliver(Deed<Named>),
-    /// Let nothing of a handler or key start.
+    /// Pause a handler, or one of its ordering keys, so that no new attempts start.
     Pause(Deed<Target>),
-    /// End a pause.
+    /// Resume a paused handler or ordering key.
     Resume(Deed<Target>),
-    /// Give the deliveries of a renamed handler to its new id.
+    /// Reassign the deliveries of a renamed handler to its new id.
     HandOver(Deed<Rename>),
-    /// Take a session over as if its worker had died.
+    /// End a worker's session as if the worker had died, so that its deliveries are retried.
     EndSession(Deed<Session>),
-    /// Delete what has ended.
+    /// Delete old completed events or old dead letters permanently.
     Purge(Deed<Ages>),
 }
 
@@ -245,64 +250,68 @@ pub(crate) struct Deed<T: Args> {
     pub(super) on: T,
     #[command(flatten)]
     pub(super) consent: Consent,
-    /// Why, for the record of actions.
+    /// The reason for the action, recorded in the audit log.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(super) reason: String,
 }
 
 #[derive(Args)]
 pub(crate) struct Consent {
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     pub(super) yes: bool,
-    /// Print the plan, and change nothing.
+    /// Print what the action would do, without changing anything.
     #[arg(long)]
     pub(super) dry_run: bool,
 }
 
 #[derive(Args)]
 pub(crate) struct Target {
+    /// The handler id.
     #[arg(value_parser = handler)]
     pub(super) handler: HandlerId,
-    /// Only this ordering key.
+    /// Apply to this ordering key only, instead of the whole handler.
     #[arg(long, value_parser = key)]
     pub(super) key: Option<OrderingKey>,
 }
 
 #[derive(Args)]
 pub(crate) struct Rename {
+    /// The handler's old id.
     #[arg(value_parser = handler)]
     pub(super) from: HandlerId,
+    /// The handler's new id.
     #[arg(value_parser = handler)]
     pub(super) to: HandlerId,
 }
 
 #[derive(Args)]
 pub(crate) struct Session {
-    /// As `workers` names it.
+    /// The session id, as listed by `relaybus workers`.
     pub(super) session: String,
 }
 
 #[derive(Args)]
 pub(crate) struct Ages {
-    /// Events that were completed at least so long ago, such as `7d`.
+    /// Delete events whose deliveries all completed at least this long ago, such as `7d`.
     #[arg(long, value_parser = parse_duration)]
     pub(super) completed: Option<Duration>,
-    /// Dead letters that died at least so long ago.
+    /// Delete deliveries that were dead-lettered at least this long ago, such as `30d`.
     #[arg(long, value_parser = parse_duration)]
     pub(super) dead: Option<Duration>,
 }
 
 #[derive(Subcommand)]
 pub(crate) enum ActionsCommand {
-    /// Do the rest of one that was interrupted.
+    /// Finish an action that was interrupted.
     Continue(Begun),
-    /// End one where it is. What it has done stays.
+    /// Stop an unfinished action. The changes that it has already made are kept.
     Abandon(Begun),
 }
 
 #[derive(Args)]
 pub(crate) struct Begun {
+    /// The number of the action, as listed by `relaybus actions`.
     pub(super) number: u64,
     #[command(flatten)]
     pub(super) consent: Consent,
@@ -310,10 +319,10 @@ pub(crate) struct Begun {
 
 #[derive(Args)]
 pub(crate) struct Web {
-    /// Where to listen. Beyond this machine it needs `--basic` or `--token`.
+    /// The address to listen on. A non-loopback address requires `--basic` or `--token`.
     #[arg(long, default_value = "127.0.0.1:7878")]
     pub(super) listen: SocketAddr,
-    /// Ask for this `name:password`.
+    /// Require HTTP Basic authentication with this `name:password`.
     #[arg(
         long,
         env = "RELAYBUS_WEB_BASIC",
@@ -321,16 +330,17 @@ pub(crate) struct Web {
         conflicts_with = "token"
     )]
     pub(super) basic: Option<String>,
-    /// Ask for this bearer token.
+    /// Require this bearer token.
     #[arg(long, env = "RELAYBUS_WEB_TOKEN", hide_env_values = true)]
     pub(super) token: Option<String>,
-    /// A name under which browsers reach it.
+    /// A host name that browsers use to reach the dashboard; may be repeated. `localhost` and IP addresses are
+    /// always allowed.
     #[arg(long)]
     pub(super) host: Vec<String>,
-    /// Where a trace is shown: an address with `{trace_id}` in it.
+    /// A URL template for links to your tracing UI, with `{trace_id}` as the placeholder.
     #[arg(long)]
     pub(super) trace_link: Option<String>,
-    /// Nobody may act.
+    /// Disable all actions that change the store.
     #[arg(long)]
     pub(super) read_only: bool,
 }

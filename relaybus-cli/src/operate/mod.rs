@@ -1,7 +1,7 @@
-//! The commands that look into a store and act on it. They print what `relaybus::admin` answers.
+//! The commands that query and change a store. They print the results of `relaybus::admin`.
 //!
-//! `arguments` reads the command line, `store` opens the store, `questions` and `actions` ask it. `tables` and
-//! `views` make answers into `text`, which `output` and `top` show.
+//! `arguments` parses the command line, `store` opens the store, and `questions` and `actions` run the commands.
+//! `tables` and `views` format the results as `text`, which `output` and `top` display.
 
 mod actions;
 mod arguments;
@@ -46,7 +46,7 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
                 questions::dead(&open().await?, handler.as_ref(), limit.unwrap_or(20), out).await?
             }
             Some(_) if handler.is_some() || limit.is_some() => {
-                return Err("what stands before the action would not limit it: write the selection behind it".into());
+                return Err("a handler or `--limit` before the subcommand would be ignored: put the selection after it".into());
             }
             Some(DeadCommand::Save {
                 selection,

@@ -18,7 +18,7 @@ use super::text::Tone;
 use super::views;
 use crate::outcome::{Failure, Outcome};
 
-/// A page of what is read to its end.
+/// The page size for commands that read all pages.
 const PAGE: usize = 500;
 
 pub(super) async fn ask(
@@ -126,14 +126,14 @@ async fn status(
     }
 }
 
-/// A watch outlasts a restart of the database.
+/// Retries after errors, so that `--watch` survives a database restart.
 async fn next_overview(admin: &Admin, interval: Duration) -> Overview {
     loop {
         let interval = interval.max(Duration::from_millis(100));
         SystemClock::default().sleep(interval).await;
         match admin.overview().await {
             Ok(overview) => return overview,
-            Err(error) => eprintln!("not live: {}", printable(&error.to_string())),
+            Err(error) => eprintln!("could not refresh: {}", printable(&error.to_string())),
         }
     }
 }
@@ -157,7 +157,7 @@ async fn handlers(
         .find(|view| view.queue.handler == id)
         .ok_or_else(|| {
             Error::configuration(format!(
-                "`{id}` has no worker and no delivery: `relaybus handlers` lists those that have"
+                "`{id}` has no workers and no deliveries: `relaybus handlers` lists the known handlers"
             ))
         })?;
     let mut next = Deliveries::default();
@@ -252,13 +252,13 @@ pub(super) async fn dead(
         let known = admin.handlers().await?;
         if !known.iter().any(|view| view.queue.handler == *id) {
             text.line(format!(
-                "{id} has no worker and no delivery: is that its name?"
+                "{id} has no workers and no deliveries: check the handler id."
             ));
         }
     }
     if errors.total.number() > errors.kinds.len() as u64 {
         text.line(format!(
-            "{} of {} kinds: --limit shows more",
+            "Showing {} of {} error groups: raise --limit to see more",
             errors.kinds.len(),
             errors.total
         ));
@@ -275,8 +275,8 @@ pub(super) async fn dead(
             .as_ref()
             .map_or("", |error| &error.message);
         text.line("")
-            .line(format!("The newest of {}: {message}", kind.id))
-            .line("Try some, then the rest:")
+            .line(format!("Latest error in group {}: {message}", kind.id))
+            .line("Requeue a few as a test, then the rest:")
             .toned(
                 Tone::Command,
                 format!("  {}", requeue.clone().first(10).command()),
@@ -286,7 +286,8 @@ pub(super) async fn dead(
     out.show(&errors, text)
 }
 
-/// Who saves may discard next. A death is dated before its commit, so only equal numbers tell that none came between.
+/// Exports dead letters and prints the command that discards them. A dead letter is timestamped before its
+/// commit, so the discard could select more than were saved. The user must therefore compare the two counts.
 pub(super) async fn save(
     admin: &Admin,
     selection: DeadLetters,
@@ -302,7 +303,7 @@ pub(super) async fn save(
     if !out.is_json && !out.is_closed.get() {
         let saved = saved.get();
         eprintln!(
-            "{saved} saved. To discard them, use the same store, and see that the plan has this number:"
+            "{saved} saved. To discard them, run this on the same store and check that its plan shows the same count:"
         );
         eprintln!("  {}", Action::Discard { selection }.command());
     }

@@ -1,4 +1,4 @@
-//! Which store is meant, opening it, and errors without its password.
+//! Selects and opens the store, and formats errors without revealing its password.
 
 use std::sync::Arc;
 
@@ -37,8 +37,8 @@ pub(super) async fn unverified(options: &Options) -> Result<Admin> {
         .fold(admin, |admin, fields| admin.hide(fields.split(','))))
 }
 
-/// With clap, an option behind the command takes the place of the same before it, and of its variable.
-/// Hiding one field must never show another.
+/// Collects every `--hide` value and `RELAYBUS_HIDE`. With clap alone, an option after the subcommand replaces
+/// the same option before it, so redacting one field would reveal another.
 fn also_hidden() -> Vec<String> {
     let words: Vec<_> = std::env::args_os()
         .flat_map(|word| word.into_string())
@@ -76,7 +76,7 @@ pub(super) fn schema(options: &Options) -> Result<String> {
         Place::Postgres(builder) => builder.schema_sql(),
         #[cfg(feature = "mongodb")]
         Place::MongoDb(..) => Err(Error::configuration(
-            "MongoDB has no SQL to print: leave out `--print`",
+            "MongoDB has no SQL to print: omit `--print`",
         )),
     }
 }
@@ -105,7 +105,7 @@ fn address(options: &Options) -> Option<String> {
 fn place(options: &Options) -> Result<Place> {
     let address = address(options).ok_or_else(|| {
         Error::configuration(
-            "no store is named: pass `--store`, or set `RELAYBUS_STORE` or `DATABASE_URL`",
+            "no store was specified: pass `--store`, or set `RELAYBUS_STORE` or `DATABASE_URL`",
         )
     })?;
     let (prefix, history) = (&options.table_prefix, options.completion_history);
@@ -136,13 +136,13 @@ fn place(options: &Options) -> Result<Place> {
         None if !address.contains(['@', '=']) => SqliteStore::builder(address),
         _ => {
             return Err(Error::configuration(
-                "this program knows no such store: write `sqlite://path`, or `postgres://` or `mongodb://` in a build with that feature",
+                "the store URL is not supported: use `sqlite://path`, or `postgres://` or `mongodb://` in a build with that feature",
             ));
         }
     };
     if options.schema.is_some() {
         return Err(Error::configuration(
-            "a SQLite file has no schemas: leave out `--schema`",
+            "a SQLite file has no schemas: omit `--schema`",
         ));
     }
     Ok(Place::Sqlite(

@@ -25,9 +25,9 @@ impl Tables {
             Number("WAITING"),
             Number("OLDEST"),
             Number("DEAD"),
-            Number("/MIN"),
-            Number("95 %"),
-            Number("FAIL"),
+            Number("PER MIN"),
+            Number("RUN P95"),
+            Number("FAILED"),
             Number("RUNNING"),
             Name("LAST HOUR"),
         ];
@@ -61,7 +61,7 @@ impl Tables {
             columns,
             rows,
             self.width,
-            "No handler has a worker or a delivery.",
+            "No handlers have workers or deliveries.",
         )
     }
 
@@ -69,7 +69,7 @@ impl Tables {
         let columns = [
             Name("DELIVERY"),
             Name("STATUS"),
-            Number("TRIED"),
+            Number("ATTEMPTS"),
             Name("WHEN"),
             Prose("KEY"),
             Prose("TYPE"),
@@ -92,7 +92,7 @@ impl Tables {
     pub(super) fn kinds(self, kinds: &[ErrorKind]) -> Text {
         let columns = [
             Name("HANDLER"),
-            Name("ERROR"),
+            Name("ERROR ID"),
             Number("DEAD"),
             Prose("MESSAGE"),
             Name("LAST"),
@@ -108,15 +108,15 @@ impl Tables {
                 time(kind.first_at, self.now),
             ]
         });
-        table(columns, rows, self.width, "Nothing gave up.")
+        table(columns, rows, self.width, "No dead letters.")
     }
 
     pub(super) fn keys(self, keys: &[HeldKey]) -> Text {
         let columns = [
             Prose("KEY"),
-            Number("BEHIND"),
-            Number("TRIED"),
-            Name("HELD BY"),
+            Number("WAITING"),
+            Number("ATTEMPTS"),
+            Name("BLOCKED BY"),
             Name("NEXT"),
             Prose("ERROR"),
         ];
@@ -130,7 +130,7 @@ impl Tables {
                 or_dash(held.first.error.as_ref().map(|error| &error.message)),
             ]
         });
-        table(columns, rows, self.width, "No key is held up.")
+        table(columns, rows, self.width, "No keys are blocked.")
     }
 
     pub(super) fn workers(self, workers: &[Worker]) -> Text {
@@ -184,12 +184,12 @@ impl Tables {
 
     pub(super) fn actions(self, actions: &[ActionRecord]) -> Text {
         let columns = [
-            Number("NO"),
+            Number("ID"),
             Name("WHEN"),
-            Prose("WHO"),
+            Prose("ACTOR"),
             Prose("OUTCOME"),
-            Prose("WHY"),
-            Prose("WHAT"),
+            Prose("REASON"),
+            Prose("COMMAND"),
         ];
         let rows = actions.iter().map(|record| {
             [
@@ -205,7 +205,7 @@ impl Tables {
                     .to_owned(),
             ]
         });
-        table(columns, rows, self.width, "Nobody has acted yet.")
+        table(columns, rows, self.width, "The audit log is empty.")
     }
 }
 

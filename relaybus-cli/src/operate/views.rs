@@ -1,4 +1,4 @@
-//! Answers that are no tables, as text. Their sentences are those of `relaybus::admin`.
+//! Formats the results that are not tables. The explanatory sentences come from `relaybus::admin`.
 
 use relaybus::admin::words::{counted, number, rough_span, shell_word, span, time};
 use relaybus::admin::{
@@ -47,9 +47,9 @@ pub(super) fn totals(
 pub(super) fn status(overview: &Overview, width: usize) -> Text {
     let mut text = Text::of(title(overview));
     text.heading(if overview.needs.is_empty() {
-        "Nothing needs you."
+        "Nothing needs attention."
     } else {
-        "NEEDS YOU"
+        "NEEDS ATTENTION"
     });
     let indent = overview
         .needs
@@ -91,7 +91,7 @@ pub(super) fn handler(view: &HandlerView) -> Text {
         fact(
             "attempts",
             format!(
-                "{attempts}, from {} to {} apart",
+                "{attempts}, with backoff from {} to {}",
                 span(policy.initial_delay),
                 span(policy.max_delay)
             ),
@@ -107,9 +107,9 @@ pub(super) fn handler(view: &HandlerView) -> Text {
             .to_owned(),
         );
     }
-    fact("later", view.queue.later.to_string());
+    fact("scheduled", view.queue.later.to_string());
     fact(
-        "wait 95 %",
+        "wait p95",
         or_dash(view.recent.wait.quantile(0.95).map(span)),
     );
     fact("workers", view.workers.join(", "));
@@ -118,7 +118,7 @@ pub(super) fn handler(view: &HandlerView) -> Text {
             .target
             .key
             .as_ref()
-            .map_or("all".to_owned(), |key| format!("key {key}"));
+            .map_or("all keys".to_owned(), |key| format!("key {key}"));
         fact(
             "paused",
             format!("{what}, by {}: {}", pause.actor, pause.reason),
@@ -140,7 +140,7 @@ pub(super) fn explanation(found: &Explanation) -> Text {
         }
     }
     let mut text = Text::of(title);
-    let behind = counted(found.behind, "waits", "wait");
+    let behind = counted(found.behind, "event is waiting", "events are waiting");
     if let Why::Behind {
         first,
         because,
@@ -162,7 +162,7 @@ pub(super) fn explanation(found: &Explanation) -> Text {
                 counted(between, "more event", "more events")
             ));
         }
-        text.line(format!("{place:>5}  this one; {behind} behind it"));
+        text.line(format!("{place:>5}  this delivery; {behind} behind it"));
     } else {
         text.line("").line(format!("  {}.", found.sentence));
         text.append(
@@ -185,7 +185,7 @@ pub(super) fn explanation(found: &Explanation) -> Text {
     text
 }
 
-/// Behind a word of ours: an error must not pass for a remedy.
+/// Prefixes the message with `error:`, so that an error text cannot be mistaken for a suggested command.
 fn error(delivery: &Delivery, indent: &str) -> Text {
     let mut text = Text::default();
     if let Some(error) = &delivery.error {
@@ -199,7 +199,7 @@ pub(super) fn delivery(found: &Explanation) -> Text {
     let Some(event) = &found.event else {
         return text;
     };
-    text.heading("STORY").line(format!(
+    text.heading("HISTORY").line(format!(
         "  {}  published by {}",
         time(event.stored_at, now),
         event.source
@@ -280,7 +280,7 @@ pub(super) fn found(found: &Found, tables: Tables) -> Text {
     if let Some(at) = found.searched_back_to {
         let events = counted(Count::Exact(found.searched), "event", "events");
         text.line(format!(
-            "Looked through {events}, back to {}.",
+            "Searched {events}, back to {}.",
             time(at, tables.now)
         ));
     }
@@ -290,7 +290,7 @@ pub(super) fn found(found: &Found, tables: Tables) -> Text {
 pub(super) fn with_more(mut text: Text, next: Option<&str>) -> Text {
     if let Some(next) = next {
         text.line(format!(
-            "There may be more: add --after={}",
+            "There may be more results: add --after={}",
             shell_word(next)
         ));
     }

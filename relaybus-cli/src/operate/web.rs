@@ -1,4 +1,4 @@
-//! `relaybus web`: the dashboard as a server of its own.
+//! `relaybus web`: runs the dashboard as a standalone server.
 
 use relaybus::Error;
 use relaybus_web::{Access, Dashboard};
@@ -10,7 +10,7 @@ use super::store;
 use super::text::Text;
 use crate::outcome::Failure;
 
-/// It starts also while the store is away: its pages then say so.
+/// Starts even if the store is unavailable. The pages then show the error.
 pub(super) async fn serve(web: Web, options: &Options, out: &Output) -> Result<(), Failure> {
     let admin = store::capped(store::unverified(options).await?, web.read_only);
     let mut dashboard = Dashboard::new(admin).hosts(web.host);
@@ -23,7 +23,7 @@ pub(super) async fn serve(web: Web, options: &Options, out: &Output) -> Result<(
     ) {
         (Some(None | Some((_, ""))), _) | (_, Some("")) => {
             return Err(Error::configuration(
-                "the secret is missing: write `--basic name:password` or `--token token`",
+                "the password or token is missing: pass `--basic name:password` or `--token token`",
             )
             .into());
         }
@@ -37,7 +37,7 @@ pub(super) async fn serve(web: Web, options: &Options, out: &Output) -> Result<(
     let link = server.link();
     out.show(
         &serde_json::json!({ "link": link }),
-        Text::of(format!("The dashboard, until Ctrl-C: {link}")),
+        Text::of(format!("Serving the dashboard (Ctrl-C to stop): {link}")),
     )?;
     Ok(server.run().await?)
 }

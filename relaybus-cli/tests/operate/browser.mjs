@@ -47,12 +47,12 @@ async function act(way, outcome) {
 }
 
 async function mend() {
-  await act(["Review them", "Requeue…"], /10 requeued/);
+  await act(["Review", "Requeue…"], /10 requeued/);
   await act(["Dead letters", "Requeue…"], /110 requeued/);
   await act(["Overview", "Hand over…"], /18 handed over/);
-  await act(["Overview", "See why", "Run now…"], /due now/);
+  await act(["Overview", "Explain", "Run now…"], /due now/);
   await follow("Overview");
-  for (let looks = 0; !/Nothing needs you/.test(await page.title()) || (await page.locator("[data-key=l] .count").count()); looks++) {
+  for (let looks = 0; !/Nothing needs attention/.test(await page.title()) || (await page.locator("[data-key=l] .count").count()); looks++) {
     assert(looks < 100, await page.title());
     await page.waitForTimeout(500);
     await page.reload();
@@ -107,7 +107,7 @@ async function interrupted() {
   await page.evaluate(require("axe-core").source);
   assert.deepEqual(await page.evaluate(async () => (await axe.run({ preload: false })).violations), []);
   await follow("Abandon");
-  assert.match(await page.locator("#done").innerText(), /500 discarded; the rest was left/);
+  assert.match(await page.locator("#done").innerText(), /500 discarded; the rest was skipped/);
   await follow("Continue…");
   const wrong = await page.evaluate(async (to) => (await fetch(to, { method: "POST", body: new URLSearchParams("continued=2&typed=1") })).status, `${base}/act`);
   assert.equal(wrong, 400);
@@ -149,7 +149,7 @@ async function live() {
   assert(await page.getByLabel("All 120").isChecked());
   assert.deepEqual(complaints, []);
   await context.setOffline(true);
-  await page.getByText("does not answer").waitFor();
+  await page.getByText("is not responding").waitFor();
   assert(await page.locator(".stale .what").isVisible());
 }
 

@@ -58,7 +58,7 @@ fn drill(evening: &Evening) {
     assert!(
         evening
             .sh(0, "relaybus status")
-            .contains("Nothing needs you")
+            .contains("Nothing needs attention")
     );
 }
 
@@ -112,7 +112,7 @@ fn an_interrupted_discard_is_abandoned_and_what_was_saved_is_discarded() {
     let number = evening.interrupt_a_discard();
     let printed = evening.sh(0, &format!("relaybus actions abandon {number} --yes"));
     assert!(
-        printed.contains("500 discarded; the rest was left"),
+        printed.contains("500 discarded; the rest was skipped"),
         "{printed}"
     );
     evening.sh(1, &format!("relaybus actions continue {number} --yes"));

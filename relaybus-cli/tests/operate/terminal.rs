@@ -74,18 +74,18 @@ fn the_evening_is_mended_in_the_live_view() {
     let evening = Evening::on_sqlite();
     evening.services_are_back();
     let terminal = Terminal::run(&evening, "relaybus top");
-    println!("{}", terminal.press(&[], "NEEDS YOU  3"));
+    println!("{}", terminal.press(&[], "NEEDS ATTENTION  3"));
     assert!(
         terminal
             .tmux(&["capture-pane", "-pe"])
             .contains("\x1b[38;5;")
     );
     terminal.press(&["R"], "Requeue? [y/N]");
-    terminal.press(&["n"], "NEEDS YOU  3");
+    terminal.press(&["n"], "NEEDS ATTENTION  3");
     for (key, outcome, left) in [
         ("R", "120 requeued", "H hand over"),
         ("H", "18 handed over", "N run now"),
-        ("N", "due now (", "Nothing needs you"),
+        ("N", "due now (", "Nothing needs attention"),
     ] {
         terminal.press(&[key], "[y/N]");
         terminal.press(&["y", "it is back", "Enter"], outcome);
@@ -107,7 +107,7 @@ fn the_live_view_shows_everything_without_colour_and_without_acting() {
     let evening = Evening::on_sqlite();
     evening.turn_hostile();
     let terminal = Terminal::run(&evening, "NO_COLOR=1 relaybus top --read-only");
-    assert!(!terminal.press(&[], "NEEDS YOU").contains("R requeue"));
+    assert!(!terminal.press(&[], "NEEDS ATTENTION").contains("R requeue"));
     assert!(
         !terminal
             .tmux(&["capture-pane", "-pe"])
@@ -116,7 +116,7 @@ fn the_live_view_shows_everything_without_colour_and_without_acting() {
     terminal.press(&["R", "y", "2"], "DELIVERY");
     terminal.press(&["3"], "tax service");
     terminal.press(&["5"], "alive");
-    terminal.press(&["4"], "BEHIND");
+    terminal.press(&["4"], "WAITING");
     terminal.press(&["w"], r"\u{202e}");
     terminal.press(&["/", "0193d2b5", "Enter"], "relaybus show");
     terminal.press(&["?"], "Capital letters");

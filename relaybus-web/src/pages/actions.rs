@@ -1,4 +1,4 @@
-//! The page that asks before an action, and the record of those that were done.
+//! The confirmation page for an action, and the audit log page.
 
 use maud::{Markup, html};
 use relaybus::Result;
@@ -42,7 +42,7 @@ pub(super) async fn plan(visit: &Visit) -> Result<Page> {
 fn typed(count: Option<u64>) -> Markup {
     html! {
         @if let Some(count) = count {
-            label.field { "Type " (count) input name="typed" required pattern=(count) autocomplete="off"; }
+            label.field { "Type " (count) " to confirm" input name="typed" required pattern=(count) autocomplete="off"; }
         }
     }
 }
@@ -52,7 +52,7 @@ async fn go_on(visit: &Visit, number: u64) -> Result<Page> {
     let body = html! {
         form.card.body.confirm method="post" action=(visit.to("/act")) {
             p.quote { (record.action.command()) }
-            p { "Begun by " (record.actor) ". " (record.outcome) "." }
+            p { "Started by " (record.actor) ". " (record.outcome) "." }
             @if !record.is_finished {
                 (typed(record.number_to_type()))
                 div.row {
@@ -119,18 +119,19 @@ pub(super) async fn record(visit: &Visit, overview: &Overview) -> Result<Page> {
     });
     let columns = [
         ("When", "nowrap"),
-        ("Who, why and what", ""),
+        ("Actor and action", ""),
         ("Outcome", ""),
     ];
     let body = html! {
         div.stack {
             @if let Some(record) = done { div.card.body id="done" { h2 { (record.outcome) } (trial) } }
-            div.card { (table("Actions, the latest first", "Nobody has acted yet.", columns, rows)) }
+            div.card { (table("Actions, newest first", "The audit log is empty.", columns, rows)) }
             (more(visit, "after", actions.get(ROWS - 1).map(|last| last.number)))
-            @if visit.may_act() { (card("Delete what has ended", html! {}, purge(visit))) }
+            @if visit.may_act() { (card("Delete old events and dead letters", html! {}, purge(visit))) }
         }
     };
-    Ok(Page::new("Actions", "relaybus actions", body).lead(html! { "Who did what, and why." }))
+    Ok(Page::new("Actions", "relaybus actions", body)
+        .lead(html! { "The audit log: who ran each admin action, and why." }))
 }
 
 fn purge(visit: &Visit) -> Markup {

@@ -1,4 +1,4 @@
-//! Dead letters by kind, each with the form that runs them again.
+//! The dead-letter page: the error groups, each with a form to requeue its dead letters.
 
 use maud::{Markup, html};
 use relaybus::Result;
@@ -15,8 +15,8 @@ use crate::view::parts::{empty, more, or_dash, pills, short};
 use crate::view::tables::{cell, table};
 use crate::visit::{Visit, packed};
 
-/// The latest actions, among which a trial is looked for.
-const ACTIONS: usize = 10;
+/// How many recent admin actions are searched for a trial requeue.
+const MAX_ACTIONS_SEARCHED: usize = 10;
 
 pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page> {
     let handler: Option<HandlerId> = visit.value("handler")?;
@@ -37,12 +37,13 @@ pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page> {
                 a.pill href=(visit.but("handler", &view.queue.handler)) { (view.queue.handler) " " b { (view.queue.dead) } }
             }
         }
-        section.card aria-label="Reasons" { (groups) }
+        section.card aria-label="Error groups" { (groups) }
         (more(visit, "after", Some(first + KINDS).filter(|next| (*next as u64) < errors.total.number())))
     };
     let lead = html! {
         @if !errors.total.is_zero() {
-            "They gave up for " (counted(errors.total, "reason", "reasons")) ". They hold up nobody, and stay until you decide."
+            (counted(errors.total, "error group", "error groups"))
+            ". Dead letters do not block other deliveries, and are not retried until you requeue them."
         }
     };
     let command = format!(
@@ -62,9 +63,9 @@ pub(super) async fn groups(
     // What has died since the kinds were read, nobody has seen.
     let now = overview.read_at;
     if kinds.is_empty() {
-        return Ok(empty("Nothing gave up."));
+        return Ok(empty("No dead letters."));
     }
-    let actions = visit.admin.actions(None, ACTIONS).await?;
+    let actions = visit.admin.actions(None, MAX_ACTIONS_SEARCHED).await?;
     let mut groups = Vec::new();
     for kind in kinds {
         let tried = actions.iter().find(|record| {
@@ -102,7 +103,7 @@ fn summary(overview: &Overview, kind: &ErrorKind, now: Timestamp) -> Markup {
                 div.meta {
                     b { (kind.handler) } span { (kind.newest.event_type) } span.mono { (kind.id) }
                     @if let Some(mark) = &kind.after_version {
-                        span.cause { "began " (rough_span(kind.first_at.since(mark.at))) " after " (mark.version) " started" }
+                        span.cause { "first seen " (rough_span(kind.first_at.since(mark.at))) " after version " (mark.version) " started" }
                     }
                 }
             }
@@ -117,7 +118,7 @@ fn examples(visit: &Visit, kind: &ErrorKind, now: Timestamp) -> Markup {
     let columns = [
         ("Event", ""),
         ("Key", "wide"),
-        ("Died", "num"),
+        ("Dead at", "num"),
         ("Attempts", "num wide"),
     ];
     let rows = [&kind.newest].into_iter().chain(&kind.earlier).map(|one| {
@@ -138,10 +139,10 @@ fn examples(visit: &Visit, kind: &ErrorKind, now: Timestamp) -> Markup {
     html! {
         div {
             @if let Some(error) = &kind.newest.error {
-                h2 { "The newest" } div.quote { (error.message) }
+                h2 { "Latest error" } div.quote { (error.message) }
             }
-            h2 { "Latest of " (kind.count) }
-            (table("Latest dead letters of this kind", "None is left.", columns, rows))
+            h2 { "Latest dead letters (" (kind.count) " in total)" }
+            (table("Latest dead letters in this error group", "No dead letters are left.", columns, rows))
             div.row {
                 a.btn.small.plain href=(all("/deliveries")) { "All " (kind.count) }
                 a.btn.small.plain href=(all("/save")) { "Save as JSON lines" }
@@ -157,23 +158,23 @@ fn form(visit: &Visit, kind: &ErrorKind, id: &str, tried: Markup, now: Timestamp
     let tries = tried.0.is_empty() && kind.count.number() > 10;
     html! {
         form.act id={ (id) "-form" } action=(visit.to("/plan")) {
-            h2 { "Run them again" }
+            h2 { "Retry these dead letters" }
             div { (tried) }
             input type="hidden" name="action" value=(packed(&Action::requeue(selection.clone())));
-            label.choice { input type="radio" name="first" value="10" checked[tries]; span { "Try 10" } }
+            label.choice { input type="radio" name="first" value="10" checked[tries]; span { "First 10, as a test" } }
             label.choice { input type="radio" name="first" value="" checked[!tries]; span { "All " (kind.count) } }
             label.field {
                 "Spread over"
                 select name="spread" {
-                    @for (value, words) in [("", "no time"), ("1m", "a minute"), ("10m", "10 minutes"), ("1h", "an hour")] {
+                    @for (value, words) in [("", "no delay"), ("1m", "1 minute"), ("10m", "10 minutes"), ("1h", "1 hour")] {
                         option value=(value) { (words) }
                     }
                 }
             }
             label.field { "Reason" input name="reason" maxlength="500"; }
             ul.promise {
-                li { (icons::CHECK) "Only what was dead at " (time(now, now)) ": what dies later stays." }
-                li { (icons::CHECK) "Those of one key run in their order." }
+                li { (icons::CHECK) "Deliveries dead-lettered after " (time(now, now)) " are not included." }
+                li { (icons::CHECK) "Events with the same key run in order." }
             }
             div.row {
                 button.btn.main.grow { "Requeue…" }

@@ -1,4 +1,4 @@
-//! One delivery: why it is where it is, its story and its event.
+//! The page for one delivery: the reason for its state, its history and its event.
 
 use maud::{Markup, html};
 use relaybus::Result;
@@ -28,14 +28,14 @@ pub(super) async fn page(visit: &Visit) -> Result<Page> {
         span { (number(event.payload_bytes as u64)) " bytes" }
         @if event.payload.is_some() { a.btn.small href=(visit.to("/payload").with("id", &event.id)) { "Raw" } }
     };
-    let unread = || html! { p.body.soft { "You may look, but not read payloads." } };
+    let unread = || html! { p.body.soft { "Your view-only access does not include payloads." } };
     let body = html! {
         div.two {
             div.stack { (why(visit, found)) (card("Payload", raw, event.payload.as_deref().map_or_else(unread, payload))) }
             div.stack {
-                (card("Its story", html! {}, story(found, event)))
+                (card("History", html! {}, story(found, event)))
                 (card("The event’s other handlers", html! {}, others(visit, found, event)))
-                (card("Facts", html! {}, facts(visit, found, event)))
+                (card("Details", html! {}, facts(visit, found, event)))
             }
         }
     };
@@ -60,22 +60,21 @@ fn why(visit: &Visit, found: &Explanation) -> Markup {
     );
     let error = |delivery: &Delivery| html! { @if let Some(error) = &delivery.error { div.told { (error.message) } } };
     let remedies = html! { @for remedy in &found.remedies { (button(visit, remedy)) } };
-    let behind =
-        html! { p { (counted(found.behind, "event waits", "events wait")) " behind it." } };
+    let behind = html! { p { (counted(found.behind, "event is waiting", "events are waiting")) " behind it." } };
     html! {
         section.card.why.calm[is_calm] {
             header { (if is_calm { icons::CHECK } else { icons::WARNING }) h2 { (found.sentence) } }
             @if let Why::Behind { first, because, ahead, .. } = &found.why {
                 ol.body.chain {
                     li.link { span.pin.retry { "1" } div {
-                        p.top { (first.event_type) " of " (time(first.stored_at, found.read_at)) }
+                        p.top { (first.event_type) ", stored at " (time(first.stored_at, found.read_at)) }
                         (error(first))
                         p { (because.sentence(found.read_at)) "." }
-                        div.row { (remedies) a.btn.plain href=(visit.to_delivery(&first.id)) { "Open it" } }
+                        div.row { (remedies) a.btn.plain href=(visit.to_delivery(&first.id)) { "Open delivery" } }
                     } }
                     @if ahead.number() > 1 {
                         @let between = if let Count::Exact(ahead) = ahead { Count::Exact(ahead - 1) } else { *ahead };
-                        li.link { span.pin { "2" } p.top { (counted(between, "more event", "more events")) " of this key" } }
+                        li.link { span.pin { "2" } p.top { (counted(between, "more event", "more events")) " with this key" } }
                     }
                     li.link {
                         span.pin.here { @if ahead.number() < 99 { (ahead.number() + 1) } @else { "…" } }
@@ -138,7 +137,7 @@ fn others(visit: &Visit, found: &Explanation, event: &EventView) -> Markup {
             ]
         });
     html! {
-        (table("Other deliveries of this event", "It has none.", [("Handler", ""), ("Status", "num")], rows))
+        (table("Other deliveries of this event", "The event has no other handlers.", [("Handler", ""), ("Status", "num")], rows))
         @if visit.may_act() {
             form.body.row action=(visit.to("/plan")) {
                 input type="hidden" name="event" value=(packed(&event.id));
@@ -168,12 +167,12 @@ fn facts(visit: &Visit, found: &Explanation, event: &EventView) -> Markup {
 
 pub(super) fn policy(policy: &HandlerPolicy) -> Markup {
     html! {
-        dt { "Order" } dd { @if policy.replays { "may replay after a crash" } @else { "strict, one at a time" } }
-        dt { "Effect" } dd { @if policy.is_transactional { "once, in its transaction" } @else { "at least once" } }
+        dt { "Order" } dd { @if policy.replays { "in order, but recent events may run again after a crash" } @else { "strict, one event per key at a time" } }
+        dt { "Effect" } dd { @if policy.is_transactional { "exactly once (transactional)" } @else { "at least once" } }
         dt { "Retries" }
         dd {
             @if let Some(attempts) = policy.attempts { (attempts) " attempts" } @else { "no limit" }
-            ", from " (span(policy.initial_delay)) " to " (span(policy.max_delay))
+            ", with backoff from " (span(policy.initial_delay)) " to " (span(policy.max_delay))
         }
         dt { "Timeout" } dd { (or_dash(policy.timeout.map(span))) }
     }

@@ -1,4 +1,4 @@
-//! Pages that are lists: deliveries, held keys, workers, and what a search finds.
+//! The list pages: deliveries, blocked keys, workers and search results.
 
 use maud::{Markup, html};
 use relaybus::Result;
@@ -44,10 +44,9 @@ pub(super) async fn deliveries(visit: &Visit, overview: &Overview) -> Result<Pag
                 .map(|value| format!(" --{name}={}", shell_word(value))),
         );
     }
-    Ok(
-        Page::new("Deliveries", command, body)
-            .lead(cell("Handler by handler, the next due first.")),
-    )
+    Ok(Page::new("Deliveries", command, body).lead(cell(
+        "Grouped by handler, with the earliest due time first.",
+    )))
 }
 
 pub(super) async fn keys(visit: &Visit, overview: &Overview) -> Result<Page> {
@@ -58,9 +57,9 @@ pub(super) async fn keys(visit: &Visit, overview: &Overview) -> Result<Page> {
     let columns = [
         ("Key", ""),
         ("Handler", "wide"),
-        ("Behind it", "num"),
+        ("Waiting", "num"),
         ("Attempts", "num wide"),
-        ("Next", "num"),
+        ("Retry", "num"),
     ];
     let rows = page.items.iter().map(|held| {
         let first = &held.first;
@@ -74,13 +73,14 @@ pub(super) async fn keys(visit: &Visit, overview: &Overview) -> Result<Page> {
     });
     let body = html! {
         div.stack {
-            div.card { (table("Keys whose first delivery fails", "No key is held up.", columns, rows)) }
+            div.card { (table("Keys whose first delivery is failing", "No keys are blocked.", columns, rows)) }
             (needs(visit, overview.needs.iter().filter(|need| need.kind == NeedKind::Paused)))
         }
         (more(visit, "after", page.next))
     };
-    Ok(Page::new("Held keys", "relaybus keys", body)
-        .lead(cell("Their events wait behind one that fails.")))
+    Ok(Page::new("Blocked keys", "relaybus keys", body).lead(cell(
+        "Events with these ordering keys are waiting behind a delivery that is failing.",
+    )))
 }
 
 pub(super) async fn workers(visit: &Visit, overview: &Overview) -> Result<Page> {
@@ -96,15 +96,15 @@ pub(super) async fn workers(visit: &Visit, overview: &Overview) -> Result<Page> 
     });
     let sessions = table(
         "Sessions",
-        "There is none.",
+        "No sessions.",
         [("Session", ""), ("Leased until", "num")],
         sessions,
     );
     let body = html! {
         div.stack {
             div.card { (worker_table("Workers", &overview.workers, now)) }
-            (card("Their sessions", html! {}, sessions))
-            (card("Ended", html! {}, worker_table("Workers that have ended", &ended, now)))
+            (card("Sessions", html! {}, sessions))
+            (card("Past workers", html! {}, worker_table("Workers that stopped or died", &ended, now)))
         }
     };
     Ok(Page::new("Workers", "relaybus workers", body))
@@ -124,7 +124,7 @@ fn worker_table(caption: &str, workers: &[Worker], now: Timestamp) -> Markup {
                 @if let Some(report) = report {
                     div.muted {
                         "version " (or_dash(report.version.as_ref())) ", process " (report.process) " on " (report.host)
-                        ", started " (time(report.started_at, now)) ", seen " (time(report.seen_at, now))
+                        ", started " (time(report.started_at, now)) ", last seen " (time(report.seen_at, now))
                     }
                 }
             },
@@ -134,7 +134,7 @@ fn worker_table(caption: &str, workers: &[Worker], now: Timestamp) -> Markup {
     });
     table(
         caption,
-        "There is none.",
+        "No workers.",
         [("Worker", ""), ("State", ""), ("Running", "num")],
         rows,
     )
@@ -154,18 +154,18 @@ pub(super) async fn find(visit: &Visit, overview: &Overview) -> Result<Page> {
     });
     let columns = [
         ("Event", ""),
-        ("For", ""),
+        ("Handlers", ""),
         ("Key", "wide"),
         ("Stored", "num wide"),
     ];
     let searched = html! {
-        @if let Some(at) = found.searched_back_to { "looked through " (number(found.searched)) ", back to " (time(at, now)) }
+        @if let Some(at) = found.searched_back_to { "searched " (number(found.searched)) ", back to " (time(at, now)) }
     };
     let body = html! {
         div.filters { @for id in &found.handlers { a.pill href=(visit.to("/handlers").with("id", id)) { "handler " b { (id) } } } }
         div.stack {
-            @if !found.deliveries.is_empty() { (card("Of this key", html! {}, tables::deliveries(visit, &found.deliveries, now))) }
-            (card("Events", searched, table("Events that were found", "None was found.", columns, rows)))
+            @if !found.deliveries.is_empty() { (card("Deliveries with this key", html! {}, tables::deliveries(visit, &found.deliveries, now))) }
+            (card("Events", searched, table("Matching events", "No events were found.", columns, rows)))
         }
         (more(visit, "after", found.next))
     };

@@ -53,6 +53,6 @@ pub(crate) async fn page(visit: &Visit, overview: &Overview) -> Result<Page, Err
 }
 
 pub(crate) fn unread() -> Page {
-    let body = html! { p { "If it has no tables yet, start a bus on it, or run " code { "relaybus setup" } "." } };
+    let body = html! { p { "If the store has no tables yet, start a bus on it or run " code { "relaybus setup" } "." } };
     Page::new("The store has not been read yet", "relaybus status", body)
 }

@@ -28,25 +28,25 @@ const SPANS: [(&str, &str); 5] = [
 
 pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page> {
     let (totals, now) = (&overview.totals, overview.read_at);
-    let things = counted(
+    let problems = counted(
         Count::Exact(overview.needs.len() as u64),
-        "thing needs",
-        "things need",
+        "problem needs",
+        "problems need",
     );
     let title = match (overview.needs.len(), totals.per_minute) {
-        (0, _) => "Nothing needs you".to_owned(),
-        (_, 0) => format!("{things} you"),
-        _ => format!("Deliveries flow, but {things} you"),
+        (0, _) => "Nothing needs attention".to_owned(),
+        (_, 0) => format!("{problems} attention"),
+        _ => format!("Deliveries are running, but {problems} attention"),
     };
     let lead = html! {
-        (number(totals.per_minute)) " a minute are handled, on " (overview.store) "."
+        (number(totals.per_minute)) " deliveries handled per minute. Store: " (overview.store) "."
         @if let Some(mark) = overview.figures.versions.last() {
             " Version " (mark.version) " started at " (time(mark.at, now)) "."
         }
     };
     let charts = charts(visit, overview, None).await?;
     let all = html! {
-        span.wide { "those with trouble first" }
+        span.wide { "handlers with problems first" }
         a.btn.small href=(visit.to("/handlers")) { "All " (overview.handlers.len()) }
     };
     let body = html! {
@@ -83,18 +83,18 @@ fn five(
         .iter()
         .any(|view| view.state != HandlerState::Running && !view.queue.waiting.is_zero());
     html! {
-        section.card aria-label="Figures" { dl.figures {
+        section.card aria-label="Metrics" { dl.figures {
             div {
-                dt { "Handled a minute" } dd { (number(handlers.iter().map(|view| view.per_minute).sum())) }
+                dt { "Handled per minute" } dd { (number(handlers.iter().map(|view| view.per_minute).sum())) }
                 dd.note { (number(handled)) " in the last hour" }
             }
             div {
                 dt { "Due and waiting" } dd.warn[is_held] { (queues().map(|queue| queue.waiting).sum::<Count>()) }
-                dd.note { (queues().map(|queue| queue.later).sum::<Count>()) " planned for later" }
+                dd.note { (queues().map(|queue| queue.later).sum::<Count>()) " scheduled for later" }
             }
             div {
                 dt { "Oldest due" } dd.warn[is_held] { (or_dash(oldest.map(|(at, _)| rough_span(overview.read_at.since(at))))) }
-                dd.note { @if let Some((_, handler)) = oldest { "in " (handler) } @else { "nothing waits" } }
+                dd.note { @if let Some((_, handler)) = oldest { "in " (handler) } @else { "nothing is waiting" } }
             }
             div {
                 dt { "Running" } dd { (running) small { " of " (slots) } }
@@ -137,8 +137,8 @@ pub(super) async fn table(visit: &Visit, overview: &Overview) -> Result<Page> {
         ("Handled", "num"),
         ("Failed", "num"),
         ("Dead", "num"),
-        ("Wait, median", "num wide"),
-        ("Wait, 99 %", "num"),
+        ("Wait p50", "num wide"),
+        ("Wait p99", "num"),
         ("Oldest", "num wide"),
     ];
     let rows = figures.points.iter().rev().map(|point| {
@@ -156,7 +156,7 @@ pub(super) async fn table(visit: &Visit, overview: &Overview) -> Result<Page> {
         .map(cell)
     });
     let title = format!(
-        "Figures of {}",
+        "Metrics for {}",
         handler.as_ref().map_or("all handlers", HandlerId::as_str)
     );
     let body = html! { div.card { (tables::table(&title, "", columns, rows)) } };
@@ -167,7 +167,7 @@ pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page>
     let Some(id) = visit.value::<HandlerId>("id")? else {
         let body = html! { div.card { (tables::handlers(visit, overview, usize::MAX)) } };
         return Ok(Page::new("Handlers", "relaybus handlers", body)
-            .lead(cell("Those with trouble first.")));
+            .lead(cell("Handlers with problems are listed first.")));
     };
     let command = format!("relaybus handlers {}", shell_word(id.as_str()));
     let Some(view) = overview
@@ -178,7 +178,7 @@ pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page>
         return Ok(Page::new(
             id.as_str(),
             command,
-            empty("It has no worker and no delivery."),
+            empty("This handler has no workers and no deliveries."),
         ));
     };
     let charts = charts(visit, overview, Some(&id)).await?;
@@ -197,18 +197,19 @@ pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page>
     } else {
         Action::Pause(target)
     };
-    let all = html! { a.btn.small href=(visit.to("/dead").with("handler", &id)) { "All kinds" } };
+    let all =
+        html! { a.btn.small href=(visit.to("/dead").with("handler", &id)) { "All error groups" } };
     let body = html! {
         div.stack {
             (needs(visit, overview.needs.iter().filter(|need| need.handler.as_ref() == Some(&id))))
             (five(overview, std::slice::from_ref(view), (view.running, view.slots, view.workers.len())))
             (charts)
-            (card("Facts", html! {}, facts(visit, overview, view)))
+            (card("Details", html! {}, facts(visit, overview, view)))
             (card("Dead letters", all, errors))
         }
     };
     let tools = html! {
-        a.btn href=(visit.to("/deliveries").with("handler", &id)) { "Its deliveries" }
+        a.btn href=(visit.to("/deliveries").with("handler", &id)) { "View deliveries" }
         (button(visit, &pause)) (choice(visit, "span", &SPANS))
     };
     Ok(Page::new(id.as_str(), command, body)
@@ -223,14 +224,14 @@ fn facts(visit: &Visit, overview: &Overview, view: &HandlerView) -> Markup {
         div.body {
             dl.facts {
                 @if let Some(policy) = &view.policy { dt { "Events" } dd.mono { (policy.events.join(", ")) } (delivery::policy(policy)) }
-                dt { "Run time" } dd { "median " (run(0.5)) ", 95 % " (run(0.95)) }
-                dt { "Failing" } dd { (number(view.recent.failed + view.recent.dead)) " attempts in five minutes" }
+                dt { "Run time" } dd { "p50 " (run(0.5)) ", p95 " (run(0.95)) }
+                dt { "Failed" } dd { (number(view.recent.failed + view.recent.dead)) " attempts in the last five minutes" }
                 dt { "Workers" } dd.mono { @if view.workers.is_empty() { "none" } (view.workers.join(", ")) }
             }
             @if visit.may_act() && view.workers.is_empty() {
                 form.row.after action=(visit.to("/plan")) {
                     input type="hidden" name="from" value=(id);
-                    label.field { "Give its deliveries to" input name="to" list="handlers" required; }
+                    label.field { "Reassign deliveries to" input name="to" list="handlers" required; }
                     datalist id="handlers" { @for other in &overview.handlers { option value=(other.queue.handler) {} } }
                     button.btn { "Hand over…" }
                 }

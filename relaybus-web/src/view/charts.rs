@@ -40,7 +40,7 @@ impl Series<'_> {
     fn rates(&self, each: &[Figure], table: &Link) -> Markup {
         let parts = [
             ("c-run", "handled"),
-            ("c-retry", "failed, to retry"),
+            ("c-retry", "failed, will retry"),
             ("c-dead", "dead"),
         ];
         let most = each
@@ -67,9 +67,9 @@ impl Series<'_> {
             a href=(table) { "as a table" }
         };
         let title = if self.figures.step.as_secs() > 60 {
-            "Deliveries an hour"
+            "Deliveries per hour"
         } else {
-            "Deliveries a minute"
+            "Deliveries per minute"
         };
         let label = |count: u64| {
             if count < 10_000 {
@@ -92,8 +92,8 @@ impl Series<'_> {
             FLOOR - HEIGHT * (wait.as_secs_f64() * 1e3).clamp(1.0, 3.6e6).log(3.6e6)
         };
         let parts = [
-            ("l-run", "median", Some(0.5)),
-            ("l-retry", "99 %", Some(0.99)),
+            ("l-run", "p50", Some(0.5)),
+            ("l-retry", "p99", Some(0.99)),
             ("l-old", "oldest", None),
         ];
         let curves = html! {
@@ -113,7 +113,7 @@ impl Series<'_> {
         ];
         let lines =
             lines.map(|(label, millis)| (label.to_owned(), y(Duration::from_millis(millis))));
-        let title = "Wait for a handler";
+        let title = "Queue wait time";
         card(title, key, self.plot(title, lines, curves))
     }
 

@@ -1,4 +1,4 @@
-//! What is around every page: the navigation, the search, and whether the reading is live.
+//! The layout around every page: navigation, search and the refresh status.
 
 use maud::{DOCTYPE, Markup, html};
 use relaybus::Error;
@@ -35,7 +35,7 @@ impl Page {
 
     pub(crate) fn failed(error: &Error) -> Self {
         let body = html! { p.warning id="failure" { (error) " (" (error.code()) ")" } };
-        Self::new("That did not work", "relaybus status", body)
+        Self::new("The request failed", "relaybus status", body)
     }
 
     pub(crate) fn lead(self, lead: Markup) -> Self {
@@ -71,7 +71,7 @@ pub(crate) fn frame(visit: &Visit, reading: &Reading<Overview>, page: Page) -> S
                 script defer src=(script) {}
             }
             body.stale[reading.error.is_some()] {
-                a.skip href="#main" { "Skip to the page" }
+                a.skip href="#main" { "Skip to main content" }
                 header.side {
                     a.brand href=(visit.to("/")) { img src=(icon) alt="" width="24" height="24"; "relaybus" }
                     (side(visit, overview))
@@ -83,7 +83,7 @@ pub(crate) fn frame(visit: &Visit, reading: &Reading<Overview>, page: Page) -> S
                     }
                     div.head { div { h1 { (page.title) } p { (page.lead) } } (page.tools) }
                     div id="page" { (page.body) }
-                    div.cli { "The same in a terminal: " code { (page.command) } }
+                    div.cli { "Equivalent CLI command: " code { (page.command) } }
                     dl.card.body id="keys" popover {
                         @for (keys, meaning) in KEYS { div.facts { dt { kbd { (keys) } } dd { (meaning) } } }
                     }
@@ -95,14 +95,14 @@ pub(crate) fn frame(visit: &Visit, reading: &Reading<Overview>, page: Page) -> S
 }
 
 const KEYS: [(&str, &str); 6] = [
-    ("/", "find"),
+    ("/", "search"),
     (
         "g o h d k w",
-        "go to the overview, handlers, dead letters, keys, workers",
+        "go to the overview, handlers, dead letters, blocked keys or workers",
     ),
-    ("j k", "the next row, the one before"),
-    ("enter", "open it"),
-    ("p", "stop or start the live view"),
+    ("j k", "next row, previous row"),
+    ("enter", "open the selected row"),
+    ("p", "stop or start automatic refresh"),
     ("?", "this help"),
 ];
 
@@ -138,7 +138,7 @@ fn side(visit: &Visit, overview: Option<&Overview>) -> Markup {
             icons::DEAD,
             count(|all| all.totals.dead),
         ),
-        ("/keys", "Held keys", "k", icons::KEY, held),
+        ("/keys", "Blocked keys", "k", icons::KEY, held),
         ("/workers", "Workers", "w", icons::WORKERS, workers),
         ("/actions", "Actions", "a", icons::HISTORY, None),
     ];
@@ -165,10 +165,10 @@ fn side(visit: &Visit, overview: Option<&Overview>) -> Markup {
 }
 
 fn foot(visit: &Visit, overview: Option<&Overview>, workers: Count) -> Markup {
-    let may = match visit.admin.level() {
-        Level::Look => "look",
+    let access = match visit.admin.level() {
+        Level::Look => "view-only",
         Level::Read => "read",
-        Level::Act => "act",
+        Level::Act => "full",
     };
     html! {
         div.foot {
@@ -179,11 +179,11 @@ fn foot(visit: &Visit, overview: Option<&Overview>, workers: Count) -> Markup {
                     @for version in overview.iter().flat_map(|all| &all.versions) { ", " (version) }
                 }
             }
-            div { (icons::LOCK) span { b { (visit.actor.name) } " may " (may) } }
+            div { (icons::LOCK) span { b { (visit.actor.name) } " has " (access) " access" } }
             div {
                 (icons::THEME)
                 form method="post" action=(visit.to("/theme").with("back", visit.but("after", ""))) {
-                    button { "Theme: " b { (visit.theme.unwrap_or("as the system")) } }
+                    button { "Theme: " b { (visit.theme.unwrap_or("system")) } }
                 }
             }
         }
@@ -205,11 +205,11 @@ fn bar(visit: &Visit, overview: Option<&Overview>, page: &Page) -> Markup {
                     @if let Some(Overview { read_at, .. }) = overview {
                         span.word {
                             span class="by-script while-live" { "Live, " }
-                            "read at " time { (time(*read_at, *read_at)) } " UTC"
+                            "as of " time { (time(*read_at, *read_at)) } " UTC"
                         }
                     }
                     button.btn.small.by-script id="pause" {
-                        (icons::PAUSE) span class="while-live" { "Hold view" } span class="while-paused" { "Go live" }
+                        (icons::PAUSE) span class="while-live" { "Freeze" } span class="while-paused" { "Go live" }
                     }
                 }
             }

@@ -81,7 +81,7 @@ pub(crate) fn button(visit: &Visit, action: &Action) -> Markup {
 }
 
 pub(crate) fn more(visit: &Visit, name: &str, next: Option<impl Display>) -> Markup {
-    html! { @if let Some(next) = next { p.after { a.btn href=(visit.but(name, next)) { "Go on" } } } }
+    html! { @if let Some(next) = next { p.after { a.btn href=(visit.but(name, next)) { "Next page" } } } }
 }
 
 /// Links that set one parameter. The first is what holds without it.
@@ -101,7 +101,7 @@ pub(crate) fn pills(visit: &Visit, names: &[&str]) -> Markup {
     html! {
         @for name in names {
             @if let Some(value) = visit.text(name) {
-                a.pill href=(visit.but(name, "")) title="Take this filter away" { (name) " " b { (value) } " ×" }
+                a.pill href=(visit.but(name, "")) title="Remove this filter" { (name) " " b { (value) } " ×" }
             }
         }
     }
@@ -124,7 +124,7 @@ pub(crate) fn slots(running: u64, slots: u64) -> Markup {
 pub(crate) fn needs<'a>(visit: &Visit, needs: impl Iterator<Item = &'a Need>) -> Markup {
     let needs: Vec<_> = needs.map(|one| need(visit, one)).collect();
     html! {
-        @if !needs.is_empty() { section.card aria-label="Needs you" { ul.needs { @for need in needs { (need) } } } }
+        @if !needs.is_empty() { section.card aria-label="Needs attention" { ul.needs { @for need in needs { (need) } } } }
     }
 }
 
@@ -149,13 +149,13 @@ fn need(visit: &Visit, need: &Need) -> Markup {
             }
             div.acts {
                 @match (&need.delivery, &need.handler, &need.remedy) {
-                    (Some(id), ..) => { a.btn href=(visit.to_delivery(id)) { "See why" } }
+                    (Some(id), ..) => { a.btn href=(visit.to_delivery(id)) { "Explain" } }
                     (_, Some(id), _) if need.kind == NeedKind::Dead => {
-                        a.btn.main href=(visit.to("/dead").with("handler", id)) { "Review them" }
+                        a.btn.main href=(visit.to("/dead").with("handler", id)) { "Review" }
                     }
                     (.., Some(remedy)) if visit.may_act() => { (button(visit, remedy)) }
-                    (_, Some(id), _) => { a.btn href=(visit.to("/handlers").with("id", id)) { "See it" } }
-                    _ => { a.btn href=(visit.to("/actions")) { "See it" } }
+                    (_, Some(id), _) => { a.btn href=(visit.to("/handlers").with("id", id)) { "View handler" } }
+                    _ => { a.btn href=(visit.to("/actions")) { "View action" } }
                 }
             }
         }

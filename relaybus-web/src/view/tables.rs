@@ -42,9 +42,9 @@ pub(crate) fn handlers(visit: &Visit, overview: &Overview, most: usize) -> Marku
         ("Waiting", "num"),
         ("Oldest", "num"),
         ("Last hour", "wide"),
-        ("A minute", "num wide"),
-        ("Run time, 95 %", "num wide"),
-        ("Failing", "num wide"),
+        ("Per minute", "num wide"),
+        ("Run time p95", "num wide"),
+        ("Failed", "num wide"),
         ("Running", "num wide"),
     ];
     let rows = overview.handlers.iter().take(most).map(|view| {
@@ -76,7 +76,7 @@ pub(crate) fn handlers(visit: &Visit, overview: &Overview, most: usize) -> Marku
     });
     table(
         "Handlers with their state, backlog, rate and run time",
-        "No handler has a worker or a delivery.",
+        "No handlers have workers or deliveries.",
         columns,
         rows,
     )
@@ -97,7 +97,7 @@ pub(crate) fn deliveries(visit: &Visit, deliveries: &[Delivery], now: Timestamp)
         ("Key", "wide"),
         ("Status", ""),
         ("Attempts", "num wide"),
-        ("Due or died", "num wide"),
+        ("Due or dead at", "num wide"),
     ];
     let only = |name, value: &str| {
         let list = visit.to("/deliveries").with(name, value);
@@ -117,7 +117,7 @@ pub(crate) fn deliveries(visit: &Visit, deliveries: &[Delivery], now: Timestamp)
             cell(time(delivery.died_at.unwrap_or(delivery.due_at), now)),
         ]
     });
-    table("Deliveries", "No delivery is here.", columns, rows)
+    table("Deliveries", "No deliveries match.", columns, rows)
 }
 
 pub(crate) fn error_of(delivery: &Delivery) -> Markup {

@@ -1,31 +1,33 @@
-//! Who asks or acts, and what they may.
+//! Access levels, and the identity that an action is recorded under.
 
 use serde::Serialize;
 
-/// What somebody may do. Each level has those before it.
+/// An access level for admin operations. Each level includes the levels before it.
+#[doc(alias("permission", "role"))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Level {
-    /// See figures, ids, keys and the patterns of errors.
+    /// View-only access: metrics, ids, ordering keys and error patterns, but no payloads.
     Look,
-    /// Read payloads, headers and whole errors, and search in payloads.
+    /// Read access: also payloads, headers and full error messages, and searching in payloads.
     Read,
-    /// Carry out actions.
+    /// Full access: also running actions that change the store.
     Act,
 }
 
-/// A person or program that acts.
+/// The user or program that runs an admin action.
+#[doc(alias("user", "principal"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Actor {
-    /// The name in the record of actions.
+    /// The name that is recorded in the audit log.
     pub name: String,
-    /// What they may do.
+    /// The actor's access level.
     pub level: Level,
 }
 
 impl Actor {
-    /// Somebody who may act.
+    /// Creates an actor with full access ([`Level::Act`]).
     pub fn new(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -33,7 +35,7 @@ impl Actor {
         }
     }
 
-    /// The same, who may do no more than `level`.
+    /// Lowers the actor's access to `level`. This never raises it.
     #[must_use]
     pub fn at_most(mut self, level: Level) -> Self {
         self.level = self.level.min(level);

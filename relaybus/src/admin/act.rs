@@ -1,8 +1,9 @@
-//! Carrying out a plan, one transaction after another.
+//! Executes a plan as a series of transactions.
 //!
-//! Each step is worked out from the record that the store answered the last one with, and the store makes it
-//! only if the record is still that. So a plan that is sent twice, and two people who continue one action,
-//! take turns in the same walk: no step is made twice, and `first(10)` stays ten.
+//! Each step is computed from the record that the store returned for the previous step, and the store applies
+//! the step only if that record is unchanged. If a plan is submitted twice, or two operators continue the same
+//! action, they therefore share one sequence of steps: no step is applied twice, and `first(10)` still requeues
+//! only ten deliveries.
 
 use std::time::Duration;
 
@@ -18,28 +19,33 @@ use crate::store::operate::{Change, Count, Delivery, Pause, Record, Step};
 use crate::store::{DeliveryId, DeliveryStatus, PurgeRequest};
 use crate::text::ascii_json;
 
-/// Deliveries of a requeue that its record names.
+/// How many of a requeue's deliveries are listed in its audit log entry.
 const TRIED: usize = 10;
-/// Characters of a name or reason that are kept.
-const LONGEST_TEXT: usize = 500;
-/// Leaves a record and nothing else.
+/// The maximum number of characters stored for an actor's name or a reason.
+const MAX_TEXT_CHARS: usize = 500;
+/// A change that writes only the audit log entry.
 const NOTHING: Change = Change::Discard(Vec::new());
 
 impl Admin {
-    /// Carries out a plan, and records who did it and why in the transactions that change the rows: 500
-    /// in each. What a worker has changed meanwhile stays as it is.
+    /// Executes a plan and records the actor and the reason in the audit log.
+    ///
+    /// The rows are changed in transactions of up to 500, and each transaction also updates the audit log entry.
+    /// A delivery that a worker has changed in the meantime is left unchanged.
     ///
     /// # Errors
-    /// `RELAYBUS_FORBIDDEN` below [`Level::Act`]; those of [`Admin::plan`]. After an error of the store the
-    /// same plan may be given again.
+    /// Returns `RELAYBUS_FORBIDDEN` if this `Admin` or the actor has an access level below [`Level::Act`], and
+    /// otherwise the same errors as [`Admin::plan`]. After a store error, it is safe to submit the same plan
+    /// again.
     ///
     /// # Cancel safety
-    /// What was done is recorded, and [`Admin::continue_action`] does the rest.
+    /// If the future is dropped, the completed transactions stay committed and recorded. Call
+    /// [`Admin::continue_action`] to finish the action.
+    #[doc(alias("execute", "apply"))]
     pub async fn act(&self, plan: Plan, actor: &Actor, reason: &str) -> Result<ActionRecord> {
         self.admit(actor)?;
         if plan.id.len() != 32 || !plan.id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(Error::configuration(
-                "this plan was altered: plan the action again",
+                "the plan has an invalid id, so it was modified: plan the action again",
             ));
         }
         let now = self.now().await?;
@@ -63,13 +69,14 @@ impl Admin {
         self.walk(progress, None).await
     }
 
-    /// Does the rest of an action that was interrupted. One that is finished is returned as it is.
+    /// Finishes an interrupted action. If the action is already finished, returns its record unchanged.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when there is none of this number; those of [`Admin::act`].
+    /// Returns `RELAYBUS_CONFIGURATION` if no action has this number, and otherwise the same errors as
+    /// [`Admin::act`].
     ///
     /// # Cancel safety
-    /// As [`Admin::act`].
+    /// The same as for [`Admin::act`].
     pub async fn continue_action(&self, number: u64, actor: &Actor) -> Result<ActionRecord> {
         self.admit(actor)?;
         let record = self.record(number).await?;
@@ -81,14 +88,14 @@ impl Admin {
         self.walk(progress, Some(record)).await
     }
 
-    /// Ends an action where it is, be it interrupted or at work. What it has done stays. One that is
-    /// finished is returned as it is.
+    /// Stops an unfinished action, whether it was interrupted or is still running. The changes that it has
+    /// already made are kept. If the action is already finished, returns its record unchanged.
     ///
     /// # Errors
-    /// As [`Admin::continue_action`].
+    /// The same as for [`Admin::continue_action`].
     ///
     /// # Cancel safety
-    /// It is ended or it is not.
+    /// If the future is dropped, the action is either fully abandoned or left as it was.
     pub async fn abandon_action(&self, number: u64, actor: &Actor) -> Result<ActionRecord> {
         self.admit(actor)?;
         let why = format!("{} abandoned it", kept(&actor.name));
@@ -114,7 +121,7 @@ impl Admin {
         Ok(())
     }
 
-    /// `record` is none before the first step.
+    /// Runs steps until the action is finished. `record` is `None` before the first step.
     async fn walk(
         &self,
         mut progress: Progress,
@@ -122,9 +129,9 @@ impl Admin {
     ) -> Result<ActionRecord> {
         loop {
             if let Some(refusal) = self.refusal(&progress.action).await? {
-                // It ends where it is, or it would wait to be continued for ever.
+                // Stop the action here. Otherwise it would stay listed as interrupted forever.
                 if let Some(record) = record {
-                    self.stop(record, "a worker has the handler again".into())
+                    self.stop(record, "a worker runs the old handler again".into())
                         .await?;
                 }
                 return Err(refusal);
@@ -153,9 +160,9 @@ impl Admin {
         self.store()?.step(&step).await
     }
 
-    /// The next change; `progress` becomes what it is once that is made.
+    /// Returns the next change, and updates `progress` to the state after that change.
     async fn next_change(&self, progress: &mut Progress) -> Result<Change> {
-        // Who agreed to a plan with nothing to do has seen no warning about what there is by now.
+        // An operator who confirmed an empty plan saw no warnings about rows that have appeared since.
         let is_counted = !matches!(
             progress.action,
             Action::Purge {
@@ -205,7 +212,7 @@ impl Admin {
         })
     }
 
-    /// Never more in all than the operator has agreed to.
+    /// Returns the next batch. In total it never selects more deliveries than the operator confirmed.
     async fn next_selected(
         &self,
         progress: &mut Progress,
@@ -232,7 +239,7 @@ fn requeue(progress: &mut Progress, deliveries: Vec<Delivery>, spread: Duration)
     let gap = spread.div_f64(progress.planned.max(1) as f64);
     let now = progress.updated_at;
     let timed = deliveries.into_iter().map(|delivery| {
-        // After an interruption the pace stays: what was missed is not made up for at once.
+        // Keep the same rate after an interruption, instead of catching up in a burst.
         let due_at = progress
             .last_due_at
             .map_or(now, |last| last.after(gap).max(now));
@@ -245,18 +252,18 @@ fn requeue(progress: &mut Progress, deliveries: Vec<Delivery>, spread: Duration)
     Change::Requeue(timed.collect())
 }
 
-/// It keeps its error, and so lies with the others of its kind.
+/// The delivery keeps its last error, so that it joins the matching error group.
 fn give_up(delivery: Box<Delivery>) -> Change {
     let untried = || ErrorInfo::of(&Error::non_retryable("an operator gave up on it"));
     let error = delivery.error.clone().unwrap_or_else(untried).to_json();
     Change::GiveUp(delivery, error)
 }
 
-/// Not every store keeps NUL.
+/// Trims and truncates `text`, and removes NUL characters, which some stores cannot hold.
 fn kept(text: &str) -> String {
     text.trim()
         .chars()
         .filter(|c| *c != '\0')
-        .take(LONGEST_TEXT)
+        .take(MAX_TEXT_CHARS)
         .collect()
 }

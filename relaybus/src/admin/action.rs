@@ -1,4 +1,4 @@
-//! Actions as data: what is to be done, before anybody has looked whether it can be.
+//! Admin actions as plain data, before they are validated or planned.
 
 use std::time::Duration;
 
@@ -12,72 +12,81 @@ use crate::handler_id::HandlerId;
 use crate::store::operate::{DeadRange, Delivery, ErrorId, PauseTarget, StoredEvent};
 use crate::store::{DeliveryId, DeliveryStatus};
 
-/// Something that an operator does.
+/// An operation that changes the store, such as requeuing dead letters or pausing a handler.
+///
+/// Pass it to [`Admin::plan`](super::Admin::plan) to preview its effect, then pass the plan to
+/// [`Admin::act`](super::Admin::act) to execute it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "camelCase", rename_all_fields = "camelCase")]
 // A misspelt limit must not widen an action.
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub enum Action {
-    /// Dead letters run again, with all their attempts; those of a key in its order.
+    /// Retries dead letters, with their attempt counts reset. Dead letters with the same ordering key run in
+    /// their original order.
+    #[doc(alias("retry", "redrive", "replay"))]
     Requeue {
-        /// Which.
+        /// The dead letters to requeue.
         selection: DeadLetters,
-        /// Only so many, the earliest.
+        /// If set, only this many of the earliest dead letters are requeued.
         first: Option<u64>,
-        /// They become due one after another over this time.
+        /// If set, the due times are spread evenly over this duration.
         #[serde(default, with = "seconds::optional")]
         spread: Option<Duration>,
     },
-    /// Dead letters are deleted.
+    /// Deletes dead letters permanently.
     Discard {
-        /// Which.
+        /// The dead letters to delete.
         selection: DeadLetters,
     },
-    /// A delivery that waits for its time becomes due.
+    /// Makes a scheduled retry or a delayed delivery due immediately.
     RunNow {
-        /// Which.
+        /// The delivery to run.
         delivery: DeliveryId,
     },
-    /// A waiting delivery becomes a dead letter, and the next of its key runs.
+    /// Dead-letters a pending delivery, so that the next delivery with the same ordering key can run.
+    #[doc(alias("dead_letter", "skip"))]
     GiveUp {
-        /// Which.
+        /// The delivery to dead-letter.
         delivery: DeliveryId,
     },
-    /// An event goes to a handler that it never had.
+    /// Delivers a stored event to a handler that it was not published for.
+    #[doc(alias = "backfill")]
     Deliver {
-        /// The delivery that is to be.
+        /// The id of the new delivery, which names the handler and the event.
         delivery: DeliveryId,
     },
-    /// Nothing more of a handler or key starts.
+    /// Pauses a handler, or one of its ordering keys, so that no new attempts start.
     Pause(PauseTarget),
-    /// A pause ends.
+    /// Resumes a paused handler or ordering key.
     Resume(PauseTarget),
-    /// The waiting and dead deliveries of a handler go to another.
+    /// Reassigns a handler's pending deliveries and dead letters to another handler, typically after a rename.
+    #[doc(alias("reassign", "rename"))]
     HandOver {
-        /// The handler that has them.
+        /// The old handler id.
         from: HandlerId,
-        /// The handler that gets them.
+        /// The new handler id.
         to: HandlerId,
     },
-    /// A session is taken over as if its worker had died.
+    /// Ends a worker's session as if the worker had died, so that its deliveries are retried.
     EndSession {
-        /// Its owner.
+        /// The session's id, as in [`Session::owner`](super::Session::owner).
         session: String,
     },
-    /// What has ended is deleted.
+    /// Deletes old completed events, old dead letters, or both.
+    #[doc(alias("cleanup", "prune"))]
     Purge {
-        /// Events whose deliveries all completed at least so long ago.
+        /// If set, deletes the events whose deliveries all completed at least this long ago.
         #[serde(default, with = "seconds::optional")]
         completed: Option<Duration>,
-        /// Dead letters that died at least so long ago.
+        /// If set, deletes the deliveries that were dead-lettered at least this long ago.
         #[serde(default, with = "seconds::optional")]
         dead: Option<Duration>,
     },
 }
 
 impl Action {
-    /// Requeues all of a selection at once.
+    /// Creates an action that requeues all selected dead letters, due immediately.
     #[must_use]
     pub fn requeue(selection: DeadLetters) -> Self {
         Self::Requeue {
@@ -87,7 +96,8 @@ impl Action {
         }
     }
 
-    /// A requeue of only the earliest `count`, to see how they end. Other actions stay as they are.
+    /// Limits a requeue to the earliest `count` dead letters, to test whether they now succeed. Has no effect on
+    /// other actions.
     #[must_use]
     pub fn first(mut self, count: u64) -> Self {
         if let Self::Requeue { first, .. } = &mut self {
@@ -96,7 +106,7 @@ impl Action {
         self
     }
 
-    /// A requeue that is spread over a time. Other actions stay as they are.
+    /// Spreads a requeue evenly over the duration `over`. Has no effect on other actions.
     #[must_use]
     pub fn spread(mut self, over: Duration) -> Self {
         if let Self::Requeue { spread, .. } = &mut self {
@@ -105,7 +115,7 @@ impl Action {
         self
     }
 
-    /// What a button says: `Requeue`, `Run now`.
+    /// Returns a short label for the action, such as `Requeue` or `Run now`.
     #[must_use]
     pub fn verb(&self) -> &'static str {
         match self {
@@ -122,7 +132,7 @@ impl Action {
         }
     }
 
-    /// The command that does it in a terminal.
+    /// Returns the `relaybus` CLI command for this action, quoted for a shell.
     #[must_use]
     pub fn command(&self) -> String {
         let written = |span: &Option<Duration>| span.map(in_one_unit);
@@ -154,12 +164,12 @@ impl Action {
     }
 }
 
-/// Who deletes more than a hundred types their number instead of a yes.
+/// To confirm deleting more than 100 deliveries, the operator must type their count instead of `y`.
 pub(super) fn to_type(deletes: u64) -> Option<u64> {
     (deletes > 100).then_some(deletes)
 }
 
-/// As [`parse_duration`](crate::clock::parse_duration) reads it.
+/// Formats a duration in the syntax of [`parse_duration`](crate::clock::parse_duration).
 fn in_one_unit(span: Duration) -> String {
     let millis = span.as_millis();
     let mut units = [
@@ -175,7 +185,7 @@ fn in_one_unit(span: Duration) -> String {
     format!("{}{unit}", millis / size)
 }
 
-/// A command of the program `relaybus`, as a shell reads it.
+/// A `relaybus` CLI command, quoted for a shell.
 pub(super) struct Command(pub(super) String);
 
 impl Command {
@@ -201,29 +211,32 @@ impl Command {
     }
 }
 
-/// A selection of the dead letters of one handler. What is `None` does not matter.
+/// A filter that selects dead letters of one handler. A field that is `None` matches every dead letter.
+#[doc(alias("dlq", "dead_letter_queue"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct DeadLetters {
-    /// The handler.
+    /// The handler whose dead letters are selected.
     pub handler: HandlerId,
-    /// The kind of error.
+    /// Selects only this error group.
     pub error: Option<ErrorId>,
-    /// One event.
+    /// Selects only the dead letter of this event.
     pub event: Option<EventId>,
-    /// The type of event.
+    /// Selects only events of this type.
     pub event_type: Option<EventType>,
-    /// The ordering key.
+    /// Selects only events with this ordering key.
     pub key: Option<OrderingKey>,
-    /// Died at this time or later.
+    /// Selects only deliveries that were dead-lettered at or after this time.
     pub since: Option<Timestamp>,
-    /// Died at this time or earlier: when the operator looked. A plan makes it its own time at the latest.
+    /// Selects only deliveries that were dead-lettered at or before this time. Set it to the time at which the
+    /// operator viewed the list, so that newer dead letters are not included. Planning caps it at the time of
+    /// the plan.
     pub until: Option<Timestamp>,
 }
 
 impl DeadLetters {
-    /// All of a handler.
+    /// Selects all dead letters of `handler`.
     #[must_use]
     pub fn of(handler: HandlerId) -> Self {
         Self {
@@ -237,7 +250,7 @@ impl DeadLetters {
         }
     }
 
-    /// This one.
+    /// Selects a single dead letter.
     #[must_use]
     pub fn one(delivery: &DeliveryId) -> Self {
         Self {
@@ -246,14 +259,15 @@ impl DeadLetters {
         }
     }
 
-    /// Only of this kind of error.
+    /// Narrows the selection to one error group.
     #[must_use]
     pub fn error(mut self, error: ErrorId) -> Self {
         self.error = Some(error);
         self
     }
 
-    /// Only what was dead at this time, or at the earlier one that it has already.
+    /// Narrows the selection to deliveries that were dead-lettered at or before `until`. If the selection
+    /// already has an earlier limit, that limit is kept.
     #[must_use]
     pub fn until(mut self, until: Timestamp) -> Self {
         self.until = Some(self.until.map_or(until, |earlier| earlier.min(until)));
@@ -273,7 +287,7 @@ impl DeadLetters {
         self.event.is_none() && self.event_type.is_none() && self.key.is_none()
     }
 
-    /// Whether this is one of them.
+    /// Returns whether `delivery` is a dead letter that matches this selection.
     #[must_use]
     pub fn has(&self, delivery: &Delivery) -> bool {
         delivery.status == DeliveryStatus::Dead
@@ -293,7 +307,7 @@ impl DeadLetters {
                 .is_none_or(|name| *name == delivery.event_type)
     }
 
-    /// Whether a dead letter of this event may have been among them, as far as the event tells.
+    /// Whether the selection could have matched a dead letter of this event, judging by the event alone.
     pub(super) fn may_have_had(&self, stored: &StoredEvent) -> bool {
         let event = &stored.envelope;
         self.until.is_none_or(|until| stored.stored_at <= until)

@@ -1,5 +1,5 @@
-//! Lists of deliveries, and events with their payloads. All that a reader gets of either passes here,
-//! and loses what is hidden from them.
+//! Lists deliveries and reads events with their payloads. Every delivery and event that is returned to a caller
+//! passes through this module, which redacts it for the caller's access level.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -20,31 +20,33 @@ use crate::store::operate::{
 use crate::store::{DeliveryId, DeliveryStatus, MAX_PAGE};
 use crate::trace::trace_context_of;
 
-/// Deliveries that one page passes over at most, because they do not match.
+/// The maximum number of non-matching deliveries that are skipped for one page.
 const PASSED_OVER: usize = 2_000;
-/// Events that are in memory together: each may be large.
+/// How many events are loaded at a time. Each one may be large.
 pub(super) const EVENTS_AT_ONCE: usize = 100;
 
-/// Which deliveries to list: handler by handler, the next due first; of a key in its order; dead letters
-/// by kind, the latest first. What is `None` does not matter.
+/// A filter for [`Admin::deliveries`]. A field that is `None` matches every delivery.
+///
+/// The results are grouped by handler. Within a handler, unfinished deliveries are sorted by due time, or in the
+/// order of their key if `key` is set. Dead letters are sorted by error group, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deliveries {
-    /// The handler.
+    /// Lists only this handler's deliveries.
     pub handler: Option<HandlerId>,
-    /// The ordering key.
+    /// Lists only events with this ordering key.
     pub key: Option<OrderingKey>,
-    /// The type of event.
+    /// Lists only events of this type.
     pub event_type: Option<EventType>,
-    /// The status. Without one, pending and processing are listed.
+    /// Lists only deliveries with this status. By default, pending and processing deliveries are listed.
     pub status: Option<DeliveryStatus>,
-    /// Dead letters with this kind of error.
+    /// Lists only the dead letters in this error group.
     pub error: Option<ErrorId>,
-    /// Stored at this time or later; of dead letters: died.
+    /// Lists only deliveries that were stored (for dead letters: dead-lettered) at or after this time.
     pub since: Option<Timestamp>,
-    /// Stored at this time or earlier; of dead letters: died.
+    /// Lists only deliveries that were stored (for dead letters: dead-lettered) at or before this time.
     pub until: Option<Timestamp>,
-    /// The [`Page::next`] of the page before.
+    /// The pagination cursor: the [`Page::next`] of the previous page.
     pub after: Option<String>,
 }
 
@@ -81,62 +83,67 @@ impl Deliveries {
     }
 }
 
-/// An event, as far as the reader may see it.
+/// A stored event, redacted for the caller's access level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct EventView {
-    /// Its id.
+    /// The event id.
     pub id: EventId,
-    /// Its type.
+    /// The event type.
     pub event_type: EventType,
-    /// The service that published it.
+    /// The service that published the event.
     pub source: String,
-    /// Its ordering key.
+    /// The event's ordering key.
     pub key: Option<OrderingKey>,
-    /// When it happened.
+    /// When the event occurred, according to its publisher.
     pub occurred_at: Timestamp,
-    /// When it was stored.
+    /// When the event was written to the store.
     pub stored_at: Timestamp,
-    /// Its business transaction.
+    /// The correlation id, which is shared by all events of one business process.
     pub correlation_id: String,
-    /// What caused it.
+    /// The causation id, which identifies the event or request that caused this event.
     pub causation_id: Option<String>,
-    /// The trace that it was published in.
+    /// The id of the distributed trace in which the event was published.
     pub trace_id: Option<String>,
-    /// Every handler that it was stored for.
+    /// All handlers that the event was stored for.
     pub handlers: Vec<HandlerId>,
-    /// Its headers; empty below [`Level::Read`].
+    /// The event's headers. Empty at an access level below [`Level::Read`].
     pub headers: BTreeMap<String, String>,
-    /// Its JSON text as it was published, but for hidden fields; `None` below [`Level::Read`].
+    /// The JSON payload as it was published, except that redacted fields are replaced. `None` at an access level
+    /// below [`Level::Read`].
     pub payload: Option<String>,
-    /// The length of the whole payload.
+    /// The size of the payload in bytes, before redaction.
     pub payload_bytes: usize,
 }
 
-/// A delivery as it is saved.
+/// A delivery together with its event, in the format used to export dead letters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct WithEvent {
     /// The delivery.
     pub delivery: Delivery,
-    /// Its event, unless somebody has deleted that.
+    /// The delivery's event, or `None` if the event has been deleted.
     pub event: Option<EventView>,
 }
 
 impl Admin {
-    /// A page of about `limit` deliveries, at most 1,000. What has no index (type, time, processing) is
-    /// looked for among 2,000: then a page may be short or empty although more follow.
+    /// Returns a page of about `limit` deliveries that match `query`. `limit` is capped at 1,000.
+    ///
+    /// Some filters have no index (event type, time and the processing status), and one call skips at most about
+    /// 2,000 deliveries that do not match them. A page can therefore be short or empty even though more results
+    /// follow: continue until [`Page::next`] is `None`.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns `RELAYBUS_CONFIGURATION` if the query asks for completed deliveries or has an invalid cursor, and
+    /// the store's error if the query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn deliveries(&self, query: &Deliveries, limit: usize) -> Result<Page<Delivery>> {
         if query.status == Some(DeliveryStatus::Completed) {
             return Err(Error::configuration(
-                "completed deliveries are not listed: find their event, which names its handlers",
+                "completed deliveries cannot be listed: search for the event instead, which lists its handlers",
             ));
         }
         let (handler, after) = (query.handler.as_ref(), query.after.as_deref());
@@ -148,7 +155,8 @@ impl Admin {
         Ok(page)
     }
 
-    /// A page of one handler's listing, or of those of all. Its cursor is `<handler>#<the store's>`.
+    /// Returns a page from one handler's listing, or across all handlers. The cursor has the form
+    /// `<handler>#<store cursor>`.
     pub(super) async fn across(
         &self,
         handler: Option<&HandlerId>,
@@ -159,7 +167,7 @@ impl Admin {
     ) -> Result<Page<Delivery>> {
         let limit = limit.clamp(1, MAX_PAGE);
         let (begins, place) = after.unwrap_or("#").split_once('#').ok_or_else(|| {
-            Error::configuration("this is not a place in a list: begin at its first page")
+            Error::configuration("the page cursor is invalid: start again from the first page")
         })?;
         let mut handlers = match handler {
             Some(handler) => vec![handler.clone()],
@@ -209,13 +217,13 @@ impl Admin {
         Ok(handlers)
     }
 
-    /// The events of these ids, as far as they are stored, in any order.
+    /// Returns the events with these ids, in no particular order. Ids that are not in the store are skipped.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn events(&self, ids: &[EventId]) -> Result<Vec<EventView>> {
         let mut views = Vec::new();
         for ids in ids.chunks(EVENTS_AT_ONCE) {
@@ -228,13 +236,13 @@ impl Admin {
         Ok(views)
     }
 
-    /// Each of these deliveries with its event.
+    /// Loads the event of each delivery, and returns the pairs in the order of `deliveries`.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn with_events(&self, deliveries: &[Delivery]) -> Result<Vec<WithEvent>> {
         let ids: Vec<_> = deliveries
             .iter()
@@ -272,13 +280,13 @@ impl Admin {
         }
     }
 
-    /// An unfinished or dead delivery, with nothing hidden.
+    /// Returns an unfinished or dead delivery, without redaction.
     pub(super) async fn located(&self, id: &DeliveryId) -> Result<Option<Delivery>> {
         let located = self.store()?.locate(id.event_id()).await?;
         Ok(located.and_then(|located| located.deliveries.into_iter().find(|one| one.id == *id)))
     }
 
-    /// Takes out of errors what the reader may not see.
+    /// Redacts the error messages for the caller's access level.
     pub(super) async fn redact(&self, deliveries: &mut [Delivery]) -> Result {
         for deliveries in deliveries.chunks_mut(EVENTS_AT_ONCE) {
             let failed = deliveries

@@ -1,4 +1,4 @@
-//! Dead letters by the kind of their error.
+//! Groups dead letters by the fingerprint of their error.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -14,59 +14,66 @@ use crate::handler_id::HandlerId;
 use crate::reports::VersionMark;
 use crate::store::operate::{Count, DeadGroup, Delivery, ErrorId, Listing, pattern_of};
 
-/// Kinds that are looked at.
+/// The maximum number of error groups that are read.
 const KINDS: usize = 1_000;
-/// How far each of them is counted for their order. Only those that are shown are counted on.
+/// Each group is counted up to this limit for sorting. Only the returned groups are counted further.
 const GLANCE: u64 = 20;
-/// Dead letters that are read of each kind that is shown.
+/// How many dead letters are read for each returned group.
 const LATEST: usize = 4;
-/// A kind that began so soon after a version started may be that version's.
+/// An error group that first appears this soon after a deployment may have been caused by it.
 const SOON: Duration = Duration::from_secs(600);
 
-/// The dead letters of one handler that have the same kind of error.
+/// An error group: the dead letters of one handler whose errors have the same fingerprint.
+#[doc(alias("ErrorGroup", "fingerprint"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ErrorKind {
-    /// The handler.
+    /// The handler that the dead letters belong to.
     pub handler: HandlerId,
-    /// The kind.
+    /// The group's id, which is the fingerprint of the error.
     pub id: ErrorId,
-    /// The message, with `<number>`, `<id>`, `<text>`, `<url>` and `<address>` for what varies.
+    /// The error message, with its variable parts replaced by `<number>`, `<id>`, `<text>`, `<url>` and
+    /// `<address>`.
     pub pattern: String,
-    /// How many there are.
+    /// The number of dead letters in the group.
     pub count: Count,
-    /// When the first of them died.
+    /// When the group's oldest delivery was dead-lettered.
     pub first_at: Timestamp,
-    /// When the last of them died.
+    /// When the group's newest delivery was dead-lettered.
     pub last_at: Timestamp,
-    /// The last of them.
+    /// The newest dead letter in the group.
     pub newest: Delivery,
-    /// Up to three before it, the latest first.
+    /// Up to three dead letters that precede `newest`, newest first.
     pub earlier: Vec<Delivery>,
-    /// The version that started within ten minutes before the first.
+    /// The service version that started in the ten minutes before `first_at`, if any. That deployment may have
+    /// caused the error.
     pub after_version: Option<VersionMark>,
 }
 
-/// Some of the kinds of dead letters.
+/// A page of error groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ErrorKinds {
-    /// Those that were asked for, the largest first.
+    /// The requested groups, largest first.
     pub kinds: Vec<ErrorKind>,
-    /// How many kinds there are.
+    /// The total number of error groups, counted up to 1,000.
     pub total: Count,
 }
 
 impl Admin {
-    /// Kinds of dead letters, of one handler or of all. `places` is a part of their list, such as
-    /// `0..20`. It begins with those of twenty dead letters or more, the latest first, and ends at 1,000.
+    /// Summarizes the dead-letter queue by error group, for one handler or for all handlers.
+    ///
+    /// `places` selects a range of the list of groups, such as `0..20`. The list starts with the groups that
+    /// have 20 or more dead letters, most recent first. Smaller groups follow by size, and the list ends after
+    /// 1,000 groups. The groups in the returned range are sorted by size.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
+    #[doc(alias("dlq", "dead_letter_queue", "error_groups"))]
     pub async fn errors(
         &self,
         handler: Option<&HandlerId>,
@@ -130,7 +137,7 @@ impl Admin {
         Ok(kinds)
     }
 
-    /// A kind, counted on, and its latest dead letters.
+    /// Completes the count of a group and reads its newest dead letters.
     async fn with_latest(&self, mut group: DeadGroup) -> Result<(DeadGroup, Vec<Delivery>)> {
         let store = self.store()?;
         let range = DeadLetters::of(group.handler.clone())
@@ -144,12 +151,12 @@ impl Admin {
     }
 }
 
-/// The pattern of the error of a delivery that was redacted.
+/// Returns the error pattern of a delivery that has already been redacted.
 pub(super) fn pattern_in(delivery: &Delivery) -> String {
     let message = delivery
         .error
         .as_ref()
-        .map_or("no error was kept", |error| &error.message);
-    // Of a dead letter that goes without saying, and a headline has little room.
+        .map_or("no error was recorded", |error| &error.message);
+    // The prefix is redundant for a dead letter, and headlines have little room.
     pattern_of(message.trim_start_matches("the handler gave up without a retry: "))
 }

@@ -1,6 +1,8 @@
-//! Explaining one delivery, from the facts that a claim goes by. The first reason that holds is the answer.
+//! Explains the state of one delivery from the same facts that a claim uses. The first reason that applies is
+//! the result.
 //!
-//! The contract suite holds both together: [`Why::Next`] exactly when a free worker takes it.
+//! The contract suite keeps the two consistent: the result is [`Why::Next`] exactly when a free worker would
+//! claim the delivery.
 
 use serde::Serialize;
 
@@ -16,39 +18,40 @@ use crate::reports::{HandlerPolicy, worker_of};
 use crate::store::operate::{Count, Delivery, Listing, Pause, StoredEvent};
 use crate::store::{DeliveryId, DeliveryStatus};
 
-/// The latest actions, among which those are looked for that may have taken a delivery away.
-const ACTIONS: usize = 100;
-/// How far the line before a delivery is counted.
+/// How many recent admin actions `explain` searches for one that may have removed the delivery.
+const MAX_ACTIONS_SEARCHED: usize = 100;
+/// The maximum number of deliveries that are counted ahead of the explained one.
 const AHEAD: usize = 200;
 
-/// Everything about one delivery.
+/// The state of one delivery, the reason for that state, and the actions that can change it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Explanation {
-    /// Its name.
+    /// The delivery's id.
     pub id: DeliveryId,
-    /// When this was read.
+    /// When this data was read.
     pub read_at: Timestamp,
-    /// Why it is where it is.
+    /// The reason for the delivery's current state.
     pub why: Why,
-    /// [`Why::sentence`].
+    /// The reason as text, from [`Why::sentence`].
     pub sentence: String,
-    /// [`Why::remedies`].
+    /// The suggested actions, from [`Why::remedies`].
     pub remedies: Vec<Action>,
-    /// The delivery, while it is unfinished or dead.
+    /// The delivery, if it is pending, processing or dead.
     pub delivery: Option<Delivery>,
-    /// How many of its key wait behind it.
+    /// The number of deliveries with the same ordering key that are waiting behind this one.
     pub behind: Count,
-    /// Its event.
+    /// The delivery's event, if it is still stored.
     pub event: Option<EventView>,
-    /// The event's other deliveries that are unfinished or dead. Its remaining handlers are done.
+    /// The event's other deliveries that are pending, processing or dead. The deliveries to any other handlers
+    /// of the event are done.
     pub others: Vec<Delivery>,
-    /// The options of its handler.
+    /// The handler's options, if a worker has reported them.
     pub policy: Option<HandlerPolicy>,
 }
 
-/// What decides about a delivery whose turn it is.
+/// The state that determines whether a delivery at the head of its key can run.
 struct Facts {
     now: Timestamp,
     workers: Vec<Worker>,
@@ -56,13 +59,15 @@ struct Facts {
 }
 
 impl Admin {
-    /// Why a delivery is where it is, with its event and what can be done.
+    /// Explains the state of a delivery, such as why it has not run yet. The result includes the event and
+    /// suggested actions.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
+    #[doc(alias("diagnose", "troubleshoot"))]
     pub async fn explain(&self, id: &DeliveryId) -> Result<Explanation> {
         let (event, mut others) = match self.store()?.locate(id.event_id()).await? {
             Some(located) => (Some(located.event), located.deliveries),
@@ -101,7 +106,7 @@ impl Admin {
 
     async fn why_absent(&self, id: &DeliveryId, event: &StoredEvent) -> Result<Why> {
         let is_addressed = event.handlers.contains(id.handler());
-        let mut actions = self.actions(None, ACTIONS).await?;
+        let mut actions = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
         actions.retain(|record| {
             let concerns_it = match &record.action {
                 Action::Discard { selection } if is_addressed => {
@@ -121,7 +126,7 @@ impl Admin {
         Ok(Why::Done { actions })
     }
 
-    /// The reason, and how many wait behind the delivery.
+    /// Returns the reason, and the number of deliveries waiting behind this one.
     async fn why_present(
         &self,
         delivery: &Delivery,

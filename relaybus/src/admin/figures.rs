@@ -1,4 +1,4 @@
-//! Figures over time, put together from what workers have reported.
+//! Built-in metrics over time, aggregated from the workers' reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,36 +14,37 @@ use crate::reports::{self, Figure, HOUR, INTERVAL, KEPT, MINUTE, VersionMark, fl
 use crate::store::MAX_PAGE;
 use crate::store::operate::ReportKind;
 
-/// The longest span that is told minute by minute.
+/// The longest time span that is returned with one point per minute.
 const BY_MINUTES: Duration = Duration::from_secs(6 * 3_600);
 
-/// What handlers have done over a span of time.
+/// A time series of the built-in handler metrics.
+#[doc(alias("metrics", "statistics"))]
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Figures {
-    /// The time that a point stands for: a minute up to six hours, an hour beyond.
+    /// The interval between points: one minute for spans of up to six hours, and one hour for longer spans.
     #[serde(with = "seconds")]
     pub step: Duration,
-    /// One for each step, the oldest first. The last is not over yet.
+    /// One point per step, oldest first. The last point covers the step that is still in progress.
     pub points: Vec<Point>,
-    /// Versions that started in this time, the oldest first.
+    /// The service versions that started during the span, oldest first.
     pub versions: Vec<VersionMark>,
 }
 
-/// One step of [`Figures`].
+/// The metrics for one step of a [`Figures`] time series.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Point {
-    /// Its beginning.
+    /// The start of the step.
     pub at: Timestamp,
-    /// Of all handlers together.
+    /// The combined metrics of all handlers.
     pub total: Figure,
-    /// Of each handler that did or had anything.
+    /// The metrics of each handler that had any activity or backlog during the step.
     pub handlers: BTreeMap<HandlerId, Figure>,
 }
 
 impl Figures {
-    /// A handler's figures of the last `steps` together.
+    /// Sums a handler's metrics over the last `steps` steps.
     pub(super) fn last(&self, handler: &HandlerId, steps: usize) -> Figure {
         let mut sum = Figure::default();
         let points = self.points.iter().rev().take(steps);
@@ -53,7 +54,8 @@ impl Figures {
         sum
     }
 
-    /// What it handled in the last reported minute: the running one, filled up from the one before.
+    /// Estimates the deliveries handled in the last minute: the current partial minute plus a proportional share
+    /// of the previous one.
     pub(super) fn per_minute(&self, handler: &HandlerId, now: Timestamp) -> u64 {
         let running = self.last(handler, 1).handled;
         let before = self.last(handler, 2).handled - running;
@@ -63,13 +65,15 @@ impl Figures {
 }
 
 impl Admin {
-    /// The figures of the last `span`, at most 90 days. They are up to ten seconds behind.
+    /// Returns the built-in metrics for the last `span`, which is capped at 90 days. Workers report every ten
+    /// seconds, so the metrics can lag by that much.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
+    #[doc(alias("metrics", "statistics", "throughput"))]
     pub async fn figures(&self, span: Duration) -> Result<Figures> {
         self.figures_at(span, self.now().await?).await
     }
@@ -111,7 +115,8 @@ impl Admin {
         })
     }
 
-    /// The oldest first. Workers that start together may each have marked their version.
+    /// Returns the version marks, oldest first. Removes the duplicates that workers write when they start at the
+    /// same time.
     pub(super) async fn versions(&self, from: Timestamp) -> Result<Vec<VersionMark>> {
         let since = from.max(Timestamp::EPOCH)..Timestamp::MAX;
         let marks =

@@ -1,4 +1,4 @@
-//! Finding by whatever somebody has in hand: an id or its beginning, a key, a handler, a trace, or text.
+//! Searches by event id or id prefix, ordering key, handler, trace id, or text.
 
 use std::time::Duration;
 
@@ -14,42 +14,47 @@ use crate::handler_id::HandlerId;
 use crate::store::DeliveryId;
 use crate::store::operate::{Delivery, EventSearch, StoredEvent};
 
-/// How long one search reads events.
+/// How long one search spends scanning events.
 const BUDGET: Duration = Duration::from_millis(500);
-/// Finds of each sort after which a search ends.
+/// A search stops after this many results of each type.
 const ENOUGH: usize = 20;
-/// Fewer characters are the beginning of too many ids.
+/// The minimum length of an id prefix. Shorter prefixes match too many ids.
 const SHORTEST_PREFIX: usize = 8;
 
-/// What a search has found.
+/// The results of [`Admin::find`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Found {
-    /// Handlers with the text in their id.
+    /// The handlers whose id contains the search text.
     pub handlers: Vec<HandlerId>,
-    /// The first unfinished deliveries whose key it is.
+    /// The first unfinished deliveries whose ordering key equals the search text.
     pub deliveries: Vec<Delivery>,
-    /// Events whose id begins with it; where there are none, those whose key, type, trace, correlation
-    /// or cause it is, or that have it in their payload.
+    /// The events whose id equals or starts with the search text. If there are none, the events whose ordering
+    /// key, type, trace id, correlation id or causation id equals the text, or whose payload or headers contain
+    /// it.
     pub events: Vec<EventView>,
-    /// Events that were looked through.
+    /// The number of events that were scanned.
     pub searched: u64,
-    /// When the last of them was stored.
+    /// When the oldest scanned event was stored.
     pub searched_back_to: Option<Timestamp>,
-    /// Where to go on; `None` when nothing is left.
+    /// The cursor for continuing the search, or `None` if there is nothing left to scan.
     pub next: Option<String>,
 }
 
 impl Admin {
-    /// Looks for `text`: in indexes, and from the newest event back for half a second. `after` is the
-    /// [`Found::next`] of the search before. What the reader may not see is not searched.
+    /// Searches handlers, deliveries and events for `text`.
+    ///
+    /// The search first uses the indexes. Unless an event id matches, it then scans events from newest to oldest
+    /// for up to half a second. To continue the scan, pass the [`Found::next`] of the previous call as `after`.
+    /// Redacted fields, and data above the caller's access level, are not searched.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
+    #[doc(alias = "search")]
     pub async fn find(&self, text: &str, after: Option<&str>) -> Result<Found> {
         let mut found = Found::default();
         if text.is_empty() || text.contains('\0') {
@@ -113,7 +118,7 @@ impl Admin {
         Ok(())
     }
 
-    /// The event of this id, or else those whose id begins so.
+    /// Returns the event with this id, or otherwise the events whose id starts with it.
     async fn named(&self, text: &str) -> Result<Vec<StoredEvent>> {
         let (store, Ok(id)) = (self.store()?, EventId::new(text)) else {
             return Ok(Vec::new());
@@ -146,13 +151,15 @@ impl Admin {
         (is_named || is_seen || view.trace_id.as_deref() == Some(text)).then_some(view)
     }
 
-    /// Reads `<handler>#<event id>`, where a UUID may be shortened to eight characters or more.
+    /// Parses a delivery id of the form `<handler>#<event id>`. If the event id is a UUID, it may be shortened
+    /// to its first eight or more characters, and the full id is looked up in the store.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when it has another form, or fits several events, which it names. The store's.
+    /// Returns `RELAYBUS_CONFIGURATION` if `text` has a different form or matches several events; the message
+    /// lists the matching ids. Returns the store's error if the query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn resolve(&self, text: &str) -> Result<DeliveryId> {
         let id: DeliveryId = text.parse()?;
         let mut events = self.named(id.event_id().as_str()).await?;
@@ -175,7 +182,7 @@ impl Admin {
                     .map(|event| event.envelope.id.as_str())
                     .collect();
                 Err(Error::configuration(format!(
-                    "`{}` is the beginning of several events: write more of it, as in `{}`",
+                    "`{}` matches the ids of several events: use a longer prefix or one of `{}`",
                     id.event_id(),
                     ids.join("`, `")
                 )))

@@ -1,4 +1,4 @@
-//! [`Admin`] itself: a store, a clock, and what its holder may see.
+//! The [`Admin`] handle: a store, a clock, an access level and redaction settings.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,10 +12,11 @@ use crate::error::{Error, Result};
 use crate::store::operate::{AdminStore, Counting};
 use crate::store::{AnyStore, EventStore};
 
-/// Questions of one reading that are under way at once. A store may allow fewer.
+/// The maximum number of concurrent queries in one call. A store may allow fewer.
 const AT_ONCE: usize = 4;
 
-/// Looks into a store and acts on it; see [the module](crate::admin). Cloning is cheap.
+/// A handle for inspecting a store and running admin actions on it. See [the module documentation](crate::admin)
+/// for an example. Cloning is cheap.
 #[derive(Clone)]
 pub struct Admin {
     store: AnyStore,
@@ -26,7 +27,8 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// For a program without a bus; one with a bus has [`RelayBus::admin`](crate::RelayBus::admin).
+    /// Creates a handle for `store`, for use in a program that has no bus. If you have a bus, call
+    /// [`RelayBus::admin`](crate::RelayBus::admin) instead.
     pub fn over(store: impl EventStore) -> Self {
         Self::new(
             AnyStore::new(Arc::new(store)),
@@ -44,70 +46,74 @@ impl Admin {
         }
     }
 
-    /// Goes by another clock, where the store has none of its own.
+    /// Sets the clock to use if the store does not provide a server time. Defaults to the system clock.
     #[must_use]
     pub fn clock(mut self, clock: impl Clock) -> Self {
         self.clock = Arc::new(clock);
         self
     }
 
-    /// Shows and does no more than `level` allows. Defaults to [`Level::Act`], and never rises again.
+    /// Restricts this handle to the access level `level`. The default is [`Level::Act`]. Once lowered, the level
+    /// cannot be raised again.
     #[must_use]
     pub fn at_most(mut self, level: Level) -> Self {
         self.level = self.level.min(level);
         self
     }
 
-    /// Hides these fields of payloads and headers at any depth, beside `password`, `secret`, `token`,
-    /// `authorization` and `card`. A name also hides those that have it as a word (`cardNumber`) or,
-    /// from five letters on, at the end of one (`accesstoken`).
+    /// Redacts these payload and header fields at any nesting depth, in addition to the defaults: `password`,
+    /// `secret`, `token`, `authorization` and `card`. A name also matches fields that contain it as a word, so
+    /// `card` matches `cardNumber`. A name of five or more letters also matches the end of a word, so `token`
+    /// matches `accesstoken`.
     ///
-    /// Their values are taken out of the event's errors too, and no search finds them. Ids and
-    /// ordering keys are never hidden.
+    /// The redacted values are also removed from the event's error messages, and searches do not find them. Ids
+    /// and ordering keys are never redacted.
+    #[doc(alias("redact", "mask"))]
     #[must_use]
     pub fn hide(mut self, fields: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         self.redaction = self.redaction.and(fields);
         self
     }
 
-    /// Hides no field: for saving events as they are.
+    /// Disables all redaction, including the default fields. Use this to export events unchanged.
     #[must_use]
     pub fn hide_nothing(mut self) -> Self {
         self.redaction = Redaction::default();
         self
     }
 
-    /// Counts queues to their end, however long that takes. Defaults to ending at 10,000.
+    /// Counts queues exactly, which can be slow on a large backlog. By default, counting stops at 10,000.
     #[must_use]
     pub fn count_exactly(mut self) -> Self {
         self.counting = Counting::Exact;
         self
     }
 
-    /// The most that it shows and does.
+    /// Returns this handle's access level.
     #[must_use]
     pub fn level(&self) -> Level {
         self.level
     }
 
-    /// Checks that the store answers and has its tables.
+    /// Checks that the store is reachable and that its tables exist.
     ///
     /// # Errors
-    /// The store's, which says how to make them.
+    /// Returns the store's error. If tables are missing, the message explains how to create them.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn verify(&self) -> Result {
         self.store.verify().await
     }
 
-    /// The time by which deliveries are due.
+    /// Returns the current time on the clock that determines when deliveries are due: the store's server time if
+    /// it has one, and otherwise this handle's clock.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn now(&self) -> Result<Timestamp> {
         let told = self.store.server_time().await?;
         Ok(told.unwrap_or_else(|| self.clock.now()))
@@ -116,7 +122,7 @@ impl Admin {
     pub(super) fn store(&self) -> Result<&dyn AdminStore> {
         self.store.operate().ok_or_else(|| {
             Error::configuration(format!(
-                "nobody can look into the store `{}`: implement `EventStore::operate` for it",
+                "the store `{}` does not support admin operations: implement `EventStore::operate` for it",
                 self.store.name()
             ))
         })
@@ -132,7 +138,7 @@ impl fmt::Debug for Admin {
     }
 }
 
-/// The answers to questions that do not depend on each other, in their order.
+/// Runs independent queries concurrently, and returns their results in the original order.
 pub(super) async fn answers<T>(questions: Vec<impl Future<Output = Result<T>>>) -> Result<Vec<T>> {
     stream::iter(questions)
         .buffered(AT_ONCE)

@@ -1,4 +1,4 @@
-//! One handler: its queue, its workers and its figures side by side, and its state by all of them.
+//! Combines a handler's queue, workers and metrics, and derives its state from them.
 
 use std::time::Duration;
 
@@ -14,65 +14,68 @@ use crate::store::operate::{Pause, Queue};
 
 /// Minutes that count as recent.
 const RECENT: usize = 5;
-/// Failures within two minutes below which a handler is not called failing.
+/// A handler needs at least this many failures within two minutes to count as failing.
 const FAILURES: u64 = 10;
-/// A due delivery that waits longer is worth a look.
+/// A handler counts as behind when a due delivery has waited longer than this.
 const STALE: Duration = Duration::from_secs(300);
 
-/// A handler that has deliveries, a worker or a pause.
+/// The status of one handler: its backlog, workers, recent metrics and pauses. A handler is listed if it has
+/// deliveries, a live worker or a pause.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct HandlerView {
-    /// Its id and its counts.
+    /// The handler's id and its delivery counts.
     #[serde(flatten)]
     pub queue: Queue,
-    /// How it is.
+    /// The handler's overall state.
     pub state: HandlerState,
-    /// Its events and options, as a worker reports them.
+    /// The handler's event types and options, as reported by a worker.
     pub policy: Option<HandlerPolicy>,
-    /// The living workers that have it.
+    /// The ids of the live workers that run this handler.
     pub workers: Vec<String>,
-    /// Slots that it took at their last reports.
+    /// The number of concurrency slots that the handler was using at the workers' last reports.
     pub running: u64,
-    /// Slots that it may take.
+    /// The maximum number of concurrency slots that the handler can use, summed over its workers.
     pub slots: u64,
-    /// Deliveries handled in the last minute.
+    /// The number of deliveries handled in the last minute.
     pub per_minute: u64,
-    /// Its figures of the last five minutes.
+    /// The handler's metrics for the last five minutes.
     pub recent: Figure,
-    /// Its own pause, and those of its keys.
+    /// The pauses that apply to the whole handler or to one of its ordering keys.
     pub pauses: Vec<Pause>,
-    /// Some keys that have others waiting, and not only for a moment; the longest line first.
+    /// Up to ten blocked keys, with the most waiting deliveries first. A key is included only if deliveries are
+    /// waiting behind its first one, and that one has failed more than twice or is next due at least a minute
+    /// after it was stored.
     pub held_keys: Vec<HeldKey>,
 }
 
-/// How a handler is, the worst first.
+/// The overall state of a handler. The variants are ordered from most to least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum HandlerState {
-    /// Most of its attempts fail.
+    /// Most of the handler's recent attempts failed.
     Failing,
-    /// Events wait behind one of their key that fails.
+    /// An ordering key is blocked: events are waiting behind a failing delivery with the same key.
     KeyHeld,
-    /// No living worker has it.
+    /// No live worker runs the handler.
     NoWorker,
-    /// Somebody has paused it.
+    /// An operator has paused the handler.
     Paused,
-    /// A delivery has been due for over five minutes.
+    /// The handler is falling behind: a delivery has been due for more than five minutes.
     Behind,
-    /// All is well.
+    /// The handler is running normally.
     Running,
 }
 
 impl HandlerState {
-    /// The state in a word or two.
+    /// Returns a short label for display, such as `no worker`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Failing => "failing",
-            Self::KeyHeld => "key held",
+            Self::KeyHeld => "key blocked",
             Self::NoWorker => "no worker",
             Self::Paused => "paused",
             Self::Behind => "behind",
@@ -81,7 +84,7 @@ impl HandlerState {
     }
 }
 
-/// What was read once for all handlers.
+/// The data that is read once and shared by the views of all handlers.
 pub(super) struct Scene {
     pub(super) now: Timestamp,
     pub(super) workers: Vec<Worker>,

@@ -1,4 +1,4 @@
-//! Keys that are held up by a delivery that fails, and pauses.
+//! Lists blocked ordering keys and pauses.
 
 use std::cmp::Reverse;
 
@@ -10,31 +10,35 @@ use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
 use crate::store::operate::{Count, Delivery, Listing, Page, Pause};
 
-/// Failing deliveries of a handler that an overview reads.
+/// How many of a handler's failing deliveries an overview reads.
 const COMPARED: usize = 100;
-/// Those of them whose followers it counts.
+/// For how many of those deliveries the overview counts the deliveries waiting behind them.
 const WORST: usize = 10;
 
-/// A key whose first delivery has failed.
+/// A blocked ordering key. Its first delivery has failed, and later deliveries with the key must wait for the
+/// retry (head-of-line blocking).
+#[doc(alias("BlockedKey", "head_of_line_blocking"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct HeldKey {
-    /// The key.
+    /// The ordering key.
     pub key: OrderingKey,
-    /// The delivery that holds it; its id has the handler.
+    /// The failing delivery that blocks the key. Its id includes the handler.
     pub first: Delivery,
-    /// How many wait behind it.
+    /// The number of deliveries waiting behind `first`.
     pub behind: Count,
 }
 
 impl Admin {
-    /// A page of held keys, of one handler or of all. On each page the longest line is first.
+    /// Returns a page of blocked keys, for one handler or for all handlers. Each page is sorted with the most
+    /// waiting deliveries first. `after` is the [`Page::next`] of the previous page.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
+    #[doc(alias("blocked_keys", "stuck"))]
     pub async fn held_keys(
         &self,
         handler: Option<&HandlerId>,
@@ -50,7 +54,7 @@ impl Admin {
         })
     }
 
-    /// Some held keys of a handler: those that have failed most often, which are seldom the next due.
+    /// Returns the blocked keys of a handler that have failed most often. These are rarely the next ones due.
     pub(super) async fn worst_keys(&self, handler: &HandlerId) -> Result<Vec<HeldKey>> {
         let listing = Listing::Failing(handler.clone());
         let mut failing = self.store()?.page(&listing, None, COMPARED).await?.items;
@@ -78,13 +82,13 @@ impl Admin {
         Ok(items)
     }
 
-    /// Everything that is paused, by handler and key.
+    /// Returns all active pauses, sorted by handler and key.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn pauses(&self) -> Result<Vec<Pause>> {
         let mut pauses = self.store()?.pauses().await?;
         pauses.sort_by(|one, other| one.target.cmp(&other.target));

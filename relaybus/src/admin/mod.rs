@@ -1,7 +1,12 @@
-//! Running a bus: what needs a person, why, and the remedy.
+//! Administration: find the problems that need an operator, see their causes, and fix them.
 //!
-//! The program `relaybus` and the dashboard print the values of this module. All of them are `serde`
-//! types, to which fields are only added. Times are microseconds since 1970, durations seconds.
+//! [`Admin`] is the entry point. It lists handlers, workers, deliveries, blocked keys and the dead-letter queue,
+//! explains why a delivery has not run, and runs [`Action`]s such as requeuing dead letters or pausing a
+//! handler.
+//!
+//! The `relaybus` CLI and the dashboard display the values that this module returns. All results can be
+//! serialized with `serde`, and later versions only add fields to them. Timestamps are serialized as
+//! microseconds since the Unix epoch, and durations as seconds.
 //!
 //! ```
 //! # async fn example(bus: relaybus::RelayBus) -> relaybus::Result {
@@ -18,13 +23,14 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Texts in answers come from events and errors, so from anybody: pass them through
-//! [`words::printable`] on their way to a person.
+//! The results contain text from events and error messages, which is untrusted. Pass that text through
+//! [`words::printable`] before you display it.
 //!
 //! # Errors and cancel safety
 //!
-//! Every question fails with the store's error, and with `RELAYBUS_CONFIGURATION` on a store without an
-//! [`AdminStore`](crate::store::operate::AdminStore). Questions and plans only read.
+//! Every method that accesses the store can fail with the store's error. If the store does not implement
+//! [`AdminStore`](crate::store::operate::AdminStore), queries and actions fail with `RELAYBUS_CONFIGURATION`.
+//! Queries and plans only read from the store, so they are safe to cancel.
 
 mod access;
 mod act;

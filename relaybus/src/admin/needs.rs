@@ -1,4 +1,4 @@
-//! What needs a person: each trouble in two sentences, with its remedy.
+//! Detects the problems that need an operator, and describes each one with a suggested fix.
 
 use serde::Serialize;
 
@@ -18,63 +18,65 @@ use crate::reports::{LongRun, MINUTE};
 use crate::store::DeliveryId;
 use crate::store::operate::{Count, DeadGroup, EventSearch, Listing, Pause, Queue};
 
-/// The latest actions, among which interrupted ones are looked for.
-const ACTIONS: usize = 50;
-/// Minutes after which silence, or a handler that still runs, means something.
+/// How many recent admin actions are searched for interrupted ones.
+const MAX_ACTIONS_SEARCHED: usize = 50;
+/// The number of minutes after which an error counts as no longer occurring, or an attempt as overdue.
 const LONG: u32 = 5;
 
-/// Something that wants a person.
+/// A problem that needs an operator's attention, with a description and a suggested fix.
+#[doc(alias("problem", "alert"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Need {
-    /// What sort of trouble it is.
+    /// The type of problem.
     pub kind: NeedKind,
-    /// The handler that has it.
+    /// The affected handler, if the problem concerns one.
     pub handler: Option<HandlerId>,
-    /// The delivery whose explanation says more.
+    /// A delivery to pass to [`Admin::explain`] for more detail.
     pub delivery: Option<DeliveryId>,
-    /// What is the matter: `billing.invoice gave up on 4,812 deliveries`.
+    /// A one-line summary, such as `billing.invoice has 4,812 dead letters`.
     pub headline: String,
-    /// What else is known, in whole sentences.
+    /// Further details, in full sentences.
     pub detail: String,
-    /// What may mend it.
+    /// An action that may fix the problem.
     pub remedy: Option<Action>,
-    /// What to type next: the remedy, or a closer look where that should come first.
+    /// The CLI command to run next. It either applies `remedy` or, if the problem should be investigated first,
+    /// shows more detail.
     pub command: String,
 }
 
-/// Sorts of trouble, the worst first.
+/// The type of problem that a [`Need`] describes. The variants are ordered from most to least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum NeedKind {
-    /// Most attempts of a handler fail.
+    /// Most of a handler's recent attempts failed.
     Failing,
     /// A handler has dead letters.
     Dead,
-    /// Deliveries wait for a handler that no worker has.
+    /// Deliveries are waiting for a handler that no live worker runs.
     NoWorker,
-    /// Events wait behind one of their key that fails.
+    /// An ordering key is blocked: events are waiting behind a failing delivery with the same key.
     HeldUp,
-    /// An attempt has run for over five minutes.
+    /// An attempt has been running for five minutes or more.
     Overdue,
-    /// A handler does not keep up.
+    /// A handler is falling behind: a delivery has been due for more than five minutes.
     Behind,
-    /// An action was not carried out to its end.
+    /// An admin action is unfinished and has made no progress for a minute.
     Interrupted,
-    /// A handler or key is paused.
+    /// A handler or an ordering key is paused.
     Paused,
 }
 
 impl NeedKind {
-    /// The sort in a word or two.
+    /// Returns a short label for display, such as `no worker`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Failing => "failing",
             Self::Dead => "dead",
             Self::NoWorker => "no worker",
-            Self::HeldUp => "held up",
+            Self::HeldUp => "blocked",
             Self::Overdue => "overdue",
             Self::Behind => "behind",
             Self::Interrupted => "interrupted",
@@ -130,7 +132,7 @@ impl Admin {
                 .iter()
                 .filter_map(|worker| overdue(worker, now)),
         );
-        let actions = self.actions(None, ACTIONS).await?;
+        let actions = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
         needs.extend(actions.iter().filter_map(|action| interrupted(action, now)));
         needs.sort_by_key(|need| need.kind);
         Ok(needs)
@@ -167,23 +169,29 @@ impl Admin {
             return Ok(None);
         };
         let headline = format!(
-            "{handler} gave up on {}",
-            counted(queue.dead, "delivery", "deliveries")
+            "{handler} has {}",
+            counted(queue.dead, "dead letter", "dead letters")
         );
         let mut detail = match errors.total {
-            Count::Exact(1) => format!("One error: “{}”.", kind.pattern),
+            Count::Exact(1) => format!("One error group: “{}”.", kind.pattern),
             total => format!(
-                "{total} kinds of errors; {} with “{}”.",
+                "{total} error groups; {} failed with “{}”.",
                 kind.count, kind.pattern
             ),
         };
         if let Some(mark) = &kind.after_version {
             let after = rough_span(kind.first_at.since(mark.at));
-            detail += &format!(" It began {after} after {} started.", mark.version);
+            detail += &format!(
+                " The error first occurred {after} after version {} started.",
+                mark.version
+            );
         }
         let quiet = now.since(kind.last_at);
         if quiet >= LONG * MINUTE {
-            detail += &format!(" None for {}: the cause may be gone.", rough_span(quiet));
+            detail += &format!(
+                " It last occurred {} ago, so the cause may be fixed.",
+                rough_span(quiet)
+            );
         }
         let selection = DeadLetters::of(handler.clone()).error(kind.id).until(now);
         Ok(Some(Need {
@@ -211,13 +219,13 @@ impl Admin {
             waiting(queue, scene.now),
         );
         if let Some(to) = event.and_then(|event| successor(&scene.workers, handler, &event)) {
-            need.detail += &format!(" Workers have {to} instead: was it renamed?");
+            need.detail += &format!(" Workers run {to} instead: was the handler renamed?");
             need = need.mended_by(Action::HandOver {
                 from: handler.clone(),
                 to,
             });
         } else {
-            need.detail += " Start a worker that has it.";
+            need.detail += " Start a worker that registers this handler.";
         }
         Ok(Some(need))
     }
@@ -226,19 +234,20 @@ impl Admin {
 fn waiting(queue: &Queue, now: Timestamp) -> String {
     let count = counted(
         queue.waiting + queue.later,
-        "delivery waits",
-        "deliveries wait",
+        "delivery is waiting",
+        "deliveries are waiting",
     );
     match waited(queue.oldest_due_at, now) {
         oldest if oldest.is_zero() => format!("{count}."),
-        oldest => format!("{count}, the oldest {}.", rough_span(oldest)),
+        oldest => format!("{count}, the oldest for {}.", rough_span(oldest)),
     }
 }
 
 fn failing(view: &HandlerView, now: Timestamp) -> Need {
     let (handler, recent) = (&view.queue.handler, &view.recent);
     let detail = format!(
-        "{} failed in five minutes, {} succeeded. {} A pause saves their attempts.",
+        "In the last five minutes, {} attempts failed and {} succeeded. {} \
+         Pause the handler so that deliveries do not use up their attempts.",
         number(recent.failed + recent.dead),
         number(recent.handled),
         waiting(&view.queue, now)
@@ -252,7 +261,7 @@ fn failing(view: &HandlerView, now: Timestamp) -> Need {
         ..Need::new(
             NeedKind::Failing,
             handler,
-            format!("Most attempts of {handler} fail"),
+            format!("Most attempts of {handler} are failing"),
             detail,
         )
     }
@@ -261,7 +270,7 @@ fn failing(view: &HandlerView, now: Timestamp) -> Need {
 fn behind(view: &HandlerView, now: Timestamp) -> Need {
     let handler = &view.queue.handler;
     let detail = format!(
-        "{} It handles {} a minute in {} of {} slots.",
+        "{} The handler completes {} per minute and is using {} of {} slots.",
         waiting(&view.queue, now),
         number(view.per_minute),
         view.running,
@@ -270,17 +279,17 @@ fn behind(view: &HandlerView, now: Timestamp) -> Need {
     Need::new(
         NeedKind::Behind,
         handler,
-        format!("{handler} falls behind"),
+        format!("{handler} is falling behind"),
         detail,
     )
 }
 
 fn held_up(view: &HandlerView, held: &HeldKey, now: Timestamp) -> Need {
     let (handler, first) = (&view.queue.handler, &held.first);
-    let headline = format!("Key {} is held up in {handler}", held.key);
+    let headline = format!("Key {} is blocked in {handler}", held.key);
     let detail = format!(
-        "{} behind one that {}.",
-        counted(held.behind, "event waits", "events wait"),
+        "{} behind a delivery that {}.",
+        counted(held.behind, "event is waiting", "events are waiting"),
         failed_times(
             first.attempts,
             view.policy.as_ref().and_then(|policy| policy.attempts)
@@ -288,20 +297,20 @@ fn held_up(view: &HandlerView, held: &HeldKey, now: Timestamp) -> Need {
     );
     let mut need = Need::new(NeedKind::HeldUp, handler, headline, detail).explained_by(&first.id);
     if first.due_at > now {
-        need.detail += &format!(" It runs again in {}.", span(first.due_at.since(now)));
+        need.detail += &format!(" The next retry is in {}.", span(first.due_at.since(now)));
         need.remedy = Some(Action::RunNow {
             delivery: first.id.clone(),
         });
     }
     if view.held_keys.len() > 1 {
-        need.detail += " Other keys are held up too.";
+        need.detail += " Other keys are blocked too.";
     }
     need
 }
 
 fn paused(queue: &Queue, pause: &Pause, now: Timestamp) -> Need {
     let handler = &queue.handler;
-    let mut detail = format!("By {} at {}", pause.actor, time(pause.since, now));
+    let mut detail = format!("Paused by {} at {}", pause.actor, time(pause.since, now));
     if !pause.reason.is_empty() {
         detail += &format!(": “{}”", pause.reason);
     }
@@ -326,9 +335,12 @@ fn overdue(worker: &Worker, now: Timestamp) -> Option<Need> {
         .filter(|_| worker.state == WorkerState::Alive)?;
     let LongRun { delivery, since } = report.long_runs.first()?;
     let (handler, ran) = (delivery.handler(), now.since(*since));
-    let headline = format!("An attempt of {handler} has run for {}", rough_span(ran));
+    let headline = format!(
+        "An attempt of {handler} has been running for {}",
+        rough_span(ran)
+    );
     let detail = format!(
-        "It keeps a slot of {} and its key. Give the handler a timeout if it may hang.",
+        "The attempt occupies a slot on worker {} and blocks its ordering key. Set a timeout if the handler can hang.",
         worker.id
     );
     (ran >= LONG * MINUTE)
@@ -341,10 +353,10 @@ fn interrupted(action: &ActionRecord, now: Timestamp) -> Option<Need> {
         handler: None,
         delivery: None,
         headline: format!(
-            "Action {} of {} was interrupted",
+            "Action {} by {} was interrupted",
             action.number, action.actor
         ),
-        detail: format!("{}. Continue it, or abandon it.", action.outcome),
+        detail: format!("{}. Continue or abandon the action.", action.outcome),
         remedy: None,
         command: Command::new("actions continue").argument(action.number).0,
     })

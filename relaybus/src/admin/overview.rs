@@ -1,4 +1,4 @@
-//! One reading of everything: what `relaybus status` and the dashboard's first page show.
+//! The overview that `relaybus status` and the dashboard's first page show.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,65 +19,70 @@ use crate::handler_id::HandlerId;
 use crate::reports::HOUR;
 use crate::store::operate::{Count, DeadGroup, Queue};
 
-/// How a store and its workers are.
+/// The overall status of a store, its handlers and its workers.
+#[doc(alias = "status")]
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Overview {
-    /// When it was read, by the store's clock.
+    /// When the overview was read, according to [`Admin::now`].
     pub read_at: Timestamp,
-    /// Which store it is: `PostgreSQL, schema app`.
+    /// A description of the store, such as `PostgreSQL, schema app`.
     pub store: String,
-    /// The services of the living workers.
+    /// The service names of the live workers.
     pub services: BTreeSet<String>,
-    /// Their versions.
+    /// The service versions of the live workers.
     pub versions: BTreeSet<String>,
-    /// What wants a person, the worst first.
+    /// The problems that need attention, most severe first.
     pub needs: Vec<Need>,
-    /// All handlers together.
+    /// The totals over all handlers.
     pub totals: Totals,
-    /// The handlers, those with trouble first.
+    /// The status of each handler. Handlers with problems come first.
     pub handlers: Vec<HandlerView>,
-    /// As [`Admin::workers`].
+    /// The workers, as returned by [`Admin::workers`].
     pub workers: Vec<Worker>,
-    /// The last hour. It is not serialized with the rest, being many times as long.
+    /// The metrics for the last hour. This field is not serialized, because it is many times larger than the
+    /// rest of the overview.
     #[serde(skip)]
     pub figures: Figures,
     #[serde(skip)]
     dead_groups: Vec<DeadGroup>,
 }
 
-/// The figures of all handlers together.
+/// The backlog, throughput and capacity of all handlers combined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Totals {
-    /// Deliveries handled in the last minute.
+    /// The number of deliveries handled in the last minute.
     pub per_minute: u64,
-    /// Due and waiting.
+    /// The number of pending deliveries that are due.
     pub waiting: Count,
-    /// Not due yet.
+    /// The number of pending deliveries that are not due yet.
     pub later: Count,
-    /// Dead letters.
+    /// The number of dead letters.
     pub dead: Count,
-    /// Since when the oldest of the waiting is due.
+    /// When the oldest waiting delivery became due.
     pub oldest_due_at: Option<Timestamp>,
-    /// Slots that handlers took at the workers' last reports. Routes have slots of their own.
+    /// The number of concurrency slots that handlers were using at the workers' last reports. Routes have
+    /// separate slots, which are not included.
     pub running: u64,
-    /// Slots that there are for handlers.
+    /// The total number of concurrency slots for handlers on all live workers.
     pub slots: u64,
-    /// Living workers.
+    /// The number of live workers.
     pub workers: usize,
 }
 
 impl Admin {
-    /// Reads how everything is. It costs a few bounded questions for each handler with trouble.
+    /// Returns the overall status of the store, its handlers and its workers. Each handler with a problem adds a
+    /// few queries, each of which reads a bounded number of rows.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
+    #[doc(alias = "status")]
     pub async fn overview(&self) -> Result<Overview> {
         let (scene, handlers) = self.scene().await?;
         let with_dead = handlers.iter().filter(|view| !view.queue.dead.is_zero());
@@ -119,13 +124,14 @@ impl Admin {
         })
     }
 
-    /// As [`Admin::errors`], of the kinds that an overview has found: they are not looked for again.
+    /// Works like [`Admin::errors`], but reuses the error groups that were read for `overview` instead of
+    /// querying for them again.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn errors_in(
         &self,
         overview: &Overview,
@@ -137,24 +143,25 @@ impl Admin {
         self.errors_among(asked.cloned().collect(), places).await
     }
 
-    /// What wants a person, the worst first, each with its remedy.
+    /// Returns the problems that need an operator's attention, most severe first, each with a suggested fix.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
+    #[doc(alias("problems", "alerts"))]
     pub async fn needs(&self) -> Result<Vec<Need>> {
         Ok(self.overview().await?.needs)
     }
 
-    /// The handlers, those with trouble first.
+    /// Returns the status of each handler. Handlers with problems come first.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn handlers(&self) -> Result<Vec<HandlerView>> {
         Ok(self.scene().await?.1)
     }

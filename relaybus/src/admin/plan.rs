@@ -1,5 +1,5 @@
-//! Plans: what an action would do, said before it is done. It is the dry run, the question and the page
-//! that asks for a confirmation.
+//! Plans describe what an action would do before it runs. The CLI's dry run and confirmation prompt and the
+//! dashboard's confirmation page all show a plan.
 
 use std::time::Duration;
 
@@ -17,31 +17,37 @@ use crate::store::operate::{Count, Listing, PauseTarget, Queue};
 use crate::store::{DeliveryId, DeliveryStatus};
 use crate::task::Chance;
 
-/// An action that was looked at and not done. [`Admin::act`] does it once, however often it is given.
+/// A preview of an action that has not run yet. [`Admin::act`] executes a plan only once, even if you submit it
+/// several times.
+#[doc(alias("dry_run", "preview"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Plan {
-    /// Its random name.
+    /// A random id, which makes executing the plan idempotent.
     pub id: String,
-    /// When it was made.
+    /// When the plan was created.
     pub at: Timestamp,
-    /// The action, its selection ending at the plan's time at the latest.
+    /// The action to execute. A selection of dead letters is limited to those that existed when the plan was
+    /// created.
     pub action: Action,
-    /// What it would change; zero when there is nothing to do, `None` when only doing it tells.
+    /// How many items the action would change. Zero means that there is nothing to do, and `None` means that the
+    /// count is not known until the action runs.
     pub count: Option<Count>,
-    /// How many dead letters or waiting deliveries it would delete for good, at least.
+    /// A lower bound on the number of dead letters or pending deliveries that the action would delete
+    /// permanently.
     #[serde(default)]
     pub deletes: u64,
-    /// What it is about: `4,812 dead letters of billing.invoice: tax service answered 503`.
+    /// What the action applies to, such as `4,812 dead letters of billing.invoice: tax service answered 503`.
     pub summary: String,
-    /// How it goes about it.
+    /// Notes on how the action will be carried out.
     pub notes: Vec<String>,
-    /// What to think of first.
+    /// Risks that the operator should consider before confirming.
     pub warnings: Vec<String>,
 }
 
 impl Plan {
-    /// The number that a person types instead of a yes: that of over a hundred deliveries to be deleted.
+    /// Returns the number that the operator must type to confirm the plan, if it would delete more than 100
+    /// deliveries. Returns `None` if a plain yes is enough.
     #[must_use]
     pub fn number_to_type(&self) -> Option<u64> {
         to_type(self.deletes)
@@ -54,13 +60,17 @@ impl Plan {
 }
 
 impl Admin {
-    /// Looks at what an action would do, and changes nothing. It counts a selection to its end.
+    /// Previews what `action` would do, without changing anything. A selection of dead letters is counted
+    /// exactly, which can be slow if it is large.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` for an action that would do harm or has no meaning. The store's.
+    /// Returns `RELAYBUS_CONFIGURATION` if the action is unsafe or invalid: a spread of more than 30 days, a
+    /// purge without an age, or a hand-over to the same handler or from a handler that a session still runs.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
+    #[doc(alias("dry_run", "preview"))]
     pub async fn plan(&self, mut action: Action) -> Result<Plan> {
         let at = self.now().await?;
         if let Action::Requeue { selection, .. } | Action::Discard { selection } = &mut action {
@@ -93,8 +103,9 @@ impl Admin {
             }
             Action::Discard { selection } => {
                 plan.deletes = self.plan_selection(&mut plan, selection, None).await?;
-                plan.warnings
-                    .push("They are deleted for good, and never handled".into());
+                plan.warnings.push(
+                    "These dead letters will be deleted permanently and never handled".into(),
+                );
             }
             Action::RunNow { delivery }
             | Action::GiveUp { delivery }
@@ -149,17 +160,23 @@ impl Admin {
             selection
                 .event_type
                 .as_ref()
-                .map(|name| format!("only of type {name}")),
+                .map(|name| format!("only events of type {name}")),
             selection
                 .key
                 .as_ref()
-                .map(|key| format!("only of key {key}")),
-            selection
-                .since
-                .map(|since| format!("none from before {}", time(since, plan.at))),
-            selection
-                .until
-                .map(|until| format!("those that died up to {}", time(until, plan.at))),
+                .map(|key| format!("only events with key {key}")),
+            selection.since.map(|since| {
+                format!(
+                    "only deliveries dead-lettered at or after {}",
+                    time(since, plan.at)
+                )
+            }),
+            selection.until.map(|until| {
+                format!(
+                    "only deliveries dead-lettered at or before {}",
+                    time(until, plan.at)
+                )
+            }),
         ];
         plan.notes.extend(only.into_iter().flatten());
         Ok(count)
@@ -177,7 +194,7 @@ impl Admin {
         match (&plan.action, pending) {
             (Action::RunNow { .. }, Some(pending)) if pending.due_at > plan.at => {
                 plan.notes.push(format!(
-                    "it becomes due now instead of at {}",
+                    "the delivery becomes due now instead of at {}",
                     time(pending.due_at, plan.at)
                 ));
                 if !matches!(found.why, Why::Later { .. }) {
@@ -186,16 +203,17 @@ impl Admin {
             }
             (Action::GiveUp { .. }, Some(_)) => {
                 plan.notes
-                    .push("it becomes a dead letter, which can be requeued".into());
+                    .push("the delivery becomes a dead letter, which you can requeue later".into());
                 if !found.behind.is_zero() {
                     let later = counted(found.behind, "later event", "later events");
-                    plan.warnings
-                        .push(format!("{later} of its key will run without it"));
+                    plan.warnings.push(format!(
+                        "{later} with the same key will run without waiting for it"
+                    ));
                 }
             }
             (Action::Deliver { .. }, _) if is_new => {
                 plan.notes
-                    .push("it is due at once; later events of its key may have run".into());
+                    .push("the delivery is due immediately; later events with the same key may already have run".into());
                 self.warn_of_standstill(plan, id.handler()).await?;
             }
             _ => plan.has_nothing_to_do(found.sentence),
@@ -215,7 +233,7 @@ impl Admin {
             .iter()
             .any(|pause| pause.target == *target);
         match (&plan.action, is_paused) {
-            (Action::Pause(_), true) => plan.has_nothing_to_do("It is paused already"),
+            (Action::Pause(_), true) => plan.has_nothing_to_do("It is already paused"),
             (Action::Pause(_), false) => {
                 let workers = self.workers().await?;
                 let running: u64 = workers
@@ -224,15 +242,16 @@ impl Admin {
                     .filter_map(|worker| Some(worker.report_of(handler)?.running))
                     .sum();
                 plan.notes.push(
-                    "after a poll interval nothing of it starts; events are still stored".into(),
+                    "no new attempts start after one poll interval; published events are still stored".into(),
                 );
                 plan.notes.push(format!(
-                    "what runs goes on to its end ({running} of {handler} at the last report)"
+                    "running attempts finish ({running} for {handler} at the last worker report)"
                 ));
                 self.warn_of_standstill(plan, handler).await?;
             }
             (_, true) => {
-                plan.notes.push("what has waited runs again".into());
+                plan.notes
+                    .push("the waiting deliveries can run again".into());
                 if target.key.is_some() {
                     self.warn_of_standstill(plan, handler).await?;
                 }
@@ -253,12 +272,13 @@ impl Admin {
             counted(count, "delivery", "deliveries")
         );
         plan.notes.push(
-            "dead letters too, and what arrives meanwhile; events of one key in their order".into(),
+            "includes dead letters and deliveries that arrive meanwhile; events with the same key keep their order".into(),
         );
-        plan.notes
-            .push(format!("one whose event {to} has had already is deleted"));
+        plan.notes.push(format!(
+            "a delivery is deleted if {to} has already received its event"
+        ));
         plan.warnings.push(format!(
-            "{to} may have run later events of their keys, and their idempotency keys change"
+            "{to} may already have run later events with the same keys, and the deliveries get new idempotency keys"
         ));
         self.warn_of_losses(plan, from, to).await?;
         self.warn_of_pauses(plan, from, to).await?;
@@ -268,12 +288,12 @@ impl Admin {
     async fn plan_end(&self, plan: &mut Plan, owner: &str) -> Result {
         plan.summary = format!("The session {owner}");
         plan.notes
-            .push("what it runs is charged an attempt, and runs again".into());
+            .push("its running deliveries are retried, and the interrupted attempts count toward the attempt limit".into());
         let workers = self.workers().await?;
         match workers.iter().flat_map(|worker| &worker.sessions).find(|one| one.owner == owner) {
-            None => plan.has_nothing_to_do("There is no such session: its name is longer than its worker's"),
+            None => plan.has_nothing_to_do("No such session exists: use the session id, which is longer than the worker id"),
             Some(session) if session.expires_at > plan.at => plan.warnings.push(
-                "Its lease stands: until its worker notices, a handler may run there beside its own retry".into(),
+                "The lease has not expired: until the worker notices, a running attempt may overlap with its retry".into(),
             ),
             Some(_) => {}
         }
@@ -284,14 +304,16 @@ impl Admin {
 fn plan_spread(plan: &mut Plan, count: u64, spread: Duration) {
     if !spread.is_zero() && count > 1 {
         let pace = match count as f64 / spread.as_secs_f64() {
-            rate @ 1.0.. => format!("{} a second", number(rate.round() as u64)),
+            rate @ 1.0.. => format!("{} per second", number(rate.round() as u64)),
             _ => format!("one every {}", span(spread.div_f64(count as f64))),
         };
         plan.notes.push(format!("{pace} for {}", span(spread)));
-        plan.warnings
-            .push("Newer events of their keys wait until they have run".into());
+        plan.warnings.push(
+            "Newer events with the same keys wait until the requeued deliveries have run".into(),
+        );
     }
-    plan.notes.push("events of one key in their order".into());
+    plan.notes
+        .push("events with the same key run in order".into());
 }
 
 fn plan_purge(plan: &mut Plan, completed: Option<Duration>, dead: Option<Duration>, letters: u64) {
@@ -300,7 +322,7 @@ fn plan_purge(plan: &mut Plan, completed: Option<Duration>, dead: Option<Duratio
         completed.map(|age| format!("events that were completed before {}", before(age))),
         dead.map(|age| {
             format!(
-                "dead letters that died before {} ({})",
+                "deliveries that were dead-lettered before {} ({})",
                 before(age),
                 number(letters)
             )
@@ -321,6 +343,6 @@ fn plan_purge(plan: &mut Plan, completed: Option<Duration>, dead: Option<Duratio
             .join(" and ")
     );
     plan.warnings.push(
-        "They are deleted for good, and a deleted event that comes again is handled again".into(),
+        "Deletion is permanent, and a duplicate of a deleted event will be handled again".into(),
     );
 }

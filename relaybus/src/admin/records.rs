@@ -1,4 +1,4 @@
-//! The record of actions: who did what and why, how far it came, and how a trial ended.
+//! The audit log: who ran each action and why, how far the action got, and the results of a trial requeue.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,58 +10,62 @@ use crate::error::{Error, Result};
 use crate::store::operate::Record;
 use crate::store::{DEFAULT_PAGE, DeliveryId, DeliveryStatus, MAX_PAGE};
 
-/// An action that was carried out, or begun.
+/// An entry in the audit log: an admin action that has finished or is partly done.
+#[doc(alias = "audit_log")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ActionRecord {
-    /// Its number.
+    /// The action's number, which identifies it in the audit log.
     pub number: u64,
-    /// When it began.
+    /// When the action started.
     pub at: Timestamp,
-    /// When its last transaction was.
+    /// When the action's most recent transaction ran.
     pub updated_at: Timestamp,
-    /// Who did it.
+    /// The name of the actor who started the action.
     pub actor: String,
-    /// Who went on with it after an interruption.
+    /// The name of the actor who continued the action after an interruption.
     pub continued_by: Option<String>,
-    /// Why.
+    /// The reason that the actor gave.
     pub reason: String,
-    /// What.
+    /// The action that was run.
     pub action: Action,
-    /// Rows that it changed.
+    /// The number of rows that the action has changed.
     pub count: u64,
-    /// Whether nothing is left to do; else [`Admin::continue_action`] does the rest.
+    /// Whether the action has finished. If it has not, [`Admin::continue_action`] finishes it.
     pub is_finished: bool,
-    /// How many of the deliveries that its plan would delete may still be there; 0 once it is finished.
+    /// How many of the deliveries that the plan would delete may not have been deleted yet. This is 0 once the
+    /// action has finished.
     pub left_to_delete: u64,
-    /// What came of it: `4,812 requeued, the last is due at 14:41:12`.
+    /// The result as text, such as `4,812 requeued, the last is due at 14:41:12`.
     pub outcome: String,
-    /// The first ten that a requeue selected, for [`Admin::trial`].
+    /// For a requeue, the first ten deliveries that it selected. [`Admin::trial`] reports their results.
     pub tried: Vec<DeliveryId>,
 }
 
 impl ActionRecord {
-    /// The number that a person types to continue it, as for [its plan](super::Plan::number_to_type).
+    /// Returns the number that the operator must type to continue the action, by the same rule as
+    /// [`Plan::number_to_type`](super::Plan::number_to_type).
     #[must_use]
     pub fn number_to_type(&self) -> Option<u64> {
         to_type(self.left_to_delete)
     }
 }
 
-/// What has become of the first deliveries of a requeue.
+/// The results so far of the first deliveries of a requeue, as counts by outcome. Use them to check a fix before
+/// you requeue the remaining dead letters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Trial {
-    /// Done.
+    /// Deliveries that were handled successfully.
     pub handled: u64,
-    /// Gone, where a later action may have taken them away.
+    /// Deliveries that no longer exist, and were either handled or removed by a later action.
     pub gone: u64,
-    /// Their first attempt has not ended.
+    /// Deliveries whose first new attempt has not finished yet.
     pub waiting: u64,
-    /// Failed again, with attempts left.
+    /// Deliveries that failed again and will be retried.
     pub failing: u64,
-    /// Dead again.
+    /// Deliveries that were dead-lettered again.
     pub dead: u64,
 }
 
@@ -71,28 +75,28 @@ impl std::fmt::Display for Trial {
         let tried = done + failed + waiting + self.gone;
         write!(
             f,
-            "Of the first {tried}: {done} done, {failed} failed again, {waiting} not ended yet"
+            "Of the first {tried} deliveries: {done} done, {failed} failed again, {waiting} not finished yet"
         )?;
         if self.gone > 0 {
-            write!(f, ", {} done or taken away by a later action", self.gone)?;
+            write!(f, ", {} done or removed by a later action", self.gone)?;
         }
         Ok(())
     }
 }
 
-/// The body of a record: all that anybody needs to go on. It has no text of an error or a payload, because
-/// its readers may see less than its writer.
+/// The body of an audit log entry, with everything needed to continue the action. It contains no error messages
+/// or payloads, because its readers may have a lower access level than its writer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Progress {
     pub(super) plan: String,
     pub(super) planned_at: Timestamp,
     pub(super) action: Action,
-    /// What the plan counted.
+    /// The count from the plan.
     pub(super) planned: u64,
     #[serde(default)]
     pub(super) deletes: u64,
-    /// Why it has ended with work left.
+    /// Why the action was stopped before it was complete.
     #[serde(default)]
     pub(super) stopped: Option<String>,
     pub(super) actor: String,
@@ -100,7 +104,7 @@ pub(super) struct Progress {
     pub(super) reason: String,
     pub(super) at: Timestamp,
     pub(super) updated_at: Timestamp,
-    /// Where in its selection the next step begins.
+    /// The cursor at which the next step starts.
     pub(super) place: Option<String>,
     pub(super) selected: u64,
     pub(super) last_due_at: Option<Timestamp>,
@@ -111,7 +115,7 @@ impl Progress {
     pub(super) fn of(record: &Record) -> Result<Self> {
         serde_json::from_str(&record.body).map_err(|_| {
             Error::configuration(format!(
-                "action `{}` cannot be read: use the version of relaybus that began it",
+                "action `{}` cannot be read: use the version of relaybus that started it",
                 record.number
             ))
         })
@@ -148,22 +152,24 @@ impl Progress {
             Action::Requeue { .. } => format!("{count} requeued"),
             Action::Discard { .. } => format!("{count} discarded"),
             Action::HandOver { ref to, .. } if self.deletes > 0 => {
-                format!("{count} handed over, or deleted where {to} had had them")
+                format!("{count} handed over, or deleted if {to} already had the event")
             }
             Action::HandOver { .. } => format!("{count} handed over"),
             Action::Purge { .. } => format!("{count} purged"),
-            Action::RunNow { .. } | Action::Deliver { .. } => "It is due now".to_owned(),
-            Action::GiveUp { .. } => "It is a dead letter now".to_owned(),
+            Action::RunNow { .. } | Action::Deliver { .. } => "The delivery is due now".to_owned(),
+            Action::GiveUp { .. } => "The delivery is now a dead letter".to_owned(),
             Action::Pause(_) => "Paused".to_owned(),
             Action::Resume(_) => "Resumed".to_owned(),
             Action::EndSession { .. } => "The session has ended".to_owned(),
         };
         if let Some(why) = &self.stopped {
             let split = match self.action {
-                Action::HandOver { .. } => ", so a key may be split between both handlers",
+                Action::HandOver { .. } => {
+                    ", so deliveries with the same key may be split between the two handlers"
+                }
                 _ => "",
             };
-            return format!("{done}; the rest was left because {why}{split}");
+            return format!("{done}; the rest was skipped because {why}{split}");
         }
         match self.last_due_at.filter(|due_at| *due_at > self.updated_at) {
             _ if !record.is_finished => format!("{done} so far"),
@@ -177,14 +183,16 @@ impl Progress {
 }
 
 impl Admin {
-    /// Up to `limit` actions with a number below `before`, the latest first. Those of a sort that only a
-    /// later version knows are left out.
+    /// Returns up to `limit` entries of the audit log, newest first. If `before` is set, only actions with a
+    /// lower number are returned. Actions that this version cannot read, because a newer version wrote them, are
+    /// skipped.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
+    #[doc(alias("audit_log", "history"))]
     pub async fn actions(&self, before: Option<u64>, limit: usize) -> Result<Vec<ActionRecord>> {
         let records = self
             .store()?
@@ -196,13 +204,13 @@ impl Admin {
             .collect())
     }
 
-    /// One action.
+    /// Returns the audit log entry with this number.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when there is none of this number; the store's.
+    /// Returns `RELAYBUS_CONFIGURATION` if no action has this number, and the store's error if the query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn action(&self, number: u64) -> Result<ActionRecord> {
         let record = self.record(number).await?;
         Ok(Progress::of(&record)?.shown(&record))
@@ -219,13 +227,13 @@ impl Admin {
             })
     }
 
-    /// How the first ten of a requeue have ended so far.
+    /// Returns the results so far of the first ten deliveries that a requeue selected.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn trial(&self, action: &ActionRecord) -> Result<Trial> {
         let mut trial = Trial::default();
         let mut later = self.actions(None, DEFAULT_PAGE).await?;

@@ -1,22 +1,24 @@
-//! Hidden fields: taken out of JSON without writing anything else anew, and out of errors that quote
-//! them.
+//! Redacts fields from JSON without reformatting the rest, and removes their values from error messages that
+//! quote them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::envelope::Envelope;
 
-/// What stands in the place of a hidden value; in JSON as a string.
+/// The placeholder that replaces a redacted value. In JSON it appears as a string.
+#[doc(alias = "REDACTED")]
 pub const HIDDEN: &str = "[hidden]";
 
-/// Shorter values are in every sentence by chance, and marking them there would give them away.
+/// Shorter values occur in messages by chance, and redacting them there would reveal them.
 const SHORTEST_SECRET: usize = 3;
-/// A word of a value that is so long is a secret by itself: what follows `Bearer`.
+/// A word of at least this length within a redacted value is also redacted alone, such as the token after
+/// `Bearer`.
 const LONG_WORD: usize = 12;
-/// A name that is so long ends no other word by chance, as `card` does `discard`.
+/// A name of at least this length is unlikely to end another word by chance, as `card` ends `discard`.
 const LONG_NAME: usize = 5;
 
-/// How often JSON is looked into that is a string of other JSON, as the body of a webhook often is.
+/// How many levels of JSON encoded in a JSON string are searched. Webhook bodies are often encoded this way.
 const WRAPPINGS: u8 = 3;
 
 /// The names of hidden fields, in lower case and without separators.

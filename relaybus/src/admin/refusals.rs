@@ -1,4 +1,4 @@
-//! Actions that are refused, because they would do harm or have no meaning.
+//! Rejects actions that are unsafe or invalid.
 
 use std::time::Duration;
 
@@ -8,16 +8,17 @@ use super::words::span;
 use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
 
-const LONGEST_SPREAD: Duration = Duration::from_secs(30 * 86_400);
+const MAX_SPREAD: Duration = Duration::from_secs(30 * 86_400);
 
 impl Admin {
-    /// Why it must not be done. That is asked again before the deed: a plan may be old, or made by hand.
+    /// Returns the error if the action must be rejected. This is checked again before each step, because a plan
+    /// may be outdated or constructed manually.
     pub(super) async fn refusal(&self, action: &Action) -> Result<Option<Error>> {
         let refusal = match action {
             Action::Requeue {
                 spread: Some(spread),
                 ..
-            } if *spread > LONGEST_SPREAD => {
+            } if *spread > MAX_SPREAD => {
                 format!(
                     "a spread of `{}` is too long: choose 30 days or less",
                     span(*spread)
@@ -26,10 +27,10 @@ impl Admin {
             Action::Purge {
                 completed: None,
                 dead: None,
-            } => "this purge selects nothing: say how old completed events or dead letters must be"
+            } => "this purge selects nothing: give a minimum age for completed events or for dead letters"
                 .to_owned(),
             Action::HandOver { from, to } if from == to => {
-                format!("`{from}` has these deliveries already: name another handler")
+                format!("cannot hand over deliveries from `{from}` to itself: name a different handler")
             }
             // Two handlers would work on one key at once. A pause does not help: nobody knows when a
             // worker has heard of it. And what a dead worker's session holds would stay behind.
@@ -40,7 +41,7 @@ impl Admin {
                     return Ok(None);
                 };
                 format!(
-                    "the session `{}` still has `{from}`: stop its worker; if that is gone, `relaybus end-session` ends it",
+                    "the session `{}` still runs `{from}`: stop its worker, or use `relaybus end-session` if the worker has died",
                     session.owner
                 )
             }

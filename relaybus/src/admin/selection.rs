@@ -1,4 +1,4 @@
-//! Walking through a selection of dead letters: to count it for a plan, and to change it.
+//! Pages through a selection of dead letters, to count it for a plan or to change it.
 
 use std::time::Duration;
 

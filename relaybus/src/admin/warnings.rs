@@ -1,4 +1,4 @@
-//! What a plan warns of: work that would be lost, that would run out of order, or that nobody would run.
+//! A plan's warnings about deliveries that would be lost, would run out of order, or would not run at all.
 
 use std::collections::HashSet;
 
@@ -25,7 +25,7 @@ impl Admin {
         Ok(())
     }
 
-    /// A requeue keeps the order among the `count` that it selects, and knows nothing of the others.
+    /// A requeue preserves the order only among the `count` dead letters that it selects.
     pub(super) async fn warn_of_overtaking(
         &self,
         plan: &mut Plan,
@@ -57,21 +57,23 @@ impl Admin {
         .await?;
         if keyed > 0 {
             plan.notes
-                .push("later events of their keys may have run".into());
+                .push("later events with the same keys may already have run".into());
         }
         if overtaking > 0 {
             plan.warnings.push(format!(
-                "{} of them would overtake an older dead letter of the same key: requeue all of the key instead",
+                "{} of them would run ahead of an older dead letter with the same key: requeue the whole key instead",
                 number(overtaking)
             ));
         } else if selected < count && !left_dead.is_empty() {
-            plan.warnings
-                .push("They may overtake older dead letters of the same keys".into());
+            plan.warnings.push(
+                "These deliveries may run ahead of older dead letters with the same keys".into(),
+            );
         }
         Ok(())
     }
 
-    /// A hand-over deletes what `to` has had, and `to` buries what it does not take.
+    /// A hand-over deletes the deliveries of events that `to` already received, and `to` dead-letters the event
+    /// types that it does not handle.
     pub(super) async fn warn_of_losses(
         &self,
         plan: &mut Plan,
@@ -102,7 +104,7 @@ impl Admin {
         if plan.deletes > 0 {
             let (had, of) = (number(plan.deletes), number(line.len() as u64));
             plan.warnings.push(format!(
-                "{to} has had {had} of the first {of} already: these are deleted for good, not run"
+                "{to} already received {had} of the first {of} events: those deliveries will be deleted permanently, not run"
             ));
         }
         let workers = self.workers().await?;
@@ -112,13 +114,13 @@ impl Admin {
                 .find(|(_, name)| !taker.policy.events.contains(name))
         {
             plan.warnings.push(format!(
-                "{to} does not take {foreign}: these become dead letters"
+                "{to} does not handle {foreign}: deliveries of that type will become dead letters"
             ));
         }
         Ok(())
     }
 
-    /// A pause stays with its handler, so what it has held back would run.
+    /// A pause does not move with the deliveries, so paused deliveries would start to run.
     pub(super) async fn warn_of_pauses(
         &self,
         plan: &mut Plan,
@@ -132,14 +134,15 @@ impl Admin {
             .map(|target| target.key.as_ref())
             .filter(|key| !targets().any(|target| target.covers(to, *key)));
         let warning = |key| match key {
-            Some(key) => format!("The key {key} is paused in {from} and not in {to}"),
-            None => format!("{from} is paused and {to} is not"),
+            Some(key) => format!("The key {key} is paused in {from} but not in {to}"),
+            None => format!("{from} is paused but {to} is not"),
         };
         plan.warnings.extend(lost.map(warning));
         Ok(())
     }
 
-    /// Shows `goes_on` the deliveries of a list until it says no, and no more than a count has.
+    /// Passes the deliveries of a listing to `goes_on` until it returns `false` or the counting limit is
+    /// reached.
     async fn look_through(
         &self,
         listing: &Listing,

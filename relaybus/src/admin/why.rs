@@ -1,4 +1,4 @@
-//! Why a delivery is where it is: the reasons, their words and their remedies.
+//! The reasons for a delivery's state, with their descriptions and suggested actions.
 
 use serde::Serialize;
 
@@ -10,84 +10,84 @@ use crate::handler_id::HandlerId;
 use crate::store::DeliveryId;
 use crate::store::operate::{Count, Delivery, Pause};
 
-/// Why a delivery is where it is.
+/// The reason for a delivery's current state, as determined by [`Admin::explain`](super::Admin::explain).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "is", rename_all = "camelCase", rename_all_fields = "camelCase")]
 #[non_exhaustive]
 pub enum Why {
-    /// There is no such event.
+    /// The event is not in the store.
     Unknown,
-    /// The event was stored for other handlers.
+    /// The event exists, but it was not stored for this handler.
     NotAddressed,
-    /// It was handled, unless an action took it away, or the retention of dead letters did, which
-    /// leaves no record.
+    /// The delivery no longer exists. It was handled, unless an admin action removed it or it was a dead letter
+    /// that retention deleted. Retention leaves no entry in the audit log.
     Done {
-        /// Those of the last hundred actions that may have.
+        /// The actions, out of the last 100, that may have removed the delivery.
         actions: Vec<ActionRecord>,
     },
-    /// It gave up.
+    /// The delivery is in the dead-letter queue.
     Dead {
-        /// When.
+        /// When the delivery was dead-lettered.
         at: Timestamp,
-        /// After so many attempts.
+        /// The number of attempts that were made.
         attempts: u32,
     },
-    /// A worker holds it.
+    /// A worker has claimed the delivery.
     Running {
-        /// The worker.
+        /// The worker's id.
         worker: String,
-        /// The owner of its session.
+        /// The id of the session that holds the claim.
         session: String,
-        /// The attempt, from 1.
+        /// The number of the current attempt, starting at 1.
         attempt: u32,
-        /// Since when; known once it has run for a lease's time.
+        /// When the attempt started. This is known only after the attempt has run for the duration of a lease.
         since: Option<Timestamp>,
-        /// When the lease ends; if that has passed, the worker is gone.
+        /// When the lease expires. A time in the past means that the worker has died or stopped renewing it.
         lease_until: Timestamp,
     },
-    /// It waits for another event of its key.
+    /// The delivery is waiting behind another delivery with the same ordering key.
     Behind {
-        /// The delivery whose turn it is.
+        /// The delivery at the head of the key.
         first: Box<Delivery>,
-        /// Why that one is where it is.
+        /// The reason for the state of `first`.
         because: Box<Why>,
-        /// How many are before this one, the first among them.
+        /// The number of deliveries ahead of this one, including `first`.
         ahead: Count,
-        /// How many are behind this one.
+        /// The number of deliveries waiting behind this one.
         behind: Count,
     },
-    /// Its handler or its key is paused.
+    /// The delivery's handler or ordering key is paused.
     Paused(Pause),
-    /// Its time has not come.
+    /// The delivery is not due yet, because it was delayed or is waiting for a retry.
     Later {
-        /// When it is due.
+        /// When the delivery becomes due.
         due_at: Timestamp,
-        /// Attempts that failed.
+        /// The number of attempts that have failed.
         attempts: u32,
-        /// Attempts that it has, where that is known and limited.
+        /// The attempt limit, or `None` if it is unknown or unlimited.
         allowed: Option<u32>,
     },
-    /// No living worker has its handler.
+    /// No live worker runs the delivery's handler.
     NoWorker {
-        /// The handler that it may have been renamed to.
+        /// A handler with a similar id, which may be the same handler after a rename.
         similar: Option<HandlerId>,
     },
-    /// No worker had a free slot for it at its last report.
+    /// At their last reports, none of the workers had a free concurrency slot for the handler.
     Busy {
-        /// Slots that its handler may take.
+        /// The maximum number of slots that the handler can use, summed over its workers.
         slots: u64,
-        /// How many of its handler are due before it, counted up to 200.
+        /// The number of the handler's deliveries that are due before this one, counted up to 200.
         ahead: Count,
     },
-    /// A free worker takes it.
+    /// The delivery is ready, and a worker with a free slot will claim it.
     Next {
-        /// It has been due for over two poll intervals.
+        /// Whether the delivery has already been due for more than two poll intervals.
         is_late: bool,
     },
 }
 
 impl Why {
-    /// The reason as a sentence without its full stop.
+    /// Describes the reason in one sentence, without a final full stop.
     #[must_use]
     pub fn sentence(&self, now: Timestamp) -> String {
         match self {
@@ -100,20 +100,25 @@ impl Why {
                     .map(|action| action.number.to_string())
                     .collect();
                 format!(
-                    "It was handled, or taken away by action {}",
+                    "The delivery was either handled or removed by action {}",
                     numbers.join(" or ")
                 )
             }
             Self::Dead { at, attempts } => {
                 let attempts = counted(Count::Exact((*attempts).into()), "attempt", "attempts");
-                format!("It gave up at {} after {attempts}", time(*at, now))
+                format!(
+                    "The delivery was dead-lettered at {} after {attempts}",
+                    time(*at, now)
+                )
             }
             Self::Running {
                 worker,
                 lease_until,
                 ..
             } if *lease_until <= now => {
-                format!("Its worker {worker} is gone: the next one that looks takes it over")
+                format!(
+                    "The lease of worker {worker} has expired: the next worker that polls takes over the delivery"
+                )
             }
             Self::Running {
                 worker,
@@ -123,12 +128,16 @@ impl Why {
                 ..
             } => {
                 let since = since
-                    .map(|since| format!(" since {}", time(since, now)))
+                    .map(|since| format!(" (since {})", time(since, now)))
                     .unwrap_or_default();
                 let until = time(*lease_until, now);
-                format!("Attempt {attempt} runs on {worker}{since}, leased until {until}")
+                format!(
+                    "Attempt {attempt} is running on worker {worker}{since}, leased until {until}"
+                )
             }
-            Self::Behind { .. } => "It waits behind an earlier event of its key".into(),
+            Self::Behind { .. } => {
+                "The delivery is waiting behind an earlier event with the same key".into()
+            }
             Self::Paused(pause) => paused(pause, now),
             Self::Later {
                 due_at,
@@ -136,7 +145,7 @@ impl Why {
                 ..
             } => {
                 format!(
-                    "It is due at {}, in {}",
+                    "The delivery is due at {}, in {}",
                     time(*due_at, now),
                     span(due_at.since(now))
                 )
@@ -147,24 +156,33 @@ impl Why {
                 allowed,
             } => {
                 let failed = failed_times(*attempts, *allowed);
-                format!("It {failed}, and runs again in {}", span(due_at.since(now)))
+                format!(
+                    "The delivery {failed} and will be retried in {}",
+                    span(due_at.since(now))
+                )
             }
-            Self::NoWorker { similar: None } => "No worker runs its handler".into(),
+            Self::NoWorker { similar: None } => "No worker runs this delivery's handler".into(),
             Self::NoWorker {
                 similar: Some(similar),
             } => {
-                format!("No worker runs its handler, which may be called {similar} now")
+                format!(
+                    "No worker runs this delivery's handler, which may have been renamed to {similar}"
+                )
             }
             Self::Busy { slots, ahead } => {
-                let ahead = counted(*ahead, "is", "are");
-                format!("All slots for its handler are taken ({slots}); {ahead} due before it")
+                let ahead = counted(*ahead, "delivery is", "deliveries are");
+                format!(
+                    "All of the handler's slots are in use ({slots}); {ahead} due before this one"
+                )
             }
-            Self::Next { is_late: false } => "It is due, and a worker takes it in a moment".into(),
+            Self::Next { is_late: false } => {
+                "The delivery is due, and a worker will claim it shortly".into()
+            }
             Self::Next { is_late: true } => LATE.into(),
         }
     }
 
-    /// What an operator can do about the delivery that has this reason, the mildest first.
+    /// Returns the actions that an operator can take for the delivery `id` in this state, least drastic first.
     #[must_use]
     pub fn remedies(&self, id: &DeliveryId) -> Vec<Action> {
         let delivery = id.clone();
@@ -199,12 +217,13 @@ impl Why {
     }
 }
 
-const DONE: &str = "It was handled, unless it was deleted as a dead letter";
+const DONE: &str = "The delivery was handled, unless it was dead-lettered and then deleted";
 const UNKNOWN: &str =
-    "There is no such event: it was rolled back or purged, or is in another database";
-const NOT_ADDRESSED: &str = "The event was stored for other handlers: its publisher did not know this one, or its name is mistyped";
-const LATE: &str = "It is due, and a free worker should have taken it: if this stays so while its handler's queue \
-    stands still, it is a fault of relaybus";
+    "No such event exists: it was rolled back or purged, or it is in another database";
+const NOT_ADDRESSED: &str = "The event was stored for other handlers only: the publisher did not know this handler, \
+    or the handler id is misspelled";
+const LATE: &str = "The delivery is due, and a free worker should already have claimed it: if this persists \
+    and the handler's queue makes no progress, it is a bug in relaybus";
 
 fn paused(pause: &Pause, now: Timestamp) -> String {
     let what = if pause.target.key.is_some() {
@@ -213,7 +232,7 @@ fn paused(pause: &Pause, now: Timestamp) -> String {
         "handler"
     };
     let sentence = format!(
-        "Its {what} was paused by {} at {}",
+        "The delivery's {what} was paused by {} at {}",
         pause.actor,
         time(pause.since, now)
     );
@@ -225,8 +244,8 @@ fn paused(pause: &Pause, now: Timestamp) -> String {
 
 pub(super) fn failed_times(attempts: u32, allowed: Option<u32>) -> String {
     match (attempts, allowed) {
-        (_, Some(allowed)) => format!("failed {attempts} of {allowed} times"),
-        (1, None) => "failed once".to_owned(),
-        (_, None) => format!("failed {attempts} times"),
+        (_, Some(allowed)) => format!("has failed {attempts} of {allowed} allowed attempts"),
+        (1, None) => "has failed once".to_owned(),
+        (_, None) => format!("has failed {attempts} times"),
     }
 }

@@ -1,17 +1,18 @@
-//! Numbers, times and foreign text, as every face writes them.
+//! Formats numbers, times and untrusted text for display. The CLI and the dashboard both use these functions.
 
 use std::time::Duration;
 
 use crate::clock::Timestamp;
 use crate::store::operate::Count;
 
-/// `1,826`.
+/// Formats a number with thousands separators, such as `1,826`.
 #[must_use]
 pub fn number(number: u64) -> String {
     Count::Exact(number).to_string()
 }
 
-/// `1 delivery waits`, `318 deliveries wait`.
+/// Formats a count followed by the singular `one` or the plural `many`, such as `1 delivery` or
+/// `318 deliveries`.
 #[must_use]
 pub fn counted(count: Count, one: &str, many: &str) -> String {
     format!(
@@ -20,7 +21,8 @@ pub fn counted(count: Count, one: &str, many: &str) -> String {
     )
 }
 
-/// A duration in its two largest units: `320 ms`, `4.2 s`, `5 min 52 s`, `1 h 21 min`, `3 d`.
+/// Formats a duration using at most its two largest units, such as `320 ms`, `4.2 s`, `5 min 52 s`, `1 h 21 min`
+/// or `3 d`.
 #[must_use]
 pub fn span(duration: Duration) -> String {
     let seconds = duration.as_secs();
@@ -40,7 +42,8 @@ pub fn span(duration: Duration) -> String {
     }
 }
 
-/// As [`span`], without the seconds behind minutes: `29 min`.
+/// Formats a duration like [`span`], but rounds down to whole minutes if it is a minute or longer, such as
+/// `29 min`.
 #[must_use]
 pub fn rough_span(duration: Duration) -> String {
     match duration.as_secs() / 60 {
@@ -49,7 +52,7 @@ pub fn rough_span(duration: Duration) -> String {
     }
 }
 
-/// A time in UTC: `14:31:07`, with its date where that is not the one of `now`.
+/// Formats a time in UTC, such as `14:31:07`. The date is included if it differs from the date of `now`.
 #[must_use]
 pub fn time(at: Timestamp, now: Timestamp) -> String {
     let text = at.to_string();
@@ -63,7 +66,8 @@ pub fn time(at: Timestamp, now: Timestamp) -> String {
     }
 }
 
-/// Whether a character moves the cursor, turns the direction of writing, or cannot be seen.
+/// Returns whether a character could mislead a reader: a control character, a character that changes the text
+/// direction, or an invisible character.
 #[must_use]
 pub fn is_deceptive(character: char) -> bool {
     character.is_control()
@@ -74,7 +78,9 @@ pub fn is_deceptive(character: char) -> bool {
         || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{e0000}'..='\u{e007f}')
 }
 
-/// `text` on one line, with each [deceptive](is_deceptive) character written as `\n` or `\u{202e}`.
+/// Escapes untrusted text for display on one line. Each [deceptive](is_deceptive) character is replaced by an
+/// escape sequence such as `\n` or `\u{202e}`.
+#[doc(alias("escape", "sanitize"))]
 #[must_use]
 pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
@@ -88,7 +94,8 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
-/// `text` as one word of a shell's command, which is safe to print and to paste.
+/// Quotes `text` as a single shell argument that is safe to print and to paste.
+#[doc(alias = "quote")]
 #[must_use]
 pub fn shell_word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:/@#+,".contains(c);
@@ -106,10 +113,11 @@ pub fn shell_word(text: &str) -> String {
     format!("$'{}'", bytes.collect::<String>())
 }
 
-/// One line of JSON that is as harmless on a terminal as [`printable`] text.
+/// Serializes `value` as one line of JSON with a trailing newline. The same characters are escaped as in
+/// [`printable`], so the line is safe to print on a terminal.
 ///
 /// # Errors
-/// When the value cannot be written as JSON.
+/// Returns an error if `value` cannot be serialized as JSON.
 pub fn json_line(value: &impl serde::Serialize) -> serde_json::Result<String> {
     Ok(crate::text::escaped(serde_json::to_string(value)?, is_deceptive) + "\n")
 }

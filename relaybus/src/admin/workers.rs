@@ -1,4 +1,5 @@
-//! Workers. That one is alive, its sessions say; all else is what it reports of itself.
+//! Lists workers. A worker's sessions determine whether it is alive. All other details come from its own
+//! reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,37 +13,39 @@ use crate::reports::{self, ALWAYS, HandlerReport, WorkerReport, worker_of};
 use crate::store::MAX_PAGE;
 use crate::store::operate::{ReportKind, Session, StoredEvent};
 
-/// The share of their pairs of letters that two names of one handler have in common, at least.
+/// The minimum fraction of letter pairs that two handler ids must share to suggest a rename.
 const SIMILAR: f64 = 0.4;
 
-/// A bus that runs handlers.
+/// A worker: a bus instance that runs handlers.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Worker {
-    /// Its name, with which the owners of its sessions begin.
+    /// The worker's id. The ids of its sessions start with this id.
     pub id: String,
-    /// Whether it works.
+    /// Whether the worker is alive.
     pub state: WorkerState,
-    /// Its sessions.
+    /// The worker's sessions.
     pub sessions: Vec<Session>,
-    /// What it last said of itself, up to ten seconds ago, unless its reports are off.
+    /// The worker's latest status report. A live worker reports every ten seconds. `None` if the worker has not
+    /// reported, for example because its reports are disabled.
     pub report: Option<WorkerReport>,
 }
 
-/// Whether a worker works.
+/// Whether a worker is alive, has died, or has shut down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum WorkerState {
-    /// It has a session whose lease stands.
+    /// The worker has a session with an unexpired lease.
     Alive,
-    /// It has none, and did not say that it stops.
+    /// The worker has no unexpired lease and did not report a shutdown. It has probably crashed or lost its
+    /// connection.
     Gone,
-    /// It has stopped.
+    /// The worker shut down gracefully.
     Stopped,
 }
 
 impl WorkerState {
-    /// The state in a word.
+    /// Returns a one-word label for display, such as `alive`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -54,7 +57,7 @@ impl WorkerState {
 }
 
 impl Worker {
-    /// Whether it is alive and has this handler.
+    /// Returns whether the worker is alive and runs `handler`.
     #[must_use]
     pub fn runs(&self, handler: &HandlerId) -> bool {
         self.handlers().any(|own| own == handler)
@@ -89,13 +92,13 @@ impl Worker {
 }
 
 impl Admin {
-    /// The workers that are alive, then those that have gone within the last minutes.
+    /// Returns the live workers, followed by the workers that disappeared in the last few minutes.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn workers(&self) -> Result<Vec<Worker>> {
         self.workers_at(self.now().await?).await
     }
@@ -122,13 +125,13 @@ impl Admin {
         Ok(workers)
     }
 
-    /// Up to `limit` workers that have ended within 90 days, the latest first.
+    /// Returns up to `limit` workers that stopped or died in the last 90 days, most recent first.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if a query fails.
     ///
     /// # Cancel safety
-    /// Reads only.
+    /// This method only reads from the store, so it is safe to cancel.
     pub async fn ended_workers(&self, limit: usize) -> Result<Vec<Worker>> {
         self.reported(ReportKind::EndedWorker, limit.clamp(1, MAX_PAGE))
             .await
@@ -143,8 +146,8 @@ impl Admin {
     }
 }
 
-/// The handler that `old` may have been renamed to, by one of the events that wait for it: a living
-/// worker has it, it takes the event and was not given it, and its name is similar.
+/// Guesses the new id of the renamed handler `old` from one of its waiting events. A candidate must run on a
+/// live worker, handle the event's type, not have received the event, and have a similar id.
 pub(super) fn successor(
     workers: &[Worker],
     old: &HandlerId,
@@ -166,7 +169,7 @@ pub(super) fn successor(
         .map(|(_, handler)| handler.clone())
 }
 
-/// The coefficient of Sørensen and Dice.
+/// The Sørensen-Dice coefficient of the two names' letter pairs.
 fn similarity(one: &str, other: &str) -> f64 {
     let [one, other] = [one, other].map(|name| name.as_bytes().windows(2).collect::<BTreeSet<_>>());
     2.0 * one.intersection(&other).count() as f64 / (one.len() + other.len()).max(1) as f64

@@ -1,4 +1,4 @@
-//! What a handler has done in some time, in a form that adds up.
+//! A handler's built-in metrics for an interval, in a form that can be summed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,39 +9,41 @@ use crate::duration::seconds;
 use crate::handler_id::HandlerId;
 use crate::store::operate::ErrorId;
 
-/// Steps of a histogram: the last ends at 70 minutes, and also takes what is longer.
+/// The number of histogram buckets. The last one ends at 70 minutes and also counts longer durations.
 pub(super) const STEPS: usize = 23;
-/// Kinds of errors that a figure tells apart.
+/// The maximum number of error groups that are counted separately.
 const KINDS: usize = 20;
 
 pub(crate) type ByHandler = BTreeMap<HandlerId, Figure>;
 
-/// What a handler has done in some time.
+/// The built-in metrics of a handler for one time interval.
+#[doc(alias("metrics", "statistics"))]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Figure {
-    /// Attempts that succeeded.
+    /// The number of attempts that succeeded.
     pub handled: u64,
-    /// Attempts that failed and are followed by another.
+    /// The number of attempts that failed and were scheduled for a retry.
     pub failed: u64,
-    /// Deliveries that gave up.
+    /// The number of deliveries that were dead-lettered.
     pub dead: u64,
-    /// The same, of the first twenty kinds of errors.
+    /// The number of dead-lettered deliveries per error group, for the first 20 groups.
     pub dead_by_error: BTreeMap<ErrorId, u64>,
-    /// From being due to starting.
+    /// The queue wait times, from when a delivery became due until its attempt started.
     pub wait: Histogram,
-    /// From starting to ending.
+    /// The run times of the attempts.
     pub run: Histogram,
-    /// The most that were seen due and waiting.
+    /// The largest observed backlog of due deliveries.
     pub waiting: u64,
-    /// The longest that one of them was seen to have waited.
+    /// The longest time that a due delivery was observed to have been waiting.
     #[serde(with = "seconds")]
     pub oldest: Duration,
 }
 
 impl Figure {
-    /// The share of attempts that failed, from 0 to 1; `None` without attempts.
+    /// Returns the fraction of attempts that failed, from 0 to 1, or `None` if there were no attempts.
+    #[doc(alias = "error_rate")]
     #[must_use]
     pub fn failing(&self) -> Option<f64> {
         let failed = self.failed as f64 + self.dead as f64;
@@ -49,7 +51,8 @@ impl Figure {
         (all > 0.0).then(|| failed / all)
     }
 
-    /// Adds the figure of another time or worker.
+    /// Merges in the metrics of another interval or worker. Counts and histograms are summed, and `waiting` and
+    /// `oldest` take the maximum.
     pub fn add(&mut self, other: &Self) {
         self.handled += other.handled;
         self.failed += other.failed;
@@ -77,12 +80,15 @@ impl Figure {
     }
 }
 
-/// How many durations were below 1 ms, below 2 ms, below 4 ms and so on, each counted in its first step.
+/// A histogram of durations. The upper bounds of its buckets double: 1 ms, 2 ms, 4 ms and so on. Each duration
+/// is counted only in the first bucket that fits it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Histogram(pub(super) Vec<u64>);
 
 impl Histogram {
-    /// The duration that a `share` of them, from 0 to 1, did not exceed; right within a factor of two.
+    /// Estimates the quantile `share`, from 0 to 1: for example, 0.99 gives p99. The estimate is accurate to
+    /// within a factor of two. Returns `None` if the histogram is empty.
+    #[doc(alias = "percentile")]
     #[must_use]
     pub fn quantile(&self, share: f64) -> Option<Duration> {
         let mut rank = self.0.iter().sum::<u64>() as f64 * share.clamp(0.0, 1.0);

@@ -1,8 +1,9 @@
-//! Keeping reports few: the minutes of all workers become one, minutes become hours, and the old go.
+//! Compacts the reports: merges the per-worker minutes into one row per minute, merges minutes into hours, and
+//! deletes old rows.
 //!
-//! Two workers may do it at once, and either may die halfway. A sum is written before its parts are deleted,
-//! and never replaced. So who has read only some of the parts finds the sum there already; and readers take
-//! the sum where there is one.
+//! Two workers may compact at the same time, and either may crash partway. A sum is written before its parts are
+//! deleted, and is never replaced. A worker that has read only some of the parts therefore finds that the sum
+//! already exists. Readers use the sum whenever there is one.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,7 +17,7 @@ use crate::error::Result;
 use crate::store::MAX_PAGE;
 use crate::store::operate::{AdminStore, Existing, ReportKind};
 
-/// After this time nobody reports about a minute any more, and a silent worker has ended.
+/// After this delay, no more reports arrive for a minute, and a worker that has not reported counts as ended.
 const SETTLED: Duration = Duration::from_secs(180);
 
 /// Merges the minutes that are over, and retires workers that have fallen silent.

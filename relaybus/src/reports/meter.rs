@@ -8,9 +8,10 @@ use std::time::Duration;
 use super::figure::{Figure, Histogram, STEPS};
 use crate::store::operate::ErrorId;
 
-/// Starts between two reports that are all timed. Reading clocks costs more than all counting.
+/// How many attempts between two reports are all timed. Reading the clock costs more than the counting.
 const ALL_TIMED: u64 = 1_000;
-/// Of those behind them one in so many is. A prime, so that it is not always the same one of a claim.
+/// After that, one in this many attempts is timed. It is a prime, so that the sample does not always hit the
+/// same position in a claim.
 const ONE_IN: u64 = 17;
 
 #[derive(Debug, Default)]
@@ -40,7 +41,7 @@ impl Meter {
         self.running.load(Relaxed)
     }
 
-    /// For how many starts the times of this one stand; 0 when it is not timed.
+    /// Returns the sampling weight of this attempt's timings, or 0 if the attempt is not timed.
     pub(crate) fn start(&self) -> u64 {
         match self.starts.fetch_add(1, Relaxed) {
             ..ALL_TIMED => 1,

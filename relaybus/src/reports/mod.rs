@@ -1,12 +1,13 @@
-//! What workers write down for operators: who they are, and what their handlers have done.
+//! The reports that workers write to the store for operators: each worker's status and its handlers' built-in
+//! metrics.
 //!
 //! ```text
 //! attempts -> meter -> every 10 s: the worker's row of this minute -> a row a minute -> a row an hour
 //! ```
 //!
-//! A worker writes only its own rows, whole and again and again: a repeated statement does no harm, and
-//! nobody waits for anybody. A crash loses ten seconds of figures. Nothing about deliveries depends on any
-//! of it.
+//! A worker writes only its own rows, and overwrites each row completely every time. The writes are therefore
+//! idempotent, and workers do not block each other. A crash loses up to ten seconds of metrics. Event delivery
+//! does not depend on the reports.
 
 mod figure;
 mod merge;

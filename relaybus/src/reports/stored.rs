@@ -1,4 +1,4 @@
-//! Reports on their way into a store and back, and the times that they go by.
+//! Serializes reports for the store, reads them back, and defines their intervals and retention.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a worker says of itself, and the names by which its sessions are known as its own.
+//! A worker's status report, and the naming scheme that links sessions to their worker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,37 +15,37 @@ use crate::store::operate::Queue;
 /// Digits that the owner of a session has behind the id of its worker.
 const SESSION_DIGITS: usize = 24;
 
-/// What a worker says of itself every ten seconds.
+/// The status report that a worker writes to the store every ten seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct WorkerReport {
-    /// Its service and eight random digits.
+    /// The worker's id: its service name followed by eight random hexadecimal digits.
     pub id: String,
-    /// The `source` of its bus.
+    /// The service name, which is the `source` of the worker's bus.
     pub service: String,
-    /// The `version` of its bus.
+    /// The service version, which is the `version` of the worker's bus.
     pub version: Option<String>,
-    /// The name of its machine.
+    /// The host name of the worker's machine.
     pub host: String,
-    /// The id of its process.
+    /// The worker's process id.
     pub process: u32,
-    /// When it started.
+    /// When the worker started.
     pub started_at: Timestamp,
-    /// When it said this.
+    /// When the worker wrote this report.
     pub seen_at: Timestamp,
-    /// Whether it said this as it stopped.
+    /// Whether this is the final report, written during a graceful shutdown.
     pub has_stopped: bool,
-    /// Its slots for handlers. Routes have their own.
+    /// The number of concurrency slots for handlers. Routes have separate slots.
     pub slots: u64,
-    /// Those that were taken.
+    /// The number of those slots that were in use.
     pub running: u64,
-    /// How often it looks for work without being woken.
+    /// How often the worker polls the store when it receives no notification.
     #[serde(with = "seconds")]
     pub poll_interval: Duration,
-    /// Its handlers and routes.
+    /// The status of each of the worker's handlers and routes.
     pub handlers: BTreeMap<HandlerId, HandlerReport>,
-    /// Up to ten attempts that have run for a lease's time or more, the longest first.
+    /// Up to ten attempts that have been running for at least the duration of a lease, longest first.
     pub long_runs: Vec<LongRun>,
 }
 
@@ -56,70 +56,72 @@ impl WorkerReport {
     }
 }
 
-/// A handler in one worker.
+/// The status of one handler on one worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct HandlerReport {
-    /// Its events and options.
+    /// The handler's event types and options.
     pub policy: HandlerPolicy,
-    /// Slots that it may take.
+    /// The maximum number of concurrency slots that the handler can use.
     pub slots: u64,
-    /// Slots that it had taken.
+    /// The number of slots that the handler was using.
     pub running: u64,
-    /// Slots that were left for it beside the others.
+    /// The number of further slots that were available to the handler, given what the other handlers were using.
     pub free: u64,
 }
 
-/// The events and options of a handler.
+/// The event types and options of a handler, as reported by a worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct HandlerPolicy {
-    /// The types that it takes, former names too.
+    /// The event types that the handler accepts, including their former names.
     pub events: Vec<EventType>,
-    /// Whether it sends to a broker.
+    /// Whether this is a route, which sends events to a broker.
     pub is_route: bool,
-    /// Whether it runs in the transaction that completes its delivery.
+    /// Whether the handler runs inside the transaction that completes its delivery.
     pub is_transactional: bool,
-    /// Whether the next of a key may start before the completion of the last is durable.
+    /// Whether the next delivery with the same key may start before the previous completion is durable. If so,
+    /// several events with that key may run again after a crash.
     pub replays: bool,
-    /// Its attempts; `None` is no limit.
+    /// The attempt limit, or `None` if attempts are unlimited.
     pub attempts: Option<u32>,
-    /// The longest wait before its first retry.
+    /// The maximum delay before the first retry.
     #[serde(with = "seconds")]
     pub initial_delay: Duration,
-    /// The longest wait before any.
+    /// The maximum delay before any retry.
     #[serde(with = "seconds")]
     pub max_delay: Duration,
-    /// The time limit of an attempt.
+    /// The timeout for one attempt.
     #[serde(with = "seconds::optional")]
     pub timeout: Option<Duration>,
 }
 
-/// An attempt that runs for long.
+/// An attempt that has been running for at least the duration of a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LongRun {
-    /// Its delivery.
+    /// The delivery that is being attempted.
     pub delivery: DeliveryId,
-    /// When it began.
+    /// When the attempt started.
     pub since: Timestamp,
 }
 
-/// The start of a version of a service.
+/// A deployment marker, which records when a version of a service started running.
+#[doc(alias = "deployment")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct VersionMark {
-    /// When its first worker started.
+    /// When the first worker with this version started.
     pub at: Timestamp,
-    /// The service.
+    /// The service name.
     pub service: String,
-    /// The version.
+    /// The service version.
     pub version: String,
 }
 
-/// The queues, as one worker has read them for all.
+/// The queue counts that one worker has read and shares with the other workers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Reading {
@@ -128,7 +130,7 @@ pub(crate) struct Reading {
     /// When that worker reads again.
     pub(crate) next_at: Timestamp,
     pub(crate) queues: Vec<Queue>,
-    /// Then `queues` is empty, and says nothing.
+    /// Whether the read failed. If it did, `queues` is empty and has no meaning.
     pub(crate) has_failed: bool,
 }
 

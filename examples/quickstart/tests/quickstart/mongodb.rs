@@ -23,10 +23,7 @@ async fn the_default_run_and_a_check_that_reads_these_collections() {
     let (succeeded, report) = folder.report(&["--store", &url]);
     assert_eq!(report["imported"], 0);
     let problems = report["problems"].to_string();
-    assert!(
-        !succeeded && problems.contains("too late for its order"),
-        "{report}"
-    );
+    assert!(!succeeded && problems.contains("out of order"), "{report}");
 }
 
 #[test]

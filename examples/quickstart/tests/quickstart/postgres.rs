@@ -76,10 +76,7 @@ fn the_default_run_and_another_one_after_it() {
     );
     let (succeeded, report) = folder.report(&["--store", &database.url]);
     assert!(
-        !succeeded
-            && report["problems"]
-                .to_string()
-                .contains("too late for its order"),
+        !succeeded && report["problems"].to_string().contains("out of order"),
         "{report}"
     );
 }
@@ -125,7 +122,7 @@ fn two_at_once_on_one_database_do_not_disturb_each_other() {
     let second = folder.quickstart(&["--store", &secret]).output().unwrap();
     let errors = String::from_utf8_lossy(&second.stderr);
     assert!(
-        !second.status.success() && errors.contains("another quickstart works on"),
+        !second.status.success() && errors.contains("another quickstart is using"),
         "{errors}"
     );
     assert!(!errors.contains("a-secret"), "{errors}");

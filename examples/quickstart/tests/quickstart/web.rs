@@ -29,7 +29,7 @@ fn the_link_shows_what_the_archive_has_refused() {
         .wait_until(|| {
             runtime
                 .block_on(page())
-                .contains("<code>archive</code> gave up on")
+                .contains("<code>archive</code> has ")
         })
         .unwrap();
 }

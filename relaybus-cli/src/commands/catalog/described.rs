@@ -53,8 +53,9 @@ struct Folder(PathBuf);
 
 impl Folder {
     fn new(path: PathBuf) -> Result<Self, Failure> {
-        fs::create_dir_all(&path)
-            .map_err(|error| format!("cannot make the folder `{}`: {error}", path.display()))?;
+        fs::create_dir_all(&path).map_err(|error| {
+            format!("cannot create the directory `{}`: {error}", path.display())
+        })?;
         Ok(Self(path))
     }
 }
@@ -97,14 +98,14 @@ pub(super) fn run(workspace: &Workspace, which: &Which) -> Result<Vec<Described>
     if !output.status.success() {
         eprintln!("{}", String::from_utf8_lossy(&output.stdout).trim_end());
         return Err(format!(
-            "the tests with `{TEST}` in their names did not run to their end: {}",
+            "the tests with `{TEST}` in their names failed: {}",
             output.status
         )
         .into());
     }
     let catalogs = read(&folder.0)?;
     if catalogs.is_empty() {
-        Err(nothing("no test has a catalog"))
+        Err(nothing("no test declares a catalog"))
     } else {
         Ok(catalogs)
     }
@@ -112,7 +113,7 @@ pub(super) fn run(workspace: &Workspace, which: &Which) -> Result<Vec<Described>
 
 fn nothing(why: &str) -> Failure {
     format!(
-        "{why}: write `relaybus_testing::catalog_snapshots! {{ OrderEvents => \"schemas/orders.json\" }}` into a test"
+        "{why}: add `relaybus_testing::catalog_snapshots! {{ OrderEvents => \"schemas/orders.json\" }}` to a test file"
     )
     .into()
 }
@@ -122,7 +123,7 @@ fn read(folder: &Path) -> Result<Vec<Described>, Failure> {
     for entry in fs::read_dir(folder)? {
         let text = fs::read_to_string(entry?.path())?;
         let described: Described = serde_json::from_str(&text).map_err(|error| {
-            format!("`relaybus-testing` and `cargo relaybus` are of different versions: {error}")
+            format!("`relaybus-testing` and `cargo relaybus` have incompatible versions: {error}")
         })?;
         // A test that is built into two programs tells it twice.
         if !catalogs.contains(&described) {

@@ -1,10 +1,9 @@
 //! `cargo relaybus catalog`: catalogs as contracts between teams.
 //!
-//! A catalog is a Rust type, so only a program that has it can describe it. Each package with
-//! catalogs has one such program already: the test that `relaybus_testing::catalog_snapshots!`
-//! writes. This command runs those tests and has them write down what they have (`described`); it
-//! compares that with the committed files, or with those of an earlier revision (`check`), writes
-//! the files (`update`), or hands out the schemas (`export`).
+//! A catalog is a Rust type, so only a program that links it can describe it. Each package with catalogs already
+//! has such a program: the test that `relaybus_testing::catalog_snapshots!` generates. This command runs those
+//! tests and reads the descriptions that they write (`described`). It then compares them with the committed
+//! files or an earlier revision (`check`), writes the files (`update`), or prints the schemas (`export`).
 
 mod described;
 mod earlier;
@@ -31,38 +30,37 @@ pub(crate) struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Action {
-    /// Fail when a catalog breaks what its committed snapshot promises.
+    /// Compare each catalog with its committed snapshot, and exit with 1 on a breaking change.
     Check {
         #[command(flatten)]
         which: Which,
-        /// Compare with the snapshots of this revision of git, the last release for example, in
-        /// place of the files.
+        /// Compare with the snapshots at this git revision, such as the last release, instead of the files in
+        /// the working tree.
         #[arg(long, value_name = "REVISION")]
         against: Option<String>,
-        /// Fail also on changes that need a rollout in the right order, and on snapshots that
-        /// are not up to date.
+        /// Also fail on changes that must be deployed in a particular order, and on outdated snapshots.
         #[arg(long)]
         strict: bool,
-        /// Print one JSON object in place of text.
+        /// Print one JSON object instead of text.
         #[arg(long)]
         json: bool,
     },
-    /// Write the snapshots: what is new, and what breaks nobody.
+    /// Write the snapshots of new catalogs and of catalogs without breaking changes.
     Update {
         #[command(flatten)]
         which: Which,
-        /// Write those too that break what the file promised.
+        /// Also write the snapshots of catalogs with breaking changes.
         #[arg(long)]
         accept: bool,
     },
-    /// Print the schemas of a catalog, or write those of all catalogs into a folder.
+    /// Print the schemas of one catalog, or write the schemas of all catalogs to a directory.
     Export {
-        /// What to print.
+        /// The output format.
         #[arg(value_enum)]
         format: Format,
         #[command(flatten)]
         which: Which,
-        /// Write one file a catalog into this folder.
+        /// Write one file per catalog to this directory.
         #[arg(long, value_name = "FOLDER")]
         out: Option<PathBuf>,
     },
@@ -71,16 +69,16 @@ enum Action {
 /// The catalogs to look at.
 #[derive(clap::Args)]
 pub(crate) struct Which {
-    /// The manifest of the package or workspace. Defaults to the one of the current folder.
+    /// The `Cargo.toml` of the package or workspace. Defaults to the one for the current directory.
     #[arg(long, value_name = "PATH")]
     manifest_path: Option<PathBuf>,
-    /// Only the catalogs of this package; may be repeated.
+    /// Include only this package's catalogs; may be repeated.
     #[arg(long, short, value_name = "NAME")]
     package: Vec<String>,
-    /// Only the catalog of this name; may be repeated.
+    /// Include only the catalog with this name; may be repeated.
     #[arg(long, value_name = "NAME")]
     catalog: Vec<String>,
-    /// What else `cargo test` is given: `-- --features eu --offline`.
+    /// Extra arguments for `cargo test`, such as `-- --features eu --offline`.
     #[arg(last = true, value_name = "ARGUMENTS")]
     cargo: Vec<String>,
 }
@@ -118,7 +116,7 @@ fn found(which: &Which) -> Result<(Workspace, Vec<Described>), Failure> {
         .find(|name| catalogs.iter().all(|known| known.catalog != **name));
     if let Some(unknown) = unknown {
         return Err(
-            format!("no test has the catalog `{unknown}`: add it to a `relaybus_testing::catalog_snapshots!`").into()
+            format!("no test declares the catalog `{unknown}`: add it to `relaybus_testing::catalog_snapshots!`").into()
         );
     }
     catalogs.retain(|known| which.catalog.is_empty() || which.catalog.contains(&known.catalog));
@@ -243,7 +241,7 @@ fn update(which: &Which, accept: bool) -> Result<Outcome, Failure> {
     }
     show::print(&refused, refused.len());
     println!(
-        "not written; `--accept` writes them, where nobody relies on the old contract any more"
+        "not written; `--accept` writes these snapshots: use it once nothing relies on the old schema"
     );
     Ok(Outcome::Found)
 }
@@ -267,7 +265,7 @@ fn export(which: &Which, format: Format, out: Option<&Path>) -> Result<Outcome, 
     if let (Some(_), Some((_, twice))) = (out, twice) {
         let name = &twice.catalog;
         return Err(format!(
-            "several catalogs are called `{name}`, and their files would be too: choose one with `--package`"
+            "several catalogs are named `{name}`, so their files would collide: choose one with `--package`"
         )
         .into());
     }

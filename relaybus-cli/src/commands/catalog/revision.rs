@@ -9,7 +9,7 @@ use crate::outcome::Failure;
 /// The text of a file at a revision of git; nothing where the revision did not have it.
 pub(super) fn text_at(revision: &str, file: &Path) -> Result<Option<String>, Failure> {
     let (Some(folder), Some(name)) = (existing(file), file.file_name()) else {
-        return Err(format!("`{}` is no path of a file", file.display()).into());
+        return Err(format!("`{}` is not a file path", file.display()).into());
     };
     // The folder of the file may be gone or new: git knows it by its path from the
     // one that is there.
@@ -29,7 +29,7 @@ pub(super) fn text_at(revision: &str, file: &Path) -> Result<Option<String>, Fai
     )?;
     if commit.is_none() {
         return Err(format!(
-            "git knows no revision `{revision}` in `{}`: fetch it first",
+            "cannot find the git revision `{revision}` in `{}`: fetch it first",
             folder.display()
         )
         .into());

@@ -66,15 +66,15 @@ impl<'a> Checked<'a> {
                 "has no snapshot yet: `cargo relaybus catalog update` writes it".to_owned()
             }
             ("new", Some(revision)) => format!("is new since {revision}"),
-            ("removed", revision) => format!("is gone since {}", revision.unwrap_or_default()),
+            ("removed", revision) => format!("was removed since {}", revision.unwrap_or_default()),
             ("unchanged", _) => "is unchanged".to_owned(),
-            ("breaking", None) => "breaks what its snapshot promises".to_owned(),
-            ("breaking", Some(revision)) => format!("breaks what it promised at {revision}"),
+            ("breaking", None) => "has breaking changes compared with its snapshot".to_owned(),
+            ("breaking", Some(revision)) => format!("has breaking changes since {revision}"),
             (_, None) => {
-                "breaks nobody; `cargo relaybus catalog update` brings its snapshot up to date"
+                "has no breaking changes; `cargo relaybus catalog update` brings its snapshot up to date"
                     .to_owned()
             }
-            (_, Some(revision)) => format!("breaks nobody since {revision}"),
+            (_, Some(revision)) => format!("has no breaking changes since {revision}"),
         }
     }
 

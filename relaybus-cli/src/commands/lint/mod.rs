@@ -21,16 +21,16 @@ use sources::Sources;
 /// The arguments of the command.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// The manifest of the package or workspace. Defaults to the one of the current folder.
+    /// The `Cargo.toml` of the package or workspace. Defaults to the one for the current directory.
     #[arg(long, value_name = "PATH")]
     manifest_path: Option<PathBuf>,
-    /// Only this package of the workspace; may be repeated.
+    /// Check only this package of the workspace; may be repeated.
     #[arg(long, short, value_name = "NAME")]
     package: Vec<String>,
-    /// Tests and benchmarks too.
+    /// Also check tests and benchmarks.
     #[arg(long)]
     all_targets: bool,
-    /// Print one JSON object in place of text.
+    /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
 }

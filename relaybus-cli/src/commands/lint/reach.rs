@@ -115,7 +115,7 @@ fn whole(function: &Function) -> Option<&'static str> {
             _ => {}
         }
     }
-    takes_transaction(&function.signature).then_some("is given the handle of a transaction")
+    takes_transaction(&function.signature).then_some("takes a transaction as a parameter")
 }
 
 /// Whether a parameter is `&mut` some transaction.
@@ -230,7 +230,7 @@ impl<'a, 's> Graph<'a, 's> {
         let text = match region.kind {
             RegionKind::Whole => format!("`{}` {}", node.name(), node.whole.unwrap_or_default()),
             RegionKind::Closure => format!("`{}` opens a transaction", node.name()),
-            RegionKind::ByHand => format!("`{}` opens a transaction by hand", node.name()),
+            RegionKind::ByHand => format!("`{}` opens a transaction manually", node.name()),
         };
         Step {
             text,
@@ -270,10 +270,10 @@ fn words(event: &Event) -> (Rule, String, Vec<String>) {
             Rule::ExternalCall,
             format!("{} {} inside a transaction", event.shown(), service.does),
             vec![
-                "the transaction keeps its locks and its connection until the answer comes, and the call is not undone \
-                 when it rolls back"
+                "the transaction holds its locks and its connection until the response arrives, and a rollback \
+                 does not undo the call"
                     .to_owned(),
-                "call it before the transaction, or in a consumer of the transaction's event".to_owned(),
+                "make the call before the transaction, or in a handler of an event that the transaction publishes".to_owned(),
             ],
         ),
         What::Detached | What::Call(_) => (
@@ -281,7 +281,7 @@ fn words(event: &Event) -> (Rule, String, Vec<String>) {
             format!("{} publishes outside of the transaction that is open here", event.shown()),
             vec![
                 "the event is stored even when the transaction rolls back".to_owned(),
-                "use `publish` with the handle of the transaction".to_owned(),
+                "call `publish` with the open transaction instead".to_owned(),
             ],
         ),
     }
@@ -311,7 +311,7 @@ fn without_reason(place: Place) -> Finding {
     Finding {
         place,
         rule: Rule::MissingReason,
-        message: "this allows something without saying why".to_owned(),
+        message: "this lint exception has no reason".to_owned(),
         path: Vec::new(),
         help: vec![
             "write `#[allow_external_call(reason = \"..\")]` or `// relaybus-lint: allow(external_call): ..`"

@@ -85,8 +85,8 @@ fn rows(frame: &mut Frame<'_>, reading: &Reading, chosen: usize, area: Rect) {
     let needs = &reading.overview.needs;
     let mut text = Text::default();
     match needs.len() {
-        0 => text.line("Nothing needs you."),
-        count => text.toned(Tone::Heading, format!("NEEDS YOU  {count}")),
+        0 => text.line("Nothing needs attention."),
+        count => text.toned(Tone::Heading, format!("NEEDS ATTENTION  {count}")),
     };
     for need in needs {
         text.toned(
@@ -117,15 +117,15 @@ fn foot(state: &State) -> Text {
     let mut text = Text::default();
     match &state.mode {
         Mode::Browsing => text
-            .toned(Tone::Command, format!("{actions}w why  / find  ? help"))
+            .toned(Tone::Command, format!("{actions}w details  / find  ? help"))
             .line("1 handlers  2 deliveries  3 dead  4 keys  5 workers  q quit"),
         Mode::Reading { .. } => text.toned(Tone::Command, format!("{actions}j k scroll  esc back")),
-        Mode::Waiting => text.line("Asking the store; ctrl-c quits"),
+        Mode::Waiting => text.line("Waiting for the store; ctrl-c quits"),
         Mode::Finding(typed) => text.line(format!("Find: {typed}_")),
         Mode::Confirming(plan) => {
             text.toned(Tone::Heading, format!("{}? [y/N]", plan.action.verb()))
         }
-        Mode::GivingReason(_, typed) => text.line(format!("Reason, then enter: {typed}_")),
+        Mode::GivingReason(_, typed) => text.line(format!("Reason (enter confirms): {typed}_")),
     };
     text
 }

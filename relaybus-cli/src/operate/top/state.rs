@@ -14,15 +14,16 @@ const TABS: [Tab; 5] = [
     Tab::Workers,
 ];
 const HELP: &str = "\
-1 to 5      handlers, deliveries, dead, keys, workers
-j k         the next row, the one before; also the arrows
-w, enter    why: everything about the row
-/           find an id, a key or text
+1 to 5      switch tab: handlers, deliveries,
+            dead letters, blocked keys, workers
+j k         next row, previous row (or the arrow keys)
+w, enter    show the details of the selected row
+/           search for an id, a key or text
 esc         back
 q           quit
 
-Capital letters change something, and ask first. Those
-that fit the row are named at the bottom.";
+Capital letters start an action, which asks you to confirm.
+The actions for the selected row are listed at the bottom.";
 
 pub(super) struct State {
     pub(super) tab: Tab,

@@ -102,10 +102,10 @@ async fn a_hand_over_warns_of_what_is_lost() {
     shop.act(Action::Pause(target("old", None))).await;
     let _worker = shop.worker("new").await;
     let warnings = shop.plan(hand_over("old", "new")).await.warnings;
-    says(&warnings, "new has had 1 of the first 2 already");
-    says(&warnings, "new does not take odd.v1");
-    says(&warnings, "old is paused and new is not");
-    says(&warnings, "The key k is paused in old and not in new");
+    says(&warnings, "new already received 1 of the first 2 events");
+    says(&warnings, "new does not handle odd.v1");
+    says(&warnings, "old is paused but new is not");
+    says(&warnings, "The key k is paused in old but not in new");
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,11 +116,14 @@ async fn a_hand_over_that_deletes_dead_letters_asks_as_a_discard_does() {
     shop.publish_many("new#both", 101, "dies no").await;
     shop.drain("old").await;
     let plan = shop.plan(hand_over("old", "new")).await;
-    says(&plan.warnings, "new has had 101 of the first 701 already");
+    says(
+        &plan.warnings,
+        "new already received 101 of the first 701 events",
+    );
     assert_eq!(plan.number_to_type(), Some(101));
     says(
         &shop.confirm(&plan).await.outcome,
-        "or deleted where new had had them",
+        "or deleted if new already had the event",
     );
 }
 
@@ -132,7 +135,7 @@ async fn a_resume_tells_when_another_pause_remains() {
     }
     says(
         &shop.plan(Action::Pause(target("h", None))).await.warnings,
-        "paused already",
+        "already paused",
     );
     says(
         &shop
@@ -234,11 +237,16 @@ async fn a_hand_over_ends_where_it_is_when_the_old_handler_comes_back() {
         }
         shop.worker("old").await
     });
-    assert!(refused.unwrap_err().to_string().contains("still has `old`"));
+    assert!(
+        refused
+            .unwrap_err()
+            .to_string()
+            .contains("still runs `old`")
+    );
     let record = shop.admin.action(1).await.unwrap();
     assert_eq!((record.count, record.is_finished), (500, true));
     says(
         &record.outcome,
-        "500 handed over; the rest was left because a worker has the handler again",
+        "500 handed over; the rest was skipped because a worker runs the old handler again",
     );
 }

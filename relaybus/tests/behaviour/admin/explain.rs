@@ -26,7 +26,12 @@ async fn remedies_lead_a_delivery_to_its_end() {
         Why::NoWorker { similar: None }
     );
     remedy(&shop, "search.reindex#e", "stored for other handlers").await;
-    remedy(&shop, "search.reindex#e", "may be called search.index now").await;
+    remedy(
+        &shop,
+        "search.reindex#e",
+        "may have been renamed to search.index",
+    )
+    .await;
     says(
         &shop.explain("search.reindex#e").await.sentence,
         "by action 3",
@@ -37,7 +42,7 @@ async fn remedies_lead_a_delivery_to_its_end() {
         "paused by maria at 00:00:01: on call",
     )
     .await;
-    remedy(&shop, "search.index#e", "failed 1 of 5 times").await;
+    remedy(&shop, "search.index#e", "failed 1 of 5 allowed attempts").await;
     let mut found = shop.explain("search.index#e").await;
     assert_eq!(found.delivery.unwrap().failures.len(), 2);
     assert_eq!(found.others[0].id, id("other#e"));
@@ -50,7 +55,7 @@ async fn remedies_lead_a_delivery_to_its_end() {
     remedy(
         &shop,
         "search.index#e",
-        "gave up at 00:00:13 after 2 attempts",
+        "dead-lettered at 00:00:13 after 2 attempts",
     )
     .await;
     assert_eq!(
@@ -86,7 +91,7 @@ async fn a_follower_has_the_reason_and_the_remedies_of_the_first() {
     let plan = shop.plan(found.remedies.remove(1)).await;
     says(
         &plan.warnings,
-        "4 later events of its key will run without it",
+        "4 later events with the same key will run without waiting for it",
     );
     shop.confirm(&plan).await;
     shop.handled.until(4).await;
@@ -109,7 +114,7 @@ async fn a_full_handler_is_busy_until_its_session_is_ended() {
     let mut found = shop.explain("h#e0000").await;
     says(
         &shop.plan(found.remedies.remove(0)).await.warnings,
-        "Its lease stands",
+        "The lease has not expired",
     );
     shop.mend();
     remedy(&shop, "h#e0000", "since 00:00:00").await;
@@ -133,7 +138,7 @@ async fn a_worker_that_has_died_is_noticed_with_its_lease() {
     );
     says(
         &shop.explain("h#held").await.sentence,
-        "Attempt 1 runs on doomed, leased until 00:00:30",
+        "Attempt 1 is running on worker doomed, leased until 00:00:30",
     );
     says(
         &shop.explain("h#later").await.sentence,
@@ -144,7 +149,7 @@ async fn a_worker_that_has_died_is_noticed_with_its_lease() {
         shop.explain("h#due").await.why,
         Why::NoWorker { similar: None }
     );
-    remedy(&shop, "h#held", "doomed is gone").await;
+    remedy(&shop, "h#held", "lease of worker doomed has expired").await;
     assert_eq!(shop.explain("h#held").await.delivery.unwrap().attempts, 1);
 }
 

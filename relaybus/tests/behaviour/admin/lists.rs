@@ -97,7 +97,7 @@ async fn kinds_of_errors_are_counted_and_paged() {
     }
     says(
         &shop.needs().await[0].detail,
-        "4 kinds of errors; 40 with “most of order <number>”",
+        "4 error groups; 40 failed with “most of order <number>”",
     );
 }
 

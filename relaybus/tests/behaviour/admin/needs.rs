@@ -59,24 +59,24 @@ async fn needs_come_worst_first_and_their_remedies_end_them() {
         .collect();
     assert_eq!(
         states,
-        ["key held", "no worker", "paused", "running", "running"]
+        ["key blocked", "no worker", "paused", "running", "running"]
     );
     let right = [
         (
             "relaybus dead billing",
-            "answered 503”. It began 2 min after 2.14.0 started. None for 7 min",
+            "answered 503”. The error first occurred 2 min after version 2.14.0 started. It last occurred 7 min",
         ),
         (
             "relaybus hand-over search.reindex search.index",
-            "2 deliveries wait, the oldest 7 min",
+            "2 deliveries are waiting, the oldest for 7 min",
         ),
         (
             "relaybus explain crm#k:0000",
-            "3 events wait behind one that failed 1 of 5 times",
+            "3 events are waiting behind a delivery that has failed 1 of 5 allowed attempts",
         ),
         (
             "relaybus resume daily",
-            "By maria at 00:00:00: “on call”. 1 delivery waits",
+            "Paused by maria at 00:00:00: “on call”. 1 delivery is waiting",
         ),
     ];
     assert_eq!(overview.needs.len(), right.len(), "{:?}", overview.needs);

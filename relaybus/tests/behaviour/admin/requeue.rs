@@ -134,7 +134,7 @@ async fn a_spread_keeps_its_pace_and_the_order_of_a_key() {
     let plan = shop
         .plan(Action::requeue(dead_of("h")).spread(secs(60)))
         .await;
-    says(&plan.notes, "10 a second for 1 min");
+    says(&plan.notes, "10 per second for 1 min");
     says(
         &shop.confirm(&plan).await.outcome,
         "600 requeued, the last is due at 00:01:0",
@@ -175,7 +175,7 @@ async fn an_interrupted_action_is_continued_by_anybody_at_its_pace() {
     assert_eq!(
         (&*need.detail, &*need.command),
         (
-            "500 requeued so far. Continue it, or abandon it.",
+            "500 requeued so far. Continue or abandon the action.",
             "relaybus actions continue 1"
         )
     );
@@ -254,7 +254,7 @@ async fn an_action_that_is_abandoned_ends_where_it_is() {
     assert!(left > 0 && abandoned.number_to_type().is_none());
     says(
         &abandoned.outcome,
-        "discarded; the rest was left because jonas abandoned it",
+        "discarded; the rest was skipped because jonas abandoned it",
     );
     assert_eq!(
         shop.admin.continue_action(1, &actor).await.unwrap(),
@@ -279,13 +279,19 @@ async fn a_plan_warns_when_it_would_overtake_a_dead_letter_of_its_key() {
         Action::requeue(dead_of("h").error(kind.unwrap()))
     };
     let warnings = shop.plan(kind_of("h#k:2").await).await.warnings;
-    says(&warnings, "1 of them would overtake an older dead letter");
+    says(
+        &warnings,
+        "1 of them would run ahead of an older dead letter",
+    );
     for action in [
         kind_of("h#k:1").await,
         Action::requeue(dead_of("h")).first(2),
     ] {
         let plan = shop.plan(action).await;
         assert_eq!(plan.warnings, ["No worker runs h at the moment"]);
-        says(&plan.notes, "later events of their keys may have run");
+        says(
+            &plan.notes,
+            "later events with the same keys may already have run",
+        );
     }
 }
