@@ -15,10 +15,10 @@ use relaybus::admin::{Action, Admin, Deliveries, DeliveryStatus, Plan};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::deeds::{self, Deed};
+use crate::actions::{self, Operation};
 use crate::reading::in_time;
+use crate::request::{AuthorizedRequest, ROWS, status_of};
 use crate::site::KINDS;
-use crate::visit::{ROWS, Visit, status_of};
 
 pub(crate) struct Failure(Arc<Error>);
 
@@ -41,19 +41,19 @@ fn json(value: impl Serialize) -> Answer {
     Ok(Json(value).into_response())
 }
 
-pub(crate) async fn question(visit: Visit) -> Answer {
-    in_time(answer(&visit)).await
+pub(crate) async fn question(request: AuthorizedRequest) -> Answer {
+    in_time(answer(&request)).await
 }
 
-async fn answer(visit: &Visit) -> Answer {
-    let (admin, after) = (&visit.admin, visit.text("after"));
-    let handler = visit.value("handler")?;
-    match visit.path.trim_start_matches("/api/v1/") {
-        "overview" => json(visit.site.overview().await.current().map_err(Failure)?),
+async fn answer(request: &AuthorizedRequest) -> Answer {
+    let (admin, after) = (&request.admin, request.text("after"));
+    let handler = request.value("handler")?;
+    match request.path.trim_start_matches("/api/v1/") {
+        "overview" => json(request.site.overview().await.current().map_err(Failure)?),
         "figures" => json(
             admin
                 .figures(
-                    visit
+                    request
                         .duration("span")?
                         .unwrap_or(Duration::from_secs(3_600)),
                 )
@@ -61,23 +61,23 @@ async fn answer(visit: &Visit) -> Answer {
         ),
         "deliveries" => json(
             admin
-                .deliveries(&visit.deliveries(admin.now().await?)?, ROWS)
+                .deliveries(&request.deliveries(admin.now().await?)?, ROWS)
                 .await?,
         ),
-        "delivery" => json(admin.explain(&visit.needed("id")?).await?),
+        "delivery" => json(admin.explain(&request.needed("id")?).await?),
         "errors" => {
-            let first = usize::from(visit.value::<u16>("from")?.unwrap_or(0));
+            let first = usize::from(request.value::<u16>("from")?.unwrap_or(0));
             json(admin.errors(handler.as_ref(), first..first + KINDS).await?)
         }
         "keys" => json(admin.held_keys(handler.as_ref(), after, ROWS).await?),
-        "actions" => json(admin.actions(visit.value("before")?, ROWS).await?),
-        "find" => json(admin.find(&visit.needed::<String>("q")?, after).await?),
+        "actions" => json(admin.actions(request.value("before")?, ROWS).await?),
+        "find" => json(admin.find(&request.needed::<String>("q")?, after).await?),
         _ => Ok(StatusCode::NOT_FOUND.into_response()),
     }
 }
 
-pub(crate) async fn plan(visit: Visit, Json(action): Json<Action>) -> Answer {
-    json(deeds::plan(&visit, action).await?)
+pub(crate) async fn plan(request: AuthorizedRequest, Json(action): Json<Action>) -> Answer {
+    json(actions::plan(&request, action).await?)
 }
 
 #[derive(Deserialize)]
@@ -87,12 +87,15 @@ pub(crate) struct Confirmed {
     reason: String,
 }
 
-pub(crate) async fn act(visit: Visit, Json(Confirmed { plan, reason }): Json<Confirmed>) -> Answer {
-    json(deeds::act(&visit, Deed::Begin(plan, reason)).await?)
+pub(crate) async fn act(
+    request: AuthorizedRequest,
+    Json(Confirmed { plan, reason }): Json<Confirmed>,
+) -> Answer {
+    json(actions::act(&request, Operation::Begin(plan, reason)).await?)
 }
 
-pub(crate) async fn payload(visit: Visit) -> Answer {
-    let event = visit.admin.events(&[visit.needed("id")?]).await?.pop();
+pub(crate) async fn payload(request: AuthorizedRequest) -> Answer {
+    let event = request.admin.events(&[request.needed("id")?]).await?.pop();
     Ok(event
         .and_then(|event| event.payload)
         .ok_or(StatusCode::NOT_FOUND)
@@ -100,13 +103,13 @@ pub(crate) async fn payload(visit: Visit) -> Answer {
 }
 
 /// Streams dead letters with their events as JSON lines, reading one page at a time.
-pub(crate) async fn save(visit: Visit) -> Answer {
-    let mut query = visit.deliveries(visit.admin.now().await?)?;
+pub(crate) async fn save(request: AuthorizedRequest) -> Answer {
+    let mut query = request.deliveries(request.admin.now().await?)?;
     query.status = Some(DeliveryStatus::Dead);
     // Once the answer has begun, an error can only cut it off.
-    visit.admin.deliveries(&query, 1).await?;
+    request.admin.deliveries(&query, 1).await?;
     let lines = futures_util::stream::try_unfold(Some(query), move |query| {
-        lines(visit.admin.clone(), query)
+        lines(request.admin.clone(), query)
     });
     let headers = [
         (CONTENT_TYPE, "application/x-ndjson"),

@@ -33,19 +33,19 @@
 )]
 
 mod access;
+mod actions;
 mod api;
 mod assets;
 mod dashboard;
-mod deeds;
 mod guard;
 mod pages;
 mod probes;
 mod reading;
+mod request;
 mod routes;
 mod server;
 mod site;
 mod view;
-mod visit;
 
 pub use access::{Access, HeaderAccess};
 pub use dashboard::Dashboard;

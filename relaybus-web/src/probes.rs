@@ -9,16 +9,16 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use relaybus::bus::HealthStatus;
 
+use crate::request::AuthorizedRequest;
 use crate::site::Site;
-use crate::visit::Visit;
 
 /// Only authenticated requests get the health report, because its errors contain host names.
 pub(crate) async fn health(
     State(site): State<Arc<Site>>,
-    visit: Result<Visit, Response>,
+    request: Result<AuthorizedRequest, Response>,
 ) -> Response {
     match &site.settings.bus {
-        Some(bus) if visit.is_ok() => {
+        Some(bus) if request.is_ok() => {
             let health = bus.health().await;
             (status(health.status == HealthStatus::Up), Json(health)).into_response()
         }

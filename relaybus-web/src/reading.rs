@@ -13,7 +13,7 @@ const FRESH: Duration = Duration::from_secs(4);
 const RECENT: Duration = Duration::from_secs(15);
 const MOMENT: Duration = Duration::from_millis(30);
 /// How long a request waits for a refresh if the cached result is older than that.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for a query to the store.
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -71,7 +71,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
             let has_value = self.lock().reading.value.is_some();
             let wait = match (has_value, self.is_within(RECENT)) {
                 (true, true) => MOMENT,
-                (true, false) => PATIENCE,
+                (true, false) => REFRESH_TIMEOUT,
                 (false, _) => LIMIT,
             };
             // A task of its own, so that a viewer who leaves does not waste it.

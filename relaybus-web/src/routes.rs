@@ -1,5 +1,5 @@
-//! The routes. All of them except the assets and probes take a [`Visit`], which exists only for an authenticated
-//! request.
+//! The routes. All of them except the assets and probes take an [`AuthorizedRequest`], which exists only for an
+//! authenticated request.
 
 use std::sync::Arc;
 
@@ -14,11 +14,11 @@ use relaybus::admin::{ActionRecord, Plan};
 use relaybus::store::stable_hash;
 use serde::Deserialize;
 
+use crate::actions::{self, Operation};
 use crate::assets::ASSETS;
-use crate::deeds::{self, Deed};
+use crate::request::{AuthorizedRequest, status_of, unpacked};
 use crate::site::Site;
 use crate::view::frame::{Page, frame};
-use crate::visit::{Visit, status_of, unpacked};
 use crate::{api, guard, pages, probes};
 
 pub(crate) fn router<S: Clone + Send + Sync + 'static>(site: Site) -> Router<S> {
@@ -47,16 +47,16 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(site: Site) -> Router<S> 
         .with_state(Arc::new(site))
 }
 
-async fn page(visit: Visit, headers: HeaderMap) -> Response {
-    let reading = visit.site.overview().await;
+async fn page(request: AuthorizedRequest, headers: HeaderMap) -> Response {
+    let reading = request.site.overview().await;
     let (status, page) = match &reading.value {
         None => (StatusCode::SERVICE_UNAVAILABLE, pages::unread()),
-        Some(overview) => match pages::page(&visit, overview).await {
+        Some(overview) => match pages::page(&request, overview).await {
             Ok(page) => (StatusCode::OK, page),
             Err(error) => (status_of(&error), Page::failed(&error)),
         },
     };
-    let html = frame(&visit, &reading, page);
+    let html = frame(&request, &reading, page);
     let tag = format!("\"{:016x}\"", stable_hash(&html));
     if status.is_success()
         && headers
@@ -78,56 +78,56 @@ struct Confirmed {
     abandoned: Option<u64>,
 }
 
-async fn act(visit: Visit, Form(form): Form<Confirmed>) -> Response {
-    match carry_out(&visit, form).await {
+async fn act(request: AuthorizedRequest, Form(form): Form<Confirmed>) -> Response {
+    match carry_out(&request, form).await {
         Ok(record) => {
-            Redirect::to(&visit.to("/actions").with("done", record.number).0).into_response()
+            Redirect::to(&request.to("/actions").with("done", record.number).0).into_response()
         }
         Err(error) => {
-            let reading = visit.site.overview().await;
+            let reading = request.site.overview().await;
             (
                 status_of(&error),
-                Html(frame(&visit, &reading, Page::failed(&error).still())),
+                Html(frame(&request, &reading, Page::failed(&error).still())),
             )
                 .into_response()
         }
     }
 }
 
-async fn carry_out(visit: &Visit, form: Confirmed) -> Result<ActionRecord, Error> {
-    deeds::admit(visit)?;
-    let (to_type, deed) = if let Some(number) = form.abandoned {
-        (None, Deed::Abandon(number))
+async fn carry_out(request: &AuthorizedRequest, form: Confirmed) -> Result<ActionRecord, Error> {
+    actions::admit(request)?;
+    let (to_type, operation) = if let Some(number) = form.abandoned {
+        (None, Operation::Abandon(number))
     } else if let Some(number) = form.continued {
-        let begun = visit.admin.action(number).await?;
-        (begun.number_to_type(), Deed::Continue(number))
+        let begun = request.admin.action(number).await?;
+        (begun.number_to_type(), Operation::Continue(number))
     } else {
         let plan: Box<Plan> = unpacked("plan", &form.plan)?;
-        (plan.number_to_type(), Deed::Begin(plan, form.reason))
+        (plan.number_to_type(), Operation::Begin(plan, form.reason))
     };
     if let Some(count) = to_type.filter(|count| count.to_string() != form.typed) {
         return Err(Error::configuration(format!(
             "nothing was deleted: go back and type `{count}` to confirm"
         )));
     }
-    deeds::act(visit, deed).await
+    actions::act(request, operation).await
 }
 
-async fn theme(visit: Visit) -> impl IntoResponse {
-    let next = match visit.theme {
+async fn theme(request: AuthorizedRequest) -> impl IntoResponse {
+    let next = match request.theme {
         None => "dark",
         Some("dark") => "light",
         Some(_) => "",
     };
     let cookie = format!("relaybus-theme={next}; Path=/; Max-Age=31536000; HttpOnly; SameSite=Lax");
-    let back = visit.text("back").filter(|back| {
+    let back = request.text("back").filter(|back| {
         let is_ours = pages::PATHS
             .iter()
-            .any(|path| back.split('?').next() == Some(&visit.to(path).0));
+            .any(|path| back.split('?').next() == Some(&request.to(path).0));
         is_ours && back.bytes().all(|byte| byte.is_ascii_graphic())
     });
     (
         [(SET_COOKIE, cookie)],
-        Redirect::to(back.unwrap_or(&visit.to("/").0)),
+        Redirect::to(back.unwrap_or(&request.to("/").0)),
     )
 }

@@ -6,30 +6,30 @@ use relaybus::admin::words::time;
 use relaybus::admin::{Action, ActionRecord, Count, DeliveryId, Overview};
 use relaybus::clock::Timestamp;
 
-use crate::deeds;
+use crate::actions;
+use crate::request::{AuthorizedRequest, ROWS, packed, unpacked};
 use crate::view::frame::Page;
 use crate::view::icons;
 use crate::view::parts::{card, more};
 use crate::view::tables::table;
-use crate::visit::{ROWS, Visit, packed, unpacked};
 
-pub(super) async fn plan(visit: &Visit) -> Result<Page> {
-    if let Some(number) = visit.value("continue")? {
-        return go_on(visit, number).await;
+pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
+    if let Some(number) = request.value("continue")? {
+        return go_on(request, number).await;
     }
-    let plan = deeds::plan(visit, asked_for(visit)?).await?;
+    let plan = actions::plan(request, asked_for(request)?).await?;
     let verb = plan.action.verb();
     let form = html! {
-        form.body method="post" action=(visit.to("/act")) {
+        form.body method="post" action=(request.to("/act")) {
             @for warning in &plan.warnings { p.warning { (warning) "." } }
             @if plan.count.is_some_and(Count::is_zero) {
                 p { "There is nothing to do." }
             } @else {
                 @if !plan.notes.is_empty() { ul.promise { @for note in &plan.notes { li { (icons::CHECK) (note) } } } }
                 input type="hidden" name="plan" value=(packed(&plan));
-                label.field { "Reason" input name="reason" maxlength="500" value=[visit.text("reason")]; }
+                label.field { "Reason" input name="reason" maxlength="500" value=[request.text("reason")]; }
                 (typed(plan.number_to_type()))
-                div.row { button.btn.main { (verb) } a.btn href=(visit.to("/")) { "Cancel" } }
+                div.row { button.btn.main { (verb) } a.btn href=(request.to("/")) { "Cancel" } }
             }
         }
     };
@@ -47,10 +47,10 @@ fn typed(count: Option<u64>) -> Markup {
     }
 }
 
-async fn go_on(visit: &Visit, number: u64) -> Result<Page> {
-    let record = visit.admin.action(number).await?;
+async fn go_on(request: &AuthorizedRequest, number: u64) -> Result<Page> {
+    let record = request.admin.action(number).await?;
     let body = html! {
-        form.card.body.confirm method="post" action=(visit.to("/act")) {
+        form.card.body.confirm method="post" action=(request.to("/act")) {
             p.quote { (record.action.command()) }
             p { "Started by " (record.actor) ". " (record.outcome) "." }
             @if !record.is_finished {
@@ -71,36 +71,36 @@ async fn go_on(visit: &Visit, number: u64) -> Result<Page> {
 }
 
 /// A whole action from a link, or one that the fields of a form make.
-fn asked_for(visit: &Visit) -> Result<Action> {
-    if let Some(action) = visit.text("action") {
+fn asked_for(request: &AuthorizedRequest) -> Result<Action> {
+    if let Some(action) = request.text("action") {
         let mut action = unpacked("action", action)?;
         if let Action::Requeue { first, spread, .. } = &mut action {
-            *first = visit.value("first")?.or(*first);
-            *spread = visit.duration("spread")?.or(*spread);
+            *first = request.value("first")?.or(*first);
+            *spread = request.duration("spread")?.or(*spread);
         }
         Ok(action)
-    } else if let Some(event) = visit.text("event") {
+    } else if let Some(event) = request.text("event") {
         Ok(Action::Deliver {
-            delivery: DeliveryId::new(visit.needed("to")?, unpacked("event", event)?),
+            delivery: DeliveryId::new(request.needed("to")?, unpacked("event", event)?),
         })
-    } else if let Some(from) = visit.value("from")? {
+    } else if let Some(from) = request.value("from")? {
         Ok(Action::HandOver {
             from,
-            to: visit.needed("to")?,
+            to: request.needed("to")?,
         })
     } else {
         Ok(Action::Purge {
-            completed: visit.duration("completed")?,
-            dead: visit.duration("dead")?,
+            completed: request.duration("completed")?,
+            dead: request.duration("dead")?,
         })
     }
 }
 
-pub(super) async fn record(visit: &Visit, overview: &Overview) -> Result<Page> {
-    let (now, done) = (overview.read_at, visit.value::<u64>("done")?);
-    let actions = visit.admin.actions(visit.value("after")?, ROWS).await?;
+pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let (now, done) = (overview.read_at, request.value::<u64>("done")?);
+    let actions = request.admin.actions(request.value("after")?, ROWS).await?;
     let done = actions.iter().find(|record| Some(record.number) == done);
-    let trial = trial(visit, done, now).await?;
+    let trial = trial(request, done, now).await?;
     let rows = actions.iter().map(|record| {
         [
             html! { (time(record.at, now)) div.muted { "action " (record.number) } },
@@ -111,8 +111,8 @@ pub(super) async fn record(visit: &Visit, overview: &Overview) -> Result<Page> {
             html! {
                 (record.outcome)
                 @if let Some(name) = &record.continued_by { div.muted { "continued by " (name) } }
-                @if !record.is_finished && visit.may_act() {
-                    " " a.btn.small href=(visit.to("/plan").with("continue", record.number)) { "Continue…" }
+                @if !record.is_finished && request.may_act() {
+                    " " a.btn.small href=(request.to("/plan").with("continue", record.number)) { "Continue…" }
                 }
             },
         ]
@@ -126,17 +126,17 @@ pub(super) async fn record(visit: &Visit, overview: &Overview) -> Result<Page> {
         div.stack {
             @if let Some(record) = done { div.card.body id="done" { h2 { (record.outcome) } (trial) } }
             div.card { (table("Actions, newest first", "The audit log is empty.", columns, rows)) }
-            (more(visit, "after", actions.get(ROWS - 1).map(|last| last.number)))
-            @if visit.may_act() { (card("Delete old events and dead letters", html! {}, purge(visit))) }
+            (more(request, "after", actions.get(ROWS - 1).map(|last| last.number)))
+            @if request.may_act() { (card("Delete old events and dead letters", html! {}, purge(request))) }
         }
     };
     Ok(Page::new("Actions", "relaybus actions", body)
         .lead(html! { "The audit log: who ran each admin action, and why." }))
 }
 
-fn purge(visit: &Visit) -> Markup {
+fn purge(request: &AuthorizedRequest) -> Markup {
     html! {
-        form.body.row id="purge" action=(visit.to("/plan")) {
+        form.body.row id="purge" action=(request.to("/plan")) {
             label.field { "Completed events older than" input name="completed" size="5" placeholder="7d"; }
             label.field { "Dead letters older than" input name="dead" size="5" placeholder="30d"; }
             button.btn { "Purge…" }
@@ -146,14 +146,14 @@ fn purge(visit: &Visit) -> Markup {
 
 /// How the first deliveries of a requeue have ended.
 pub(super) async fn trial(
-    visit: &Visit,
+    request: &AuthorizedRequest,
     record: Option<&ActionRecord>,
     now: Timestamp,
 ) -> Result<Markup> {
     let Some(record) = record.filter(|record| !record.tried.is_empty()) else {
         return Ok(html! {});
     };
-    let trial = visit.admin.trial(record).await?;
+    let trial = request.admin.trial(record).await?;
     let class = if trial.failing + trial.dead + trial.gone == 0 {
         "tried"
     } else {

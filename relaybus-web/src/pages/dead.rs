@@ -7,38 +7,38 @@ use relaybus::admin::{Action, DeadLetters, ErrorKind, HandlerId, Overview};
 use relaybus::clock::Timestamp;
 
 use super::actions::trial;
+use crate::request::{AuthorizedRequest, packed};
 use crate::site::KINDS;
 use crate::view::charts::spark;
 use crate::view::frame::Page;
 use crate::view::icons;
 use crate::view::parts::{empty, more, or_dash, pills, short};
 use crate::view::tables::{cell, table};
-use crate::visit::{Visit, packed};
 
 /// How many recent admin actions are searched for a trial requeue.
 const MAX_ACTIONS_SEARCHED: usize = 10;
 
-pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page> {
-    let handler: Option<HandlerId> = visit.value("handler")?;
-    let first = usize::from(visit.value::<u16>("after")?.unwrap_or(0));
-    let errors = visit
+pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let handler: Option<HandlerId> = request.value("handler")?;
+    let first = usize::from(request.value::<u16>("after")?.unwrap_or(0));
+    let errors = request
         .admin
         .errors_in(overview, handler.as_ref(), first..first + KINDS)
         .await?;
-    let groups = groups(visit, overview, &errors.kinds).await?;
+    let groups = groups(request, overview, &errors.kinds).await?;
     let with_dead = overview
         .handlers
         .iter()
         .filter(|view| handler.is_none() && !view.queue.dead.is_zero());
     let body = html! {
         div.filters {
-            (pills(visit, &["handler"]))
+            (pills(request, &["handler"]))
             @for view in with_dead {
-                a.pill href=(visit.but("handler", &view.queue.handler)) { (view.queue.handler) " " b { (view.queue.dead) } }
+                a.pill href=(request.but("handler", &view.queue.handler)) { (view.queue.handler) " " b { (view.queue.dead) } }
             }
         }
         section.card aria-label="Error groups" { (groups) }
-        (more(visit, "after", Some(first + KINDS).filter(|next| (*next as u64) < errors.total.number())))
+        (more(request, "after", Some(first + KINDS).filter(|next| (*next as u64) < errors.total.number())))
     };
     let lead = html! {
         @if !errors.total.is_zero() {
@@ -56,7 +56,7 @@ pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page> {
 }
 
 pub(super) async fn groups(
-    visit: &Visit,
+    request: &AuthorizedRequest,
     overview: &Overview,
     kinds: &[ErrorKind],
 ) -> Result<Markup> {
@@ -65,18 +65,18 @@ pub(super) async fn groups(
     if kinds.is_empty() {
         return Ok(empty("No dead letters."));
     }
-    let actions = visit.admin.actions(None, MAX_ACTIONS_SEARCHED).await?;
+    let actions = request.admin.actions(None, MAX_ACTIONS_SEARCHED).await?;
     let mut groups = Vec::new();
     for kind in kinds {
         let tried = actions.iter().find(|record| {
             matches!(&record.action, Action::Requeue { selection, first: Some(_), .. } if selection.error == Some(kind.id))
         });
-        let tried = trial(visit, tried, now).await?;
+        let tried = trial(request, tried, now).await?;
         let id = format!("kind-{}-{}", kind.id, packed(&kind.handler));
         groups.push(html! {
             details.group id=(id) open[groups.is_empty()] {
                 (summary(overview, kind, now))
-                div.open { (examples(visit, kind, now)) @if visit.may_act() { (form(visit, kind, &id, tried, now)) } }
+                div.open { (examples(request, kind, now)) @if request.may_act() { (form(request, kind, &id, tried, now)) } }
             }
         });
     }
@@ -114,7 +114,7 @@ fn summary(overview: &Overview, kind: &ErrorKind, now: Timestamp) -> Markup {
     }
 }
 
-fn examples(visit: &Visit, kind: &ErrorKind, now: Timestamp) -> Markup {
+fn examples(request: &AuthorizedRequest, kind: &ErrorKind, now: Timestamp) -> Markup {
     let columns = [
         ("Event", ""),
         ("Key", "wide"),
@@ -123,14 +123,14 @@ fn examples(visit: &Visit, kind: &ErrorKind, now: Timestamp) -> Markup {
     ];
     let rows = [&kind.newest].into_iter().chain(&kind.earlier).map(|one| {
         [
-            html! { a.mono href=(visit.to_delivery(&one.id)) { (short(one.id.event_id(), 36)) } },
+            html! { a.mono href=(request.to_delivery(&one.id)) { (short(one.id.event_id(), 36)) } },
             html! { span.mono.soft { (short(or_dash(one.key.as_ref()), 30)) } },
             cell(or_dash(one.died_at.map(|at| time(at, now)))),
             cell(one.attempts),
         ]
     });
     let all = |path| {
-        visit
+        request
             .to(path)
             .with("status", "dead")
             .with("handler", &kind.handler)
@@ -151,13 +151,19 @@ fn examples(visit: &Visit, kind: &ErrorKind, now: Timestamp) -> Markup {
     }
 }
 
-fn form(visit: &Visit, kind: &ErrorKind, id: &str, tried: Markup, now: Timestamp) -> Markup {
+fn form(
+    request: &AuthorizedRequest,
+    kind: &ErrorKind,
+    id: &str,
+    tried: Markup,
+    now: Timestamp,
+) -> Markup {
     let selection = DeadLetters::of(kind.handler.clone())
         .error(kind.id)
         .until(now);
     let tries = tried.0.is_empty() && kind.count.number() > 10;
     html! {
-        form.act id={ (id) "-form" } action=(visit.to("/plan")) {
+        form.act id={ (id) "-form" } action=(request.to("/plan")) {
             h2 { "Retry these dead letters" }
             div { (tried) }
             input type="hidden" name="action" value=(packed(&Action::requeue(selection.clone())));
@@ -178,7 +184,7 @@ fn form(visit: &Visit, kind: &ErrorKind, id: &str, tried: Markup, now: Timestamp
             }
             div.row {
                 button.btn.main.grow { "Requeue…" }
-                a.btn.danger href=(visit.to_plan(&Action::Discard { selection })) { "Discard…" }
+                a.btn.danger href=(request.to_plan(&Action::Discard { selection })) { "Discard…" }
             }
         }
     }

@@ -7,45 +7,48 @@ use relaybus::admin::{
     Action, Count, Delivery, DeliveryId, EventView, Explanation, HandlerPolicy, PauseTarget, Why,
 };
 
+use crate::request::{AuthorizedRequest, packed};
 use crate::view::frame::Page;
 use crate::view::icons;
 use crate::view::parts::{button, card, delivery_state, or_dash};
 use crate::view::payload::payload;
 use crate::view::tables::table;
-use crate::visit::{Visit, packed};
 
-pub(super) async fn page(visit: &Visit) -> Result<Page> {
-    let id = visit.admin.resolve(&visit.needed::<String>("id")?).await?;
-    let found = &visit.admin.explain(&id).await?;
+pub(super) async fn page(request: &AuthorizedRequest) -> Result<Page> {
+    let id = request
+        .admin
+        .resolve(&request.needed::<String>("id")?)
+        .await?;
+    let found = &request.admin.explain(&id).await?;
     let (handler, command) = (
         id.handler(),
         format!("relaybus show {}", shell_word(&id.to_string())),
     );
     let Some(event) = &found.event else {
-        return Ok(Page::new(id.to_string(), command, why(visit, found)));
+        return Ok(Page::new(id.to_string(), command, why(request, found)));
     };
     let raw = html! {
         span { (number(event.payload_bytes as u64)) " bytes" }
-        @if event.payload.is_some() { a.btn.small href=(visit.to("/payload").with("id", &event.id)) { "Raw" } }
+        @if event.payload.is_some() { a.btn.small href=(request.to("/payload").with("id", &event.id)) { "Raw" } }
     };
     let unread = || html! { p.body.soft { "Your view-only access does not include payloads." } };
     let body = html! {
         div.two {
-            div.stack { (why(visit, found)) (card("Payload", raw, event.payload.as_deref().map_or_else(unread, payload))) }
+            div.stack { (why(request, found)) (card("Payload", raw, event.payload.as_deref().map_or_else(unread, payload))) }
             div.stack {
                 (card("History", html! {}, story(found, event)))
-                (card("The event’s other handlers", html! {}, others(visit, found, event)))
-                (card("Details", html! {}, facts(visit, found, event)))
+                (card("The event’s other handlers", html! {}, others(request, found, event)))
+                (card("Details", html! {}, facts(request, found, event)))
             }
         }
     };
     let tools = html! {
         div.row {
-            @if let (Some(link), Some(trace)) = (&visit.site.settings.trace_link, &event.trace_id) {
+            @if let (Some(link), Some(trace)) = (&request.site.settings.trace_link, &event.trace_id) {
                 a.btn href=(link.replace("{trace_id}", trace)) { "Trace" }
             }
             @if event.key.is_some() && !found.remedies.iter().any(|remedy| matches!(remedy, Action::Resume(_))) {
-                (button(visit, &Action::Pause(PauseTarget { handler: handler.clone(), key: event.key.clone() })))
+                (button(request, &Action::Pause(PauseTarget { handler: handler.clone(), key: event.key.clone() })))
             }
         }
     };
@@ -53,13 +56,13 @@ pub(super) async fn page(visit: &Visit) -> Result<Page> {
     Ok(page.lead(html! { span.mono { (event.id) } }).tools(tools))
 }
 
-fn why(visit: &Visit, found: &Explanation) -> Markup {
+fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
     let is_calm = matches!(
         found.why,
         Why::Done { .. } | Why::Running { .. } | Why::Next { is_late: false }
     );
     let error = |delivery: &Delivery| html! { @if let Some(error) = &delivery.error { div.told { (error.message) } } };
-    let remedies = html! { @for remedy in &found.remedies { (button(visit, remedy)) } };
+    let remedies = html! { @for remedy in &found.remedies { (button(request, remedy)) } };
     let behind = html! { p { (counted(found.behind, "event is waiting", "events are waiting")) " behind it." } };
     html! {
         section.card.why.calm[is_calm] {
@@ -70,7 +73,7 @@ fn why(visit: &Visit, found: &Explanation) -> Markup {
                         p.top { (first.event_type) ", stored at " (time(first.stored_at, found.read_at)) }
                         (error(first))
                         p { (because.sentence(found.read_at)) "." }
-                        div.row { (remedies) a.btn.plain href=(visit.to_delivery(&first.id)) { "Open delivery" } }
+                        div.row { (remedies) a.btn.plain href=(request.to_delivery(&first.id)) { "Open delivery" } }
                     } }
                     @if ahead.number() > 1 {
                         @let between = if let Count::Exact(ahead) = ahead { Count::Exact(ahead - 1) } else { *ahead };
@@ -87,7 +90,7 @@ fn why(visit: &Visit, found: &Explanation) -> Markup {
                     div.row.after {
                         (remedies)
                         @if matches!(found.why, Why::NoWorker { .. } | Why::Paused(_)) {
-                            (button(visit, &Action::GiveUp { delivery: found.id.clone() }))
+                            (button(request, &Action::GiveUp { delivery: found.id.clone() }))
                         }
                     }
                 }
@@ -124,7 +127,7 @@ fn story(found: &Explanation, event: &EventView) -> Markup {
     }
 }
 
-fn others(visit: &Visit, found: &Explanation, event: &EventView) -> Markup {
+fn others(request: &AuthorizedRequest, found: &Explanation, event: &EventView) -> Markup {
     let rows = event
         .handlers
         .iter()
@@ -132,14 +135,14 @@ fn others(visit: &Visit, found: &Explanation, event: &EventView) -> Markup {
         .map(|handler| {
             let id = DeliveryId::new(handler.clone(), event.id.clone());
             [
-                html! { a.name href=(visit.to_delivery(&id)) { (handler) } },
+                html! { a.name href=(request.to_delivery(&id)) { (handler) } },
                 delivery_state(found.others.iter().find(|other| other.id == id)),
             ]
         });
     html! {
         (table("Other deliveries of this event", "The event has no other handlers.", [("Handler", ""), ("Status", "num")], rows))
-        @if visit.may_act() {
-            form.body.row action=(visit.to("/plan")) {
+        @if request.may_act() {
+            form.body.row action=(request.to("/plan")) {
                 input type="hidden" name="event" value=(packed(&event.id));
                 label.field { "Another handler" input name="to" size="14" required; }
                 button.btn { "Deliver…" }
@@ -148,14 +151,14 @@ fn others(visit: &Visit, found: &Explanation, event: &EventView) -> Markup {
     }
 }
 
-fn facts(visit: &Visit, found: &Explanation, event: &EventView) -> Markup {
+fn facts(request: &AuthorizedRequest, found: &Explanation, event: &EventView) -> Markup {
     let handler = found.id.handler();
-    let find = |text: &str| html! { a href=(visit.to("/find").with("q", text)) { (text) } };
+    let find = |text: &str| html! { a href=(request.to("/find").with("q", text)) { (text) } };
     html! {
         dl.body.facts {
-            dt { "Handler" } dd.mono { a href=(visit.to("/handlers").with("id", handler)) { (handler) } }
+            dt { "Handler" } dd.mono { a href=(request.to("/handlers").with("id", handler)) { (handler) } }
             @if let Some(key) = &event.key {
-                dt { "Key" } dd.mono { a href=(visit.to("/deliveries").with("handler", handler).with("key", key)) { (key) } }
+                dt { "Key" } dd.mono { a href=(request.to("/deliveries").with("handler", handler).with("key", key)) { (key) } }
             }
             @if let Some(of) = &found.policy { (policy(of)) }
             dt { "Correlation" } dd.mono { (find(&event.correlation_id)) }

@@ -6,20 +6,20 @@ use relaybus::admin::words::{number, shell_word, time};
 use relaybus::admin::{Action, DeliveryId, NeedKind, Overview, Worker, WorkerState};
 use relaybus::clock::Timestamp;
 
+use crate::request::{AuthorizedRequest, ROWS};
 use crate::view::frame::Page;
 use crate::view::parts::{
     Mood, button, card, choice, more, needs, or_dash, pills, short, slots, state,
 };
 use crate::view::tables::{self, cell, error_of, table};
-use crate::visit::{ROWS, Visit};
 
 /// Held keys and ended workers on a page.
 const FEW: usize = 20;
 
-pub(super) async fn deliveries(visit: &Visit, overview: &Overview) -> Result<Page> {
-    let page = visit
+pub(super) async fn deliveries(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let page = request
         .admin
-        .deliveries(&visit.deliveries(overview.read_at)?, ROWS)
+        .deliveries(&request.deliveries(overview.read_at)?, ROWS)
         .await?;
     let statuses = [
         ("", "unfinished"),
@@ -29,17 +29,17 @@ pub(super) async fn deliveries(visit: &Visit, overview: &Overview) -> Result<Pag
     ];
     let body = html! {
         div.filters {
-            (choice(visit, "status", &statuses))
-            (choice(visit, "since", &[("", "any time"), ("1h", "last hour"), ("24h", "last day")]))
-            (pills(visit, &["handler", "key", "type", "error"]))
+            (choice(request, "status", &statuses))
+            (choice(request, "since", &[("", "any time"), ("1h", "last hour"), ("24h", "last day")]))
+            (pills(request, &["handler", "key", "type", "error"]))
         }
-        div.card { (tables::deliveries(visit, &page.items, overview.read_at)) }
-        (more(visit, "after", page.next))
+        div.card { (tables::deliveries(request, &page.items, overview.read_at)) }
+        (more(request, "after", page.next))
     };
     let mut command = "relaybus list".to_owned();
     for name in ["status", "since", "handler", "key", "type", "error"] {
         command.extend(
-            visit
+            request
                 .text(name)
                 .map(|value| format!(" --{name}={}", shell_word(value))),
         );
@@ -49,10 +49,10 @@ pub(super) async fn deliveries(visit: &Visit, overview: &Overview) -> Result<Pag
     )))
 }
 
-pub(super) async fn keys(visit: &Visit, overview: &Overview) -> Result<Page> {
-    let page = visit
+pub(super) async fn keys(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let page = request
         .admin
-        .held_keys(None, visit.text("after"), FEW)
+        .held_keys(None, request.text("after"), FEW)
         .await?;
     let columns = [
         ("Key", ""),
@@ -64,7 +64,7 @@ pub(super) async fn keys(visit: &Visit, overview: &Overview) -> Result<Page> {
     let rows = page.items.iter().map(|held| {
         let first = &held.first;
         [
-            html! { a.name href=(visit.to_delivery(&first.id)) { (short(&held.key, 60)) } (error_of(first)) },
+            html! { a.name href=(request.to_delivery(&first.id)) { (short(&held.key, 60)) } (error_of(first)) },
             html! { span.mono { (first.id.handler()) } },
             cell(held.behind),
             cell(first.attempts),
@@ -74,23 +74,23 @@ pub(super) async fn keys(visit: &Visit, overview: &Overview) -> Result<Page> {
     let body = html! {
         div.stack {
             div.card { (table("Keys whose first delivery is failing", "No keys are blocked.", columns, rows)) }
-            (needs(visit, overview.needs.iter().filter(|need| need.kind == NeedKind::Paused)))
+            (needs(request, overview.needs.iter().filter(|need| need.kind == NeedKind::Paused)))
         }
-        (more(visit, "after", page.next))
+        (more(request, "after", page.next))
     };
     Ok(Page::new("Blocked keys", "relaybus keys", body).lead(cell(
         "Events with these ordering keys are waiting behind a delivery that is failing.",
     )))
 }
 
-pub(super) async fn workers(visit: &Visit, overview: &Overview) -> Result<Page> {
-    let (now, ended) = (overview.read_at, visit.admin.ended_workers(FEW).await?);
+pub(super) async fn workers(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let (now, ended) = (overview.read_at, request.admin.ended_workers(FEW).await?);
     let sessions = overview.workers.iter().flat_map(|worker| &worker.sessions).map(|session| {
         [
             html! { span.mono { (session.owner) } div.muted { (short(session.handlers.join(", "), 200)) } },
             html! {
                 @if session.expires_at > now { (time(session.expires_at, now)) } @else { "expired" }
-                " " (button(visit, &Action::EndSession { session: session.owner.clone() }))
+                " " (button(request, &Action::EndSession { session: session.owner.clone() }))
             },
         ]
     });
@@ -140,11 +140,14 @@ fn worker_table(caption: &str, workers: &[Worker], now: Timestamp) -> Markup {
     )
 }
 
-pub(super) async fn find(visit: &Visit, overview: &Overview) -> Result<Page> {
-    let (text, now) = (visit.text("q").unwrap_or_default().trim(), overview.read_at);
-    let found = visit.admin.find(text, visit.text("after")).await?;
+pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let (text, now) = (
+        request.text("q").unwrap_or_default().trim(),
+        overview.read_at,
+    );
+    let found = request.admin.find(text, request.text("after")).await?;
     let rows = found.events.iter().map(|event| {
-        let to = |handler: &_| visit.to_delivery(&DeliveryId::new(Clone::clone(handler), event.id.clone()));
+        let to = |handler: &_| request.to_delivery(&DeliveryId::new(Clone::clone(handler), event.id.clone()));
         [
             html! { span.name { (short(&event.id, 60)) } span.sub { (event.event_type) } },
             html! { div.row { @for handler in &event.handlers { a.pill href=(to(handler)) { (handler) } } } },
@@ -162,12 +165,12 @@ pub(super) async fn find(visit: &Visit, overview: &Overview) -> Result<Page> {
         @if let Some(at) = found.searched_back_to { "searched " (number(found.searched)) ", back to " (time(at, now)) }
     };
     let body = html! {
-        div.filters { @for id in &found.handlers { a.pill href=(visit.to("/handlers").with("id", id)) { "handler " b { (id) } } } }
+        div.filters { @for id in &found.handlers { a.pill href=(request.to("/handlers").with("id", id)) { "handler " b { (id) } } } }
         div.stack {
-            @if !found.deliveries.is_empty() { (card("Deliveries with this key", html! {}, tables::deliveries(visit, &found.deliveries, now))) }
+            @if !found.deliveries.is_empty() { (card("Deliveries with this key", html! {}, tables::deliveries(request, &found.deliveries, now))) }
             (card("Events", searched, table("Matching events", "No events were found.", columns, rows)))
         }
-        (more(visit, "after", found.next))
+        (more(request, "after", found.next))
     };
     Ok(Page::new(
         "Find",

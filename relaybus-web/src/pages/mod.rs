@@ -11,8 +11,8 @@ use relaybus::Error;
 use relaybus::admin::Overview;
 
 use crate::reading::in_time;
+use crate::request::AuthorizedRequest;
 use crate::view::frame::Page;
-use crate::visit::Visit;
 
 pub(crate) const PATHS: [&str; 11] = [
     "/",
@@ -28,23 +28,23 @@ pub(crate) const PATHS: [&str; 11] = [
     "/plan",
 ];
 
-pub(crate) async fn page(visit: &Visit, overview: &Overview) -> Result<Page, Error> {
+pub(crate) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Result<Page, Error> {
     in_time(async {
-        let page = match visit.path.as_str() {
-            "/handlers" => overview::handlers(visit, overview).await?,
-            "/figures" => overview::table(visit, overview).await?,
-            "/deliveries" => lists::deliveries(visit, overview).await?,
-            "/delivery" => delivery::page(visit).await?,
-            "/dead" => dead::page(visit, overview).await?,
-            "/keys" => lists::keys(visit, overview).await?,
-            "/workers" => lists::workers(visit, overview).await?,
-            "/find" => lists::find(visit, overview).await?,
-            "/actions" => actions::record(visit, overview).await?,
-            "/plan" => actions::plan(visit).await?,
-            _ => overview::page(visit, overview).await?,
+        let page = match request.path.as_str() {
+            "/handlers" => overview::handlers(request, overview).await?,
+            "/figures" => overview::table(request, overview).await?,
+            "/deliveries" => lists::deliveries(request, overview).await?,
+            "/delivery" => delivery::page(request).await?,
+            "/dead" => dead::page(request, overview).await?,
+            "/keys" => lists::keys(request, overview).await?,
+            "/workers" => lists::workers(request, overview).await?,
+            "/find" => lists::find(request, overview).await?,
+            "/actions" => actions::record(request, overview).await?,
+            "/plan" => actions::plan(request).await?,
+            _ => overview::page(request, overview).await?,
         };
         // Charts of days are read for this viewer alone, and hardly change in seconds.
-        let is_long = visit
+        let is_long = request
             .duration("span")?
             .is_some_and(|span| span.as_secs() > 3_600);
         Ok(if is_long { page.still() } else { page })

@@ -10,11 +10,11 @@ use relaybus::admin::{
 };
 
 use super::{dead, delivery};
+use crate::request::AuthorizedRequest;
 use crate::view::charts::Series;
 use crate::view::frame::Page;
 use crate::view::parts::{button, card, choice, empty, handler_state, needs, or_dash};
 use crate::view::tables::{self, cell};
-use crate::visit::Visit;
 
 /// Handlers on the overview.
 const HANDLERS: usize = 12;
@@ -26,7 +26,7 @@ const SPANS: [(&str, &str); 5] = [
     ("90d", "90 d"),
 ];
 
-pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page> {
+pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
     let (totals, now) = (&overview.totals, overview.read_at);
     let problems = counted(
         Count::Exact(overview.needs.len() as u64),
@@ -44,22 +44,22 @@ pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page> {
             " Version " (mark.version) " started at " (time(mark.at, now)) "."
         }
     };
-    let charts = charts(visit, overview, None).await?;
+    let charts = charts(request, overview, None).await?;
     let all = html! {
         span.wide { "handlers with problems first" }
-        a.btn.small href=(visit.to("/handlers")) { "All " (overview.handlers.len()) }
+        a.btn.small href=(request.to("/handlers")) { "All " (overview.handlers.len()) }
     };
     let body = html! {
         div.stack {
-            (needs(visit, overview.needs.iter()))
+            (needs(request, overview.needs.iter()))
             (five(overview, &overview.handlers, (totals.running, totals.slots, totals.workers)))
             (charts)
-            (card("Handlers", all, tables::handlers(visit, overview, HANDLERS)))
+            (card("Handlers", all, tables::handlers(request, overview, HANDLERS)))
         }
     };
     Ok(Page::new(title, "relaybus status", body)
         .lead(lead)
-        .tools(choice(visit, "span", &SPANS)))
+        .tools(choice(request, "span", &SPANS)))
 }
 
 /// The figures of some handlers together. Slots are shared, so they are given: taken, all, and their workers.
@@ -105,28 +105,35 @@ fn five(
     }
 }
 
-async fn figures<'a>(visit: &Visit, overview: &'a Overview) -> Result<Cow<'a, Figures>> {
-    Ok(match visit.duration("span")? {
-        Some(span) => Cow::Owned(visit.admin.figures(span).await?),
+async fn figures<'a>(
+    request: &AuthorizedRequest,
+    overview: &'a Overview,
+) -> Result<Cow<'a, Figures>> {
+    Ok(match request.duration("span")? {
+        Some(span) => Cow::Owned(request.admin.figures(span).await?),
         None => Cow::Borrowed(&overview.figures),
     })
 }
 
-async fn charts(visit: &Visit, overview: &Overview, handler: Option<&HandlerId>) -> Result<Markup> {
-    let table = visit
+async fn charts(
+    request: &AuthorizedRequest,
+    overview: &Overview,
+    handler: Option<&HandlerId>,
+) -> Result<Markup> {
+    let table = request
         .to("/figures")
-        .with("span", visit.text("span").unwrap_or_default());
-    let figures = &figures(visit, overview).await?;
+        .with("span", request.text("span").unwrap_or_default());
+    let figures = &figures(request, overview).await?;
     Ok(
         Series { figures, handler }
             .charts(&table.with("id", handler.map_or("", HandlerId::as_str))),
     )
 }
 
-pub(super) async fn table(visit: &Visit, overview: &Overview) -> Result<Page> {
+pub(super) async fn table(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
     let (handler, figures) = (
-        visit.value::<HandlerId>("id")?,
-        &figures(visit, overview).await?,
+        request.value::<HandlerId>("id")?,
+        &figures(request, overview).await?,
     );
     let series = Series {
         figures,
@@ -160,12 +167,12 @@ pub(super) async fn table(visit: &Visit, overview: &Overview) -> Result<Page> {
         handler.as_ref().map_or("all handlers", HandlerId::as_str)
     );
     let body = html! { div.card { (tables::table(&title, "", columns, rows)) } };
-    Ok(Page::new(title, "relaybus top", body).tools(choice(visit, "span", &SPANS)))
+    Ok(Page::new(title, "relaybus top", body).tools(choice(request, "span", &SPANS)))
 }
 
-pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page> {
-    let Some(id) = visit.value::<HandlerId>("id")? else {
-        let body = html! { div.card { (tables::handlers(visit, overview, usize::MAX)) } };
+pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let Some(id) = request.value::<HandlerId>("id")? else {
+        let body = html! { div.card { (tables::handlers(request, overview, usize::MAX)) } };
         return Ok(Page::new("Handlers", "relaybus handlers", body)
             .lead(cell("Handlers with problems are listed first.")));
     };
@@ -181,13 +188,13 @@ pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page>
             empty("This handler has no workers and no deliveries."),
         ));
     };
-    let charts = charts(visit, overview, Some(&id)).await?;
-    let kinds = visit
+    let charts = charts(request, overview, Some(&id)).await?;
+    let kinds = request
         .admin
         .errors_in(overview, Some(&id), 0..3)
         .await?
         .kinds;
-    let errors = dead::groups(visit, overview, &kinds).await?;
+    let errors = dead::groups(request, overview, &kinds).await?;
     let target = PauseTarget {
         handler: id.clone(),
         key: None,
@@ -197,27 +204,26 @@ pub(super) async fn handlers(visit: &Visit, overview: &Overview) -> Result<Page>
     } else {
         Action::Pause(target)
     };
-    let all =
-        html! { a.btn.small href=(visit.to("/dead").with("handler", &id)) { "All error groups" } };
+    let all = html! { a.btn.small href=(request.to("/dead").with("handler", &id)) { "All error groups" } };
     let body = html! {
         div.stack {
-            (needs(visit, overview.needs.iter().filter(|need| need.handler.as_ref() == Some(&id))))
+            (needs(request, overview.needs.iter().filter(|need| need.handler.as_ref() == Some(&id))))
             (five(overview, std::slice::from_ref(view), (view.running, view.slots, view.workers.len())))
             (charts)
-            (card("Details", html! {}, facts(visit, overview, view)))
+            (card("Details", html! {}, facts(request, overview, view)))
             (card("Dead letters", all, errors))
         }
     };
     let tools = html! {
-        a.btn href=(visit.to("/deliveries").with("handler", &id)) { "View deliveries" }
-        (button(visit, &pause)) (choice(visit, "span", &SPANS))
+        a.btn href=(request.to("/deliveries").with("handler", &id)) { "View deliveries" }
+        (button(request, &pause)) (choice(request, "span", &SPANS))
     };
     Ok(Page::new(id.as_str(), command, body)
         .lead(handler_state(view.state))
         .tools(tools))
 }
 
-fn facts(visit: &Visit, overview: &Overview, view: &HandlerView) -> Markup {
+fn facts(request: &AuthorizedRequest, overview: &Overview, view: &HandlerView) -> Markup {
     let id = &view.queue.handler;
     let run = |share| or_dash(view.recent.run.quantile(share).map(span));
     html! {
@@ -228,8 +234,8 @@ fn facts(visit: &Visit, overview: &Overview, view: &HandlerView) -> Markup {
                 dt { "Failed" } dd { (number(view.recent.failed + view.recent.dead)) " attempts in the last five minutes" }
                 dt { "Workers" } dd.mono { @if view.workers.is_empty() { "none" } (view.workers.join(", ")) }
             }
-            @if visit.may_act() && view.workers.is_empty() {
-                form.row.after action=(visit.to("/plan")) {
+            @if request.may_act() && view.workers.is_empty() {
+                form.row.after action=(request.to("/plan")) {
                     input type="hidden" name="from" value=(id);
                     label.field { "Reassign deliveries to" input name="to" list="handlers" required; }
                     datalist id="handlers" { @for other in &overview.handlers { option value=(other.queue.handler) {} } }

@@ -7,7 +7,7 @@ use relaybus::admin::words::{number, time};
 use relaybus::admin::{Figure, Figures, HandlerId, Point};
 
 use super::parts::card;
-use crate::visit::Link;
+use crate::request::Link;
 
 /// Where the axis is, and how far above it the highest value.
 const FLOOR: f64 = 150.0;

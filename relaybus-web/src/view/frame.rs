@@ -8,7 +8,7 @@ use relaybus::admin::{Count, Level, Overview};
 use super::icons;
 use crate::assets::ASSETS;
 use crate::reading::Reading;
-use crate::visit::Visit;
+use crate::request::AuthorizedRequest;
 
 pub(crate) struct Page {
     title: String,
@@ -56,12 +56,16 @@ impl Page {
 }
 
 /// The document. `maud` escapes markup; characters that deceive are written out here, once for all pages.
-pub(crate) fn frame(visit: &Visit, reading: &Reading<Overview>, page: Page) -> String {
+pub(crate) fn frame(
+    request: &AuthorizedRequest,
+    reading: &Reading<Overview>,
+    page: Page,
+) -> String {
     let overview = reading.value.as_deref();
-    let [style, script, icon] = ASSETS.each_ref().map(|asset| visit.to(&asset.path));
+    let [style, script, icon] = ASSETS.each_ref().map(|asset| request.to(&asset.path));
     let document = html! {
         (DOCTYPE)
-        html lang="en" data-theme=[visit.theme] {
+        html lang="en" data-theme=[request.theme] {
             head {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
@@ -73,11 +77,11 @@ pub(crate) fn frame(visit: &Visit, reading: &Reading<Overview>, page: Page) -> S
             body.stale[reading.error.is_some()] {
                 a.skip href="#main" { "Skip to main content" }
                 header.side {
-                    a.brand href=(visit.to("/")) { img src=(icon) alt="" width="24" height="24"; "relaybus" }
-                    (side(visit, overview))
+                    a.brand href=(request.to("/")) { img src=(icon) alt="" width="24" height="24"; "relaybus" }
+                    (side(request, overview))
                 }
                 main id="main" {
-                    (bar(visit, overview, &page))
+                    (bar(request, overview, &page))
                     p id="trouble" role="status" {
                         @if let Some(error) = &reading.error { "Not live: " (error) " (" (error.code()) ")" }
                     }
@@ -106,7 +110,7 @@ const KEYS: [(&str, &str); 6] = [
     ("?", "this help"),
 ];
 
-fn side(visit: &Visit, overview: Option<&Overview>) -> Markup {
+fn side(request: &AuthorizedRequest, overview: Option<&Overview>) -> Markup {
     let count = |of: fn(&Overview) -> Count| overview.map(of).filter(|count| !count.is_zero());
     let workers = count(|all| Count::Exact(all.totals.workers as u64));
     let held = count(|all| {
@@ -142,30 +146,30 @@ fn side(visit: &Visit, overview: Option<&Overview>) -> Markup {
         ("/workers", "Workers", "w", icons::WORKERS, workers),
         ("/actions", "Actions", "a", icons::HISTORY, None),
     ];
-    let here = if visit.path == "/delivery" {
+    let here = if request.path == "/delivery" {
         "/deliveries"
     } else {
-        &visit.path
+        &request.path
     };
     html! {
         div class="where" title=[overview.map(|all| &all.store)] {
             (icons::STORE) (overview.map_or("no store", |all| all.services.first().unwrap_or(&all.store)))
-            @if let Some(name) = &visit.site.settings.environment { span.env { (name) } }
+            @if let Some(name) = &request.site.settings.environment { span.env { (name) } }
         }
         nav.nav aria-label="Pages" {
             @for (path, name, key, icon, count) in pages {
-                a href=(visit.to(path)) data-key=(key) aria-current=[(path == here).then_some("page")] {
+                a href=(request.to(path)) data-key=(key) aria-current=[(path == here).then_some("page")] {
                     (icon) (name) " "
                     @if let Some(count) = count { span.count.hot[path == "/dead"] { (count) } }
                 }
             }
         }
-        (foot(visit, overview, workers.unwrap_or_default()))
+        (foot(request, overview, workers.unwrap_or_default()))
     }
 }
 
-fn foot(visit: &Visit, overview: Option<&Overview>, workers: Count) -> Markup {
-    let access = match visit.admin.level() {
+fn foot(request: &AuthorizedRequest, overview: Option<&Overview>, workers: Count) -> Markup {
+    let access = match request.admin.level() {
         Level::Look => "view-only",
         Level::Read => "read",
         Level::Act => "full",
@@ -179,23 +183,23 @@ fn foot(visit: &Visit, overview: Option<&Overview>, workers: Count) -> Markup {
                     @for version in overview.iter().flat_map(|all| &all.versions) { ", " (version) }
                 }
             }
-            div { (icons::LOCK) span { b { (visit.actor.name) } " has " (access) " access" } }
+            div { (icons::LOCK) span { b { (request.actor.name) } " has " (access) " access" } }
             div {
                 (icons::THEME)
-                form method="post" action=(visit.to("/theme").with("back", visit.but("after", ""))) {
-                    button { "Theme: " b { (visit.theme.unwrap_or("system")) } }
+                form method="post" action=(request.to("/theme").with("back", request.but("after", ""))) {
+                    button { "Theme: " b { (request.theme.unwrap_or("system")) } }
                 }
             }
         }
     }
 }
 
-fn bar(visit: &Visit, overview: Option<&Overview>, page: &Page) -> Markup {
+fn bar(request: &AuthorizedRequest, overview: Option<&Overview>, page: &Page) -> Markup {
     html! {
         div.bar {
-            form.find role="search" action=(visit.to("/find")) {
+            form.find role="search" action=(request.to("/find")) {
                 (icons::FIND)
-                input id="find" name="q" type="search" aria-label="Find" value=[visit.text("q")]
+                input id="find" name="q" type="search" aria-label="Find" value=[request.text("q")]
                     placeholder="Find an event, a key or a handler";
                 kbd { "/" }
             }

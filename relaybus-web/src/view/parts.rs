@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use relaybus::admin::{Action, Delivery, DeliveryStatus, HandlerState, Need, NeedKind};
 
 use super::icons;
-use crate::visit::Visit;
+use crate::request::AuthorizedRequest;
 
 /// A state has a word and a shape, never a colour alone.
 #[derive(Clone, Copy)]
@@ -70,38 +70,38 @@ pub(crate) fn short(text: impl AsRef<str>, length: usize) -> String {
 }
 
 /// A link to the plan of an action, for those who may act.
-pub(crate) fn button(visit: &Visit, action: &Action) -> Markup {
+pub(crate) fn button(request: &AuthorizedRequest, action: &Action) -> Markup {
     let of_key =
         matches!(action, Action::Pause(target) | Action::Resume(target) if target.key.is_some());
     html! {
-        @if visit.may_act() {
-            a.btn href=(visit.to_plan(action)) { (action.verb()) @if of_key { " this key" } "…" }
+        @if request.may_act() {
+            a.btn href=(request.to_plan(action)) { (action.verb()) @if of_key { " this key" } "…" }
         }
     }
 }
 
-pub(crate) fn more(visit: &Visit, name: &str, next: Option<impl Display>) -> Markup {
-    html! { @if let Some(next) = next { p.after { a.btn href=(visit.but(name, next)) { "Next page" } } } }
+pub(crate) fn more(request: &AuthorizedRequest, name: &str, next: Option<impl Display>) -> Markup {
+    html! { @if let Some(next) = next { p.after { a.btn href=(request.but(name, next)) { "Next page" } } } }
 }
 
 /// Links that set one parameter. The first is what holds without it.
-pub(crate) fn choice(visit: &Visit, name: &str, choices: &[(&str, &str)]) -> Markup {
-    let chosen = visit.text(name).unwrap_or_default();
+pub(crate) fn choice(request: &AuthorizedRequest, name: &str, choices: &[(&str, &str)]) -> Markup {
+    let chosen = request.text(name).unwrap_or_default();
     html! {
         nav.seg aria-label=(name) {
             @for (value, word) in choices {
-                a href=(visit.but(name, value)) aria-current=[(*value == chosen).then_some("true")] { (word) }
+                a href=(request.but(name, value)) aria-current=[(*value == chosen).then_some("true")] { (word) }
             }
         }
     }
 }
 
 /// The filters that are set, each a link that takes it away.
-pub(crate) fn pills(visit: &Visit, names: &[&str]) -> Markup {
+pub(crate) fn pills(request: &AuthorizedRequest, names: &[&str]) -> Markup {
     html! {
         @for name in names {
-            @if let Some(value) = visit.text(name) {
-                a.pill href=(visit.but(name, "")) title="Remove this filter" { (name) " " b { (value) } " ×" }
+            @if let Some(value) = request.text(name) {
+                a.pill href=(request.but(name, "")) title="Remove this filter" { (name) " " b { (value) } " ×" }
             }
         }
     }
@@ -121,14 +121,17 @@ pub(crate) fn slots(running: u64, slots: u64) -> Markup {
     }
 }
 
-pub(crate) fn needs<'a>(visit: &Visit, needs: impl Iterator<Item = &'a Need>) -> Markup {
-    let needs: Vec<_> = needs.map(|one| need(visit, one)).collect();
+pub(crate) fn needs<'a>(
+    request: &AuthorizedRequest,
+    needs: impl Iterator<Item = &'a Need>,
+) -> Markup {
+    let needs: Vec<_> = needs.map(|one| need(request, one)).collect();
     html! {
         @if !needs.is_empty() { section.card aria-label="Needs attention" { ul.needs { @for need in needs { (need) } } } }
     }
 }
 
-fn need(visit: &Visit, need: &Need) -> Markup {
+fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
     let (colour, icon) = match need.kind {
         NeedKind::Dead => ("dead", icons::DEAD),
         NeedKind::NoWorker => ("dead", icons::NO_WORKER),
@@ -149,13 +152,13 @@ fn need(visit: &Visit, need: &Need) -> Markup {
             }
             div.acts {
                 @match (&need.delivery, &need.handler, &need.remedy) {
-                    (Some(id), ..) => { a.btn href=(visit.to_delivery(id)) { "Explain" } }
+                    (Some(id), ..) => { a.btn href=(request.to_delivery(id)) { "Explain" } }
                     (_, Some(id), _) if need.kind == NeedKind::Dead => {
-                        a.btn.main href=(visit.to("/dead").with("handler", id)) { "Review" }
+                        a.btn.main href=(request.to("/dead").with("handler", id)) { "Review" }
                     }
-                    (.., Some(remedy)) if visit.may_act() => { (button(visit, remedy)) }
-                    (_, Some(id), _) => { a.btn href=(visit.to("/handlers").with("id", id)) { "View handler" } }
-                    _ => { a.btn href=(visit.to("/actions")) { "View action" } }
+                    (.., Some(remedy)) if request.may_act() => { (button(request, remedy)) }
+                    (_, Some(id), _) => { a.btn href=(request.to("/handlers").with("id", id)) { "View handler" } }
+                    _ => { a.btn href=(request.to("/actions")) { "View action" } }
                 }
             }
         }

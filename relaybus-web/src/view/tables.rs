@@ -7,7 +7,7 @@ use relaybus::clock::Timestamp;
 
 use super::charts::spark;
 use super::parts::{delivery_state, empty, handler_state, or_dash, short, slots};
-use crate::visit::Visit;
+use crate::request::AuthorizedRequest;
 
 /// `columns` are titles with the classes of their cells. Without rows there is the good `news`.
 pub(crate) fn table<const N: usize>(
@@ -35,7 +35,7 @@ pub(crate) fn cell(value: impl std::fmt::Display) -> Markup {
     html! { (value) }
 }
 
-pub(crate) fn handlers(visit: &Visit, overview: &Overview, most: usize) -> Markup {
+pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: usize) -> Markup {
     let columns = [
         ("Handler", ""),
         ("State", "wide"),
@@ -56,7 +56,7 @@ pub(crate) fn handlers(visit: &Visit, overview: &Overview, most: usize) -> Marku
         );
         [
             html! {
-                a.name href=(visit.to("/handlers").with("id", id)) { (id) }
+                a.name href=(request.to("/handlers").with("id", id)) { (id) }
                 span.sub { (events(view)) }
                 span.narrow { (handler_state(view.state)) }
             },
@@ -90,7 +90,11 @@ fn events(view: &HandlerView) -> String {
     }
 }
 
-pub(crate) fn deliveries(visit: &Visit, deliveries: &[Delivery], now: Timestamp) -> Markup {
+pub(crate) fn deliveries(
+    request: &AuthorizedRequest,
+    deliveries: &[Delivery],
+    now: Timestamp,
+) -> Markup {
     let columns = [
         ("Event", ""),
         ("Handler", "wide"),
@@ -100,13 +104,13 @@ pub(crate) fn deliveries(visit: &Visit, deliveries: &[Delivery], now: Timestamp)
         ("Due or dead at", "num wide"),
     ];
     let only = |name, value: &str| {
-        let list = visit.to("/deliveries").with(name, value);
-        html! { a.mono href=(if visit.path == "/deliveries" { visit.but(name, value) } else { list }) { (short(value, 40)) } }
+        let list = request.to("/deliveries").with(name, value);
+        html! { a.mono href=(if request.path == "/deliveries" { request.but(name, value) } else { list }) { (short(value, 40)) } }
     };
     let rows = deliveries.iter().map(|delivery| {
         [
             html! {
-                a.name href=(visit.to_delivery(&delivery.id)) { (short(delivery.id.event_id(), 36)) }
+                a.name href=(request.to_delivery(&delivery.id)) { (short(delivery.id.event_id(), 36)) }
                 span.sub { (only("type", delivery.event_type.as_str())) }
                 (error_of(delivery))
             },

@@ -23,7 +23,7 @@ use crate::site::Site;
 /// Rows of a list.
 pub(crate) const ROWS: usize = 50;
 
-pub(crate) struct Visit {
+pub(crate) struct AuthorizedRequest {
     pub(crate) site: Arc<Site>,
     pub(crate) actor: Actor,
     /// The admin handle, restricted to the actor's access level.
@@ -35,7 +35,7 @@ pub(crate) struct Visit {
     pub(crate) theme: Option<&'static str>,
 }
 
-impl FromRequestParts<Arc<Site>> for Visit {
+impl FromRequestParts<Arc<Site>> for AuthorizedRequest {
     type Rejection = Response;
 
     async fn from_request_parts(request: &mut Parts, site: &Arc<Site>) -> Result<Self, Response> {
@@ -76,7 +76,7 @@ impl FromRequestParts<Arc<Site>> for Visit {
     }
 }
 
-impl Visit {
+impl AuthorizedRequest {
     pub(crate) fn may_act(&self) -> bool {
         self.admin.level() == Level::Act
     }
