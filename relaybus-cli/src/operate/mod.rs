@@ -20,6 +20,9 @@ use crate::outcome::{Failure, Outcome};
 use arguments::DeadCommand;
 use output::Output;
 
+const MISPLACED_SELECTION: &str =
+    "a handler or `--limit` before the subcommand would be ignored: put the selection after it";
+
 pub(crate) fn run(command: Command, options: &Options) -> Result<Outcome, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -46,7 +49,7 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
                 questions::dead(&open().await?, handler.as_ref(), limit.unwrap_or(20), out).await?
             }
             Some(_) if handler.is_some() || limit.is_some() => {
-                return Err("a handler or `--limit` before the subcommand would be ignored: put the selection after it".into());
+                return Err(MISPLACED_SELECTION.into());
             }
             Some(DeadCommand::Save {
                 selection,

@@ -136,7 +136,8 @@ fn place(options: &Options) -> Result<Place> {
         None if !address.contains(['@', '=']) => SqliteStore::builder(address),
         _ => {
             return Err(Error::configuration(
-                "the store URL is not supported: use `sqlite://path`, or `postgres://` or `mongodb://` in a build with that feature",
+                "the store URL is not supported: use `sqlite://path`, \
+                 or `postgres://` or `mongodb://` in a build with that feature",
             ));
         }
     };

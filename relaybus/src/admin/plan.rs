@@ -291,7 +291,7 @@ impl Admin {
             .push("its running deliveries are retried, and the interrupted attempts count toward the attempt limit".into());
         let workers = self.workers().await?;
         match workers.iter().flat_map(|worker| &worker.sessions).find(|one| one.owner == owner) {
-            None => plan.has_nothing_to_do("No such session exists: use the session id, which is longer than the worker id"),
+            None => plan.has_nothing_to_do("No such session exists: pass a session id, not a worker id"),
             Some(session) if session.expires_at > plan.at => plan.warnings.push(
                 "The lease has not expired: until the worker notices, a running attempt may overlap with its retry".into(),
             ),

@@ -21,7 +21,7 @@ const LONG_NAME: usize = 5;
 /// How many levels of JSON encoded in a JSON string are searched. Webhook bodies are often encoded this way.
 const WRAPPINGS: u8 = 3;
 
-/// The names of hidden fields, in lower case and without separators.
+/// The names of the redacted fields, in lower case and without separators.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Redaction(Arc<[String]>);
 
@@ -41,12 +41,12 @@ impl Redaction {
         )
     }
 
-    /// `json` without the hidden values.
+    /// Returns `json` with the redacted values replaced.
     pub(super) fn of(&self, json: &str) -> String {
         self.split(json, WRAPPINGS, &mut |_| {})
     }
 
-    /// The hidden values of an event, in the spellings in which errors quote them.
+    /// Returns an event's redacted values, in each encoding in which an error might quote them.
     pub(super) fn secrets(&self, event: &Envelope) -> Secrets {
         let mut secrets = BTreeSet::new();
         for json in [event.payload.as_str(), event.headers.as_json()] {
@@ -65,8 +65,9 @@ impl Redaction {
         Secrets(secrets)
     }
 
-    /// Returns what may be seen, and gives each string and number of the rest to `hidden`. It recurses
-    /// only into so many `wrappings`: a payload may be nested as deep as its sender likes.
+    /// Returns the redacted JSON, and passes each removed string and number to `hidden`. It recurses at most
+    /// `wrappings` levels into JSON encoded in strings, because a publisher controls how deeply a payload is
+    /// nested.
     fn split(&self, json: &str, wrappings: u8, hidden: &mut dyn FnMut(&str)) -> String {
         let mut shown = String::with_capacity(json.len());
         // How deep inside of a hidden value this is.
@@ -135,7 +136,7 @@ fn words_of(name: &str) -> (String, Vec<usize>) {
     (letters, edges)
 }
 
-/// As the errors of HTTP clients show it, in the address that they asked for.
+/// Percent-encodes `text`, as it appears in the URLs that HTTP clients quote in their errors.
 fn percent_encoded(text: &str) -> String {
     let mut encoded = String::new();
     for byte in text.bytes() {
@@ -170,12 +171,12 @@ fn text_of(token: &str) -> String {
     serde_json::from_str(token).unwrap_or_else(|_| token.to_owned())
 }
 
-/// The hidden values of one event.
+/// The redacted values of one event.
 #[derive(Default)]
 pub(super) struct Secrets(BTreeSet<String>);
 
 impl Secrets {
-    /// `message` without them, and without the beginning of one where it was cut.
+    /// Removes the values from `message`, including a partial value at the end of a truncated message.
     pub(super) fn out_of(&self, message: &str) -> String {
         let mut is_hidden = vec![false; message.len()];
         for secret in &self.0 {

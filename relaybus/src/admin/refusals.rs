@@ -41,7 +41,8 @@ impl Admin {
                     return Ok(None);
                 };
                 format!(
-                    "the session `{}` still runs `{from}`: stop its worker, or use `relaybus end-session` if the worker has died",
+                    "the session `{}` still runs `{from}`: stop its worker, \
+                     or use `relaybus end-session` if the worker has died",
                     session.owner
                 )
             }

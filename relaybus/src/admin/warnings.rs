@@ -104,7 +104,8 @@ impl Admin {
         if plan.deletes > 0 {
             let (had, of) = (number(plan.deletes), number(line.len() as u64));
             plan.warnings.push(format!(
-                "{to} already received {had} of the first {of} events: those deliveries will be deleted permanently, not run"
+                "{to} already received {had} of the first {of} events: \
+                 those deliveries will be deleted permanently, not run"
             ));
         }
         let workers = self.workers().await?;

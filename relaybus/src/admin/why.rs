@@ -94,22 +94,11 @@ impl Why {
             Self::Unknown => UNKNOWN.into(),
             Self::NotAddressed => NOT_ADDRESSED.into(),
             Self::Done { actions } if actions.is_empty() => DONE.into(),
-            Self::Done { actions } => {
-                let numbers: Vec<_> = actions
-                    .iter()
-                    .map(|action| action.number.to_string())
-                    .collect();
-                format!(
-                    "The delivery was either handled or removed by action {}",
-                    numbers.join(" or ")
-                )
-            }
+            Self::Done { actions } => handled_or_removed(actions),
             Self::Dead { at, attempts } => {
                 let attempts = counted(Count::Exact((*attempts).into()), "attempt", "attempts");
-                format!(
-                    "The delivery was dead-lettered at {} after {attempts}",
-                    time(*at, now)
-                )
+                let at = time(*at, now);
+                format!("The delivery was dead-lettered at {at} after {attempts}")
             }
             Self::Running {
                 worker,
@@ -135,20 +124,15 @@ impl Why {
                     "Attempt {attempt} is running on worker {worker}{since}, leased until {until}"
                 )
             }
-            Self::Behind { .. } => {
-                "The delivery is waiting behind an earlier event with the same key".into()
-            }
+            Self::Behind { .. } => BEHIND.into(),
             Self::Paused(pause) => paused(pause, now),
             Self::Later {
                 due_at,
                 attempts: 0,
                 ..
             } => {
-                format!(
-                    "The delivery is due at {}, in {}",
-                    time(*due_at, now),
-                    span(due_at.since(now))
-                )
+                let (at, wait) = (time(*due_at, now), span(due_at.since(now)));
+                format!("The delivery is due at {at}, in {wait}")
             }
             Self::Later {
                 due_at,
@@ -156,10 +140,8 @@ impl Why {
                 allowed,
             } => {
                 let failed = failed_times(*attempts, *allowed);
-                format!(
-                    "The delivery {failed} and will be retried in {}",
-                    span(due_at.since(now))
-                )
+                let wait = span(due_at.since(now));
+                format!("The delivery {failed} and will be retried in {wait}")
             }
             Self::NoWorker { similar: None } => "No worker runs this delivery's handler".into(),
             Self::NoWorker {
@@ -175,9 +157,7 @@ impl Why {
                     "All of the handler's slots are in use ({slots}); {ahead} due before this one"
                 )
             }
-            Self::Next { is_late: false } => {
-                "The delivery is due, and a worker will claim it shortly".into()
-            }
+            Self::Next { is_late: false } => NEXT.into(),
             Self::Next { is_late: true } => LATE.into(),
         }
     }
@@ -217,6 +197,8 @@ impl Why {
     }
 }
 
+const BEHIND: &str = "The delivery is waiting behind an earlier event with the same key";
+const NEXT: &str = "The delivery is due, and a worker will claim it shortly";
 const DONE: &str = "The delivery was handled, unless it was dead-lettered and then deleted";
 const UNKNOWN: &str =
     "No such event exists: it was rolled back or purged, or it is in another database";
@@ -224,6 +206,15 @@ const NOT_ADDRESSED: &str = "The event was stored for other handlers only: the p
     or the handler id is misspelled";
 const LATE: &str = "The delivery is due, and a free worker should already have claimed it: if this persists \
     and the handler's queue makes no progress, it is a bug in relaybus";
+
+fn handled_or_removed(actions: &[ActionRecord]) -> String {
+    let numbers: Vec<_> = actions
+        .iter()
+        .map(|action| action.number.to_string())
+        .collect();
+    let numbers = numbers.join(" or ");
+    format!("The delivery was either handled or removed by action {numbers}")
+}
 
 fn paused(pause: &Pause, now: Timestamp) -> String {
     let what = if pause.target.key.is_some() {
