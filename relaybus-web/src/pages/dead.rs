@@ -1,4 +1,4 @@
-//! Dead letters by kind, each with the form that runs them again.
+//! The dead-letter page: the error groups, each with a form to requeue its dead letters.
 
 use maud::{Markup, html};
 use relaybus::Result;
@@ -7,42 +7,43 @@ use relaybus::admin::{Action, DeadLetters, ErrorKind, HandlerId, Overview};
 use relaybus::clock::Timestamp;
 
 use super::actions::trial;
+use crate::request::{AuthorizedRequest, packed};
 use crate::site::KINDS;
 use crate::view::charts::spark;
 use crate::view::frame::Page;
 use crate::view::icons;
 use crate::view::parts::{empty, more, or_dash, pills, short};
 use crate::view::tables::{cell, table};
-use crate::visit::{Visit, packed};
 
-/// The latest actions, among which a trial is looked for.
-const ACTIONS: usize = 10;
+/// How many recent admin actions are searched for a trial requeue.
+const MAX_ACTIONS_SEARCHED: usize = 10;
 
-pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page> {
-    let handler: Option<HandlerId> = visit.value("handler")?;
-    let first = usize::from(visit.value::<u16>("after")?.unwrap_or(0));
-    let errors = visit
+pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let handler: Option<HandlerId> = request.value("handler")?;
+    let first = usize::from(request.value::<u16>("after")?.unwrap_or(0));
+    let errors = request
         .admin
         .errors_in(overview, handler.as_ref(), first..first + KINDS)
         .await?;
-    let groups = groups(visit, overview, &errors.kinds).await?;
+    let groups = groups(request, overview, &errors.kinds).await?;
     let with_dead = overview
         .handlers
         .iter()
         .filter(|view| handler.is_none() && !view.queue.dead.is_zero());
     let body = html! {
         div.filters {
-            (pills(visit, &["handler"]))
+            (pills(request, &["handler"]))
             @for view in with_dead {
-                a.pill href=(visit.but("handler", &view.queue.handler)) { (view.queue.handler) " " b { (view.queue.dead) } }
+                a.pill href=(request.but("handler", &view.queue.handler)) { (view.queue.handler) " " b { (view.queue.dead) } }
             }
         }
-        section.card aria-label="Reasons" { (groups) }
-        (more(visit, "after", Some(first + KINDS).filter(|next| (*next as u64) < errors.total.number())))
+        section.card aria-label="Error groups" { (groups) }
+        (more(request, "after", Some(first + KINDS).filter(|next| (*next as u64) < errors.total.number())))
     };
     let lead = html! {
         @if !errors.total.is_zero() {
-            "They gave up for " (counted(errors.total, "reason", "reasons")) ". They hold up nobody, and stay until you decide."
+            (counted(errors.total, "error group", "error groups"))
+            ". Dead letters do not block other deliveries, and are not retried until you requeue them."
         }
     };
     let command = format!(
@@ -55,27 +56,27 @@ pub(super) async fn page(visit: &Visit, overview: &Overview) -> Result<Page> {
 }
 
 pub(super) async fn groups(
-    visit: &Visit,
+    request: &AuthorizedRequest,
     overview: &Overview,
     kinds: &[ErrorKind],
 ) -> Result<Markup> {
     // What has died since the kinds were read, nobody has seen.
     let now = overview.read_at;
     if kinds.is_empty() {
-        return Ok(empty("Nothing gave up."));
+        return Ok(empty("No dead letters."));
     }
-    let actions = visit.admin.actions(None, ACTIONS).await?;
+    let actions = request.admin.actions(None, MAX_ACTIONS_SEARCHED).await?;
     let mut groups = Vec::new();
     for kind in kinds {
         let tried = actions.iter().find(|record| {
             matches!(&record.action, Action::Requeue { selection, first: Some(_), .. } if selection.error == Some(kind.id))
         });
-        let tried = trial(visit, tried, now).await?;
+        let tried = trial(request, tried, now).await?;
         let id = format!("kind-{}-{}", kind.id, packed(&kind.handler));
         groups.push(html! {
             details.group id=(id) open[groups.is_empty()] {
                 (summary(overview, kind, now))
-                div.open { (examples(visit, kind, now)) @if visit.may_act() { (form(visit, kind, &id, tried, now)) } }
+                div.open { (examples(request, kind, now)) @if request.may_act() { (form(request, kind, &id, tried, now)) } }
             }
         });
     }
@@ -102,7 +103,7 @@ fn summary(overview: &Overview, kind: &ErrorKind, now: Timestamp) -> Markup {
                 div.meta {
                     b { (kind.handler) } span { (kind.newest.event_type) } span.mono { (kind.id) }
                     @if let Some(mark) = &kind.after_version {
-                        span.cause { "began " (rough_span(kind.first_at.since(mark.at))) " after " (mark.version) " started" }
+                        span.cause { "first seen " (rough_span(kind.first_at.since(mark.at))) " after version " (mark.version) " started" }
                     }
                 }
             }
@@ -113,23 +114,23 @@ fn summary(overview: &Overview, kind: &ErrorKind, now: Timestamp) -> Markup {
     }
 }
 
-fn examples(visit: &Visit, kind: &ErrorKind, now: Timestamp) -> Markup {
+fn examples(request: &AuthorizedRequest, kind: &ErrorKind, now: Timestamp) -> Markup {
     let columns = [
         ("Event", ""),
         ("Key", "wide"),
-        ("Died", "num"),
+        ("Dead at", "num"),
         ("Attempts", "num wide"),
     ];
     let rows = [&kind.newest].into_iter().chain(&kind.earlier).map(|one| {
         [
-            html! { a.mono href=(visit.to_delivery(&one.id)) { (short(one.id.event_id(), 36)) } },
+            html! { a.mono href=(request.to_delivery(&one.id)) { (short(one.id.event_id(), 36)) } },
             html! { span.mono.soft { (short(or_dash(one.key.as_ref()), 30)) } },
             cell(or_dash(one.died_at.map(|at| time(at, now)))),
             cell(one.attempts),
         ]
     });
     let all = |path| {
-        visit
+        request
             .to(path)
             .with("status", "dead")
             .with("handler", &kind.handler)
@@ -138,10 +139,10 @@ fn examples(visit: &Visit, kind: &ErrorKind, now: Timestamp) -> Markup {
     html! {
         div {
             @if let Some(error) = &kind.newest.error {
-                h2 { "The newest" } div.quote { (error.message) }
+                h2 { "Latest error" } div.quote { (error.message) }
             }
-            h2 { "Latest of " (kind.count) }
-            (table("Latest dead letters of this kind", "None is left.", columns, rows))
+            h2 { "Latest dead letters (" (kind.count) " in total)" }
+            (table("Latest dead letters in this error group", "No dead letters are left.", columns, rows))
             div.row {
                 a.btn.small.plain href=(all("/deliveries")) { "All " (kind.count) }
                 a.btn.small.plain href=(all("/save")) { "Save as JSON lines" }
@@ -150,34 +151,40 @@ fn examples(visit: &Visit, kind: &ErrorKind, now: Timestamp) -> Markup {
     }
 }
 
-fn form(visit: &Visit, kind: &ErrorKind, id: &str, tried: Markup, now: Timestamp) -> Markup {
+fn form(
+    request: &AuthorizedRequest,
+    kind: &ErrorKind,
+    id: &str,
+    tried: Markup,
+    now: Timestamp,
+) -> Markup {
     let selection = DeadLetters::of(kind.handler.clone())
         .error(kind.id)
         .until(now);
     let tries = tried.0.is_empty() && kind.count.number() > 10;
     html! {
-        form.act id={ (id) "-form" } action=(visit.to("/plan")) {
-            h2 { "Run them again" }
+        form.act id={ (id) "-form" } action=(request.to("/plan")) {
+            h2 { "Retry these dead letters" }
             div { (tried) }
             input type="hidden" name="action" value=(packed(&Action::requeue(selection.clone())));
-            label.choice { input type="radio" name="first" value="10" checked[tries]; span { "Try 10" } }
+            label.choice { input type="radio" name="first" value="10" checked[tries]; span { "First 10, as a test" } }
             label.choice { input type="radio" name="first" value="" checked[!tries]; span { "All " (kind.count) } }
             label.field {
                 "Spread over"
                 select name="spread" {
-                    @for (value, words) in [("", "no time"), ("1m", "a minute"), ("10m", "10 minutes"), ("1h", "an hour")] {
+                    @for (value, words) in [("", "no delay"), ("1m", "1 minute"), ("10m", "10 minutes"), ("1h", "1 hour")] {
                         option value=(value) { (words) }
                     }
                 }
             }
             label.field { "Reason" input name="reason" maxlength="500"; }
             ul.promise {
-                li { (icons::CHECK) "Only what was dead at " (time(now, now)) ": what dies later stays." }
-                li { (icons::CHECK) "Those of one key run in their order." }
+                li { (icons::CHECK) "Deliveries dead-lettered after " (time(now, now)) " are not included." }
+                li { (icons::CHECK) "Events with the same key run in order." }
             }
             div.row {
                 button.btn.main.grow { "Requeue…" }
-                a.btn.danger href=(visit.to_plan(&Action::Discard { selection })) { "Discard…" }
+                a.btn.danger href=(request.to_plan(&Action::Discard { selection })) { "Discard…" }
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Pages that are lists: deliveries, held keys, workers, and what a search finds.
+//! The list pages: deliveries, blocked keys, workers and search results.
 
 use maud::{Markup, html};
 use relaybus::Result;
@@ -6,20 +6,20 @@ use relaybus::admin::words::{number, shell_word, time};
 use relaybus::admin::{Action, DeliveryId, NeedKind, Overview, Worker, WorkerState};
 use relaybus::clock::Timestamp;
 
+use crate::request::{AuthorizedRequest, ROWS};
 use crate::view::frame::Page;
 use crate::view::parts::{
     Mood, button, card, choice, more, needs, or_dash, pills, short, slots, state,
 };
 use crate::view::tables::{self, cell, error_of, table};
-use crate::visit::{ROWS, Visit};
 
 /// Held keys and ended workers on a page.
 const FEW: usize = 20;
 
-pub(super) async fn deliveries(visit: &Visit, overview: &Overview) -> Result<Page> {
-    let page = visit
+pub(super) async fn deliveries(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let page = request
         .admin
-        .deliveries(&visit.deliveries(overview.read_at)?, ROWS)
+        .deliveries(&request.deliveries(overview.read_at)?, ROWS)
         .await?;
     let statuses = [
         ("", "unfinished"),
@@ -29,43 +29,42 @@ pub(super) async fn deliveries(visit: &Visit, overview: &Overview) -> Result<Pag
     ];
     let body = html! {
         div.filters {
-            (choice(visit, "status", &statuses))
-            (choice(visit, "since", &[("", "any time"), ("1h", "last hour"), ("24h", "last day")]))
-            (pills(visit, &["handler", "key", "type", "error"]))
+            (choice(request, "status", &statuses))
+            (choice(request, "since", &[("", "any time"), ("1h", "last hour"), ("24h", "last day")]))
+            (pills(request, &["handler", "key", "type", "error"]))
         }
-        div.card { (tables::deliveries(visit, &page.items, overview.read_at)) }
-        (more(visit, "after", page.next))
+        div.card { (tables::deliveries(request, &page.items, overview.read_at)) }
+        (more(request, "after", page.next))
     };
     let mut command = "relaybus list".to_owned();
     for name in ["status", "since", "handler", "key", "type", "error"] {
         command.extend(
-            visit
+            request
                 .text(name)
                 .map(|value| format!(" --{name}={}", shell_word(value))),
         );
     }
-    Ok(
-        Page::new("Deliveries", command, body)
-            .lead(cell("Handler by handler, the next due first.")),
-    )
+    Ok(Page::new("Deliveries", command, body).lead(cell(
+        "Grouped by handler, with the earliest due time first.",
+    )))
 }
 
-pub(super) async fn keys(visit: &Visit, overview: &Overview) -> Result<Page> {
-    let page = visit
+pub(super) async fn keys(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let page = request
         .admin
-        .held_keys(None, visit.text("after"), FEW)
+        .held_keys(None, request.text("after"), FEW)
         .await?;
     let columns = [
         ("Key", ""),
         ("Handler", "wide"),
-        ("Behind it", "num"),
+        ("Waiting", "num"),
         ("Attempts", "num wide"),
-        ("Next", "num"),
+        ("Retry", "num"),
     ];
     let rows = page.items.iter().map(|held| {
         let first = &held.first;
         [
-            html! { a.name href=(visit.to_delivery(&first.id)) { (short(&held.key, 60)) } (error_of(first)) },
+            html! { a.name href=(request.to_delivery(&first.id)) { (short(&held.key, 60)) } (error_of(first)) },
             html! { span.mono { (first.id.handler()) } },
             cell(held.behind),
             cell(first.attempts),
@@ -74,37 +73,38 @@ pub(super) async fn keys(visit: &Visit, overview: &Overview) -> Result<Page> {
     });
     let body = html! {
         div.stack {
-            div.card { (table("Keys whose first delivery fails", "No key is held up.", columns, rows)) }
-            (needs(visit, overview.needs.iter().filter(|need| need.kind == NeedKind::Paused)))
+            div.card { (table("Keys whose first delivery is failing", "No keys are blocked.", columns, rows)) }
+            (needs(request, overview.needs.iter().filter(|need| need.kind == NeedKind::Paused)))
         }
-        (more(visit, "after", page.next))
+        (more(request, "after", page.next))
     };
-    Ok(Page::new("Held keys", "relaybus keys", body)
-        .lead(cell("Their events wait behind one that fails.")))
+    Ok(Page::new("Blocked keys", "relaybus keys", body).lead(cell(
+        "Events with these ordering keys are waiting behind a delivery that is failing.",
+    )))
 }
 
-pub(super) async fn workers(visit: &Visit, overview: &Overview) -> Result<Page> {
-    let (now, ended) = (overview.read_at, visit.admin.ended_workers(FEW).await?);
+pub(super) async fn workers(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let (now, ended) = (overview.read_at, request.admin.ended_workers(FEW).await?);
     let sessions = overview.workers.iter().flat_map(|worker| &worker.sessions).map(|session| {
         [
             html! { span.mono { (session.owner) } div.muted { (short(session.handlers.join(", "), 200)) } },
             html! {
                 @if session.expires_at > now { (time(session.expires_at, now)) } @else { "expired" }
-                " " (button(visit, &Action::EndSession { session: session.owner.clone() }))
+                " " (button(request, &Action::EndSession { session: session.owner.clone() }))
             },
         ]
     });
     let sessions = table(
         "Sessions",
-        "There is none.",
+        "No sessions.",
         [("Session", ""), ("Leased until", "num")],
         sessions,
     );
     let body = html! {
         div.stack {
             div.card { (worker_table("Workers", &overview.workers, now)) }
-            (card("Their sessions", html! {}, sessions))
-            (card("Ended", html! {}, worker_table("Workers that have ended", &ended, now)))
+            (card("Sessions", html! {}, sessions))
+            (card("Past workers", html! {}, worker_table("Workers that stopped or died", &ended, now)))
         }
     };
     Ok(Page::new("Workers", "relaybus workers", body))
@@ -124,7 +124,7 @@ fn worker_table(caption: &str, workers: &[Worker], now: Timestamp) -> Markup {
                 @if let Some(report) = report {
                     div.muted {
                         "version " (or_dash(report.version.as_ref())) ", process " (report.process) " on " (report.host)
-                        ", started " (time(report.started_at, now)) ", seen " (time(report.seen_at, now))
+                        ", started " (time(report.started_at, now)) ", last seen " (time(report.seen_at, now))
                     }
                 }
             },
@@ -134,17 +134,20 @@ fn worker_table(caption: &str, workers: &[Worker], now: Timestamp) -> Markup {
     });
     table(
         caption,
-        "There is none.",
+        "No workers.",
         [("Worker", ""), ("State", ""), ("Running", "num")],
         rows,
     )
 }
 
-pub(super) async fn find(visit: &Visit, overview: &Overview) -> Result<Page> {
-    let (text, now) = (visit.text("q").unwrap_or_default().trim(), overview.read_at);
-    let found = visit.admin.find(text, visit.text("after")).await?;
+pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let (text, now) = (
+        request.text("q").unwrap_or_default().trim(),
+        overview.read_at,
+    );
+    let found = request.admin.find(text, request.text("after")).await?;
     let rows = found.events.iter().map(|event| {
-        let to = |handler: &_| visit.to_delivery(&DeliveryId::new(Clone::clone(handler), event.id.clone()));
+        let to = |handler: &_| request.to_delivery(&DeliveryId::new(Clone::clone(handler), event.id.clone()));
         [
             html! { span.name { (short(&event.id, 60)) } span.sub { (event.event_type) } },
             html! { div.row { @for handler in &event.handlers { a.pill href=(to(handler)) { (handler) } } } },
@@ -154,20 +157,20 @@ pub(super) async fn find(visit: &Visit, overview: &Overview) -> Result<Page> {
     });
     let columns = [
         ("Event", ""),
-        ("For", ""),
+        ("Handlers", ""),
         ("Key", "wide"),
         ("Stored", "num wide"),
     ];
     let searched = html! {
-        @if let Some(at) = found.searched_back_to { "looked through " (number(found.searched)) ", back to " (time(at, now)) }
+        @if let Some(at) = found.searched_back_to { "searched " (number(found.searched)) ", back to " (time(at, now)) }
     };
     let body = html! {
-        div.filters { @for id in &found.handlers { a.pill href=(visit.to("/handlers").with("id", id)) { "handler " b { (id) } } } }
+        div.filters { @for id in &found.handlers { a.pill href=(request.to("/handlers").with("id", id)) { "handler " b { (id) } } } }
         div.stack {
-            @if !found.deliveries.is_empty() { (card("Of this key", html! {}, tables::deliveries(visit, &found.deliveries, now))) }
-            (card("Events", searched, table("Events that were found", "None was found.", columns, rows)))
+            @if !found.deliveries.is_empty() { (card("Deliveries with this key", html! {}, tables::deliveries(request, &found.deliveries, now))) }
+            (card("Events", searched, table("Matching events", "No events were found.", columns, rows)))
         }
-        (more(visit, "after", found.next))
+        (more(request, "after", found.next))
     };
     Ok(Page::new(
         "Find",

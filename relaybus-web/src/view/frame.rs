@@ -1,4 +1,4 @@
-//! What is around every page: the navigation, the search, and whether the reading is live.
+//! The layout around every page: navigation, search and the refresh status.
 
 use maud::{DOCTYPE, Markup, html};
 use relaybus::Error;
@@ -8,7 +8,7 @@ use relaybus::admin::{Count, Level, Overview};
 use super::icons;
 use crate::assets::ASSETS;
 use crate::reading::Reading;
-use crate::visit::Visit;
+use crate::request::AuthorizedRequest;
 
 pub(crate) struct Page {
     title: String,
@@ -35,7 +35,7 @@ impl Page {
 
     pub(crate) fn failed(error: &Error) -> Self {
         let body = html! { p.warning id="failure" { (error) " (" (error.code()) ")" } };
-        Self::new("That did not work", "relaybus status", body)
+        Self::new("The request failed", "relaybus status", body)
     }
 
     pub(crate) fn lead(self, lead: Markup) -> Self {
@@ -56,12 +56,16 @@ impl Page {
 }
 
 /// The document. `maud` escapes markup; characters that deceive are written out here, once for all pages.
-pub(crate) fn frame(visit: &Visit, reading: &Reading<Overview>, page: Page) -> String {
+pub(crate) fn frame(
+    request: &AuthorizedRequest,
+    reading: &Reading<Overview>,
+    page: Page,
+) -> String {
     let overview = reading.value.as_deref();
-    let [style, script, icon] = ASSETS.each_ref().map(|asset| visit.to(&asset.path));
+    let [style, script, icon] = ASSETS.each_ref().map(|asset| request.to(&asset.path));
     let document = html! {
         (DOCTYPE)
-        html lang="en" data-theme=[visit.theme] {
+        html lang="en" data-theme=[request.theme] {
             head {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
@@ -71,19 +75,19 @@ pub(crate) fn frame(visit: &Visit, reading: &Reading<Overview>, page: Page) -> S
                 script defer src=(script) {}
             }
             body.stale[reading.error.is_some()] {
-                a.skip href="#main" { "Skip to the page" }
+                a.skip href="#main" { "Skip to main content" }
                 header.side {
-                    a.brand href=(visit.to("/")) { img src=(icon) alt="" width="24" height="24"; "relaybus" }
-                    (side(visit, overview))
+                    a.brand href=(request.to("/")) { img src=(icon) alt="" width="24" height="24"; "relaybus" }
+                    (side(request, overview))
                 }
                 main id="main" {
-                    (bar(visit, overview, &page))
+                    (bar(request, overview, &page))
                     p id="trouble" role="status" {
                         @if let Some(error) = &reading.error { "Not live: " (error) " (" (error.code()) ")" }
                     }
                     div.head { div { h1 { (page.title) } p { (page.lead) } } (page.tools) }
                     div id="page" { (page.body) }
-                    div.cli { "The same in a terminal: " code { (page.command) } }
+                    div.cli { "Equivalent CLI command: " code { (page.command) } }
                     dl.card.body id="keys" popover {
                         @for (keys, meaning) in KEYS { div.facts { dt { kbd { (keys) } } dd { (meaning) } } }
                     }
@@ -95,18 +99,18 @@ pub(crate) fn frame(visit: &Visit, reading: &Reading<Overview>, page: Page) -> S
 }
 
 const KEYS: [(&str, &str); 6] = [
-    ("/", "find"),
+    ("/", "search"),
     (
         "g o h d k w",
-        "go to the overview, handlers, dead letters, keys, workers",
+        "go to the overview, handlers, dead letters, blocked keys or workers",
     ),
-    ("j k", "the next row, the one before"),
-    ("enter", "open it"),
-    ("p", "stop or start the live view"),
+    ("j k", "next row, previous row"),
+    ("enter", "open the selected row"),
+    ("p", "stop or start automatic refresh"),
     ("?", "this help"),
 ];
 
-fn side(visit: &Visit, overview: Option<&Overview>) -> Markup {
+fn side(request: &AuthorizedRequest, overview: Option<&Overview>) -> Markup {
     let count = |of: fn(&Overview) -> Count| overview.map(of).filter(|count| !count.is_zero());
     let workers = count(|all| Count::Exact(all.totals.workers as u64));
     let held = count(|all| {
@@ -138,37 +142,37 @@ fn side(visit: &Visit, overview: Option<&Overview>) -> Markup {
             icons::DEAD,
             count(|all| all.totals.dead),
         ),
-        ("/keys", "Held keys", "k", icons::KEY, held),
+        ("/keys", "Blocked keys", "k", icons::KEY, held),
         ("/workers", "Workers", "w", icons::WORKERS, workers),
         ("/actions", "Actions", "a", icons::HISTORY, None),
     ];
-    let here = if visit.path == "/delivery" {
+    let here = if request.path == "/delivery" {
         "/deliveries"
     } else {
-        &visit.path
+        &request.path
     };
     html! {
         div class="where" title=[overview.map(|all| &all.store)] {
             (icons::STORE) (overview.map_or("no store", |all| all.services.first().unwrap_or(&all.store)))
-            @if let Some(name) = &visit.site.settings.environment { span.env { (name) } }
+            @if let Some(name) = &request.site.settings.environment { span.env { (name) } }
         }
         nav.nav aria-label="Pages" {
             @for (path, name, key, icon, count) in pages {
-                a href=(visit.to(path)) data-key=(key) aria-current=[(path == here).then_some("page")] {
+                a href=(request.to(path)) data-key=(key) aria-current=[(path == here).then_some("page")] {
                     (icon) (name) " "
                     @if let Some(count) = count { span.count.hot[path == "/dead"] { (count) } }
                 }
             }
         }
-        (foot(visit, overview, workers.unwrap_or_default()))
+        (foot(request, overview, workers.unwrap_or_default()))
     }
 }
 
-fn foot(visit: &Visit, overview: Option<&Overview>, workers: Count) -> Markup {
-    let may = match visit.admin.level() {
-        Level::Look => "look",
+fn foot(request: &AuthorizedRequest, overview: Option<&Overview>, workers: Count) -> Markup {
+    let access = match request.admin.level() {
+        Level::Look => "view-only",
         Level::Read => "read",
-        Level::Act => "act",
+        Level::Act => "full",
     };
     html! {
         div.foot {
@@ -179,23 +183,23 @@ fn foot(visit: &Visit, overview: Option<&Overview>, workers: Count) -> Markup {
                     @for version in overview.iter().flat_map(|all| &all.versions) { ", " (version) }
                 }
             }
-            div { (icons::LOCK) span { b { (visit.actor.name) } " may " (may) } }
+            div { (icons::LOCK) span { b { (request.actor.name) } " has " (access) " access" } }
             div {
                 (icons::THEME)
-                form method="post" action=(visit.to("/theme").with("back", visit.but("after", ""))) {
-                    button { "Theme: " b { (visit.theme.unwrap_or("as the system")) } }
+                form method="post" action=(request.to("/theme").with("back", request.but("after", ""))) {
+                    button { "Theme: " b { (request.theme.unwrap_or("system")) } }
                 }
             }
         }
     }
 }
 
-fn bar(visit: &Visit, overview: Option<&Overview>, page: &Page) -> Markup {
+fn bar(request: &AuthorizedRequest, overview: Option<&Overview>, page: &Page) -> Markup {
     html! {
         div.bar {
-            form.find role="search" action=(visit.to("/find")) {
+            form.find role="search" action=(request.to("/find")) {
                 (icons::FIND)
-                input id="find" name="q" type="search" aria-label="Find" value=[visit.text("q")]
+                input id="find" name="q" type="search" aria-label="Find" value=[request.text("q")]
                     placeholder="Find an event, a key or a handler";
                 kbd { "/" }
             }
@@ -205,11 +209,11 @@ fn bar(visit: &Visit, overview: Option<&Overview>, page: &Page) -> Markup {
                     @if let Some(Overview { read_at, .. }) = overview {
                         span.word {
                             span class="by-script while-live" { "Live, " }
-                            "read at " time { (time(*read_at, *read_at)) } " UTC"
+                            "as of " time { (time(*read_at, *read_at)) } " UTC"
                         }
                     }
                     button.btn.small.by-script id="pause" {
-                        (icons::PAUSE) span class="while-live" { "Hold view" } span class="while-paused" { "Go live" }
+                        (icons::PAUSE) span class="while-live" { "Freeze" } span class="while-paused" { "Go live" }
                     }
                 }
             }

@@ -7,7 +7,7 @@ use relaybus::clock::Timestamp;
 
 use super::charts::spark;
 use super::parts::{delivery_state, empty, handler_state, or_dash, short, slots};
-use crate::visit::Visit;
+use crate::request::AuthorizedRequest;
 
 /// `columns` are titles with the classes of their cells. Without rows there is the good `news`.
 pub(crate) fn table<const N: usize>(
@@ -35,16 +35,16 @@ pub(crate) fn cell(value: impl std::fmt::Display) -> Markup {
     html! { (value) }
 }
 
-pub(crate) fn handlers(visit: &Visit, overview: &Overview, most: usize) -> Markup {
+pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: usize) -> Markup {
     let columns = [
         ("Handler", ""),
         ("State", "wide"),
         ("Waiting", "num"),
         ("Oldest", "num"),
         ("Last hour", "wide"),
-        ("A minute", "num wide"),
-        ("Run time, 95 %", "num wide"),
-        ("Failing", "num wide"),
+        ("Per minute", "num wide"),
+        ("Run time p95", "num wide"),
+        ("Failed", "num wide"),
         ("Running", "num wide"),
     ];
     let rows = overview.handlers.iter().take(most).map(|view| {
@@ -56,7 +56,7 @@ pub(crate) fn handlers(visit: &Visit, overview: &Overview, most: usize) -> Marku
         );
         [
             html! {
-                a.name href=(visit.to("/handlers").with("id", id)) { (id) }
+                a.name href=(request.to("/handlers").with("id", id)) { (id) }
                 span.sub { (events(view)) }
                 span.narrow { (handler_state(view.state)) }
             },
@@ -76,7 +76,7 @@ pub(crate) fn handlers(visit: &Visit, overview: &Overview, most: usize) -> Marku
     });
     table(
         "Handlers with their state, backlog, rate and run time",
-        "No handler has a worker or a delivery.",
+        "No handlers have workers or deliveries.",
         columns,
         rows,
     )
@@ -90,23 +90,27 @@ fn events(view: &HandlerView) -> String {
     }
 }
 
-pub(crate) fn deliveries(visit: &Visit, deliveries: &[Delivery], now: Timestamp) -> Markup {
+pub(crate) fn deliveries(
+    request: &AuthorizedRequest,
+    deliveries: &[Delivery],
+    now: Timestamp,
+) -> Markup {
     let columns = [
         ("Event", ""),
         ("Handler", "wide"),
         ("Key", "wide"),
         ("Status", ""),
         ("Attempts", "num wide"),
-        ("Due or died", "num wide"),
+        ("Due or dead at", "num wide"),
     ];
     let only = |name, value: &str| {
-        let list = visit.to("/deliveries").with(name, value);
-        html! { a.mono href=(if visit.path == "/deliveries" { visit.but(name, value) } else { list }) { (short(value, 40)) } }
+        let list = request.to("/deliveries").with(name, value);
+        html! { a.mono href=(if request.path == "/deliveries" { request.but(name, value) } else { list }) { (short(value, 40)) } }
     };
     let rows = deliveries.iter().map(|delivery| {
         [
             html! {
-                a.name href=(visit.to_delivery(&delivery.id)) { (short(delivery.id.event_id(), 36)) }
+                a.name href=(request.to_delivery(&delivery.id)) { (short(delivery.id.event_id(), 36)) }
                 span.sub { (only("type", delivery.event_type.as_str())) }
                 (error_of(delivery))
             },
@@ -117,7 +121,7 @@ pub(crate) fn deliveries(visit: &Visit, deliveries: &[Delivery], now: Timestamp)
             cell(time(delivery.died_at.unwrap_or(delivery.due_at), now)),
         ]
     });
-    table("Deliveries", "No delivery is here.", columns, rows)
+    table("Deliveries", "No deliveries match.", columns, rows)
 }
 
 pub(crate) fn error_of(delivery: &Delivery) -> Markup {

@@ -1,4 +1,4 @@
-//! A request that may enter: who it is, what it asks for, and the links that lead on from it.
+//! An authenticated request: its actor, its query parameters, and helpers for building links.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use crate::site::Site;
 /// Rows of a list.
 pub(crate) const ROWS: usize = 50;
 
-pub(crate) struct Visit {
+pub(crate) struct AuthorizedRequest {
     pub(crate) site: Arc<Site>,
     pub(crate) actor: Actor,
-    /// At the visitor's level.
+    /// The admin handle, restricted to the actor's access level.
     pub(crate) admin: Admin,
     /// The path that the dashboard is nested under, and the one below it.
     base: String,
@@ -35,7 +35,7 @@ pub(crate) struct Visit {
     pub(crate) theme: Option<&'static str>,
 }
 
-impl FromRequestParts<Arc<Site>> for Visit {
+impl FromRequestParts<Arc<Site>> for AuthorizedRequest {
     type Rejection = Response;
 
     async fn from_request_parts(request: &mut Parts, site: &Arc<Site>) -> Result<Self, Response> {
@@ -76,7 +76,7 @@ impl FromRequestParts<Arc<Site>> for Visit {
     }
 }
 
-impl Visit {
+impl AuthorizedRequest {
     pub(crate) fn may_act(&self) -> bool {
         self.admin.level() == Level::Act
     }
@@ -191,7 +191,7 @@ pub(crate) fn unpacked<T: DeserializeOwned>(name: &str, text: &str) -> Result<T>
 
 fn unreadable(name: &str) -> Error {
     Error::configuration(format!(
-        "`{name}` is missing or cannot be read: follow a link of the dashboard"
+        "the parameter `{name}` is missing or invalid: use the dashboard's own links and forms"
     ))
 }
 
