@@ -1,4 +1,4 @@
-//! `#[allow_external_call(reason = "..")]`: an attribute that the macros read and take out.
+//! Parses the `#[allow_external_call(reason = "..")]` attribute, and removes it from the code that the macros emit.
 
 use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 use syn::{Attribute, LitStr};
@@ -8,25 +8,26 @@ use crate::tokens::{group, is_punct};
 /// The name of the attribute.
 pub const ALLOW: &str = "allow_external_call";
 
-/// An allowance that was found.
+/// An `#[allow_external_call]` attribute found in the source.
 #[derive(Debug)]
 pub struct Allowed {
-    /// Why; none when it was left out, which is an error.
+    /// The stated reason. `None` if the reason is missing, which is an error.
     pub reason: Option<String>,
-    /// The attribute.
+    /// The attribute's tokens.
     pub tokens: TokenStream,
 }
 
 impl Allowed {
-    /// What is wrong with it.
+    /// Returns an error message if the attribute is invalid.
     #[must_use]
     pub fn fault(&self) -> Option<&'static str> {
         self.reason.is_none().then_some(
-            "an allowed call needs its reason: write `#[allow_external_call(reason = \"..\")]` with what makes it harmless here",
+            "an allowed call needs a reason: write `#[allow_external_call(reason = \"..\")]` and explain why \
+             the call is safe here",
         )
     }
 
-    /// The allowance that stands among the attributes of an item.
+    /// Finds the `#[allow_external_call]` attribute among an item's attributes.
     #[must_use]
     pub fn among(attrs: &[Attribute]) -> Option<Self> {
         let attr = attrs.iter().find(|attr| {
@@ -47,7 +48,7 @@ impl Allowed {
         })
     }
 
-    /// The allowance of the arguments of the attribute.
+    /// Parses the arguments of an `#[allow_external_call(..)]` attribute.
     #[must_use]
     pub fn of_arguments(arguments: TokenStream) -> Self {
         Self {
@@ -102,7 +103,7 @@ fn reason(arguments: TokenStream) -> Option<String> {
     (name == "reason" && !text.value().trim().is_empty()).then(|| text.value())
 }
 
-/// The tokens without any allowance in them.
+/// Returns `tokens` with every `#[allow_external_call]` attribute removed.
 #[must_use]
 pub fn without_allows(tokens: TokenStream) -> TokenStream {
     stripped(&tokens).unwrap_or(tokens)

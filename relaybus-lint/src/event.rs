@@ -1,27 +1,27 @@
-//! What a scan notes.
+//! The findings of a scan.
 
 use proc_macro2::TokenStream;
 
 use crate::Path;
 use crate::services::Service;
 
-/// Something that a body does.
+/// A call that the scan found in a function body.
 #[derive(Clone, Debug)]
 pub struct Event {
-    /// What it does.
+    /// The kind of call.
     pub what: What,
-    /// How it is spelled.
+    /// The callee's name, as written in the source.
     pub name: String,
-    /// Its full path, where that is another.
+    /// The callee's full path, if it differs from `name`.
     pub full: Option<String>,
-    /// The tokens to point at.
+    /// The tokens that a diagnostic should point at.
     pub tokens: TokenStream,
-    /// The transaction, of those the scan found, that it is in.
+    /// The index in the scan's `regions` of the transaction that contains the call, if any.
     pub region: Option<usize>,
 }
 
 impl Event {
-    /// The name for a message, in backticks, with the full path where that says more.
+    /// Formats the callee's name for a diagnostic: in backticks, followed by the full path if that differs.
     #[must_use]
     pub fn shown(&self) -> String {
         match &self.full {
@@ -31,42 +31,42 @@ impl Event {
     }
 }
 
-/// A kind of event.
+/// The kind of call that a scan found.
 #[derive(Clone, Debug, PartialEq)]
 pub enum What {
-    /// A call to another service.
+    /// A call to an external service.
     External(&'static Service),
-    /// An event is published outside of the transaction.
+    /// A call that publishes an event in its own transaction, such as `publish_detached`.
     Detached,
-    /// A call of a function that may be one of the same crate.
+    /// A call to a function that may be defined in the same crate.
     Call(Call),
 }
 
-/// What is called.
+/// The target of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
-    /// A function, by its full path.
+    /// A function, identified by its full path.
     Function(Path),
-    /// A method of one of these types, by their full paths.
+    /// A method: the full paths of the types that it may belong to, and the method's name.
     Method(Vec<Path>, String),
 }
 
-/// A transaction that a body opens.
+/// A part of a function body that runs inside a transaction.
 #[derive(Clone, Debug)]
 pub struct Region {
-    /// How.
+    /// How the transaction is opened.
     pub kind: RegionKind,
-    /// The tokens to point at.
+    /// The tokens that a diagnostic should point at.
     pub tokens: TokenStream,
 }
 
-/// How a body opens a transaction.
+/// How a function body opens a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegionKind {
-    /// The closure of `.transaction(..)`.
+    /// The closure passed to `.transaction(..)`.
     Closure,
-    /// `begin()`, up to its commit or rollback.
+    /// The code between `begin()` and the commit or rollback.
     ByHand,
-    /// All of the body is in one.
+    /// The whole function body runs in a transaction.
     Whole,
 }

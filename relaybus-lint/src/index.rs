@@ -1,8 +1,7 @@
-//! What the items of a file or a crate are called: imports, fields and functions, by the
-//! module they are in.
+//! An index of the imports, fields and functions of a file or crate, grouped by module.
 //!
-//! An index holds only text, so that a macro may keep it from one call to the next; tokens are
-//! handed out in [`Found`].
+//! The index holds only strings, so a macro can cache it between invocations. Tokens are returned separately, in
+//! [`Found`].
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,7 +16,7 @@ use crate::Path;
 use crate::names::{Imports, type_paths};
 use crate::tokens::{is_punct, word};
 
-/// The items of a file or a crate.
+/// An index of the items in a file or crate, used to resolve names.
 #[derive(Debug, Default)]
 pub struct Index {
     pub(crate) modules: HashMap<Path, Module>,
@@ -41,12 +40,12 @@ pub(crate) struct Module {
     pub(crate) items: HashSet<String>,
 }
 
-/// Where a function is.
+/// The location of a function in its crate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outline {
-    /// The module it is in, from `crate`.
+    /// The path of the function's module, starting with `crate`.
     pub module: Path,
-    /// The type or trait it is a method of, as its block names it.
+    /// For a method, the type or trait that it belongs to, as written in the enclosing block.
     pub this: Option<Path>,
     signature: String,
 }
@@ -54,29 +53,29 @@ pub struct Outline {
 /// A function with a body.
 #[derive(Clone)]
 pub struct Function {
-    /// The module it is in, from `crate`.
+    /// The path of the function's module, starting with `crate`.
     pub module: Path,
-    /// The type or trait it is a method of, as its block names it.
+    /// For a method, the type or trait that it belongs to, as written in the enclosing block.
     pub this: Option<Path>,
-    /// Its attributes.
+    /// The function's attributes.
     pub attrs: Vec<Attribute>,
-    /// Its signature.
+    /// The function's signature.
     pub signature: Signature,
-    /// What is between its braces, with them.
+    /// The function's body, including the braces.
     pub body: TokenStream,
 }
 
-/// What [`Index::add`] came across.
+/// The functions and modules that [`Index::add`] found.
 #[derive(Default)]
 pub struct Found {
     /// Functions and methods with bodies.
     pub functions: Vec<Function>,
-    /// Modules that are in files of their own, and the module that declares each.
+    /// Modules that are defined in separate files, each with the path of the module that declares it.
     pub elsewhere: Vec<(Path, ItemMod)>,
 }
 
 impl Index {
-    /// Adds items of the module `module`, without those that `skip` says are not there.
+    /// Adds the items of `module` to the index, except those for which `skip` returns `true`.
     pub fn add(
         &mut self,
         items: Vec<Item>,
@@ -88,13 +87,13 @@ impl Index {
         found
     }
 
-    /// Says that the crate `package` goes by the name `name`.
+    /// Records that the dependency `package` is imported under the name `name`.
     pub fn rename(&mut self, name: &str, package: &str) {
         self.renamed
             .insert(name.replace('-', "_"), package.replace('-', "_"));
     }
 
-    /// Where the function with this signature is, if there is only one.
+    /// Returns the location of the function with this signature, if exactly one function matches.
     #[must_use]
     pub fn find(&self, signature: &Signature) -> Option<&Outline> {
         let wanted = signature.to_token_stream().to_string();

@@ -1,20 +1,16 @@
-//! Finds calls to other services inside transactions. One detection for the macros and for
-//! `cargo relaybus lint`.
+//! Finds calls to external services inside database transactions. The relaybus macros and `cargo relaybus lint` both
+//! use this analysis.
 //!
-//! A transaction holds its row locks and a connection until it ends. A call to another service
-//! inside it makes every other writer of those rows wait for that service, and it happens even when
-//! the transaction is rolled back.
+//! A transaction holds its row locks and a connection until it ends. If it calls an external service, every other
+//! writer of those rows has to wait for that service too, and a rollback cannot undo the call.
 //!
-//! - [`Index`] digests the items of a file or of a whole crate: its imports, the fields of its
-//!   types, its functions.
-//! - [`Scan`] walks the tokens of one body and notes what it calls, and whether that is
-//!   inside a transaction.
-//! - [`Service`] is what is known about a crate that talks to another process.
+//! - [`Index`] collects the imports, struct fields and functions of a file or a whole crate.
+//! - [`Scan`] walks the tokens of one function body, and records each call and whether it is inside a transaction.
+//! - [`Service`] describes a known client library for an external service.
 //!
-//! It knows names, not types: imports, aliases, parameters, fields, statics, patterns and `let`s
-//! are followed, and the clients that functions of the same crate hand out; generics and other
-//! values that come back from functions are not. Bodies are read as tokens, because calls hide in
-//! the arguments of macros too.
+//! The analysis resolves names but does not infer types. It follows imports, aliases, parameters, fields, statics,
+//! patterns and `let` bindings, and recognizes clients that are returned by functions in the same crate. It does not
+//! follow generics or other return values. Bodies are scanned as tokens, so calls inside macro arguments are found too.
 
 mod allow;
 mod binding;
@@ -34,5 +30,5 @@ pub use names::Names;
 pub use scan::Scan;
 pub use services::{Service, client_of, service_of};
 
-/// A path, as its segments.
+/// A Rust path, as a list of segments.
 pub type Path = Vec<String>;

@@ -12,7 +12,7 @@ use crate::tokens::{after_dot, is_keyword, path, word};
 /// Longest chain of imports that is followed.
 const MAX_IMPORTS: usize = 16;
 
-/// The names that are in scope of a function.
+/// Resolves the names that are in scope in a function.
 #[derive(Clone, Debug)]
 pub struct Names<'i> {
     index: &'i Index,
@@ -22,7 +22,7 @@ pub struct Names<'i> {
 }
 
 impl<'i> Names<'i> {
-    /// The names of a module, and of `this`, the type whose method it is about.
+    /// Creates a resolver for code in `module`. For a method, `this` is the type that the method belongs to.
     #[must_use]
     pub fn new(index: &'i Index, module: &Path, this: Option<&Path>) -> Self {
         let this = this.map(|this| index.resolve(module, this));
@@ -33,19 +33,19 @@ impl<'i> Names<'i> {
         }
     }
 
-    /// The names where a function is.
+    /// Creates a resolver for the function at the location `outline`.
     #[must_use]
     pub fn at(index: &'i Index, outline: &Outline) -> Self {
         Self::new(index, &outline.module, outline.this.as_ref())
     }
 
-    /// The full path of `Self`.
+    /// Returns the full path of `Self`, if the function is a method.
     #[must_use]
     pub fn this(&self) -> Option<&Path> {
         self.this.as_ref()
     }
 
-    /// The full path of what `path` means here.
+    /// Resolves `path` to a full path in this scope.
     #[must_use]
     pub fn resolve(&self, path: &[String]) -> Path {
         match (path.first().map(String::as_str), &self.this) {
@@ -90,8 +90,8 @@ impl<'i> Names<'i> {
 }
 
 impl Index {
-    /// The full path of what `path` means in a module: from `crate`, or from the name
-    /// of another crate.
+    /// Resolves `path`, as written in `module`, to a full path that starts with `crate` or with the name of another
+    /// crate.
     #[must_use]
     pub fn resolve(&self, module: &[String], path: &[String]) -> Path {
         let mut full = self.follow(module, path, MAX_IMPORTS);

@@ -1,12 +1,12 @@
-//! The crates and modules that talk to other services, and what in them does not.
+//! The known client libraries for external services, and the items in them that do no I/O.
 
-/// Something that talks to another process.
+/// A known client library, or part of one, that communicates with an external service or process.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Service {
-    /// The crate, module, type or function. A crate whose name ends in `*` is every
-    /// crate that begins so.
+    /// The path of the crate, module, type or function. A crate name that ends in `*` matches every crate with that
+    /// prefix.
     pub path: &'static str,
-    /// What a call does, as the rest of a sentence: `sends an HTTP request`.
+    /// A phrase for diagnostics that describes what a call does, such as `sends an HTTP request`.
     pub does: &'static str,
     /// Names under `path` that call nobody.
     harmless: &'static [&'static str],
@@ -20,7 +20,7 @@ const RABBIT: &str = "talks to RabbitMQ";
 const KAFKA: &str = "talks to Kafka";
 const BROKER: &str = "talks to a message broker";
 const CACHE: &str = "talks to another database";
-const MAIL: &str = "sends a mail";
+const MAIL: &str = "sends an email";
 const PROGRAM: &str = "runs another program";
 const SOCKET: &str = "opens a network connection";
 const CLOUD: &str = "calls a cloud service";
@@ -105,7 +105,7 @@ const SERVICES: &[Service] = &[
 /// Clients that `tonic` generates: `greeter_client::GreeterClient`.
 static GENERATED: Service = service("tonic", RPC, &[], &[]);
 
-/// What the function at `path` talks to. The path is a full one.
+/// Returns the service that the function at the full path `path` calls, if it is a known one.
 #[must_use]
 pub fn service_of<S: AsRef<str>>(path: &[S]) -> Option<&'static Service> {
     if generated_client(path).is_some_and(|at| at + 1 < path.len()) {
@@ -125,7 +125,7 @@ pub fn service_of<S: AsRef<str>>(path: &[S]) -> Option<&'static Service> {
     (!is_harmless && is_function).then_some(service)
 }
 
-/// What the methods of the type at `path` talk to. The path is a full one.
+/// Returns the service that methods of the type at the full path `path` call, if the type is a known client.
 #[must_use]
 pub fn client_of<S: AsRef<str>>(path: &[S]) -> Option<&'static Service> {
     if generated_client(path).is_some_and(|at| at + 1 == path.len()) {

@@ -105,30 +105,30 @@ const fn value(
 const TABLE: &[Argument] = &[
     value("key", "a field, a function or a closure", "key = order_id", &[Place::Event]),
     value("validate", "the path of a function", "validate = check_order", &[Place::Event]),
-    value("formerly", "a text, or several in brackets", r#"formerly = "order.placed.v1""#, &[Place::Event]),
-    value("id", "a text", r#"id = "shipping.ship""#, HANDLER),
+    value("formerly", "a string, or a list of strings in brackets", r#"formerly = "order.placed.v1""#, &[Place::Event]),
+    value("id", "a string", r#"id = "shipping.ship""#, HANDLER),
     Argument {
         name: "retry", kind: Kind::List(Place::Retry), places: SETTINGS,
         example: r#"retry(attempts = 5, initial_delay = "2s")"#,
     },
-    value("timeout", "a duration as text, or `false`", r#"timeout = "30s""#, SETTINGS),
+    value("timeout", "a duration string, or `false`", r#"timeout = "30s""#, SETTINGS),
     value("concurrency", "a whole number of at least 1", "concurrency = 4", SETTINGS),
     Argument { name: "transactional", kind: Kind::Flag, places: SETTINGS, example: "transactional" },
     value("order", r#"`"strict"` or `"replay"`"#, r#"order = "replay""#, SETTINGS),
-    value("companion", "a name for the type beside the function", "companion = ShipHandler", &[Place::Consumer]),
+    value("companion", "a name for the generated companion type", "companion = ShipHandler", &[Place::Consumer]),
     value(
-        "companion", "a name for the type that lists the block", "companion = ShippingReturns",
+        "companion", "a name for the generated companion type", "companion = ShippingReturns",
         &[Place::Consumers, Place::CatalogConsumers],
     ),
-    value("prefix", "a text", r#"prefix = "shipping""#, &[Place::CatalogConsumers]),
-    value("name", "a text", r#"name = "orders""#, &[Place::Catalog]),
+    value("prefix", "a string", r#"prefix = "shipping""#, &[Place::CatalogConsumers]),
+    value("name", "a string", r#"name = "orders""#, &[Place::Catalog]),
     Argument { name: "schema", kind: Kind::Flag, places: &[Place::Catalog], example: "schema" },
     value("of", "the path of a catalog", "of = OrderEvents", &[Place::Catalog]),
     value("crate", "the path of relaybus", "crate = my_framework::relaybus", TOP),
     value("attempts", r#"a whole number of at least 1, or `"infinite"`"#, "attempts = 5", &[Place::Retry]),
-    value("initial_delay", "a duration as text", r#"initial_delay = "2s""#, &[Place::Retry]),
+    value("initial_delay", "a duration string", r#"initial_delay = "2s""#, &[Place::Retry]),
     value("factor", "a number of at least 1", "factor = 2.0", &[Place::Retry]),
-    value("max_delay", "a duration as text", r#"max_delay = "5m""#, &[Place::Retry]),
+    value("max_delay", "a duration string", r#"max_delay = "5m""#, &[Place::Retry]),
     value(
         "isolation", r#"`"read committed"`, `"repeatable read"` or `"serializable"`"#,
         r#"isolation = "serializable""#, TRANSACTION,
@@ -355,7 +355,7 @@ fn content(
             if list.is_empty() {
                 return Err(shape(
                     name.span(),
-                    &format!("`{}` sets nothing", argument.name),
+                    &format!("`{}` has no settings", argument.name),
                 ));
             }
             nested.parse(&list, place, diag);

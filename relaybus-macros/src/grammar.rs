@@ -15,14 +15,14 @@ pub(crate) fn event_type(text: &str) -> Result<(), String> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | ':' | '/' | '-');
     if let Some(wrong) = text.chars().find(|c| !allowed(*c)) {
         return Err(format!(
-            "`{}` is not an event type, it has {}: {rule}",
+            "`{}` is not a valid event type, because it contains {}: {rule}",
             shown(text),
             shown_char(wrong)
         ));
     }
     if text.len() > MAX_EVENT_TYPE {
         return Err(format!(
-            "an event type has at most {MAX_EVENT_TYPE} characters, this one has {}",
+            "an event type can have at most {MAX_EVENT_TYPE} characters, but this one has {}",
             text.len()
         ));
     }
@@ -37,14 +37,14 @@ pub(crate) fn handler_id(text: &str) -> Result<(), String> {
     }
     if let Some(wrong) = text.chars().find(|c| *c == '#' || c.is_control()) {
         return Err(format!(
-            "`{}` is not a handler id, it has {}: {rule}",
+            "`{}` is not a valid handler id, because it contains {}: {rule}",
             shown(text),
             shown_char(wrong)
         ));
     }
     if text.len() > MAX_HANDLER_ID {
         return Err(format!(
-            "a handler id has at most {MAX_HANDLER_ID} bytes, this one has {}",
+            "a handler id can have at most {MAX_HANDLER_ID} bytes, but this one has {}",
             text.len()
         ));
     }

@@ -1,10 +1,9 @@
 //! The procedural macros of relaybus. Use them through the `relaybus` crate, which documents them.
 //!
-//! Each macro is a folder with three steps: `parse` reads the input into a model of ours, `check`
-//! holds the rules that need more than one part of it, `generate` writes code. All errors of one
-//! input are reported together (`diag`); after an error the item is still emitted, with an
-//! implementation that does nothing, so that nothing else fails. Generated code is small: a
-//! constant and calls into `relaybus::__private`.
+//! Each macro has its own folder and works in three steps: `parse` reads the input into a model, `check` enforces the
+//! rules that involve several parts of the model, and `generate` writes the code. All errors in one input are reported
+//! together (see `diag`). After an error, the macro still emits the item with a stub implementation, which avoids
+//! follow-up errors. The generated code is small: a constant and calls into `relaybus::__private`.
 
 mod args;
 mod catalog;
@@ -25,7 +24,7 @@ mod value;
 
 use proc_macro::TokenStream;
 
-/// Implements `Event` for a serde type.
+/// Derives the `Event` trait for a type that implements serde's `Serialize` and `Deserialize`.
 ///
 /// ```
 /// use relaybus::Event;
@@ -49,28 +48,27 @@ use proc_macro::TokenStream;
 /// # Ok::<(), relaybus::Error>(())
 /// ```
 ///
-/// Arguments of `#[event(..)]`, in any order:
-/// - the event's type, a text of 1 to 255 characters of `A-Za-z0-9 . _ : / -`. Required;
-/// - `formerly`: earlier names of the type, a text or several in brackets: `formerly =
-///   "order.placed.v0"`. Its handlers also take what was stored under one of them and what
-///   publishers that are not upgraded still send; the payload must decode as this type. See
-///   "Renamed events" in the documentation of `relaybus`;
-/// - `key`: where the ordering key comes from. A field (`order_id`, `customer.id`, `0`), a function
-///   of `&Self` by its path (`Self::key`, `keys::of_order`) or a closure (`|event| ..`), of any
-///   type that implements `KeyValue`. Without it the event has no order;
-/// - `validate`: a function of `&Self` that returns `Result<(), E>` for any error `E`. It runs
-///   before the event is published and after it was decoded;
-/// - `crate`: the path of relaybus, for a crate that re-exports it.
+/// `#[event(..)]` accepts these arguments, in any order:
+/// - The event type (required): a string of 1 to 255 characters from `A-Za-z0-9 . _ : / -`.
+/// - `formerly`: previous names of the event type, as one string or as a list in brackets, for example
+///   `formerly = "order.placed.v0"`. The event's handlers then also receive events that were stored under a previous
+///   name, and events from publishers that still use that name. Their payloads must deserialize as this Rust type.
+/// - `key`: the source of the ordering key. This can be a field (`order_id`, `customer.id`, `0`), the path of a
+///   function that takes `&Self` (`Self::key`, `keys::of_order`), or a closure (`|event| ..`). The value must implement
+///   `KeyValue`. Events without a key are handled in no particular order.
+/// - `validate`: a function that takes `&Self` and returns `Result<(), E>` for any error type `E`. It runs before the
+///   event is published, and again after the event is decoded for a handler.
+/// - `crate`: the path to relaybus, if you use it through a crate that re-exports it.
 ///
-/// Type parameters get the bounds that an event needs. All events of one generic type have the same
-/// event type, so a generic event fits only where its parameter is always the same for one service.
+/// On a generic type, the macro adds the trait bounds that an event needs to the type parameters. Every instantiation
+/// has the same event type, so use a generic event only if each service always uses the same type arguments.
 #[proc_macro_derive(Event, attributes(event))]
 pub fn derive_event(input: TokenStream) -> TokenStream {
     event::expand(input.into()).into()
 }
 
-/// Makes a handler of an async function: the bus calls it for each event of the type. Methods have
-/// [`macro@consumers`].
+/// Declares an async function as an event handler. The bus calls it for each event of the given type. To use methods as
+/// handlers, see [`macro@consumers`].
 ///
 /// ```
 /// use relaybus::{Envelope, Event, HandlerContext, State, consumer};
@@ -89,34 +87,42 @@ pub fn derive_event(input: TokenStream) -> TokenStream {
 /// }
 /// ```
 ///
-/// **The function** stays callable as it was written. Its arguments stand in any order: the event
-/// (`OrderPlaced`, `Envelope<OrderPlaced>` or a reference to one), `&HandlerContext`, `State<T>`
-/// for a value of the application, `CancellationToken`, the transaction handle (`&mut
-/// PgConnection`) in a `transactional` consumer, and whatever implements `FromDelivery`. It returns
-/// `()` or `Result<(), E>` for any error `E`.
+/// **The function** can still be called directly, for example in tests. It returns `()`, or `Result<(), E>` for any
+/// error type `E`. It can take these parameters, in any order:
+/// - The event: `OrderPlaced`, `Envelope<OrderPlaced>`, or a reference to either.
+/// - `&HandlerContext`, which describes the current attempt.
+/// - `State<T>`, for application state that was provided to the bus.
+/// - `CancellationToken`.
+/// - The transaction handle, such as `&mut PgConnection`, if the handler is `transactional`.
+/// - Any other type that implements `FromDelivery`.
 ///
-/// **The attribute** takes the event's Rust type and, in any order:
-/// - `id`: the name under which deliveries are stored, 1 to 255 bytes without `#` and control
-///   characters. Defaults to the path of the function in its crate, which changes when the function
-///   moves: give ids to what runs in production;
-/// - `retry(attempts = 5, initial_delay = "2s", factor = 2.0, max_delay = "5m")`: what differs from
-///   the bus's retry policy; `attempts = "infinite"` never gives up;
-/// - `timeout = "30s"`, or `timeout = false` for none. Defaults to the bus's;
-/// - `concurrency = 4`: most runs of it at once in this process. Defaults to the bus's;
-/// - `transactional`: it runs in a transaction of the store, which also completes its delivery;
-/// - `order = "strict"` (the default) or `"replay"`: whether the next event of a key waits until
-///   the completion of the one before is durable;
-/// - `companion = Name`: the name of the type that stands for the function, where the function's
-///   own name is taken by another type or module;
-/// - `crate = path`: the path of relaybus, for a crate that re-exports it.
+/// **The attribute** takes the event's Rust type, and these optional arguments in any order:
+/// - `id`: the handler id, under which the handler's deliveries are stored. It must be 1 to 255 bytes long, without `#`
+///   or control characters. The default is the function's path, which changes when you move or rename the function, so
+///   set an explicit id for production handlers.
+/// - `retry(attempts = 5, initial_delay = "2s", factor = 2.0, max_delay =
+///   "5m")`: overrides individual settings of the bus's retry policy. `attempts = "infinite"` retries forever.
+/// - `timeout = "30s"`: the timeout for each attempt. `timeout = false` disables it. Defaults to the bus's handler
+///   timeout.
+/// - `concurrency = 4`: the maximum number of concurrent runs of this handler in this process. Defaults to the bus's
+///   concurrency.
+/// - `transactional`: runs the handler in a database transaction, and marks the delivery as completed in that same
+///   transaction.
+/// - `order = "strict"` (the default) or `"replay"`: with `"strict"`, the next event with the same ordering key waits
+///   until the previous event's completion is stored durably. With `"replay"` it does not wait, so after a crash
+///   several events of that key may be handled again, in order.
+/// - `companion = Name`: the macro generates a type with the same name as the function, which `handlers![..]` uses.
+///   This argument renames that type if another type or module already has the name.
+/// - `crate = path`: the path to relaybus, if you use it through a crate that re-exports it.
 ///
-/// Durations are a whole number and `ms`, `s`, `m`, `h` or `d`.
+/// Write a duration as an integer followed by `ms`, `s`, `m`, `h` or `d`.
+#[doc(alias("handler", "subscriber", "listener"))]
 #[proc_macro_attribute]
 pub fn consumer(arguments: TokenStream, item: TokenStream) -> TokenStream {
     consumer::expand(arguments.into(), item.into()).into()
 }
 
-/// Makes handlers of the methods of an impl block that have `#[consumer(..)]`.
+/// Declares the methods of an impl block that are marked `#[consumer(..)]` as event handlers.
 ///
 /// ```
 /// use relaybus::{Event, consumer, consumers};
@@ -137,20 +143,21 @@ pub fn consumer(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// }
 /// ```
 ///
-/// The instance is the one of its type that was provided to the bus; a missing one stops the bus
-/// from starting. The methods take `&self`, then what functions with [`macro@consumer`] take; their
-/// attributes take the same arguments, except `companion` and `crate`. The default id is the path
-/// of the method, `crate::module::Shipping::on_placed`. Other items of the block are left alone.
+/// The bus calls the methods on the instance that you pass to the builder's `provide`, and fails to start if there is
+/// no such instance. Each method takes `&self`, followed by the same parameters as a [`macro@consumer`] function. A
+/// method's attribute accepts the same arguments as a function's, except `companion` and `crate`. The default handler
+/// id is the method's path, such as `crate::module::Shipping::on_placed`. Other items in the block are not changed.
 ///
-/// The attribute takes, in any order:
-/// - `companion = Name`: the name of a type, visible in the crate, that `handlers![..]` and modules
-///   list in place of the block's own. A type with several blocks gives one to all of them but one;
-/// - `crate = path`: the path of relaybus, for a crate that re-exports it.
+/// `#[consumers]` accepts these arguments, in any order:
+/// - `companion = Name`: generates a crate-visible type that represents this block. List it in `handlers![..]` or
+///   `module!` instead of the block's own type. If a type has several `#[consumers]` blocks, all but one of them need a
+///   companion.
+/// - `crate = path`: the path to relaybus, if you use it through a crate that re-exports it.
 ///
-/// # Of a catalog
+/// # Handling a whole catalog
 ///
-/// With a catalog it goes on an implementation of the catalog's handler trait, whose methods
-/// are the consumers:
+/// To handle every event of a catalog, name the catalog in the attribute and put the attribute on an implementation of
+/// the catalog's handler trait. Each trait method becomes a handler:
 ///
 /// ```
 /// use relaybus::{catalog, catalog::HandlerResult, consumers, Envelope, Event, HandlerContext};
@@ -166,16 +173,16 @@ pub fn consumer(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// }
 /// ```
 ///
-/// Handler ids are `<prefix>.on_<event>`; `prefix` defaults to the name of the type. `retry`,
-/// `timeout`, `concurrency` and `order` are those of [`consumer`] and hold for every event. With
-/// `OrderEventsTxHandlers<H>` each method runs in a transaction. A type that handles a second
-/// catalog lists it as `companion = ShippingReturns`.
+/// The handler ids are `<prefix>.on_<event>`, where `prefix` defaults to the name of the implementing type. `retry`,
+/// `timeout`, `concurrency` and `order` work as for [`consumer`] and apply to every method. Implement
+/// `OrderEventsTxHandlers<H>` instead to run each method in a transaction. If the same type handles a second catalog,
+/// give the second block a companion, such as `companion = ShippingReturns`.
 #[proc_macro_attribute]
 pub fn consumers(arguments: TokenStream, item: TokenStream) -> TokenStream {
     consumers::expand(arguments.into(), item.into()).into()
 }
 
-/// Makes a catalog of an enum of events: one variant an event.
+/// Declares an enum as an event catalog: a set of related events, with one variant per event.
 ///
 /// ```
 /// use relaybus::{catalog, catalog::Catalog, Event};
@@ -193,40 +200,42 @@ pub fn consumers(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// assert_eq!(OrderEvents::EVENTS[1].method, "on_order_shipped");
 /// ```
 ///
-/// It adds, as visible as the enum:
-/// - the trait `OrderEventsHandlers`, with an async method an event: `on_order_placed(&self, event:
-///   &Envelope<OrderPlaced>, context: &HandlerContext) -> HandlerResult`. An implementation without
-///   one of them does not compile. Register it with `#[consumers(OrderEvents)]` or with the
-///   builder's `catalog_handlers`;
-/// - `OrderEventsTxHandlers<H>`, whose methods also take `tx: &mut H`, the handle of a
-///   transaction of the store;
-/// - `DynOrderEventsHandlers` and `DynOrderEventsTxHandlers<H>`, the same for use as `dyn`: an
-///   `Arc` of one is a handler again;
-/// - `Catalog` with the names, event types and wire names, typed decoding and
-///   `From` for each event.
+/// The macro generates the following, with the same visibility as the enum:
+/// - The trait `OrderEventsHandlers`, with one async method per event, such as `on_order_placed(&self, event:
+///   &Envelope<OrderPlaced>, context: &HandlerContext) -> HandlerResult`. An implementation that misses an event does
+///   not compile. Register the implementation with `#[consumers(OrderEvents)]` or with the builder's
+///   `catalog_handlers`.
+/// - The trait `OrderEventsTxHandlers<H>`, whose methods also take the store's transaction handle as `tx: &mut H`.
+/// - `DynOrderEventsHandlers` and `DynOrderEventsTxHandlers<H>`, which are dyn-compatible versions of the two traits.
+///   An `Arc` of such a trait object implements the original trait.
+/// - An implementation of `Catalog`, which lists the variant names, event types and wire names and decodes events into
+///   the enum, and an implementation of `From` for each event.
 ///
-/// A consumer of the enum itself, `#[consumer(OrderEvents)] async fn project(event: OrderEvents)`,
-/// handles all its events under one id: their order by key holds across types, and the compiler
-/// completes its `match`.
+/// A handler can also take the enum itself: `#[consumer(OrderEvents)] async fn project(event: OrderEvents)`. It
+/// receives all of the catalog's events under one handler id, so events with the same ordering key stay in order even
+/// if their types differ. The compiler checks that its `match` covers every event.
 ///
-/// A part of a catalog is one too: `#[catalog(of = OrderEvents)] enum Fulfilment {
+/// To declare a subset of a catalog as a catalog of its own, use `of`: `#[catalog(of = OrderEvents)] enum Fulfilment {
 /// OrderPlaced(OrderPlaced) }`.
 ///
-/// `#[wire("..")]` on a variant is the name under which transports that map names send the event.
+/// `#[wire("..")]` on a variant sets the event's wire name: the name that broker messages carry instead of the event
+/// type. It requires a transport whose codec can map names.
 ///
-/// Arguments of `#[catalog(..)]`, in any order:
-/// - `name`: its name in messages, and the beginning of handler ids. Defaults to the enum's;
-/// - `of`: the catalog that has all its events;
-/// - `schema`: its events have JSON schemas, so that the catalog can be exported and compared with
-///   what it promised; it needs the feature `schema` of relaybus and `schemars::JsonSchema` on each
-///   event (`relaybus::catalog::schema`);
-/// - `crate`: the path of relaybus, for a crate that re-exports it.
+/// `#[catalog(..)]` accepts these arguments, in any order:
+/// - `name`: the catalog's name, used in error messages and as the default prefix of handler ids in `catalog_handlers`.
+///   Defaults to the enum's name.
+/// - `of`: a parent catalog, which must contain every event of this catalog.
+/// - `schema`: generates a JSON schema for each event, so that you can export the catalog and check it for breaking
+///   changes. Requires the `schema` feature of relaybus, and `schemars::JsonSchema` on each event. See
+///   `relaybus::catalog::schema`.
+/// - `crate`: the path to relaybus, if you use it through a crate that re-exports it.
+#[doc(alias = "event_catalog")]
 #[proc_macro_attribute]
 pub fn catalog(arguments: TokenStream, item: TokenStream) -> TokenStream {
     catalog::expand(arguments.into(), item.into()).into()
 }
 
-/// Runs an async function or method in a transaction: one of its own, or its caller's.
+/// Runs an async function or method in a database transaction: either a new one, or the caller's.
 ///
 /// ```
 /// use relaybus::memory::{MemoryStore, MemoryTransaction};
@@ -261,40 +270,40 @@ pub fn catalog(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// }
 /// ```
 ///
-/// **The function** has the transaction's handle as its first parameter, `tx: &mut H`, where `H` is
-/// what the store lends: its own transaction, the database client's connection in it, or
-/// `AnyTransaction`. It returns a `Result` whose error is made from `relaybus::Error`. Its callers
-/// give a bus or a handle in the handle's place (`TransactionScope`):
-/// - `place(&bus, ..)` opens a transaction, commits it when the function returns `Ok`, and rolls it
-///   back when it returns `Err`, panics, runs past the bus's transaction timeout or is dropped;
-/// - `place(&mut *tx, ..)` joins the transaction of `tx`, whose end decides.
+/// **The function** takes the transaction handle as its first parameter, `tx: &mut H`. `H` can be any handle type that
+/// the store supports: the store's own transaction type, the database driver's connection, or `AnyTransaction`. The
+/// function must return a `Result` whose error type implements `From<relaybus::Error>`. For the first argument, callers
+/// pass either a bus or an existing handle (see `TransactionScope`):
+/// - `place(&bus, ..)` opens a transaction and commits it if the function returns `Ok`. The transaction is rolled back
+///   if the function returns `Err`, panics or exceeds the bus's transaction timeout, or if its future is dropped.
+/// - `place(&mut *tx, ..)` joins the caller's transaction, and commits or rolls back with it.
 ///
-/// **The attribute** takes, in any order:
-/// - `isolation`: `"read committed"`, `"repeatable read"` or `"serializable"`. Defaults to the
-///   database's own level. A function that asks for a level joins only a transaction that was
-///   opened at it by the same bus; in any other it returns
-///   `RELAYBUS_TRANSACTION_ISOLATION_CONFLICT`;
-/// - `attempts = 5`: how often the body runs at most when the database could not serialize it, each
-///   time in a new transaction with its own time budget. Defaults to 3 at `"repeatable read"` and
-///   `"serializable"`; at other levels nothing is rerun. What the body consumes is cloned for each
-///   run, and its error implements `IsSerializationFailure`. The observers and the dispatcher hear
-///   of a run's events only when it has committed;
-/// - `crate`: the path of relaybus, for a crate that re-exports it.
+/// **The attribute** accepts these arguments, in any order:
+/// - `isolation`: `"read committed"`, `"repeatable read"` or `"serializable"`. Defaults to the database's default
+///   level. A function with an explicit level can only join a transaction that the same bus opened at that level. In
+///   any other transaction it returns `RELAYBUS_TRANSACTION_ISOLATION_CONFLICT`.
+/// - `attempts = 5`: the maximum number of times that the body runs when the database reports serialization failures.
+///   Each attempt gets a new transaction with its own timeout. Defaults to 3 at `"repeatable read"` and
+///   `"serializable"`; other levels are never retried. To allow retries, values that the body consumes are cloned for
+///   each attempt, and the error type must implement `IsSerializationFailure`. Observers and the dispatcher are
+///   notified only of the events of the attempt that commits.
+/// - `crate`: the path to relaybus, if you use it through a crate that re-exports it.
 ///
-/// **Calls to other services** in the body (HTTP and gRPC clients, brokers, mail, other programs,
-/// connections) are compile errors: the transaction keeps its locks and a connection of the pool
-/// while the service answers, and what the service did stays when the transaction is rolled back.
-/// Imports, parameters and the fields of types in the same file are followed; `cargo relaybus lint`
-/// follows calls through the whole crate. [`macro@allow_external_call`] lets one stay.
+/// **Calls to external services** in the body are compile errors. This covers HTTP and gRPC clients, brokers, email,
+/// child processes and network connections. While such a call waits for its response, the transaction holds its locks
+/// and a pooled connection, and a rollback cannot undo the call. The macro recognizes these calls from the imports,
+/// parameter types and field types in the same file; `cargo relaybus lint` also follows function calls through the
+/// whole crate. To allow a specific call, use [`macro@allow_external_call`].
 ///
-/// It does not go on methods of traits, whose signature it would change.
+/// The attribute cannot be used on trait methods, because it changes the method's signature.
+#[doc(alias = "transactional")]
 #[proc_macro_attribute]
 pub fn transaction(arguments: TokenStream, item: TokenStream) -> TokenStream {
     transaction::expand(arguments.into(), item.into()).into()
 }
 
-/// Makes calls to other services compile errors in the closures of `bus.transaction(..)` inside a
-/// function or an impl block.
+/// Checks the `bus.transaction(..)` closures in a function or impl block, and reports calls to external services inside
+/// them as compile errors.
 ///
 /// ```
 /// use relaybus::memory::MemoryStore;
@@ -313,14 +322,14 @@ pub fn transaction(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// }
 /// ```
 ///
-/// What lies between `let mut tx = bus.begin().await?` and its commit counts too. It is what
-/// [`macro@transaction`] does with its whole body.
+/// The code between `let mut tx = bus.begin().await?` and the commit is checked too. This is the same check that
+/// [`macro@transaction`] applies to a whole function body.
 #[proc_macro_attribute]
 pub fn lint_transactions(arguments: TokenStream, item: TokenStream) -> TokenStream {
     lint::expand_lint(arguments.into(), item.into()).into()
 }
 
-/// Lets a call to another service stay inside a transaction, and says why.
+/// Allows a call to an external service inside a transaction, and records the reason.
 ///
 /// ```
 /// use relaybus::memory::MemoryTransaction;
@@ -335,22 +344,22 @@ pub fn lint_transactions(arguments: TokenStream, item: TokenStream) -> TokenStre
 /// }
 /// ```
 ///
-/// On a statement, inside the body that [`macro@transaction`], a transactional consumer or
-/// [`macro@lint_transactions`] reads, it needs no import and lets the calls of that statement stay.
-/// On a function it lets all of the function's calls stay, for `cargo relaybus lint` too.
+/// On a statement, the attribute allows the calls in that statement. It needs no import there, provided that the
+/// statement is inside a [`macro@transaction`] function, a transactional handler or a [`macro@lint_transactions`] item.
+/// On a function, it allows all calls in that function, and `cargo relaybus lint` accepts them too.
 #[proc_macro_attribute]
 pub fn allow_external_call(arguments: TokenStream, item: TokenStream) -> TokenStream {
     lint::expand_allow(arguments.into(), item.into()).into()
 }
 
-/// The procedural half of `relaybus::module!`, which gives it the path of its crate.
+/// Implements `relaybus::module!`, which passes in the path to the relaybus crate.
 #[doc(hidden)]
 #[proc_macro]
 pub fn module_contract(input: TokenStream) -> TokenStream {
     contract::expand(input.into()).into()
 }
 
-/// The procedural half of `relaybus::handlers!`, which gives it the path of its crate.
+/// Implements `relaybus::handlers!`, which passes in the path to the relaybus crate.
 #[doc(hidden)]
 #[proc_macro]
 pub fn handler_list(input: TokenStream) -> TokenStream {

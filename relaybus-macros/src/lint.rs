@@ -102,8 +102,9 @@ fn check(
 
 fn report(event: &Event, service: &Service, diag: &mut Diagnostics) {
     let message = format!(
-        "{} {} inside a transaction, whose locks and connection wait for the answer: call it before the transaction, \
-         or in a consumer of its event, or say why it may stay with `#[allow_external_call(reason = \"..\")]`",
+        "{} {} inside a transaction, which holds its locks and its connection until the call returns: move \
+         the call before the transaction or into a consumer of the event, or allow it with \
+         `#[allow_external_call(reason = \"..\")]`",
         event.shown(),
         service.does,
     );
@@ -180,7 +181,7 @@ pub(crate) fn expand_lint(arguments: TokenStream, item: TokenStream) -> TokenStr
             }
             Ok(other) => diag.over(
                 other,
-                "`#[lint_transactions]` goes on a function or an impl block",
+                "`#[lint_transactions]` must be placed on a function or an impl block",
             ),
             Err(error) => diag.push(error),
         }

@@ -139,7 +139,7 @@ impl Arguments {
                 diag.over(
                     expr,
                     format!(
-                        "`{name}` must be longer than nothing: write `{}`",
+                        "`{name}` must be greater than zero: write `{}`",
                         given.argument.example
                     ),
                 );

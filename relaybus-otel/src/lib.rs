@@ -1,7 +1,8 @@
-//! OpenTelemetry metrics and traces of relaybus.
+//! OpenTelemetry metrics and traces for relaybus.
 //!
-//! [`Telemetry`] makes the observer and the tracer of a bus; the SDK and its exporters are yours.
-//! The page `relaybus::docs::telemetry` sets them up and lists what is recorded.
+//! [`Telemetry`] creates an observer (for metrics) and a tracer (for spans), which you pass to the bus builder. Your
+//! application configures the OpenTelemetry SDK and exporters. The page `relaybus::docs::telemetry` shows the setup and
+//! lists every metric and span.
 //!
 //! ```
 //! use relaybus::{MemoryStore, RelayBus};
@@ -35,7 +36,8 @@ use crate::metrics::Metrics;
 use crate::propagation::W3c;
 use crate::spans::Spans;
 
-/// Where the metrics and spans of a bus go.
+/// Connects a bus to OpenTelemetry. It holds the meter, tracer and propagator that the bus reports to.
+#[doc(alias("prometheus", "otlp"))]
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Telemetry {
@@ -44,8 +46,9 @@ pub struct Telemetry {
 }
 
 impl Telemetry {
-    /// With the providers that are global **now**, and W3C Trace Context. Set them first: without a
-    /// provider nothing is recorded, and one that is set later is not noticed.
+    /// Uses the **current** global meter and tracer providers, and W3C Trace Context propagation. Set the global
+    /// providers before you call this: without a provider nothing is recorded, and a provider that is set later is
+    /// ignored.
     pub fn global() -> Self {
         Self {
             meter: global::meter_with_scope(scope()),
@@ -56,20 +59,20 @@ impl Telemetry {
         }
     }
 
-    /// Where metrics are created. Defaults to the global provider.
+    /// Sets the meter provider for metrics. Defaults to the global provider.
     pub fn meter_provider(mut self, provider: &impl MeterProvider) -> Self {
         self.meter = provider.meter_with_scope(scope());
         self
     }
 
-    /// Where spans are created, such as an `SdkTracerProvider`. Defaults to the global provider.
+    /// Sets the tracer provider for spans, such as an `SdkTracerProvider`. Defaults to the global provider.
     pub fn tracer_provider(mut self, provider: &impl ObjectSafeTracerProvider) -> Self {
         self.spans.tracer = Arc::new(BoxedTracer::new(provider.boxed_tracer(scope())));
         self
     }
 
-    /// What writes a context into the headers of an event and reads it back. Defaults to W3C Trace
-    /// Context, whatever the global propagator is.
+    /// Sets the propagator that injects the trace context into event headers and extracts it again. Defaults to W3C
+    /// Trace Context; the global propagator is not used.
     pub fn propagator(
         mut self,
         propagator: impl TextMapPropagator + Send + Sync + 'static,
@@ -78,13 +81,14 @@ impl Telemetry {
         self
     }
 
-    /// The metrics of one bus. Its gauges need the bus's `backlog_interval`, and end with the bus.
+    /// Returns an observer that records the metrics of one bus. The backlog gauges are reported only if the bus has a
+    /// `backlog_interval`, and stop being reported when the bus is dropped.
     #[must_use]
     pub fn observer(&self) -> Arc<dyn Observer> {
         Arc::new(Metrics::new(&self.meter))
     }
 
-    /// The spans of a bus.
+    /// Returns a tracer that creates spans for publishing, sending and handling events.
     #[must_use]
     pub fn tracer(&self) -> Arc<dyn Tracer> {
         Arc::new(self.spans.clone())

@@ -1,35 +1,35 @@
-//! The names of metrics, attributes and operations. Dashboards and alerts stand on them: changing
-//! one is a breaking change.
+//! The names of the exported metrics, attributes and operations. Dashboards and alerts depend on these names, so
+//! changing one is a breaking change.
 
-/// A metric, as it is exported.
+/// The definition of an exported metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metric {
-    /// Its name in OpenTelemetry.
+    /// The metric's OpenTelemetry name.
     pub name: &'static str,
-    /// Its instrument.
+    /// The instrument type.
     pub kind: Kind,
-    /// Its unit.
+    /// The unit, in UCUM notation, such as `s`.
     pub unit: &'static str,
-    /// What it measures.
+    /// The description that is exported with the metric.
     pub description: &'static str,
-    /// The attributes that it can have.
+    /// The attributes (labels) that the metric can have.
     pub attributes: &'static [&'static str],
 }
 
-/// The instrument of a metric.
+/// The OpenTelemetry instrument type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Kind {
-    /// A sum that only grows.
+    /// A monotonically increasing sum.
     Counter,
-    /// The last reading.
+    /// The most recently observed value.
     Gauge,
-    /// A distribution.
+    /// A distribution of values.
     Histogram,
 }
 
-/// Every metric.
+/// All metrics that this crate exports.
 pub const METRICS: &[Metric] = &[
     OPERATION_DURATION,
     SENT,
@@ -50,12 +50,12 @@ pub const METRICS: &[Metric] = &[
     FAILURES,
 ];
 
-/// Time of each publish, claim, send and receive.
+/// The duration of each publish, claim, send and receive operation.
 pub const OPERATION_DURATION: Metric = Metric {
     name: "messaging.client.operation.duration",
     kind: Kind::Histogram,
     unit: "s",
-    description: "Time of each publish, claim, send and receive",
+    description: "Duration of each publish, claim, send and receive operation",
     attributes: &[
         SYSTEM,
         DESTINATION,
@@ -64,12 +64,12 @@ pub const OPERATION_DURATION: Metric = Metric {
         ERROR_TYPE,
     ],
 };
-/// Attempts of routes to send an event.
+/// The number of attempts to send an event to a broker, including failed attempts.
 pub const SENT: Metric = Metric {
     name: "messaging.client.sent.messages",
     kind: Kind::Counter,
     unit: "{message}",
-    description: "Attempts of routes to send an event",
+    description: "Number of attempts to send an event to a broker",
     attributes: &[
         SYSTEM,
         DESTINATION,
@@ -78,7 +78,7 @@ pub const SENT: Metric = Metric {
         ERROR_TYPE,
     ],
 };
-/// Events received from a broker.
+/// The number of events received from a broker.
 pub const CONSUMED: Metric = Metric {
     name: "messaging.client.consumed.messages",
     kind: Kind::Counter,
@@ -93,12 +93,12 @@ pub const CONSUMED: Metric = Metric {
         ERROR_TYPE,
     ],
 };
-/// Time of each attempt of a local handler.
+/// The duration of each attempt of a local handler.
 pub const PROCESS_DURATION: Metric = Metric {
     name: "messaging.process.duration",
     kind: Kind::Histogram,
     unit: "s",
-    description: "Time of each attempt of a local handler",
+    description: "Duration of each attempt of a local handler",
     attributes: &[
         SYSTEM,
         DESTINATION,
@@ -108,7 +108,7 @@ pub const PROCESS_DURATION: Metric = Metric {
         ERROR_TYPE,
     ],
 };
-/// Messages that a transport could not decode.
+/// The number of received messages that a transport could not decode.
 pub const INVALID: Metric = Metric {
     name: "relaybus.messages.invalid",
     kind: Kind::Counter,
@@ -116,31 +116,31 @@ pub const INVALID: Metric = Metric {
     description: "Messages that a transport could not decode",
     attributes: &[SYSTEM, DESTINATION, ERROR_TYPE],
 };
-/// Events passed to a publish.
+/// The number of events passed to publish calls, including calls that failed.
 pub const PUBLISHED: Metric = Metric {
     name: "relaybus.events.published",
     kind: Kind::Counter,
     unit: "{event}",
-    description: "Events passed to a publish",
+    description: "Number of events passed to publish calls",
     attributes: &[SYSTEM, DESTINATION, ERROR_TYPE],
 };
-/// Deliveries of each claim.
+/// The number of deliveries returned by each claim.
 pub const CLAIM_DELIVERIES: Metric = Metric {
     name: "relaybus.claim.deliveries",
     kind: Kind::Histogram,
     unit: "{delivery}",
-    description: "Deliveries of each claim",
+    description: "Number of deliveries returned by each claim",
     attributes: &[SYSTEM, OPERATION_NAME, OPERATION_TYPE],
 };
-/// Lanes of each claim.
+/// The number of lanes in each claim.
 pub const CLAIM_LANES: Metric = Metric {
     name: "relaybus.claim.lanes",
     kind: Kind::Histogram,
     unit: "{lane}",
-    description: "Lanes of each claim",
+    description: "Number of lanes in each claim",
     attributes: &[SYSTEM, OPERATION_NAME, OPERATION_TYPE],
 };
-/// Time from when an event occurred to the start of each attempt.
+/// The end-to-end latency: the time from when an event occurred to the start of each attempt to handle it.
 pub const LATENCY: Metric = Metric {
     name: "relaybus.end_to_end.latency",
     kind: Kind::Histogram,
@@ -148,39 +148,39 @@ pub const LATENCY: Metric = Metric {
     description: "Time from when an event occurred to the start of each attempt",
     attributes: &[SYSTEM, DESTINATION, HANDLER, DELIVERY_KIND],
 };
-/// Failed attempts that another one follows.
+/// The number of failed attempts for which a retry was scheduled.
 pub const RETRIED: Metric = Metric {
     name: "relaybus.deliveries.retried",
     kind: Kind::Counter,
     unit: "{delivery}",
-    description: "Failed attempts that another one follows",
+    description: "Failed attempts for which a retry was scheduled",
     attributes: &[SYSTEM, DESTINATION, HANDLER, ERROR_TYPE],
 };
-/// Deliveries that went to the dead letters.
+/// The number of deliveries that were moved to the dead-letter queue.
 pub const DEAD_LETTERED: Metric = Metric {
     name: "relaybus.deliveries.dead_lettered",
     kind: Kind::Counter,
     unit: "{delivery}",
-    description: "Deliveries that went to the dead letters",
+    description: "Deliveries moved to the dead-letter queue",
     attributes: &[SYSTEM, DESTINATION, HANDLER, ERROR_TYPE],
 };
-/// Leases lost while their delivery ran.
+/// The number of deliveries whose lease was lost while they were running.
 pub const LEASE_LOST: Metric = Metric {
     name: "relaybus.lease.lost",
     kind: Kind::Counter,
     unit: "{delivery}",
-    description: "Leases lost while their delivery ran",
+    description: "Deliveries whose lease was lost while they were running",
     attributes: &[SYSTEM, DESTINATION, HANDLER],
 };
-/// Pending deliveries, due or not.
+/// The number of pending deliveries, including those that are not due yet.
 pub const PENDING: Metric = Metric {
     name: "relaybus.deliveries.pending",
     kind: Kind::Gauge,
     unit: "{delivery}",
-    description: "Pending deliveries, due or not",
+    description: "Pending deliveries, including those that are not due yet",
     attributes: &[],
 };
-/// How long the oldest due delivery has waited.
+/// How long the oldest due delivery has been waiting.
 pub const OLDEST_AGE: Metric = Metric {
     name: "relaybus.deliveries.oldest_age",
     kind: Kind::Gauge,
@@ -188,15 +188,15 @@ pub const OLDEST_AGE: Metric = Metric {
     description: "How long the oldest due delivery has waited",
     attributes: &[],
 };
-/// Due deliveries of a handler.
+/// The number of due deliveries that are waiting, per handler.
 pub const HANDLER_WAITING: Metric = Metric {
     name: "relaybus.handler.waiting",
     kind: Kind::Gauge,
     unit: "{delivery}",
-    description: "Due deliveries of a handler",
+    description: "Due deliveries that are waiting, per handler",
     attributes: &[HANDLER],
 };
-/// How long the oldest due delivery of a handler has waited.
+/// How long the oldest due delivery has been waiting, per handler.
 pub const HANDLER_OLDEST_AGE: Metric = Metric {
     name: "relaybus.handler.oldest_age",
     kind: Kind::Gauge,
@@ -204,7 +204,7 @@ pub const HANDLER_OLDEST_AGE: Metric = Metric {
     description: "How long the oldest due delivery of a handler has waited",
     attributes: &[HANDLER],
 };
-/// Errors that the bus caught.
+/// The number of errors that the bus caught in its own work, such as a failed claim or lease renewal.
 pub const FAILURES: Metric = Metric {
     name: "relaybus.failures",
     kind: Kind::Counter,
@@ -213,7 +213,7 @@ pub const FAILURES: Metric = Metric {
     attributes: &[FAILURE_STAGE, ERROR_TYPE],
 };
 
-/// Every attribute of metrics and spans.
+/// All attributes that metrics and spans can have.
 pub const ATTRIBUTES: &[&str] = &[
     SYSTEM,
     DESTINATION,
@@ -231,36 +231,38 @@ pub const ATTRIBUTES: &[&str] = &[
     ATTEMPT,
 ];
 
-/// `relaybus` for work on the outbox, else the transport's system: `kafka`, `rabbitmq`.
+/// The messaging system: `relaybus` for operations on the outbox, and otherwise the transport's system, such as `kafka`
+/// or `rabbitmq`.
 pub const SYSTEM: &str = "messaging.system";
-/// The event type; for sends and receives the topic or routing key.
+/// The topic or routing key for sends and receives, and the event type for other operations.
 pub const DESTINATION: &str = "messaging.destination.name";
-/// `publish`, `claim`, `send`, `receive`, `process`.
+/// The operation: `publish`, `claim`, `send`, `receive` or `process`.
 pub const OPERATION_NAME: &str = "messaging.operation.name";
-/// `create` for a publish, `receive` for a claim, else the operation's name.
+/// The OpenTelemetry operation type: `create` for a publish, `receive` for a claim, and otherwise the operation's name.
 pub const OPERATION_TYPE: &str = "messaging.operation.type";
-/// The handler's id; a route's is `relaybus.transport:<transport>:<destination>`.
+/// The handler id. For a route, the id is `relaybus.transport:<transport>:<destination>`.
 pub const HANDLER: &str = "messaging.consumer.group.name";
-/// `handler` or `route`.
+/// Whether the delivery is for a local `handler` or for a `route` to a broker.
 pub const DELIVERY_KIND: &str = "relaybus.delivery.kind";
-/// `accepted`, `duplicate`, `ignored`, `invalid` (it can never be stored), `error`.
+/// The result of receiving an event: `accepted`, `duplicate`, `ignored`, `invalid` (the event can never be stored) or
+/// `error`.
 pub const RECEIVE_OUTCOME: &str = "relaybus.receive.outcome";
-/// Where the error was caught: `claim`, `complete`, `settle`, `extend-lease`, `backlog` and more.
+/// The stage in which the bus caught the error, such as `claim`, `complete`, `settle`, `extend-lease` or `backlog`.
 pub const FAILURE_STAGE: &str = "relaybus.failure.stage";
-/// Only on failures: the code of the error, else its name, which is `Error` for a handler's own.
+/// The error's code, or its name if it has no code. A handler's own error has the name `Error`. Set only on failures.
 pub const ERROR_TYPE: &str = "error.type";
-/// On spans: the event type.
+/// The event type. Set only on spans.
 pub const EVENT_TYPE: &str = "relaybus.event.type";
-/// On the spans `send` and `process`: the event's id.
+/// The event id. Set on `send` and `process` spans.
 pub const MESSAGE_ID: &str = "messaging.message.id";
-/// On the spans `send` and `process`: the correlation id.
+/// The event's correlation id. Set on `send` and `process` spans.
 pub const CONVERSATION_ID: &str = "messaging.message.conversation_id";
-/// On the span `publish` of several events: how many.
+/// The number of events in a batch. Set on a `publish` span that covers more than one event.
 pub const BATCH_COUNT: &str = "messaging.batch.message_count";
-/// On the span `process`: the number of the attempt, from 1.
+/// The attempt number, starting at 1. Set on `process` spans.
 pub const ATTEMPT: &str = "relaybus.delivery.attempt";
 
-/// The [`SYSTEM`] of work on the outbox.
+/// The value of the [`SYSTEM`] attribute for operations on the outbox.
 pub const OUTBOX: &str = "relaybus";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

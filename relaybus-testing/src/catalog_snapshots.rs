@@ -1,5 +1,5 @@
-//! The snapshots of catalogs: a test that compares each catalog with the file that is committed
-//! beside it. Feature `schema`.
+//! Snapshot tests for catalogs, which compare each catalog with a committed snapshot file. Requires the `schema`
+//! feature.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ const MODE: &str = "RELAYBUS_CATALOGS";
 /// is compared then.
 const REPORT: &str = "RELAYBUS_CATALOG_REPORT";
 
-/// Writes the test `catalog_snapshots`, which compares catalogs with the files that are
-/// committed beside them.
+/// Generates a test named `catalog_snapshots` that checks catalogs for breaking changes, by comparing them with
+/// committed snapshot files.
 ///
-/// Put it into `tests/catalogs.rs` of the package that has the catalogs, or into a test module:
+/// Invoke the macro in `tests/catalogs.rs` of the package that defines the catalogs, or in a test module:
 ///
 /// ```
 /// # #[derive(relaybus::Event, serde::Serialize, serde::Deserialize, schemars::JsonSchema)] #[event("order.placed.v1")]
@@ -28,17 +28,18 @@ const REPORT: &str = "RELAYBUS_CATALOG_REPORT";
 /// }
 /// ```
 ///
-/// Paths are those of the package's folder. The test fails where somebody cannot go on as before,
-/// and says who; it passes on changes that break nobody, and prints them (`--nocapture` shows
-/// them). [`CatalogSnapshot::compare`](relaybus::catalog::schema::CatalogSnapshot::compare) has the
-/// rules. To write the files:
+/// Paths are relative to the package's directory. The test fails on a breaking change and reports who is affected. It
+/// passes on other changes and prints them (run it with `--nocapture` to see them). See
+/// [`CatalogSnapshot::compare`](relaybus::catalog::schema::CatalogSnapshot::compare) for the compatibility rules. To
+/// create or update the snapshot files:
 ///
-/// - `RELAYBUS_CATALOGS=update cargo test catalog_snapshots` writes what is new or compatible;
-/// - `RELAYBUS_CATALOGS=accept cargo test catalog_snapshots` writes whatever there is.
+/// - `RELAYBUS_CATALOGS=update cargo test catalog_snapshots` creates missing snapshots and records non-breaking
+///   changes.
+/// - `RELAYBUS_CATALOGS=accept cargo test catalog_snapshots` records all changes, including breaking ones.
 ///
-/// `cargo relaybus catalog check|update|export` of `relaybus-cli` does it for a whole workspace: it
-/// runs the tests with `catalog_snapshots` in their names, so that the catalogs are those that your
-/// own build has, whatever the features.
+/// The `cargo relaybus catalog check|update|export` commands of `relaybus-cli` do the same for a whole workspace. They
+/// run the tests whose names contain `catalog_snapshots`, so they see the catalogs exactly as your build compiles them,
+/// with the same Cargo features.
 #[macro_export]
 macro_rules! catalog_snapshots {
     ($($catalog:ty => $file:expr),+ $(,)?) => {
@@ -52,13 +53,12 @@ macro_rules! catalog_snapshots {
     };
 }
 
-/// Compares a catalog with its file, as [`catalog_snapshots!`](crate::catalog_snapshots) does:
-/// for a test of one's own, whose name contains `catalog_snapshots` where `cargo relaybus
-/// catalog` is to find it.
+/// Compares a catalog with its snapshot file, like [`catalog_snapshots!`](crate::catalog_snapshots), from a test that
+/// you write yourself. `cargo relaybus catalog` finds that test only if its name contains `catalog_snapshots`.
 ///
 /// # Errors
-/// A text for people, when the file is missing or no snapshot, or the catalog breaks
-/// what it promises.
+/// Returns a human-readable message if the file is missing or is not a valid snapshot, or if the catalog has a breaking
+/// change.
 pub fn check_catalog_snapshot<C: DescribedCatalog>(file: impl AsRef<Path>) -> Result<(), String> {
     let file = file.as_ref();
     let now = CatalogSnapshot::of::<C>();
@@ -75,7 +75,7 @@ fn check(file: &Path, now: &CatalogSnapshot, mode: Option<&OsStr>) -> Result<(),
         Some("accept") => (true, true),
         Some(other) => {
             return Err(format!(
-                "`{MODE}` is `{other}`: set it to `update` or `accept`, or to nothing"
+                "`{MODE}` is `{other}`: set it to `update` or `accept`, or unset it"
             ));
         }
     };
@@ -99,9 +99,10 @@ fn check(file: &Path, now: &CatalogSnapshot, mode: Option<&OsStr>) -> Result<(),
         .compare(now);
     if comparison.is_breaking() {
         return Err(format!(
-            "the catalog `{name}` breaks what `{shown}` promises:\n\n{comparison}\n\n\
-             Undo the change, or add an event of another type beside the old one. Where nobody relies on the old contract any \
-             more, accept the change: `{MODE}=accept cargo test catalog_snapshots`, or `cargo relaybus catalog update --accept`"
+            "the catalog `{name}` has breaking changes compared with `{shown}`:\n\n{comparison}\n\nUndo the \
+             change, or add a new event type next to the old one. If nothing relies on the old contract any \
+             more, accept the change: `{MODE}=accept cargo test catalog_snapshots`, or \
+             `cargo relaybus catalog update --accept`"
         ));
     }
     if may_write {
@@ -109,7 +110,8 @@ fn check(file: &Path, now: &CatalogSnapshot, mode: Option<&OsStr>) -> Result<(),
     }
     if committed.replace("\r\n", "\n") != now.to_text() {
         println!(
-            "`{shown}` is behind the catalog `{name}`, `{MODE}=update` writes it anew:\n{comparison}"
+            "the snapshot `{shown}` of the catalog `{name}` is out of date; run with `{MODE}=update` to \
+             update it:\n{comparison}"
         );
     }
     Ok(())
@@ -141,7 +143,7 @@ fn report<C: DescribedCatalog>(
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     let version = variable("CARGO_PKG_VERSION");
     let file = std::path::absolute(file)
-        .map_err(|error| format!("`{}` is no path: {error}", file.display()))?;
+        .map_err(|error| format!("`{}` is not a valid path: {error}", file.display()))?;
     let report = json!({
         "package": variable("CARGO_PKG_NAME"),
         "catalog": now.catalog,

@@ -1,4 +1,4 @@
-//! The codec contract: captured messages of other services, and the events that they are.
+//! Tests a codec against messages that were captured from other services.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,8 +7,9 @@ use relaybus::Envelope;
 use relaybus::codec::{Codec, Message};
 use serde_json::Value;
 
-/// Proves, before relaybus joins a topic that others use, that a codec writes exactly their messages and
-/// reads exactly their events. Works under any test runner.
+/// Checks a codec against messages captured from other services: the codec must encode each event as exactly the
+/// captured message, and decode the message as exactly that event. Use it before you connect relaybus to a topic that
+/// other services use. It works with any test runner.
 ///
 /// ```
 /// use relaybus::codec::{JsonEnvelope, Message, body, header};
@@ -38,7 +39,7 @@ pub struct CodecContract<C> {
     ignored_headers: Vec<String>,
 }
 
-/// A captured message and the event that it carries.
+/// A test case for a [`CodecContract`]: a captured message and the event that it represents.
 #[derive(Clone, Debug)]
 pub struct CodecCase<'m> {
     event: Envelope,
@@ -48,20 +49,20 @@ pub struct CodecCase<'m> {
     is_read: bool,
 }
 
-/// A case that a codec does not meet.
+/// The error returned when a codec's output differs from a test case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CodecContractError {
     mismatches: Vec<String>,
 }
 
 impl CodecContractError {
-    /// One line for each difference.
+    /// Returns one line of text for each difference.
     #[must_use]
     pub fn mismatches(&self) -> &[String] {
         &self.mismatches
     }
 
-    /// The stable code of the error.
+    /// Returns the stable error code, `RELAYBUS_TESTING_CODEC_CONTRACT`.
     #[must_use]
     pub fn code(&self) -> &'static str {
         "RELAYBUS_TESTING_CODEC_CONTRACT"
@@ -72,7 +73,7 @@ impl fmt::Display for CodecContractError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the codec differs:\n  - {}",
+            "the codec's output differs from the test case:\n  - {}",
             self.mismatches.join("\n  - ")
         )
     }
@@ -81,7 +82,7 @@ impl fmt::Display for CodecContractError {
 impl std::error::Error for CodecContractError {}
 
 impl<'m> CodecCase<'m> {
-    /// The event is written as this message, and the message is read as the event.
+    /// Creates a case that expects `event` to encode as `message`, and `message` to decode as `event`.
     #[must_use]
     pub fn new(event: Envelope, message: Message<'m>) -> Self {
         Self {
@@ -93,21 +94,22 @@ impl<'m> CodecCase<'m> {
         }
     }
 
-    /// The message does not have all of the event, and is read as this one.
+    /// Expects the message to decode as `event` instead of the original event. Use this if the format does not carry
+    /// all of an event's fields.
     #[must_use]
     pub fn read_as(mut self, event: Envelope) -> Self {
         self.decoded = Some(event);
         self
     }
 
-    /// Only others write such a message.
+    /// Checks only decoding, for messages that your service receives but never sends.
     #[must_use]
     pub fn only_read(mut self) -> Self {
         self.is_written = false;
         self
     }
 
-    /// Only others read such a message.
+    /// Checks only encoding, for messages that your service sends but never receives.
     #[must_use]
     pub fn only_written(mut self) -> Self {
         self.is_read = false;
@@ -116,7 +118,7 @@ impl<'m> CodecCase<'m> {
 }
 
 impl<C: Codec> CodecContract<C> {
-    /// A contract that compares byte for byte.
+    /// Creates a contract for `codec` that compares messages byte by byte.
     pub fn new(codec: C) -> Self {
         Self {
             codec,
@@ -126,31 +128,32 @@ impl<C: Codec> CodecContract<C> {
         }
     }
 
-    /// Compares bodies and payloads as JSON: spaces and the order of fields do not count.
+    /// Compares bodies and payloads as JSON values, ignoring whitespace and field order.
     #[must_use]
     pub fn as_json(mut self) -> Self {
         self.compares_json = true;
         self
     }
 
-    /// Leaves out a header that is written, and that the others do not have.
+    /// Ignores the header `name` when comparing messages, for example one that the codec writes but other services do
+    /// not.
     #[must_use]
     pub fn ignoring_header(mut self, name: impl Into<String>) -> Self {
         self.ignored_headers.push(name.into());
         self
     }
 
-    /// Leaves out the time of the message and the properties of AMQP.
+    /// Ignores the message timestamp and the AMQP properties when comparing messages.
     #[must_use]
     pub fn ignoring_properties(mut self) -> Self {
         self.ignores_properties = true;
         self
     }
 
-    /// Checks a case in both directions.
+    /// Checks that the codec encodes and decodes the case as expected.
     ///
     /// # Errors
-    /// Every difference, a line each.
+    /// Returns an error that lists every difference, one per line.
     pub fn check(&self, case: &CodecCase<'_>) -> Result<(), CodecContractError> {
         let mut mismatches = Vec::new();
         if case.is_written {

@@ -1,5 +1,4 @@
-//! A clock that a test owns: wall time stands still until it is advanced, and timers run when
-//! the test says so.
+//! A clock for tests. Its wall-clock time is frozen until the test advances it, and it can also control timers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,13 +11,12 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use relaybus::clock::{Clock, Timestamp};
 
-/// A point in time that a [`FakeClock`] can start at or be set to: a [`Timestamp`], or RFC
-/// 3339 text in UTC.
+/// A time that a [`FakeClock`] can start at or be set to: a [`Timestamp`], or an RFC 3339 string in UTC.
 pub trait PointInTime {
-    /// The point in time.
+    /// Converts the value to a timestamp.
     ///
     /// # Panics
-    /// When it is text that is no RFC 3339 in UTC.
+    /// Panics if the value is a string that is not an RFC 3339 timestamp in UTC.
     fn timestamp(self) -> Timestamp;
 }
 
@@ -41,17 +39,16 @@ impl PointInTime for &str {
     }
 }
 
-/// A clock whose wall time moves only when a test advances it. Cloning is cheap; clones
-/// are the same clock.
+/// A mock clock whose wall-clock time changes only when the test advances or sets it. Clones are cheap and share the
+/// same clock.
 ///
-/// Timers (polling, heartbeats, timeouts) are real by default.
-/// [`FakeClock::controlling_timers`] makes a clock that owns them too: a bus that uses it does
-/// nothing on its own until the test advances time.
+/// By default, timers (for polling, heartbeats and timeouts) still use real time. A clock created with
+/// [`FakeClock::controlling_timers`] controls the timers too, so the bus does no timer-driven work until the test
+/// advances the clock.
 ///
-/// A store whose database works in threads of its own, such as the SQLite store, knows nothing of
-/// this clock: `advance` does not wait until it has answered. With such a store advance the time
-/// and then call `bus.drain()`, which does, or wait for what the handler did; or use the in-memory
-/// store, which answers at once.
+/// `advance` does not wait for a store that works on background threads, such as the SQLite store. With such a store,
+/// call `bus.drain()` after advancing the clock, or wait for the handler's effect. Alternatively, use the in-memory
+/// store, which responds immediately.
 ///
 /// ```
 /// use std::time::Duration;
@@ -73,6 +70,7 @@ impl PointInTime for &str {
 /// assert_eq!(alarm.await.unwrap().to_string(), "2026-01-01T00:00:30.000000Z");
 /// # }
 /// ```
+#[doc(alias("MockClock", "TestClock"))]
 #[derive(Clone)]
 pub struct FakeClock(Arc<Inner>);
 
@@ -100,20 +98,20 @@ const TURNS_AFTER_A_TIMER: usize = 16;
 const TURNS_FOR_A_LOOK: usize = 10_000;
 
 impl FakeClock {
-    /// A clock that shows `start`, with real timers.
+    /// Creates a clock that starts at `start` and uses real timers.
     ///
     /// # Panics
-    /// When `start` is text that is no RFC 3339 in UTC.
+    /// Panics if `start` is a string that is not an RFC 3339 timestamp in UTC.
     #[must_use]
     pub fn new(start: impl PointInTime) -> Self {
         Self::starting(start.timestamp(), Some(tokio::time::Instant::now()))
     }
 
-    /// A clock that shows `start` and owns its timers: they run inside [`FakeClock::advance`] when
-    /// their time comes.
+    /// Creates a clock that starts at `start` and controls its timers. A timer fires only when [`FakeClock::advance`]
+    /// reaches its deadline.
     ///
     /// # Panics
-    /// When `start` is text that is no RFC 3339 in UTC.
+    /// Panics if `start` is a string that is not an RFC 3339 timestamp in UTC.
     #[must_use]
     pub fn controlling_timers(start: impl PointInTime) -> Self {
         Self::starting(start.timestamp(), None)
@@ -133,16 +131,16 @@ impl FakeClock {
         }))
     }
 
-    /// Lets time pass, wall time and monotonic time alike.
+    /// Advances both the wall-clock time and the monotonic time by `duration`.
     ///
-    /// Timers that this clock owns run on the way, each at its own time and in order; a timer that
-    /// is made meanwhile and falls into the same stretch of time runs too. Other tasks get to run
-    /// before, after each timer, and at the end; on a runtime of one thread they run until they
-    /// wait again, on one of several mostly.
+    /// If the clock controls its timers, they fire in order, each with the clock set to its deadline. This includes
+    /// timers that are created during the call and are due within `duration`. The method yields to other tasks at the
+    /// start, after each timer, and at the end. On a single-threaded runtime, those tasks run until they wait again; on
+    /// a multi-threaded runtime, this is likely but not guaranteed.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves the time where it is by then: at the start, at the end or at
-    /// a timer between.
+    /// If the future is dropped, the clock stays at the time that it had reached: the start, the end, or the deadline
+    /// of a timer in between.
     pub async fn advance(&self, duration: Duration) {
         // Whatever was spawned before gets to make its timers first.
         self.let_the_woken_run().await;
@@ -155,23 +153,23 @@ impl FakeClock {
         self.let_the_woken_run().await;
     }
 
-    /// Sets the wall clock, forwards or back, as an operator or a time server does. Monotonic time
-    /// and timers stay.
+    /// Makes the wall-clock time jump forward or backward, as a manual change or an NTP correction would. Monotonic
+    /// time and timers are not affected.
     ///
     /// # Panics
-    /// When `to` is text that is no RFC 3339 in UTC.
+    /// Panics if `to` is a string that is not an RFC 3339 timestamp in UTC.
     pub fn set(&self, to: impl PointInTime) {
         let to = to.timestamp();
         self.0.lock().wall = to;
     }
 
-    /// Timers of this clock that still wait. Always zero for a clock with real timers.
+    /// Returns the number of timers that have not fired yet. Always zero for a clock with real timers.
     #[must_use]
     pub fn pending_timers(&self) -> usize {
         self.0.lock().waiting.len()
     }
 
-    /// The time until the next timer of this clock.
+    /// Returns the time until the next timer is due, or `None` if the clock has no pending timers.
     #[must_use]
     pub fn next_timer(&self) -> Option<Duration> {
         let state = self.0.lock();

@@ -1,19 +1,22 @@
-//! Test kit of relaybus: the contract suite that every store passes, a clock that a test owns, and
-//! faults on demand.
+//! Test utilities for applications that use relaybus, and contract test suites for custom stores and transports.
 //!
-//! - [`store_contract!`] turns a [`StoreFactory`] into one named test per behaviour.
+//! For testing an application:
+//! - [`published()`] returns the events that your code published, without needing a handler.
+//! - [`Recorder`] is a handler that records its events and can be told to fail. A test can wait until it has handled a
+//!   given number of events.
+//! - [`FakeClock`] is frozen until the test advances it, and can also control the bus's timers.
+//! - [`InMemoryTransport`] records sent events, simulates outages and delivers incoming events. Transports that share
+//!   an [`InMemoryBroker`] connect several services in one test.
+//! - [`FaultyStore`](fault::FaultyStore) wraps a store and makes its calls fail, hang or lose their responses, either
+//!   from a script or at random from a seed.
+//! - [`linked_handlers!`] generates a test that checks that every crate with handlers is linked into the program.
+//! - `catalog_snapshots!` (feature `schema`) generates a test that checks catalogs for breaking changes.
+//!
+//! For testing a custom store, transport or codec:
+//! - [`store_contract!`] takes a [`StoreFactory`] and generates one named test for each behaviour that a store must
+//!   have.
 //! - [`transport_contract!`] does the same for a [`TransportFactory`].
-//! - [`CodecContract`] proves that a codec writes and reads the messages that other services have.
-//! - [`FakeClock`] stands still until a test advances it, and owns the timers of a bus on request.
-//! - `catalog_snapshots!` (feature `schema`) is the test that a catalog keeps what its committed
-//!   snapshot promises.
-//! - [`InMemoryTransport`] records what is sent, has outages on demand and delivers what
-//!   a test hands it; transports of one [`InMemoryBroker`] connect the services of a test.
-//! - [`linked_handlers!`] is the test that no crate of handlers was left out of the program.
-//! - [`published()`] tells what an endpoint published, without any handler.
-//! - [`Recorder`] is a handler that records, fails on demand and says when it has seen enough.
-//! - [`FaultyStore`](fault::FaultyStore) wraps a store and makes its calls fail, hang or lose their
-//!   answers, by script or by seed.
+//! - [`CodecContract`] checks a codec against messages captured from other services.
 #![allow(
     clippy::disallowed_methods,
     reason = "a test kit is about real tasks, timers and chance: it starts them, and decides who owns them"

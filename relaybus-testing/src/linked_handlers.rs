@@ -1,9 +1,8 @@
-//! Does the linker drop handlers? A crate that nothing names is not linked, and `discover_handlers`
-//! cannot know of it.
+//! Detects handlers that are missing from the program. A crate that is never referenced is not linked, so
+//! `discover_handlers` cannot find its handlers.
 //!
-//! The sources know: this compares the crates of the workspace that a package depends on, as cargo
-//! tells them, with the handlers that are linked into the test. One of them with consumers in its
-//! sources and none in the program was dropped.
+//! The check asks Cargo for the workspace crates that a package depends on. It reports each crate that has consumers in
+//! its source files but none in the test binary.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,13 +11,13 @@ use std::process::Command;
 use relaybus::registry::linked;
 use serde::Deserialize;
 
-/// The test that no crate of handlers is missing in the program: write it in the crate
-/// that builds the bus.
+/// Generates a test that checks that every crate with handlers is linked into the program. Invoke it in the crate that
+/// builds the bus.
 ///
-/// It looks at the crates of the workspace that this package depends on, directly or not. One that
-/// has `#[consumer]`s and is named nowhere is not linked: `discover_handlers()` does not find them,
-/// and their events pass them by. The cure is a line `use the_crate as _;`, or to name its handlers
-/// in `handlers![..]`.
+/// The test examines the workspace crates that this package depends on, directly or indirectly. If a crate contains
+/// `#[consumer]` handlers but no code refers to it, the crate is not linked. `discover_handlers()` then misses its
+/// handlers, and they silently receive no events. To fix this, add `use the_crate as _;`, or list the handlers in
+/// `handlers![..]`.
 ///
 /// ```no_run
 /// # mod example {
@@ -65,11 +64,10 @@ struct Dependency {
     optional: bool,
 }
 
-/// What [`linked_handlers!`] runs, for the package in this folder.
+/// Runs the check of [`linked_handlers!`] for the package in the directory `package`.
 ///
 /// # Panics
-/// When a crate of handlers is not linked into this program, and when cargo cannot
-/// tell of the package.
+/// Panics if a crate with handlers is not linked into this program, or if `cargo metadata` fails.
 #[allow(clippy::panic, reason = "a test that finds something fails")]
 pub fn check_linked_handlers(package: &str) {
     let metadata = metadata(package);
@@ -120,7 +118,8 @@ pub fn check_linked_handlers(package: &str) {
         .collect();
     assert!(
         missing.is_empty(),
-        "crates with handlers that are not linked into this program, because nothing names them. Beside the bus write:\n{}",
+        "some crates with handlers are not linked into this program, because no code refers to them. Add this \
+         where you build the bus:\n{}",
         cure.join("\n")
     );
 }
@@ -134,10 +133,10 @@ fn metadata(package: &str) -> Metadata {
         .current_dir(package)
         .output();
     let answer =
-        answer.unwrap_or_else(|error| panic!("cargo cannot be asked for the packages: {error}"));
+        answer.unwrap_or_else(|error| panic!("could not run `cargo metadata`: {error}"));
     serde_json::from_slice(&answer.stdout).unwrap_or_else(|error| {
         panic!(
-            "cargo does not tell of the packages: {error}\n{}",
+            "could not parse the output of `cargo metadata`: {error}\n{}",
             String::from_utf8_lossy(&answer.stderr)
         )
     })

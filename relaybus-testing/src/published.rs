@@ -1,13 +1,13 @@
-//! What an endpoint published, read back from the store.
+//! Reads published events back from the store.
 
 use relaybus::store::EventQuery;
 use relaybus::{Envelope, Event, RelayBus, store::EventStore};
 
-/// The events of type `E` that were published and committed, in their order: for the test of an
-/// endpoint, which needs no handler.
+/// Returns the events of type `E` that were published and committed, in order. Use it to test code that publishes
+/// events, such as an HTTP endpoint, without registering a handler.
 ///
-/// It reads the store, so it works with every store, and tells of nothing that was rolled back.
-/// Handled events are among them.
+/// The function queries the store, so it works with every store and never returns events that were rolled back. The
+/// result includes events that have already been handled.
 ///
 /// ```
 /// use relaybus::{Event, MemoryStore, RelayBus};
@@ -36,10 +36,10 @@ use relaybus::{Envelope, Event, RelayBus, store::EventStore};
 /// ```
 ///
 /// # Panics
-/// When the store cannot be read, or an event of this type does not decode.
+/// Panics if the store cannot be read, or if a stored event of this type cannot be decoded.
 ///
 /// # Cancel safety
-/// Reads only.
+/// The function only reads, so it is safe to drop the future.
 #[allow(clippy::panic, reason = "a test that cannot go on fails")]
 pub async fn published<E: Event>(bus: &RelayBus<impl EventStore>) -> Vec<Envelope<E>> {
     let mut all = Vec::new();
@@ -47,7 +47,7 @@ pub async fn published<E: Event>(bus: &RelayBus<impl EventStore>) -> Vec<Envelop
     loop {
         let page = bus.list_events(&query).await;
         let page =
-            page.unwrap_or_else(|error| panic!("what was published cannot be read: {error}"));
+            page.unwrap_or_else(|error| panic!("could not read the published events: {error}"));
         for event in page.events {
             let id = event.id.clone();
             all.push(

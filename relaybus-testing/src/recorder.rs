@@ -1,4 +1,4 @@
-//! A handler that records: what a test waits for instead of sleeping.
+//! A handler that records its events, so that a test can wait for them instead of sleeping.
 
 use std::fmt;
 use std::future::{Ready, ready};
@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use relaybus::{Envelope, Error, Event, HandlerContext, Result};
 use tokio::sync::watch;
 
-/// Records the events that a handler is called with, fails on demand, and tells when there are
-/// enough. Cloning is cheap; clones are the same recorder.
+/// A test handler that records the events it receives. A test can make it fail, and can wait until it has handled a
+/// given number of events. Clones are cheap and share the same recording.
 ///
 /// ```
 /// use relaybus::bus::Handler;
@@ -43,6 +43,7 @@ use tokio::sync::watch;
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias("spy", "MockHandler"))]
 pub struct Recorder<E>(Arc<Shared<E>>);
 
 struct Shared<E> {
@@ -101,7 +102,7 @@ impl<E> Shared<E> {
 }
 
 impl<E> Recorder<E> {
-    /// A recorder that has seen nothing.
+    /// Creates an empty recorder.
     #[must_use]
     pub fn new() -> Self {
         let state = State {
@@ -115,21 +116,21 @@ impl<E> Recorder<E> {
         }))
     }
 
-    /// The next `count` calls fail with an error that is retried.
+    /// Makes the next `count` calls fail with a retryable error.
     pub fn fail_next(&self, count: usize) {
         self.0.lock().failures = count;
     }
 
-    /// How often the handler was called, failed calls included.
+    /// Returns the number of times that the handler was called, including failed calls.
     #[must_use]
     pub fn calls(&self) -> usize {
         self.0.lock().calls
     }
 
-    /// Waits until this many events were handled with success.
+    /// Waits until at least `count` events have been handled successfully.
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no side effects.
     pub async fn wait_for(&self, count: usize) {
         let mut handled = self.0.handled.subscribe();
         // The sender lives in `self`, so this ends only when there are as many.
@@ -138,7 +139,7 @@ impl<E> Recorder<E> {
 }
 
 impl<E: Event + Clone> Recorder<E> {
-    /// The handler, for [`Handler::new`](relaybus::bus::Handler::new).
+    /// Returns the handler function to pass to [`Handler::new`](relaybus::bus::Handler::new).
     pub fn handler(
         &self,
     ) -> impl Fn(Envelope<E>, HandlerContext) -> Ready<Result<()>> + Send + Sync + 'static {
@@ -146,7 +147,7 @@ impl<E: Event + Clone> Recorder<E> {
         move |event, _context| ready(shared.call(event))
     }
 
-    /// The events that were handled with success, in order.
+    /// Returns the events that were handled successfully, in order.
     #[must_use]
     pub fn handled(&self) -> Vec<Envelope<E>> {
         self.0.lock().handled.clone()

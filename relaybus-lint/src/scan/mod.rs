@@ -20,19 +20,20 @@ use crate::tokens::{
     member, path, statement_end, word,
 };
 
-/// What a body calls.
+/// The calls and transactions found in one function body.
 #[derive(Debug, Default)]
 pub struct Scan {
-    /// What was found, in the order of the text.
+    /// The calls, in source order.
     pub events: Vec<Event>,
     /// The transactions that are opened in the body.
     pub regions: Vec<Region>,
-    /// The attributes that allow a call, all of them.
+    /// Every `#[allow_external_call]` attribute in the body.
     pub allowed: Vec<Allowed>,
 }
 
 impl Scan {
-    /// Walks a body. `whole` points at what makes all of it a transaction, where that is so.
+    /// Scans a function body. If the whole body runs in a transaction, `whole` holds the tokens that make it
+    /// transactional, such as the attribute.
     #[must_use]
     pub fn of(
         body: TokenStream,
@@ -56,7 +57,7 @@ impl Scan {
         walker.scan
     }
 
-    /// The calls to other services inside transactions.
+    /// Returns the calls to external services that are inside a transaction.
     pub fn external(&self) -> impl Iterator<Item = (&Event, &'static Service)> {
         self.events
             .iter()

@@ -14,19 +14,19 @@ pub(crate) fn model(model: &mut Model, diag: &mut Diagnostics) -> bool {
     for parameter in &item.generics.params {
         diag.over(
             parameter,
-            "a catalog names its events, so its enum has no parameters: write the types themselves",
+            "a catalog enum cannot have generic parameters: use concrete event types",
         );
     }
     if let Some(clause) = &item.generics.where_clause {
         diag.over(
             clause,
-            "a catalog has no parameters, so it has no `where`: take it out",
+            "a catalog enum cannot have a `where` clause: remove it",
         );
     }
     if item.variants.is_empty() {
         diag.over(
             &item.ident,
-            "a catalog has at least one event: write a variant such as `OrderPlaced(OrderPlaced)`",
+            "a catalog needs at least one event: add a variant such as `OrderPlaced(OrderPlaced)`",
         );
     }
     if let Some(name) = &model.name
@@ -54,7 +54,8 @@ fn catalog_name(name: &str) -> Result<(), String> {
     let allowed = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.' | '-');
     if name.is_empty() || name.len() > 128 || !name.chars().all(allowed) {
         return Err(
-            "the name of a catalog has 1 to 128 bytes of letters, digits and `_ . -`: it begins handler ids".to_owned()
+            "a catalog name must be 1 to 128 bytes of letters, digits and `_ . -`, because it is used as a \
+             prefix of handler ids".to_owned()
         );
     }
     Ok(())
@@ -81,13 +82,13 @@ fn against(earlier: &[Event], event: &Event, diag: &mut Diagnostics) {
     {
         diag.over(
             &event.ty,
-            "a catalog owns its events: write the event's type without `&`",
+            "a catalog variant must own its event: write the event's type without `&`",
         );
     }
     if let Some(at) = crate::rewrite::find_impl(&event.ty) {
         diag.at(
             at,
-            "a variant of a catalog names its event: write the type in place of `impl`",
+            "a catalog variant cannot hold `impl Trait`: use the event's concrete type",
         );
     }
     let written = event.ty.to_token_stream().to_string();
@@ -97,7 +98,7 @@ fn against(earlier: &[Event], event: &Event, diag: &mut Diagnostics) {
         diag.over(
             &event.ty,
             format!(
-                "`{written}` is in the catalog already, as `{name}`: keep one variant an event"
+                "`{written}` is already in the catalog as `{name}`: keep one variant per event"
             ),
         );
     }
@@ -117,7 +118,7 @@ fn wire(earlier: &[Event], event: &Event, diag: &mut Diagnostics) {
     if name.is_empty() || name.chars().any(char::is_control) || name.len() > 255 {
         diag.at(
             wire.span(),
-            "a wire name has 1 to 255 bytes without control characters, such as `Order Placed`",
+            "a wire name must be 1 to 255 bytes without control characters, such as `Order Placed`",
         );
     }
     let clash = |other: &&Event| {
@@ -129,7 +130,7 @@ fn wire(earlier: &[Event], event: &Event, diag: &mut Diagnostics) {
     };
     if let Some(other) = earlier.iter().find(clash) {
         let message = format!(
-            "the wire name `{name}` is that of `{}` already: choose another one",
+            "the wire name `{name}` is already used by `{}`: choose another one",
             other.variant
         );
         diag.at(wire.span(), message);

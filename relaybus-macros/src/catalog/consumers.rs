@@ -87,7 +87,8 @@ fn parse(arguments: TokenStream, item: TokenStream, diag: &mut Diagnostics) -> O
         check::prefix(prefix, diag);
     }
     for extra in arguments.positional.iter().skip(1) {
-        diag.over(extra, "`#[consumers(..)]` names one catalog: implement the handler trait of the other one too");
+        diag.over(extra, "`#[consumers(..)]` takes only one catalog: implement the other catalog's handler trait in a separate \
+             block");
     }
     let first = arguments.positional.first()?.clone();
     let catalog = syn::parse2::<Type>(first.clone()).ok();
@@ -111,7 +112,7 @@ fn parse(arguments: TokenStream, item: TokenStream, diag: &mut Diagnostics) -> O
             None
         }
         Err(_) => {
-            diag.at(start, "`#[consumers(OrderEvents)]` goes on `impl OrderEventsHandlers for` a type of yours");
+            diag.at(start, "`#[consumers(OrderEvents)]` must be placed on an `impl OrderEventsHandlers for YourType` block");
             None
         }
     }
@@ -123,13 +124,14 @@ fn check_block(model: &mut Model, diag: &mut Diagnostics) -> Option<Type> {
     for parameter in &block.generics.params {
         diag.over(
             parameter,
-            "the bus finds the instance by its type, so the type of a `#[consumers]` block has no parameters: write them out",
+            "a `#[consumers]` block cannot be generic, because the bus looks up the instance by its type: use \
+             concrete types",
         );
     }
     for item in &mut block.items {
         if let ImplItem::Fn(method) = item {
             for attr in method.attrs.iter().filter(|attr| is_consumer(attr)) {
-                diag.over(attr, "the methods of a catalog's handler trait are its consumers: take the attribute out");
+                diag.over(attr, "every method of a catalog's handler trait is already a handler: remove this attribute");
             }
             method.attrs.retain(|attr| !is_consumer(attr));
         }
@@ -138,7 +140,7 @@ fn check_block(model: &mut Model, diag: &mut Diagnostics) -> Option<Type> {
     if !matches!(this, Type::Path(_)) {
         diag.over(
             &block.self_ty,
-            "`#[consumers(..)]` goes on an implementation for a struct or an enum",
+            "`#[consumers(..)]` must be placed on an impl block for a struct or an enum",
         );
         return None;
     }
@@ -147,14 +149,16 @@ fn check_block(model: &mut Model, diag: &mut Diagnostics) -> Option<Type> {
         let name = catalog.rsplit("::").next().unwrap_or_default();
         diag.over(
             &block.self_ty,
-            format!("`#[consumers({catalog})]` goes on an implementation of its handler trait: write `impl {name}Handlers for ..`"),
+            format!("`#[consumers({catalog})]` must be placed on an implementation of the catalog's handler trait: \
+                 write `impl {name}Handlers for ..`"),
         );
         return None;
     };
     if model.settings.transactional && handle(trait_path).is_none() {
         diag.over(
             trait_path,
-            "`transactional` handlers take the transaction: implement the `..TxHandlers<H>` trait, `H` being the store's handle",
+            "`transactional` requires methods that take the transaction: implement the `..TxHandlers<H>` \
+             trait, where `H` is the store's transaction handle",
         );
     }
     block.generics.params.is_empty().then_some(this)

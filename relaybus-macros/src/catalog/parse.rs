@@ -69,7 +69,8 @@ fn parse_enum(item: TokenStream, diag: &mut Diagnostics) -> Option<ItemEnum> {
         // An enum that does not parse is reported where it goes wrong.
         diag.push(error);
     } else {
-        diag.at(start, "`#[catalog]` goes on an enum with one variant an event: `enum OrderEvents { OrderPlaced(OrderPlaced) }`");
+        diag.at(start, "`#[catalog]` must be placed on an enum with one variant per event: \
+             `enum OrderEvents { OrderPlaced(OrderPlaced) }`");
     }
     None
 }
@@ -79,7 +80,7 @@ fn refuse_second_catalog(item: &mut ItemEnum, diag: &mut Diagnostics) {
         let last = attr.path().segments.last();
         let is_catalog = last.is_some_and(|last| last.ident == "catalog");
         if is_catalog {
-            let text = "an enum is one catalog: write its arguments into one `#[catalog(..)]`";
+            let text = "an enum can have only one `#[catalog(..)]` attribute: merge the arguments into one";
             diag.over(attr, text);
         }
         !is_catalog
@@ -90,12 +91,12 @@ fn refuse_second_catalog(item: &mut ItemEnum, diag: &mut Diagnostics) {
 fn event(variant: &mut Variant, diag: &mut Diagnostics) -> Option<Event> {
     let wire = take_wire(&mut variant.attrs, diag);
     if let Some((_, value)) = &variant.discriminant {
-        let text = "a variant of a catalog is its event and has no number: take it out";
+        let text = "a catalog variant cannot have a discriminant: remove it";
         diag.over(value, text);
     }
     let name = &variant.ident;
     let Some(ty) = event_type(&variant.fields) else {
-        let text = format!("a variant of a catalog holds one event: write `{name}({name})`");
+        let text = format!("a catalog variant must hold exactly one event: write `{name}({name})`");
         diag.over(&*variant, text);
         return None;
     };
@@ -137,7 +138,8 @@ fn take_wire(attrs: &mut Vec<Attribute>, diag: &mut Diagnostics) -> Option<LitSt
     for hidden in attrs.iter_mut().filter(is_hidden) {
         diag.over(
             &*hidden,
-            "`wire` is not read inside of `cfg_attr`: write the variant once for each `cfg`, with its wire name",
+            "`wire` is not supported inside `cfg_attr`: write the variant once for each `cfg`, each with its \
+             own wire name",
         );
         hidden.meta = syn::parse_quote!(cfg(all()));
     }
@@ -147,7 +149,7 @@ fn take_wire(attrs: &mut Vec<Attribute>, diag: &mut Diagnostics) -> Option<LitSt
     *attrs = others;
     let first = wires.first()?;
     for second in wires.iter().skip(1) {
-        diag.over(second, "an event has one wire name: keep one `#[wire(..)]`");
+        diag.over(second, "an event can have only one wire name: keep one `#[wire(..)]`");
     }
     let text = match &first.meta {
         Meta::List(list) => syn::parse2::<syn::Expr>(list.tokens.clone())
@@ -158,7 +160,7 @@ fn take_wire(attrs: &mut Vec<Attribute>, diag: &mut Diagnostics) -> Option<LitSt
     if text.is_none() {
         diag.over(
             first,
-            "`wire` takes the name of the event on the wire, as a text: write `#[wire(\"Order Placed\")]`",
+            "`wire` takes the event's wire name as a string: write `#[wire(\"Order Placed\")]`",
         );
     }
     text

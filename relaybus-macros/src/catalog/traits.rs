@@ -120,11 +120,11 @@ pub(crate) fn traits(model: &Model, form: Form) -> TokenStream {
     let in_transaction = if form == Form::Plain {
         ""
     } else {
-        ", each in a transaction of the store"
+        ", each run in a database transaction"
     };
     let about =
-        format!("Handlers of the events of [`{item}`]: one method an event{in_transaction}.");
-    let about_twin = format!("[`{name}`] for use as `dyn`: an `Arc` of it is a [`{name}`] again.");
+        format!("Handlers for the events of [`{item}`]: one method per event{in_transaction}.");
+    let about_twin = format!("A dyn-compatible version of [`{name}`]. An `Arc` of this trait object implements [`{name}`].");
     let comma = if bounded.is_empty() {
         quote!()
     } else {

@@ -13,14 +13,15 @@ pub(crate) fn function(function: &Function, diag: &mut Diagnostics) -> bool {
     if let Some(second) = second {
         diag.over(
             second,
-            "a function is one consumer: write a second function for the other event",
+            "a function can have only one `#[consumer]` attribute: write a second function for the other event",
         );
     }
     let receiver = function.signature.receiver();
     if let Some(receiver) = receiver {
         diag.over(
             receiver,
-            "a consumer with `self` is a method: put `#[consumers]` on its impl block, and keep `#[consumer(..)]` here",
+            "`#[consumer]` on a method needs `#[consumers]` on the impl block: add it there, and keep \
+             `#[consumer(..)]` here",
         );
     }
     signature(&function.signature, diag);
@@ -33,7 +34,7 @@ pub(crate) fn signature(signature: &Signature, diag: &mut Diagnostics) {
         diag.over(
             signature.fn_token,
             format!(
-                "a consumer is an async function: write `async fn {}`",
+                "a consumer must be an async function: write `async fn {}`",
                 signature.ident
             ),
         );
@@ -41,14 +42,14 @@ pub(crate) fn signature(signature: &Signature, diag: &mut Diagnostics) {
     if !matches!(signature.safety, syn::Safety::Default) {
         diag.over(
             &signature.safety,
-            "a consumer is called by the bus, which calls no `unsafe` function: take `unsafe` out",
+            "a consumer cannot be `unsafe`, because the bus calls it from safe code: remove `unsafe`",
         );
     }
     for parameter in &signature.generics.params {
         if !matches!(parameter, GenericParam::Lifetime(_)) {
             diag.over(
                 parameter,
-                "a consumer is called by the bus, which cannot choose its type parameters: write the types themselves",
+                "a consumer cannot be generic, because the bus cannot choose its type parameters: use concrete types",
             );
         }
     }
@@ -64,7 +65,7 @@ pub(crate) fn signature(signature: &Signature, diag: &mut Diagnostics) {
     {
         diag.at(
             at,
-            "a consumer returns `()` or `Result<(), E>`: name the type in place of `impl`",
+            "a consumer must return `()` or `Result<(), E>`: replace `impl` with a concrete type",
         );
     }
 }
@@ -73,7 +74,7 @@ fn argument(ty: &Type, diag: &mut Diagnostics) {
     if let Some(at) = find_impl(ty) {
         diag.at(
             at,
-            "an argument of a consumer is found by its type: name the type in place of `impl`",
+            "the bus supplies a consumer's arguments by their types: replace `impl` with a concrete type",
         );
     }
     if let Type::Reference(reference) = ungrouped(ty)
@@ -82,7 +83,7 @@ fn argument(ty: &Type, diag: &mut Diagnostics) {
     {
         diag.over(
             lifetime,
-            "what a consumer borrows lives as long as its run: take `'static` out",
+            "a consumer's borrowed arguments live only for the duration of the call: remove `'static`",
         );
     }
 }

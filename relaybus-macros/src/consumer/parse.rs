@@ -78,13 +78,14 @@ fn function(input: ParseStream<'_>) -> syn::Result<Function> {
     if input.peek(syn::Token![impl]) {
         return Err(syn::Error::new(
             start,
-            "`#[consumer]` goes on an async function: on an impl block write `#[consumers]`, and `#[consumer(..)]` on its methods",
+            "`#[consumer]` must be placed on an async function: put `#[consumers]` on the impl block, and \
+             `#[consumer(..)]` on its methods",
         ));
     }
     let signature = input.parse().map_err(|_| {
         syn::Error::new(
             start,
-            "`#[consumer]` goes on an async function: write `async fn`",
+            "`#[consumer]` must be placed on an async function: write `async fn`",
         )
     })?;
     // The rest is the body.

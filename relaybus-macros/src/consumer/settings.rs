@@ -92,7 +92,7 @@ impl Retry {
         {
             diag.at(
                 max.span,
-                "`max_delay` is below `initial_delay`: expected at least as much",
+                "`max_delay` is shorter than `initial_delay`: make it at least as long",
             );
         }
         retry
@@ -198,12 +198,12 @@ pub(crate) fn event(
     for extra in arguments.positional.iter().skip(1) {
         diag.over(
             extra,
-            "a consumer handles one event: write a second consumer for another one",
+            "a consumer can name only one event: write a second consumer for the other event",
         );
     }
     let Some(first) = arguments.positional.first() else {
         if !arguments.faulty {
-            let message = "a consumer needs its event: write `#[consumer(OrderPlaced)]` with the event's Rust type";
+            let message = "`#[consumer]` needs the event to handle: write `#[consumer(OrderPlaced)]` with the event's Rust type";
             match attr {
                 Some(attr) => diag.over(attr, message),
                 None => diag.at(Span::call_site(), message),

@@ -11,24 +11,26 @@ use crate::rewrite::ungrouped;
 pub(crate) fn model(model: &Model, diag: &mut Diagnostics) {
     let block = &model.block;
     if let Some((name, _)) = &block.trait_ {
-        diag.over(name, "`#[consumers]` goes on an impl block of the type itself: take the methods out of the trait's");
+        diag.over(name, "`#[consumers]` without a catalog cannot be placed on a trait implementation: move the methods to an \
+             inherent impl block");
     }
     for parameter in &block.generics.params {
         diag.over(
             parameter,
-            "the bus finds the instance by its type, so the type of a `#[consumers]` block has no parameters: write them out",
+            "a `#[consumers]` block cannot be generic, because the bus looks up the instance by its type: use \
+             concrete types",
         );
     }
     if !matches!(ungrouped(&block.self_ty), Type::Path(_)) {
         diag.over(
             &block.self_ty,
-            "`#[consumers]` goes on an impl block of a struct or an enum",
+            "`#[consumers]` must be placed on an impl block for a struct or an enum",
         );
     }
     if model.methods.is_empty() && block.trait_.is_none() {
         diag.at(
             Span::call_site(),
-            "no method of this block is a consumer: write `#[consumer(OrderPlaced)]` on one",
+            "this block has no consumer methods: add `#[consumer(OrderPlaced)]` to a method",
         );
     }
     for method in &model.methods {
@@ -42,7 +44,7 @@ fn receiver(method: &Method, diag: &mut Diagnostics) {
     let Some(receiver) = signature.receiver() else {
         diag.over(
             &signature.ident,
-            "a consumer in a `#[consumers]` block takes `&self`: add it, or move the function out of the block",
+            "a consumer in a `#[consumers]` block must take `&self`: add it, or move the function out of the block",
         );
         return;
     };
@@ -50,8 +52,9 @@ fn receiver(method: &Method, diag: &mut Diagnostics) {
         ReceiverKind::Reference(_, _, None) => {}
         ReceiverKind::Reference(_, _, Some(_)) => diag.over(
             receiver,
-            "a consumer takes `&self`, because its runs share the instance: keep what changes behind a lock",
+            "a consumer must take `&self`, because concurrent calls share the instance: put mutable state \
+             behind a lock",
         ),
-        _ => diag.over(receiver, "a consumer takes `&self`, because its runs share the instance"),
+        _ => diag.over(receiver, "a consumer must take `&self`, because concurrent calls share the instance"),
     }
 }

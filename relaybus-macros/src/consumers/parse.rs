@@ -54,7 +54,7 @@ pub(crate) fn model(
         Err(_) => {
             diag.at(
                 start,
-                "`#[consumers]` goes on an impl block: on a function write `#[consumer(..)]`",
+                "`#[consumers]` must be placed on an impl block: use `#[consumer(..)]` on a function",
             );
             return None;
         }
@@ -83,7 +83,7 @@ fn method(item: &mut ImplItemFn, diag: &mut Diagnostics) -> Option<Method> {
     for second in consumers.iter().skip(1) {
         diag.over(
             second,
-            "a method is one consumer: write a second method for the other event",
+            "a method can have only one `#[consumer]` attribute: write a second method for the other event",
         );
     }
     let arguments = match &first.meta {

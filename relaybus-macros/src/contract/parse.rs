@@ -52,7 +52,7 @@ pub(crate) fn model(input: TokenStream, diag: &mut Diagnostics) -> Model {
             if let Err(error) = model.field(input, diag) {
                 diag.push(error);
             } else if !input.is_empty() && !input.peek(Token![,]) {
-                diag.push(input.error("expected `,` between the parts of a contract"));
+                diag.push(input.error("expected `,` between the fields of `module!`"));
             }
             skip_to_comma(input)?;
         }
@@ -63,7 +63,7 @@ pub(crate) fn model(input: TokenStream, diag: &mut Diagnostics) -> Model {
     if model.name.is_none() && diag.is_empty() {
         diag.at(
             Span::call_site(),
-            "a module has a name: write `name: shipping`",
+            "a module needs a name: write `name: shipping`",
         );
     }
     model
@@ -74,18 +74,18 @@ impl Model {
         let name = Ident::parse_any(input).map_err(|error| {
             syn::Error::new(
                 error.span(),
-                "expected a part of a contract: `name`, `consumes`, `produces` or `handlers`",
+                "expected a field of `module!`: `name`, `consumes`, `produces` or `handlers`",
             )
         })?;
         let word = name.to_string();
         let Some((_, example)) = FIELDS.iter().find(|(field, _)| *field == word) else {
             let hint = match nearest(&word, FIELDS.iter().map(|(field, _)| *field)) {
                 Some(meant) => format!("did you mean `{meant}`?"),
-                None => "a contract has `name`, `consumes`, `produces` and `handlers`".to_owned(),
+                None => "`module!` takes `name`, `consumes`, `produces` and `handlers`".to_owned(),
             };
             return Err(syn::Error::new(
                 name.span(),
-                format!("unknown part `{word}`: {hint}"),
+                format!("unknown field `{word}`: {hint}"),
             ));
         };
         if self.seen.contains(&word) {
@@ -97,17 +97,17 @@ impl Model {
         self.seen.push(word.clone());
         let shape = |what: &str| syn::Error::new(name.span(), format!("{what}: write `{example}`"));
         if !input.peek(Token![:]) {
-            return Err(shape(&format!("`{word}` is followed by `:`")));
+            return Err(shape(&format!("`{word}` must be followed by `:`")));
         }
         input.parse::<Token![:]>()?;
         if word == "name" {
             self.visibility = input.parse()?;
             self.name =
-                Some(Ident::parse_any(input).map_err(|_| shape("a module's name is a Rust name"))?);
+                Some(Ident::parse_any(input).map_err(|_| shape("a module's name must be a Rust identifier"))?);
             return Ok(());
         }
         if !input.peek(token::Bracket) {
-            return Err(shape(&format!("`{word}` is a list in brackets")));
+            return Err(shape(&format!("`{word}` must be a list in brackets")));
         }
         let list;
         bracketed!(list in input);
@@ -151,7 +151,7 @@ fn skip_to_comma(input: ParseStream<'_>) -> syn::Result<()> {
 }
 
 const CATALOGS: &str =
-    "expected a catalog, such as `OrderEvents`, or events of one, `OrderEvents::{OrderPlaced}`";
+    "expected a catalog, such as `OrderEvents`, or some of its events, such as `OrderEvents::{OrderPlaced}`";
 
 /// `OrderEvents`, or `OrderEvents::{OrderPlaced, OrderShipped}`.
 fn part(input: ParseStream<'_>) -> syn::Result<Part> {
@@ -199,7 +199,8 @@ fn part(input: ParseStream<'_>) -> syn::Result<Part> {
     if events.is_empty() {
         return Err(syn::Error::new_spanned(
             catalog.to_token_stream(),
-            "this names no event of the catalog: name some, or write the catalog alone for all of them",
+            "the list of events is empty: name at least one, or write the catalog without braces to include \
+             all of its events",
         ));
     }
     Ok(Part {

@@ -26,7 +26,7 @@ pub(crate) fn model(model: &Model, diag: &mut Diagnostics) {
     {
         diag.over(
             closure,
-            "a closure for a key takes the event: write `key = |event| ..`",
+            "a key closure must take the event as its only parameter: write `key = |event| ..`",
         );
     }
 }
@@ -44,7 +44,7 @@ fn former_types(model: &Model, diag: &mut Diagnostics) {
         {
             diag.over(
                 former,
-                format!("`{name}` is what the type is called now: `formerly` names what it was called before"),
+                format!("`{name}` is the current event type: list only previous names in `formerly`"),
             );
         } else if model.formerly[..index]
             .iter()
@@ -60,11 +60,12 @@ fn owned_data(input: &DeriveInput, diag: &mut Diagnostics) {
     for lifetime in input.generics.lifetimes() {
         diag.over(
             lifetime,
-            "an event owns its data and has no lifetimes: use `String` for `&str`, `Vec<T>` for `&[T]`, or `Cow<'static, str>`",
+            "an event must own its data and cannot have lifetime parameters: use `String` for `&str`, \
+             `Vec<T>` for `&[T]`, or `Cow<'static, str>`",
         );
     }
     if let Data::Union(union) = &input.data {
-        diag.over(union.union_token, "an event is a struct or an enum");
+        diag.over(union.union_token, "an event must be a struct or an enum");
     }
 }
 
@@ -74,7 +75,7 @@ fn no_inner_attributes(input: &DeriveInput, diag: &mut Diagnostics) {
         for attr in attrs.iter().filter(|attr| attr.path().is_ident("event")) {
             diag.over(
                 attr,
-                format!("`event` goes on the type: write `#[event(\"..\", {instead})]` there"),
+                format!("`#[event]` must be placed on the type: write `#[event(\"..\", {instead})]` there"),
             );
         }
     };
@@ -106,7 +107,7 @@ fn key_field(input: &DeriveInput, first: &Member, diag: &mut Diagnostics) {
     let event = &input.ident;
     if is_enum(input) {
         let function = as_function(first);
-        let what = "is an enum, which has no field for a key: name a function by its path, such as";
+        let what = "is an enum, so its key cannot be a field: give the path of a function, such as";
         diag.over(first, format!("`{event}` {what} `key = {function}`"));
         return;
     }
@@ -124,7 +125,7 @@ fn key_field(input: &DeriveInput, first: &Member, diag: &mut Diagnostics) {
                 names.join(", ")
             };
             format!(
-                "it has {names}; a function is named by its path, such as `{}`",
+                "its fields are: {names}; to use a function, give its path, such as `{}`",
                 as_function(first)
             )
         }

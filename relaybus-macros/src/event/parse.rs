@@ -72,12 +72,12 @@ fn event_type(
     diag: &mut Diagnostics,
 ) -> Option<LitStr> {
     for extra in arguments.positional.iter().skip(1) {
-        diag.over(extra, "an event has one type: keep one text");
+        diag.over(extra, "an event can have only one event type: keep one string");
     }
     let Some(first) = arguments.positional.first() else {
         if !arguments.faulty {
             let message = format!(
-                "the event `{}` needs its type: add `{}`",
+                "the event `{}` has no event type: add `{}`",
                 input.ident,
                 proposal(input)
             );
@@ -92,7 +92,7 @@ fn event_type(
         diag.over(
             first,
             format!(
-                "expected the event's type as a text: write `{}`",
+                "expected the event type as a string: write `{}`",
                 proposal(input)
             ),
         );
@@ -117,15 +117,16 @@ fn key(expr: &Expr, diag: &mut Diagnostics) -> Option<Key> {
         Expr::Field(_) => {
             let written = expr.to_token_stream().to_string().replace(' ', "");
             let field = written.trim_start_matches("self.");
-            diag.over(expr, format!("a key is written from the event on: write `key = {field}`"));
+            diag.over(expr, format!("a key field is written without `self.`: write `key = {field}`"));
         }
         expr if text_of(expr).is_some() => {
             let name = text_of(expr).map(LitStr::value).unwrap_or_default();
-            diag.over(expr, format!("a key is a field, without quotes: write `key = {name}`"));
+            diag.over(expr, format!("a key field is written without quotes: write `key = {name}`"));
         }
         expr => diag.over(
             expr,
-            "a key is a field (`order_id`, `customer.id`, `0`), a function (`Self::key`) or a closure (`|event| ..`)",
+            "`key` must be a field (`order_id`, `customer.id`, `0`), a function (`Self::key`) or a closure \
+             (`|event| ..`)",
         ),
     }
     None

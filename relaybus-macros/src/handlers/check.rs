@@ -15,7 +15,8 @@ pub(crate) fn model(model: &mut Model, diag: &mut Diagnostics) {
         if is_method {
             diag.over(
                 handler,
-                format!("`{method}` is a method: list its type `{owner}`, which stands for all its consumers"),
+                format!("`{method}` is a method: list its type `{owner}` instead, which registers all of the type's \
+                     consumers"),
             );
         }
         !is_method

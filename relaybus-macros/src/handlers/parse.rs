@@ -49,7 +49,7 @@ fn handler(input: ParseStream<'_>) -> syn::Result<TypePath> {
             input.advance_to(&fork);
             if input.peek(token::Paren) {
                 return Err(input.error(
-                    "`handlers!` names functions and does not call them: leave the parentheses out",
+                    "`handlers!` takes function names, not calls: remove the parentheses",
                 ));
             }
             Ok(path.clone())

@@ -25,12 +25,12 @@ pub(crate) fn model<'m>(model: &'m Model, diag: &mut Diagnostics) -> Option<Hand
     {
         diag.over(
             second,
-            "a function is one transaction: keep one of the attributes",
+            "a function can have only one `#[transaction]` attribute: remove the others",
         );
     }
     if signature.asyncness.is_none() {
         let message = format!(
-            "a transaction is an async function: write `async fn {}`",
+            "a `#[transaction]` function must be async: write `async fn {}`",
             signature.ident
         );
         diag.over(signature.fn_token, message);
@@ -38,7 +38,7 @@ pub(crate) fn model<'m>(model: &'m Model, diag: &mut Diagnostics) -> Option<Hand
     if !matches!(signature.safety, syn::Safety::Default) {
         diag.over(
             &signature.safety,
-            "the body of a transaction runs in a closure, which is not `unsafe`: take it out",
+            "a `#[transaction]` function cannot be `unsafe`, because its body runs in a closure: remove `unsafe`",
         );
     }
     let handle = handle(signature, diag);
@@ -61,44 +61,45 @@ fn handle<'s>(signature: &'s Signature, diag: &mut Diagnostics) -> Option<(&'s P
         FnArg::Receiver(_) => None,
     });
     let expected =
-        "write `tx: &mut PgTransaction`, with the transaction or connection of your store";
+        "write `tx: &mut PgTransaction`, using your store's transaction or connection type";
     let Some(argument) = first else {
         diag.over(
             &signature.ident,
-            format!("the first parameter of a transaction is its handle: {expected}"),
+            format!("the first parameter of a `#[transaction]` function must be the transaction handle: {expected}"),
         );
         return None;
     };
     let Type::Reference(reference) = ungrouped(&argument.ty) else {
         diag.over(
             &argument.ty,
-            format!("the first parameter of a transaction is its handle: {expected}"),
+            format!("the first parameter of a `#[transaction]` function must be the transaction handle: {expected}"),
         );
         return None;
     };
     if reference.mutability.is_none() {
         diag.over(
             reference,
-            format!("the handle of a transaction is borrowed as `&mut`: {expected}"),
+            format!("the transaction handle must be a `&mut` reference: {expected}"),
         );
         return None;
     }
     if let Some(lifetime) = &reference.lifetime {
         diag.over(
             lifetime,
-            "the handle lives as long as the transaction: take the lifetime out",
+            "the transaction handle cannot have an explicit lifetime: remove the lifetime",
         );
         return None;
     }
     if let Some(at) = find_impl(&reference.elem) {
-        diag.at(at, "the transaction is opened for the type of the handle: name the type in place of `impl`");
+        diag.at(at, "the transaction handle needs a concrete type, which determines the transaction to open: replace \
+             `impl` with that type");
         return None;
     }
     Some((argument, &reference.elem))
 }
 
 fn output<'s>(signature: &'s Signature, diag: &mut Diagnostics) -> Option<&'s Type> {
-    let message = "a transaction commits on `Ok` and rolls back on `Err`: return a `Result`";
+    let message = "a `#[transaction]` function commits on `Ok` and rolls back on `Err`: return a `Result`";
     let syn::ReturnType::Type(_, output) = &signature.output else {
         diag.over(&signature.ident, message);
         return None;
@@ -110,7 +111,7 @@ fn output<'s>(signature: &'s Signature, diag: &mut Diagnostics) -> Option<&'s Ty
     if let Some(at) = find_impl(output) {
         diag.at(
             at,
-            "a transaction returns a `Result`: name the type in place of `impl`",
+            "a `#[transaction]` function must return a `Result`: replace `impl` with a concrete type",
         );
         return None;
     }
@@ -137,7 +138,7 @@ fn is_no_result(ty: &Type) -> bool {
 
 /// What would change with each run of a transaction that may run more than once.
 fn reruns(signature: &Signature, diag: &mut Diagnostics) {
-    let fix = "a transaction at this isolation level may run more than once, and changes nothing but the database";
+    let fix = "a transaction at this isolation level may be retried, so it must not modify anything but the database";
     let mut is_handle = true;
     for input in &signature.inputs {
         match input {

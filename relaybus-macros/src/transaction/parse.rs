@@ -110,8 +110,8 @@ fn attempts(arguments: &Arguments, isolation: Option<Isolation>, diag: &mut Diag
             if arguments.find("isolation").is_none() || isolation.is_some() {
                 diag.at(
                     attempts.span,
-                    "only serialization failures are run again, which this isolation level does not have: \
-                     add `isolation = \"serializable\"`, or take `attempts` out",
+                    "`attempts` only retries serialization failures, which do not occur at this isolation \
+                     level: add `isolation = \"serializable\"`, or remove `attempts`",
                 );
             }
             1
@@ -128,16 +128,17 @@ fn function(input: ParseStream<'_>) -> syn::Result<Written> {
     let refused = |message: &str| syn::Error::new(start, message);
     if input.peek(syn::Token![impl]) {
         return Err(refused(
-            "`#[transaction]` goes on an async function: put it on the methods of this block",
+            "`#[transaction]` must be placed on an async function: put it on the methods of this block",
         ));
     }
     let signature = input
         .parse::<syn::Signature>()
-        .map_err(|_| refused("`#[transaction]` goes on an async function: write `async fn`"))?;
+        .map_err(|_| refused("`#[transaction]` must be placed on an async function: write `async fn`"))?;
     if !input.peek(token::Brace) {
         return Err(syn::Error::new(
             signature.ident.span(),
-            "`#[transaction]` goes on a function with a body: put it on a method of the type, not of the trait",
+            "`#[transaction]` must be placed on a function with a body: put it on an inherent method, not on \
+             a trait method",
         ));
     }
     Ok(Written {

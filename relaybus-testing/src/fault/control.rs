@@ -1,4 +1,4 @@
-//! The switch of a faulty store: what its test turns, and what every call asks first.
+//! The handle through which a test controls a faulty store. Every store call consults it first.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -10,7 +10,8 @@ use tokio::sync::watch;
 
 use super::plan::{Fault, FaultPlan, Op};
 
-/// Controls the faults of a [`FaultyStore`](super::FaultyStore) while it is used. Cloning is cheap.
+/// A handle for injecting faults into a [`FaultyStore`](super::FaultyStore) while it is in use, and for inspecting the
+/// faults so far. Cloning is cheap.
 #[derive(Clone)]
 pub struct Faults(Arc<Shared>);
 
@@ -27,14 +28,14 @@ struct State {
     met: Vec<Met>,
 }
 
-/// A fault that met a call.
+/// A record of a fault that was injected into a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Met {
-    /// The operation.
+    /// The store operation that was called.
     pub op: Op,
-    /// The number of the call among those of its operation, from 1.
+    /// The call's number among the calls of that operation, starting at 1.
     pub call: u64,
-    /// What happened to it.
+    /// The injected fault.
     pub fault: Fault,
 }
 
@@ -56,36 +57,37 @@ impl Faults {
         }))
     }
 
-    /// The next call of `op` meets `fault`. Several wait in a row.
+    /// Injects `fault` into the next call of `op`. Several faults for the same operation are queued and applied to
+    /// consecutive calls.
     pub fn next(&self, op: Op, fault: Fault) {
         self.lock().next.push((op, fault));
     }
 
-    /// Replaces the plan; the numbers of the calls go on.
+    /// Replaces the fault plan. The call counters are not reset.
     pub fn replace_plan(&self, plan: FaultPlan) {
         self.lock().plan = plan;
     }
 
-    /// The process is gone: calls that wait and all that come hang, open transactions are
-    /// rolled back, sessions are never heard of again. What the store has done stays; wrap it
-    /// anew to start again.
+    /// Simulates a process crash. All in-flight and future calls hang, open transactions are rolled back, and sessions
+    /// are abandoned without being closed. Changes that the inner store has already made remain. To simulate a restart,
+    /// wrap the inner store in a new `FaultyStore`.
     pub fn crash(&self) {
         self.0.crashed.send_replace(true);
     }
 
-    /// Whether [`Faults::crash`] was called.
+    /// Returns `true` if [`Faults::crash`] was called.
     #[must_use]
     pub fn is_crashed(&self) -> bool {
         *self.0.crashed.borrow()
     }
 
-    /// Calls of an operation so far.
+    /// Returns the number of calls of `op` so far.
     #[must_use]
     pub fn calls(&self, op: Op) -> u64 {
         self.lock().calls.get(&op).copied().unwrap_or(0)
     }
 
-    /// Every fault that met a call, in order: the story of a run.
+    /// Returns every fault that has been injected so far, in order.
     #[must_use]
     pub fn met(&self) -> Vec<Met> {
         self.lock().met.clone()
@@ -193,10 +195,10 @@ impl<T, L: FnOnce(T)> Drop for Underway<T, L> {
     }
 }
 
-/// The source of every error that a [`FaultyStore`](super::FaultyStore) makes up.
+/// The `source` of every error that a [`FaultyStore`](super::FaultyStore) injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Injected {
-    /// The operation.
+    /// The store operation into which the fault was injected.
     pub op: Op,
 }
 
@@ -211,7 +213,7 @@ impl std::error::Error for Injected {}
 pub(super) fn not_reached(op: Op) -> Error {
     Error::store_retryable(
         format!(
-            "the store was not reached for `{}`: call it again",
+            "the `{}` call did not reach the store: retry the call",
             op.name()
         ),
         Injected { op },
@@ -220,7 +222,7 @@ pub(super) fn not_reached(op: Op) -> Error {
 
 pub(super) fn answer_lost(op: Op) -> Error {
     let message = format!(
-        "the answer of the store to `{}` was lost: repeat the call",
+        "the store's response to `{}` was lost: retry the call",
         op.name()
     );
     Error::store_retryable(message, Injected { op })

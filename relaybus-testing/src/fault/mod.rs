@@ -1,10 +1,10 @@
-//! Faults on demand: a store whose calls fail, come late, hang or lose their answers, by
-//! script or by seed.
+//! Fault injection: a store wrapper whose calls fail, are delayed, hang or lose their responses, either from a script
+//! or at random from a seed.
 //!
-//! [`FaultyStore`] wraps any store and is one: same family of handles, same contract. What it makes
-//! up is what a network and a database make up: a caller that gets an error does not know whether
-//! the store acted, and has to do what it would do then. Delays are tokio timers, so they cost
-//! nothing under paused time.
+//! [`FaultyStore`] wraps any store and is itself a store, with the same transaction handles and the same contract. It
+//! simulates the failures of a real network and database: a caller that gets an error may not know whether the store
+//! performed the operation, and must handle both cases. Delays use Tokio timers, so they take no real time when Tokio's
+//! clock is paused.
 //!
 //! ```
 //! use relaybus::store::EventStore;
@@ -35,11 +35,13 @@ use relaybus::store::{
 };
 use relaybus::{Result, clock::Timestamp, store::EventStore};
 
-/// A store whose calls meet the faults of a plan. Cloning is cheap; clones share store and faults.
+/// A store wrapper that injects faults according to a [`FaultPlan`]. Clones are cheap, and share the inner store and
+/// the fault state.
 ///
-/// A turn whose answer is lost has claimed deliveries that nobody knows of. A real store finds them
-/// again, because it keeps in its session what it sent and what was answered. This one does the
-/// same: they are released before the next turn or settlement of that session.
+/// If the response to a `turn` call (one dispatch cycle) is lost, that call may have claimed deliveries that the
+/// dispatcher does not know about. A real store recovers them by tracking requests and responses in its session. This
+/// wrapper does the same: it releases those deliveries before the session's next `turn` or `settle` call.
+#[doc(alias("chaos", "fault_injection"))]
 #[derive(Debug)]
 pub struct FaultyStore<S> {
     inner: Arc<S>,
@@ -63,12 +65,13 @@ pub struct FaultySession<S: EventStore> {
 }
 
 impl<S: EventStore> FaultyStore<S> {
-    /// Wraps `store`.
+    /// Wraps `store`, and injects faults according to `plan`.
     pub fn new(store: S, plan: FaultPlan) -> Self {
         Self::sharing(Arc::new(store), plan)
     }
 
-    /// Wraps a store that others use too, such as the next start of a process that crashed.
+    /// Wraps a shared store. Use this to give several wrappers the same data, for example to simulate a restart after a
+    /// crash.
     pub fn sharing(store: Arc<S>, plan: FaultPlan) -> Self {
         Self {
             inner: store,
@@ -76,13 +79,13 @@ impl<S: EventStore> FaultyStore<S> {
         }
     }
 
-    /// The store inside, which no fault meets.
+    /// Returns the wrapped store. Calls that are made directly on it bypass fault injection.
     #[must_use]
     pub fn inner(&self) -> &Arc<S> {
         &self.inner
     }
 
-    /// The switch of the faults.
+    /// Returns the handle that controls fault injection.
     #[must_use]
     pub fn faults(&self) -> &Faults {
         &self.faults

@@ -1,8 +1,8 @@
-//! What goes wrong, and when: by script, by seed, or from one moment on.
+//! Fault plans, which decide which store calls fail and how.
 
 use std::time::Duration;
 
-/// An operation of a store that a fault can meet.
+/// A store operation into which a fault can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Op {
@@ -80,7 +80,7 @@ impl Op {
         Self::ALL.into_iter().find(|op| op.name() == name)
     }
 
-    /// The name of the operation, as the trait writes it.
+    /// Returns the operation's method name, such as `append_alone`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -109,30 +109,30 @@ impl Op {
     }
 }
 
-/// What happens to one call.
+/// A fault to inject into one store call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {
-    /// It fails before the store did anything, and the caller knows. A commit is rolled back.
+    /// The call fails before the store does anything. A commit is rolled back and reports a definite failure.
     Fail,
-    /// It never reaches the store, and the caller cannot tell. A commit is in doubt,
-    /// and did not happen.
+    /// The request never reaches the store, and the caller gets an error. A commit does not happen, and reports that
+    /// its outcome is unknown.
     LoseRequest,
-    /// The store does it, and the answer is lost: the caller gets an error. A commit is in
-    /// doubt, and happened.
+    /// The store performs the operation, but the response is lost and the caller gets an error. A commit succeeds, but
+    /// reports that its outcome is unknown.
     LoseAnswer,
-    /// It reaches the store late.
+    /// The request is delayed by this duration before it reaches the store.
     Delay(Duration),
-    /// The store does it at once, the answer comes late.
+    /// The store performs the operation immediately, and the response is delayed by this duration.
     DelayAnswer(Duration),
-    /// It reaches the store never, and has no end: the caller must give it up.
+    /// The request never reaches the store and the call never returns, so the caller must time out or cancel it.
     Hang,
 }
 
-/// Decides which call meets which fault. Starts as one that lets everything through; add to it.
+/// Decides which faults are injected into which store calls. A new plan injects none.
 ///
-/// A script names calls by operation and number, a seed draws for every call. A call that the
-/// script names is not drawn.
+/// [`FaultPlan::on`] scripts a fault for a specific call of an operation. [`FaultPlan::seeded`] enables random faults
+/// for all calls that have no scripted fault.
 ///
 /// ```
 /// use std::time::Duration;
@@ -163,57 +163,57 @@ struct Rates {
 }
 
 impl FaultPlan {
-    /// A plan without faults.
+    /// Creates a plan that injects no faults.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The `call`-th call of `op`, counted from 1, meets `fault`.
+    /// Injects `fault` into call number `call` of `op`. Calls are numbered from 1.
     #[must_use]
     pub fn on(mut self, op: Op, call: u64, fault: Fault) -> Self {
         self.script.push((op, call, fault));
         self
     }
 
-    /// Draws for every call, reproducibly. The rates are set with the methods below;
-    /// all start at zero.
+    /// Enables random faults, which are reproducible for the same `seed`. Set their probabilities with the methods
+    /// below; all of them default to zero.
     #[must_use]
     pub fn seeded(mut self, seed: u64) -> Self {
         self.seed = Some(fastrand::Rng::with_seed(seed));
         self
     }
 
-    /// The part of the drawn calls that fail before the store did anything, from 0 to 1.
+    /// Sets the probability, from 0 to 1, that a call fails before the store does anything ([`Fault::Fail`]).
     #[must_use]
     pub fn fail(mut self, rate: f64) -> Self {
         self.rates.fail = rate;
         self
     }
 
-    /// The part of the drawn calls that never reach the store while the caller cannot tell.
+    /// Sets the probability, from 0 to 1, that a request is lost before it reaches the store ([`Fault::LoseRequest`]).
     #[must_use]
     pub fn lose_request(mut self, rate: f64) -> Self {
         self.rates.lose_request = rate;
         self
     }
 
-    /// The part of the drawn calls whose answers are lost.
+    /// Sets the probability, from 0 to 1, that the store's response is lost ([`Fault::LoseAnswer`]).
     #[must_use]
     pub fn lose_answer(mut self, rate: f64) -> Self {
         self.rates.lose_answer = rate;
         self
     }
 
-    /// The part of the drawn calls that are late, half of them before and half of them after the
-    /// store acted, each by up to `longest`.
+    /// Sets the probability, from 0 to 1, that a call is delayed by a random duration of up to `longest`. Half of the
+    /// delays occur before the store performs the operation, and half of them after.
     #[must_use]
     pub fn delay(mut self, rate: f64, longest: Duration) -> Self {
         (self.rates.delay, self.rates.longest_delay) = (rate, longest);
         self
     }
 
-    /// Operations that no drawn fault meets.
+    /// Excludes these operations from random faults. Scripted faults still apply to them.
     #[must_use]
     pub fn sparing(mut self, ops: &[Op]) -> Self {
         self.spared.extend_from_slice(ops);

@@ -1,5 +1,4 @@
-//! Transactions of a faulty store: their ends can fail or get lost, and nothing else
-//! about them changes.
+//! Transactions of a faulty store. Faults are injected only into their commit and rollback.
 
 use std::any::{Any, TypeId};
 use std::future::pending;
@@ -10,8 +9,8 @@ use relaybus::store::{CommitError, Database, Family, HandleOf, StoreTransaction}
 use super::control::{Faults, answer_lost, not_reached};
 use super::plan::{Fault, Op};
 
-/// A transaction that a [`FaultyStore`](super::FaultyStore) opened. It lends everything that the
-/// inner one lends.
+/// A transaction opened by a [`FaultyStore`](super::FaultyStore). It provides the same transaction handles as the
+/// transaction that it wraps.
 #[derive(Debug)]
 pub struct FaultyTransaction<T> {
     pub(super) inner: T,
@@ -19,7 +18,7 @@ pub struct FaultyTransaction<T> {
 }
 
 impl<T> FaultyTransaction<T> {
-    /// The transaction inside.
+    /// Returns the wrapped transaction.
     pub fn inner(&mut self) -> &mut T {
         &mut self.inner
     }

@@ -1,4 +1,4 @@
-//! A broker in memory: topics that keep their messages, and groups that read them once.
+//! An in-memory broker. Topics retain their messages, and each consumer group reads each message once.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use relaybus::codec::{Message, Position};
 use tokio::sync::watch;
 
-/// A broker for the services of one process. Each service gets a transport of its own; what one of
-/// them sends, the others receive when they listen there. Cloning is cheap.
+/// An in-memory message broker that connects several services in one test process. Give each service its own transport.
+/// A transport receives the messages that the other transports send to the topics that it subscribes to. Cloning is
+/// cheap.
 ///
 /// ```
 /// use relaybus_testing::InMemoryBroker;
@@ -65,7 +66,7 @@ impl fmt::Debug for InMemoryBroker {
 }
 
 impl InMemoryBroker {
-    /// A broker without messages.
+    /// Creates an empty broker.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -78,12 +79,12 @@ impl InMemoryBroker {
         state.members
     }
 
-    /// Puts a message into a topic, as a producer does that knows nothing of relaybus.
+    /// Adds a raw message to a topic, to simulate a producer that does not use relaybus.
     pub fn put(&self, topic: &str, message: Message<'_>) {
         self.push(None, topic, message.into_owned());
     }
 
-    /// The messages of a topic, in their order.
+    /// Returns all messages in a topic, in order.
     #[must_use]
     pub fn messages(&self, topic: &str) -> Vec<Message<'static>> {
         let state = self.lock();
@@ -91,14 +92,16 @@ impl InMemoryBroker {
         sent.map(|sent| sent.message.clone()).collect()
     }
 
-    /// The messages of a topic that were no events, or events that can never be stored. The header
-    /// `relaybus-invalid-reason` says why.
+    /// Returns the topic's dead-letter queue: messages that could not be decoded, and events that can never be stored.
+    /// Each message's `relaybus-invalid-reason` header gives the reason.
     #[must_use]
     pub fn dead_letters(&self, topic: &str) -> Vec<Message<'static>> {
         self.lock().dead.get(topic).cloned().unwrap_or_default()
     }
 
-    /// The broker goes away: nothing can be sent, and nothing arrives. Or it comes back.
+    /// Starts (`true`) or ends (`false`) a simulated broker outage. During an outage, sends fail and subscribers
+    /// receive nothing.
+    #[doc(alias("outage", "unavailable"))]
     pub fn set_away(&self, is_away: bool) {
         self.lock().is_away = is_away;
         self.changed();

@@ -1,5 +1,5 @@
-//! A transport in memory: it records what is sent, has outages on demand, and delivers what
-//! a test hands it, or another transport of its broker sends.
+//! An in-memory transport that records sent events and can simulate outages. It receives events from the test itself,
+//! or from other transports of the same broker.
 
 mod broker;
 mod consumer;
@@ -21,12 +21,14 @@ use tokio::sync::watch;
 use consumer::Consuming;
 use whole::Whole;
 
-/// The transport of tests. Cloning is cheap; clones are the same transport. It takes the wire names
-/// of catalogs and routes, once, as a transport with a codec for names does;
-/// [`InMemoryTransport::wire_name`] tells them.
+/// An in-memory transport for tests, which records the events that the bus sends. Clones are cheap and share the same
+/// transport.
 ///
-/// By itself it receives nothing but what a test [delivers](InMemoryTransport::deliver). Transports of
-/// one [`InMemoryBroker`] receive what the others send.
+/// The transport supports the wire names of catalogs and routes, but only from a single bus. Use
+/// [`InMemoryTransport::wire_name`] to look them up.
+///
+/// A standalone transport receives only the events that the test [delivers](InMemoryTransport::deliver) to it.
+/// Transports that share an [`InMemoryBroker`] also receive each other's events.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -50,6 +52,7 @@ use whole::Whole;
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias("MockTransport", "FakeTransport"))]
 #[derive(Clone, Debug)]
 pub struct InMemoryTransport(Arc<Shared>);
 
@@ -101,7 +104,7 @@ impl fmt::Debug for State {
     }
 }
 
-/// An event and where it was sent to.
+/// An event together with the destination that it was sent to.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Published {
     /// The topic, exchange or queue.
@@ -111,7 +114,8 @@ pub struct Published {
 }
 
 impl InMemoryBroker {
-    /// A transport of this name for a service. Transports of one group share what they receive.
+    /// Creates a transport called `name` that is connected to this broker. `group` is its consumer group: only one
+    /// transport in a group receives each message.
     #[must_use]
     pub fn transport(
         &self,
@@ -123,7 +127,7 @@ impl InMemoryBroker {
 }
 
 impl InMemoryTransport {
-    /// A transport of this name, which routes and subscriptions refer to, on a broker of its own.
+    /// Creates a standalone transport with its own broker. Routes and subscriptions refer to it by `name`.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
         InMemoryBroker::new().transport(name, "")
@@ -152,28 +156,29 @@ impl InMemoryTransport {
         }))
     }
 
-    /// Writes and reads messages with this codec, as they are on Kafka. By default they have everything
-    /// of an event, to the microsecond.
+    /// Uses `codec` to encode and decode messages, with the Kafka binding. The default codec preserves every field of
+    /// an event, with timestamps in microseconds.
     #[must_use]
     pub fn with_codec(self, codec: impl Codec) -> Self {
         self.lock().codec = Arc::new(codec);
         self
     }
 
-    /// Takes the events of a key in runs, as the transport for Kafka does, and not one by one.
+    /// Makes the transport accept several consecutive events with the same ordering key (a run) in one send, like the
+    /// Kafka transport. By default, it accepts one event per send.
     #[must_use]
     pub fn with_runs(self) -> Self {
         self.lock().takes_runs = true;
         self
     }
 
-    /// Every event that was sent and confirmed, in order.
+    /// Returns every event that was sent successfully, in order.
     #[must_use]
     pub fn published(&self) -> Vec<Published> {
         self.lock().published.clone()
     }
 
-    /// The events that were sent to a destination, in order.
+    /// Returns the events that were sent to `destination`, in order.
     #[must_use]
     pub fn published_to(&self, destination: &str) -> Vec<Envelope> {
         let state = self.lock();
@@ -184,8 +189,8 @@ impl InMemoryTransport {
         here.map(|published| published.event.clone()).collect()
     }
 
-    /// The name under which events of a type travel: the one that a catalog or a route gave it, or
-    /// the type itself.
+    /// Returns the wire name that a catalog or route declared for `event_type`, or the event type itself if there is
+    /// none.
     #[must_use]
     pub fn wire_name(&self, event_type: &EventType) -> String {
         let state = self.lock();
@@ -195,10 +200,10 @@ impl InMemoryTransport {
             .map_or_else(|| event_type.to_string(), |wire| wire.name.clone())
     }
 
-    /// Waits until this many events were sent and confirmed in all.
+    /// Waits until a total of at least `count` events have been sent successfully.
     ///
     /// # Cancel safety
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no side effects.
     pub async fn wait_for_publishes(&self, count: usize) {
         let mut confirmed = self.0.confirmed.subscribe();
         // The sender lives in `self`, so this ends only when there are as many.
@@ -208,12 +213,13 @@ impl InMemoryTransport {
             .is_ok();
     }
 
-    /// The next `count` sends fail, as they do while a broker is away: each may be tried again.
+    /// Makes the next `count` sends fail with a retryable error, as they would during a broker outage.
     pub fn fail_next_publishes(&self, count: usize) {
         self.interrupt(Outage::Away, count);
     }
 
-    /// The next `count` sends are refused for good, as a message that is too large is.
+    /// Makes the next `count` sends fail with a permanent error, as they would if the broker rejected a message as too
+    /// large.
     pub fn refuse_next_publishes(&self, count: usize) {
         self.interrupt(Outage::Refused, count);
     }
@@ -223,36 +229,36 @@ impl InMemoryTransport {
         self.lock().outages.extend(outages);
     }
 
-    /// Whether the transport says that it is ready, for tests of health. It is until told
-    /// otherwise or closed.
+    /// Sets whether the transport reports itself as ready, for testing health checks. By default, it is ready until it
+    /// is closed.
     pub fn set_ready(&self, ready: bool) {
         self.lock().is_away = !ready;
     }
 
-    /// Whether the bus has closed it.
+    /// Returns `true` if the bus has closed the transport.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.lock().is_closed
     }
 
-    /// Received messages that can never be stored, as a broker's dead-letter queue has them.
+    /// Returns the transport's dead-letter queue: events passed to `deliver` that failed with a permanent error.
     #[must_use]
     pub fn dead_letters(&self) -> Vec<Published> {
         self.lock().dead.clone()
     }
 
-    /// Hands an event to everyone who subscribed to `destination`, as a broker does: each gets a
-    /// copy that went through JSON, again after a failure, at most `max_redeliveries` times; one
-    /// that can never be stored goes to the dead letters.
+    /// Simulates the broker delivering `event` to every subscriber of `destination`. Each subscriber gets a copy that
+    /// was encoded and decoded by the codec. After a retryable failure, the event is redelivered up to
+    /// `max_redeliveries` times. After a permanent failure, it is added to the transport's dead-letter queue.
     ///
-    /// One outcome for each subscriber, in the order they subscribed.
+    /// Returns one outcome per subscriber, in the order in which they subscribed.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when nobody subscribed to `destination`; else the last error of the
-    /// first subscriber that did not take the event.
+    /// Returns `RELAYBUS_CONFIGURATION` if `destination` has no subscribers. Otherwise, returns the last error of the
+    /// first subscriber that did not accept the event.
     ///
     /// # Cancel safety
-    /// Dropping the future may leave the event stored; delivering it again is a duplicate.
+    /// If the future is dropped, the event may already be stored. Delivering it again then counts as a duplicate.
     pub async fn deliver(
         &self,
         destination: &str,

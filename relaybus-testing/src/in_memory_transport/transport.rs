@@ -16,17 +16,17 @@ impl InMemoryTransport {
         }
         match state.outages.pop_front() {
             Some(Outage::Refused) => {
-                return Err(self.error("refuses this event for good: change it", false));
+                return Err(self.error("permanently rejected this event: change the event", false));
             }
             None if !self.0.broker.is_away() => {}
             Some(Outage::Away) | None => {
-                return Err(self.error("is away for now: try again", true));
+                return Err(self.error("is temporarily unavailable: try again", true));
             }
         }
         let codec = state.codec.clone();
         let message = codec
             .encode(event, Binding::Kafka)
-            .map_err(|refusal| self.error(&format!("cannot write this event: {refusal}"), false))?;
+            .map_err(|refusal| self.error(&format!("cannot encode this event: {refusal}"), false))?;
         state.was_used = true;
         state.published.push(Published {
             destination: destination.to_owned(),
@@ -106,10 +106,10 @@ impl Transport for InMemoryTransport {
         let state = self.lock();
         let refusal = match (&state.wire, state.was_used) {
             (Some(_), _) => {
-                Some("has the wire names of another bus: give each bus a transport of its own")
+                Some("already has the wire names of another bus: give each bus its own transport")
             }
             (None, true) => {
-                Some("was used before it was given wire names: give it to the bus first")
+                Some("was used before it was given wire names: register it with the bus before using it")
             }
             (None, false) => None,
         };

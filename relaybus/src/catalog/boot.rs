@@ -1,5 +1,5 @@
-//! The boot check: what no type can see. Every gap of the whole application is listed in one
-//! error, before any I/O.
+//! The startup check for catalogs and modules, which covers what the compiler cannot check. It reports every missing
+//! handler and route in one error, before any I/O.
 
 use std::collections::BTreeSet;
 
@@ -87,9 +87,11 @@ impl Declarations {
         }
         if gaps.iter().any(|gap| gap.misses_handler) {
             message.push_str(if self.discovers {
-                "\nA handler in a crate that nothing names is not linked into the program: write `use the_crate as _;` beside the bus"
+                "\nA crate that is never referenced is not linked, so its handlers are not discovered: add \
+                 `use the_crate as _;` where you build the bus"
             } else {
-                "\nThis bus has the handlers it was given: name more in `.handlers(handlers![..])`, or call `.discover_handlers()`"
+                "\nThis bus has only the handlers that were registered explicitly: add more with \
+                 `.handlers(handlers![..])`, or call `.discover_handlers()`"
             });
         }
         message

@@ -1,5 +1,5 @@
-//! Module contracts: what one module consumes and produces, and the handlers that fulfil it.
-//! Checked by the compiler where it can see, and again when the bus starts.
+//! Module contracts: the events that a module consumes and produces, and its handlers. The compiler checks a contract
+//! as far as it can, and the bus checks the rest at startup.
 
 use super::table::TypeTable;
 use super::text::Text;
@@ -7,20 +7,20 @@ use super::{Catalog, EventMeta};
 use crate::event::same;
 use crate::registry::Entry;
 
-/// A module with a contract: what `relaybus::module!` makes of a name. Give it to
-/// `RelayBusBuilder::module`.
+/// An application module with a contract. `relaybus::module!` generates a type that implements this trait. Pass that
+/// type to `RelayBusBuilder::module`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a module",
     label = "expected the name of a `relaybus::module! {{ name: .. }}`"
 )]
 pub trait Module: 'static {
-    /// Stands for the transaction handles that its handlers take.
+    /// A marker type for the transaction handles that the module's handlers take.
     type Handles;
-    /// The contract.
+    /// The module's contract.
     const CONTRACT: Contract;
 }
 
-/// What a module consumes, produces and handles.
+/// A module's contract: the events that it consumes and produces, and its handlers.
 #[derive(Clone, Copy, Debug)]
 pub struct Contract {
     pub(crate) name: &'static str,
@@ -33,7 +33,7 @@ pub struct Contract {
 inventory::collect!(Contract);
 
 impl Contract {
-    /// A contract. For generated code.
+    /// Creates a contract. Used by generated code.
     #[must_use]
     pub const fn new(
         name: &'static str,
@@ -181,7 +181,7 @@ pub const fn belongs<const N: usize>(handler: &str, entries: &[Entry], consumed:
                     .with(handler)
                     .with("` handles `")
                     .with(events[j].name)
-                    .with("`, which nothing under `consumes` has: add the event there, or take the handler out");
+                    .with("`, which is not listed under `consumes`: add the event there, or remove the handler");
                 panic!("{}", message.as_str());
             }
             j += 1;
@@ -190,7 +190,8 @@ pub const fn belongs<const N: usize>(handler: &str, entries: &[Entry], consumed:
     }
 }
 
-/// States what a module consumes and produces, and names the handlers that fulfil it.
+/// Declares a module contract: the events that a module consumes and produces, and the handlers for the consumed
+/// events.
 ///
 /// ```
 /// # use relaybus::{Event, catalog, consumer};
@@ -208,15 +209,17 @@ pub const fn belongs<const N: usize>(handler: &str, entries: &[Entry], consumed:
 /// }
 /// ```
 ///
-/// A catalog stands for all its events, or for the variants in braces after it. `consumes`,
-/// `produces` and `handlers` may be left out. The compiler refuses a contract with a consumed event
-/// that no handler takes, and one with a handler of an event that is not consumed; handlers are
-/// functions with `#[consumer]` and types with `#[consumers]`, here or in other crates. When the
-/// bus starts it checks that each consumed event has one of these handlers registered and each
-/// produced event a route.
+/// Write a catalog's name to include all of its events, or follow it with variants in braces to include only those.
+/// `consumes`, `produces` and `handlers` are optional. `handlers` lists `#[consumer]` functions and `#[consumers]`
+/// types from any crate.
 ///
-/// The name, `name: pub shipping` where others need it, becomes a type for
-/// `RelayBusBuilder::module`. A bus that discovers its handlers finds the modules too.
+/// Compilation fails if a consumed event has no handler, or if a handler takes an event that is not listed under
+/// `consumes`. At startup, the bus also checks that each consumed event has one of these handlers registered, and that
+/// each produced event has a route.
+///
+/// The macro generates a type with the module's name, which you pass to `RelayBusBuilder::module`. Write
+/// `name: pub shipping` to make the type public. A bus that discovers its handlers automatically also discovers
+/// modules.
 #[macro_export]
 macro_rules! module {
     ($($contract:tt)*) => {

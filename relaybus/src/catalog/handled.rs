@@ -13,27 +13,28 @@ use crate::registry::{
 };
 use crate::store::TypeRef;
 
-/// What a method of a catalog's handler trait returns. `?` converts any error; one of relaybus
-/// keeps its meaning.
+/// The return type of the methods of a catalog's handler trait. `?` converts any error into it. A relaybus error keeps
+/// its meaning, such as whether the delivery can be retried.
 pub type HandlerResult = std::result::Result<(), BoxError>;
 
-/// A catalog whose events the methods of `T` handle, in a transaction or not by the mode `M`.
-/// Generated code implements it for every `T` with the handler trait of the catalog.
+/// Implemented for a catalog when `T` implements the catalog's handler trait. The mode `M` says whether the handlers
+/// run in a transaction. `#[catalog]` generates the implementations.
 #[diagnostic::on_unimplemented(
     message = "`{T}` does not handle the catalog `{Self}`",
     label = "does not implement the handler trait of `{Self}`",
-    note = "write `impl {Self}Handlers for {T}` with one method an event, or `impl {Self}TxHandlers<H> for {T}` to handle them in a transaction"
+    note = "write `impl {Self}Handlers for {T}` with one method per event, or `impl {Self}TxHandlers<H> for {T}` to \
+         handle the events in a transaction"
 )]
 pub trait HandledBy<T, M = Directly>: Catalog {
-    /// One entry an event, in the order of [`Catalog::EVENTS`].
+    /// One entry per event, in the order of [`Catalog::EVENTS`].
     const ENTRIES: &'static [CatalogEntry];
 }
 
-/// Mode of handlers that run outside a transaction.
+/// The [`HandledBy`] mode for handlers that run without a transaction.
 #[derive(Debug)]
 pub enum Directly {}
 
-/// Mode of handlers that run in a transaction of the store, whose handle is an `H`.
+/// The [`HandledBy`] mode for handlers that run in a database transaction, with a transaction handle of type `H`.
 #[derive(Debug)]
 pub struct InTransaction<H>(PhantomData<fn() -> H>);
 
@@ -147,7 +148,7 @@ impl CatalogId {
     const fn new(prefix: &str, method: &str) -> Self {
         assert!(
             prefix.len() + 1 + method.len() <= MAX_ID,
-            "a handler id, the prefix and the method, is longer than 255 bytes: give a shorter `prefix`"
+            "a handler id (the prefix plus the method name) is longer than 255 bytes: use a shorter `prefix`"
         );
         Self(Text::new().with(prefix).with(".").with(method))
     }

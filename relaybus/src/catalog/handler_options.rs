@@ -9,7 +9,7 @@ use crate::event::{EventType, HashedType, TakenType};
 use crate::registry::{ConsumerOptions, Order, SetTimeout};
 use crate::retry::RetryOverrides;
 
-/// Settings of `RelayBusBuilder::catalog_handlers`, the same for every event.
+/// Options for `RelayBusBuilder::catalog_handlers`. They apply to the handlers of all events in the catalog.
 ///
 /// ```
 /// use relaybus::catalog::CatalogOptions;
@@ -23,39 +23,42 @@ pub struct CatalogOptions {
 }
 
 impl CatalogOptions {
-    /// Ids under the catalog's name; everything else from the bus.
+    /// Creates the default options: handler ids start with the catalog's name, and all other settings come from the
+    /// bus.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The beginning of the handler ids, `<prefix>.on_<event>`. They are stored with deliveries:
-    /// keep it. Defaults to the name of the catalog.
+    /// Sets the prefix of the handler ids, which have the form `<prefix>.on_<event>`. Deliveries are stored under these
+    /// ids, so keep the prefix stable. Defaults to the catalog's name.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = Some(prefix.into());
         self
     }
 
-    /// Retry settings; the rest comes from the bus.
+    /// Overrides retry settings. Settings that are not overridden come from the bus's retry policy.
     pub fn retry(self, retry: RetryOverrides) -> Self {
         self.set(|options| options.retry = retry)
     }
 
-    /// A handler's future is dropped after this time and the attempt fails. Defaults to the bus's.
+    /// Sets the handler timeout. When it expires, the handler's future is dropped and the attempt fails. Defaults to
+    /// the bus's handler timeout.
     pub fn timeout(self, timeout: Duration) -> Self {
         self.set(|options| options.timeout = Some(SetTimeout::After(timeout)))
     }
 
-    /// No timeout, whatever the bus's default.
+    /// Disables the handler timeout, even if the bus has a default timeout.
     pub fn without_timeout(self) -> Self {
         self.set(|options| options.timeout = Some(SetTimeout::Never))
     }
 
-    /// Most runs of each handler at once in this process. Defaults to the dispatcher's concurrency.
+    /// Sets the maximum number of concurrent runs of each handler in this process. Defaults to the dispatcher's
+    /// concurrency.
     pub fn concurrency(self, concurrency: usize) -> Self {
         self.set(|options| options.concurrency = Some(concurrency))
     }
 
-    /// How runs of one key go on. Defaults to [`Order::Strict`].
+    /// Sets the ordering mode for events with the same ordering key. Defaults to [`Order::Strict`].
     pub fn order(self, order: Order) -> Self {
         self.set(|options| options.order = order)
     }

@@ -1,4 +1,4 @@
-//! Which events a catalog has, and which of them a list has: what the compiler checks by trait.
+//! Traits that let the compiler check whether an event belongs to a catalog or to a subset of one.
 
 use crate::event::{Event, HashedType};
 
@@ -6,7 +6,7 @@ use crate::event::{Event, HashedType};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event of the catalog `{C}`",
     label = "not in `{C}`",
-    note = "publish it with `bus.publish(..)`, through a catalog that has it, or add it to `{C}`"
+    note = "publish it with `bus.publish(..)` or through a catalog that contains it, or add it to `{C}`"
 )]
 pub trait MemberOf<C>: Event {}
 
@@ -15,14 +15,15 @@ pub trait MemberOf<C>: Event {}
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a list of events of the catalog `{C}`",
     label = "expected a tuple of events of `{C}`",
-    note = "write a tuple of at most 16 events, `(OrderPlaced,)` with a comma for a single one, or an enum with `#[catalog(of = ..)]`"
+    note = "write a tuple of at most 16 events (a single event needs a trailing comma: `(OrderPlaced,)`), or an enum \
+         with `#[catalog(of = ..)]`"
 )]
 pub trait SubsetOf<C> {
-    /// Their types.
+    /// The event types in the list.
     const TYPES: &'static [HashedType];
 }
 
-/// A list of events that has `E`; `I` is where, which the compiler finds out.
+/// A list of events that contains `E`. `I` is the position of `E` in the list, and is inferred by the compiler.
 #[diagnostic::on_unimplemented(
     message = "`{E}` is not in this view, which publishes only `{Self}`",
     label = "not in `{Self}`",

@@ -1,4 +1,4 @@
-//! What a catalog knows of each of its events, as constants.
+//! Compile-time metadata about the events of a catalog.
 
 use super::MemberOf;
 use super::text::Text;
@@ -13,30 +13,31 @@ impl HashedType {
     }
 }
 
-/// An event of a catalog.
+/// Metadata about one event of a catalog.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct EventMeta {
-    /// The name of its variant: `OrderPlaced`.
+    /// The name of the enum variant, such as `OrderPlaced`.
     pub name: &'static str,
-    /// Its event type: `order.placed.v1`.
+    /// The event type, such as `order.placed.v1`.
     pub event_type: &'static str,
     /// The 64-bit FNV-1a hash of the event type.
     pub hash: u64,
-    /// Earlier names of the event type.
+    /// Previous names of the event type.
     pub formerly: &'static [EventType],
-    /// The method that handles it: `on_order_placed`.
+    /// The name of the event's method in the handler trait, such as `on_order_placed`.
     pub method: &'static str,
-    /// The name under which transports that map names send it; its event type without one.
+    /// The wire name from `#[wire("..")]`, which broker messages carry instead of the event type. If `None`, they carry
+    /// the event type.
     pub wire: Option<&'static str>,
-    /// Its Rust type.
+    /// The event's Rust type.
     pub rust_type: TypeRef,
-    /// Its Rust type as the catalog writes it.
+    /// The event's Rust type, as written in the enum's source code.
     pub spelled: &'static str,
 }
 
 impl EventMeta {
-    /// What the catalog `C` knows of `E`. For generated code.
+    /// Creates the metadata for the event `E` of the catalog `C`. Used by generated code.
     #[must_use]
     pub const fn of<C, E: MemberOf<C>>(
         name: &'static str,
@@ -61,7 +62,7 @@ impl EventMeta {
         }
     }
 
-    /// Its event type with its hash.
+    /// Returns the event type together with its hash.
     #[must_use]
     pub const fn hashed(&self) -> HashedType {
         HashedType {
@@ -86,9 +87,9 @@ pub(super) const fn refuse_type(event: &EventMeta, earlier: &EventMeta) -> ! {
         .with(event.name)
         .with("` has the event type `")
         .with(event.event_type)
-        .with("`, as `")
+        .with("`, and so does `")
         .with(earlier.name)
-        .with("` has: the events of a catalog differ in their types");
+        .with("`: each event in a catalog needs its own event type");
     panic!("{}", message.as_str());
 }
 
@@ -103,10 +104,11 @@ pub(super) const fn refuse_former(event: &EventMeta, former: &str, other: &Event
         .with(event.name)
         .with("` was formerly `")
         .with(former)
-        .with("`, as `")
+        .with("`, which is also a current or former event type of `")
         .with(other.name)
         .with(
-            "` is or was: in a catalog one event has a name, so take it out of `formerly` or take one of the two out",
+            "`: a name can belong to only one event in a catalog, so remove it from `formerly` or remove one \
+             of the two events",
         );
     panic!("{}", message.as_str());
 }
@@ -123,7 +125,7 @@ pub(super) const fn check_wire(other: &EventMeta, wire: &str) {
             .with(wire)
             .with("` is the event type of `")
             .with(other.name)
-            .with("`, which travels under it: choose another one");
+            .with("`, which is sent under that name: choose another wire name");
         panic!("{}", message.as_str());
     }
 }

@@ -1,11 +1,15 @@
-//! Catalogs at run time: the events of one domain as a type, so that the compiler and the boot tell
-//! of the event nobody handles before production does.
+//! Event catalogs. A catalog groups the events of one domain into a type, so that a missing handler or route is
+//! reported at compile time or at startup instead of in production.
 //!
-//! A catalog is an enum with `#[catalog]`. Its constants name its events ([`Catalog::EVENTS`]); a
-//! handler trait with one method an event is generated beside it and registered through
-//! [`HandledBy`]; a [`CatalogView`] publishes its events and no others; a [`Role`] says what this
-//! service does with it, and a [`Contract`] what one module does. What types cannot see is checked
-//! when the bus starts, before any I/O.
+//! A catalog is an enum marked `#[catalog]`. This module provides:
+//! - [`Catalog::EVENTS`], which lists the catalog's events.
+//! - [`HandledBy`], which registers an implementation of the catalog's generated handler trait. That trait has one
+//!   method per event.
+//! - [`CatalogView`], a publisher that accepts only the catalog's events.
+//! - [`Role`], which declares whether this service consumes or produces the events.
+//! - [`Contract`], which declares the same for one module of the application.
+//!
+//! The bus checks at startup, before any I/O, whatever the compiler cannot check.
 //!
 //! ```
 //! use relaybus::{catalog, catalog::HandlerResult, consumers, Envelope, Event, HandlerContext, handlers, MemoryStore, RelayBus, Result};

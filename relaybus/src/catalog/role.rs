@@ -1,15 +1,16 @@
-//! Roles: what this service does with the events of a catalog, declared so that the
-//! boot can check it.
+//! Roles declare whether this service consumes or produces a catalog's events, so that the bus can check for missing
+//! handlers and routes at startup.
 
 use std::marker::PhantomData;
 
 use super::{Catalog, EventMeta, SubsetOf};
 use crate::event::HashedType;
 
-/// What this service does with the events of the catalog `C`: made by [`consume`], [`produce`] and
-/// [`catalog`], given to `RelayBusBuilder::catalog`.
+/// Declares whether this service consumes or produces the events of the catalog `C`. Create a role with [`consume`],
+/// [`produce`] or [`catalog`], and pass it to `RelayBusBuilder::catalog`. The bus then checks at startup that each
+/// event has the required handler or route:
 ///
-/// | declaration | each event needs | does not count |
+/// | Role | Each event needs | Not sufficient |
 /// | --- | --- | --- |
 /// | `consume::<C>()` | a local handler | a route |
 /// | `produce::<C>()` | a route to a transport | a local handler |
@@ -25,19 +26,19 @@ use crate::event::HashedType;
 ///     consume::<OrderEvents>().only::<(OrderShipped,)>().into(),
 /// ];
 /// ```
-#[must_use = "a role does nothing until the bus's builder has it"]
+#[must_use = "a role has no effect until you pass it to the bus builder"]
 pub struct Role<C, K> {
     selected: Option<&'static [HashedType]>,
     marker: PhantomData<fn() -> (C, K)>,
 }
 
-/// Kind of [`consume`].
+/// Marks a role created by [`consume`].
 #[derive(Debug)]
 pub enum Consume {}
-/// Kind of [`produce`].
+/// Marks a role created by [`produce`].
 #[derive(Debug)]
 pub enum Produce {}
-/// Kind of [`catalog`].
+/// Marks a role created by [`catalog`].
 #[derive(Debug)]
 pub enum Either {}
 
@@ -71,17 +72,17 @@ macro_rules! kind {
 }
 kind!(Consume Handler, Produce Route, Either Either);
 
-/// Each event of the catalog needs a handler here.
+/// Declares that this service consumes the catalog: each of its events must have a local handler.
 pub fn consume<C: Catalog>() -> Role<C, Consume> {
     Role::new()
 }
 
-/// Each event of the catalog needs a route to a transport here.
+/// Declares that this service produces the catalog: each of its events must have a route to a transport.
 pub fn produce<C: Catalog>() -> Role<C, Produce> {
     Role::new()
 }
 
-/// Each event of the catalog needs a handler or a route here.
+/// Declares that each event of the catalog must have either a local handler or a route in this service.
 pub fn catalog<C: Catalog>() -> Role<C, Either> {
     Role::new()
 }
@@ -94,8 +95,8 @@ impl<C, K> Role<C, K> {
         }
     }
 
-    /// Of the catalog's events only these: a tuple of event types, or a catalog with
-    /// `#[catalog(of = C)]`.
+    /// Restricts the role to a subset of the catalog's events. `L` is a tuple of event types, or a catalog declared
+    /// with `#[catalog(of = C)]`.
     pub fn only<L: SubsetOf<C>>(self) -> Self {
         Self {
             selected: Some(L::TYPES),
@@ -118,7 +119,7 @@ impl<C: Catalog, K: RoleKind> std::fmt::Debug for Role<C, K> {
     }
 }
 
-/// A role without the type of its catalog.
+/// A type-erased [`Role`].
 #[derive(Clone, Copy, Debug)]
 pub struct CatalogRole {
     pub(super) needed: Needed,

@@ -1,5 +1,4 @@
-//! Routes of catalogs: several events to one transport, with their wire names, and the
-//! checks across routes.
+//! Routes that send a catalog's events to one transport, and the checks for conflicts between routes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -11,9 +10,9 @@ use crate::event::{EventType, HashedType, TakenType};
 use crate::retry::RetryOverrides;
 use crate::transport::{ApplyWireTypes, DEFAULT_ROUTE_TIMEOUT, Route, Transport, WireType};
 
-/// Sends the events of a catalog to a transport: made by [`Route::catalog`], given to
+/// A route that sends the events of a catalog to a transport. Create it with [`Route::catalog`] and pass it to
 /// `RelayBusBuilder::route`.
-#[must_use = "a route does nothing until the bus's builder has it"]
+#[must_use = "a route has no effect until you pass it to the bus builder"]
 pub struct CatalogRoute<C: Catalog> {
     role: Role<C, Produce>,
     transport: String,
@@ -48,8 +47,8 @@ impl<C: Catalog> std::fmt::Debug for CatalogRoute<C> {
 }
 
 impl Route {
-    /// Sends the events of a production to the transport named `transport`, as one
-    /// route an event would.
+    /// Routes every event of a `produce` role to the transport named `transport`. This is equivalent to declaring one
+    /// route per event.
     ///
     /// ```
     /// # use relaybus::{catalog, catalog::produce, Event, Route};
@@ -74,26 +73,26 @@ impl Route {
 }
 
 impl<C: Catalog> CatalogRoute<C> {
-    /// Sends all of them to `destination`. Defaults to a destination of its own for each
-    /// event: its event type.
+    /// Sends all of the route's events to `destination`. By default, each event goes to a destination named after its
+    /// event type.
     pub fn destination(mut self, destination: impl Into<String>) -> Self {
         self.destination = Some(destination.into());
         self
     }
 
-    /// Retry settings, as those of [`Route::retry`].
+    /// Overrides retry settings, like [`Route::retry`].
     pub fn retry(mut self, retry: RetryOverrides) -> Self {
         self.retry = retry;
         self
     }
 
-    /// Longest time a send may take. Defaults to 30 s.
+    /// Sets the timeout for each send. Defaults to 30 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Sends `E` under `name`. It goes before the catalog's own name for it.
+    /// Sends events of type `E` under the wire name `name`. This overrides a `#[wire("..")]` name in the catalog.
     pub fn wire_type<E: MemberOf<C>>(mut self, name: impl Into<String>) -> Self {
         self.wire.push((HashedType::of::<E>(), name.into()));
         self
@@ -123,7 +122,7 @@ impl<C: Catalog> CatalogRoute<C> {
     }
 }
 
-/// Routes as the builder takes them: one [`Route`], or those that a [`CatalogRoute`] stands for.
+/// The argument of `RelayBusBuilder::route`: a single [`Route`], or the routes that a [`CatalogRoute`] expands to.
 #[derive(Debug)]
 pub struct Routes {
     pub(crate) routes: Vec<Route>,
@@ -217,7 +216,7 @@ pub(crate) fn check_routes(routes: &[Route]) -> Result<()> {
     }
     Err(Error::DuplicateRouteEvent {
         message: format!(
-            "events that catalog routes send to one destination twice:\n{}",
+            "catalog routes send these events to the same destination twice:\n{}",
             twice.join("\n")
         ),
     })

@@ -7,7 +7,8 @@ use super::{Catalog, MemberOf};
 #[diagnostic::on_unimplemented(
     message = "`#[catalog(schema)]` needs the feature `schema` of relaybus",
     label = "asks for JSON schemas",
-    note = "switch it on where the package depends on relaybus, `features = [\"schema\"]`, or take `schema` out of `#[catalog(..)]`"
+    note = "enable it with `features = [\"schema\"]` on the relaybus dependency, or remove `schema` from \
+         `#[catalog(..)]`"
 )]
 pub trait NeedsFeature {}
 

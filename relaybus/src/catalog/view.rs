@@ -1,4 +1,4 @@
-//! Views: a bus that publishes the events of one catalog and no others.
+//! Catalog views: publishers that accept only the events of one catalog.
 
 use std::marker::PhantomData;
 
@@ -8,8 +8,7 @@ use crate::event::{Event, HashedType};
 use crate::publish::{EventBatch, Publish, PublishAll};
 use crate::store::{EventStore, HandleOf};
 
-/// A bus that publishes the events of the catalog `C` and no others: made by
-/// `RelayBus::for_catalog`.
+/// A view of the bus that can publish only the events of the catalog `C`. Create it with `RelayBus::for_catalog`.
 ///
 /// ```
 /// # use relaybus::{Event, MemoryStore, RelayBus, Result, catalog};
@@ -39,7 +38,7 @@ impl<C: Catalog, S: EventStore> CatalogView<C, S> {
         }
     }
 
-    /// As [`RelayBus::publish`], for events of the catalog.
+    /// Like [`RelayBus::publish`], but accepts only events of the catalog.
     pub fn publish<'a, H, E>(&'a self, tx: &'a mut H, event: E) -> Publish<'a, S>
     where
         H: HandleOf<S::Family> + ?Sized,
@@ -48,7 +47,7 @@ impl<C: Catalog, S: EventStore> CatalogView<C, S> {
         self.bus.publish(tx, event)
     }
 
-    /// As [`RelayBus::publish_all`], for values of the catalog's enum or of one of its events.
+    /// Like [`RelayBus::publish_all`], but accepts only values of the catalog's enum or of one of its event types.
     pub fn publish_all<'a, H, I>(&'a self, tx: &'a mut H, events: I) -> PublishAll<'a, S>
     where
         H: HandleOf<S::Family> + ?Sized,
@@ -57,13 +56,14 @@ impl<C: Catalog, S: EventStore> CatalogView<C, S> {
         self.bus.publish_all(tx, batch(events))
     }
 
-    /// As [`RelayBus::publish_detached`], for events of the catalog.
+    /// Like [`RelayBus::publish_detached`], which publishes in its own transaction, but accepts only events of the
+    /// catalog.
     pub fn publish_detached<E: MemberOf<C>>(&self, event: E) -> Publish<'_, S> {
         self.bus.publish_detached(event)
     }
 
-    /// As [`RelayBus::publish_all_detached`], for values of the catalog's enum or of
-    /// one of its events.
+    /// Like [`RelayBus::publish_all_detached`], but accepts only values of the catalog's enum or of one of its event
+    /// types.
     pub fn publish_all_detached<I: IntoIterator<Item: Into<C>>>(
         &self,
         events: I,
@@ -71,8 +71,8 @@ impl<C: Catalog, S: EventStore> CatalogView<C, S> {
         self.bus.publish_all_detached(batch(events))
     }
 
-    /// A view of these events of the catalog: a tuple of event types, or a catalog with
-    /// `#[catalog(of = C)]`.
+    /// Returns a view that is restricted to a subset of the catalog's events. `L` is a tuple of event types, or a
+    /// catalog declared with `#[catalog(of = C)]`.
     #[must_use]
     pub fn only<L: SubsetOf<C>>(&self) -> SubsetView<L, S> {
         const { distinct(L::TYPES) };
@@ -124,14 +124,14 @@ impl<C: Catalog, S: EventStore> std::fmt::Debug for CatalogView<C, S> {
     }
 }
 
-/// A bus that publishes the events in the list `L` and no others: made by [`CatalogView::only`].
+/// A view of the bus that can publish only the events in the list `L`. Create it with [`CatalogView::only`].
 pub struct SubsetView<L, S: EventStore> {
     bus: RelayBus<S>,
     list: PhantomData<fn() -> L>,
 }
 
 impl<L, S: EventStore> SubsetView<L, S> {
-    /// As [`RelayBus::publish`], for events of the list.
+    /// Like [`RelayBus::publish`], but accepts only events in the list `L`.
     pub fn publish<'a, H, E, I>(&'a self, tx: &'a mut H, event: E) -> Publish<'a, S>
     where
         H: HandleOf<S::Family> + ?Sized,
@@ -141,7 +141,7 @@ impl<L, S: EventStore> SubsetView<L, S> {
         self.bus.publish(tx, event)
     }
 
-    /// As [`RelayBus::publish_all`], for events of one type of the list.
+    /// Like [`RelayBus::publish_all`], for several events of a single type from the list `L`.
     pub fn publish_all<'a, H, E, I>(
         &'a self,
         tx: &'a mut H,
@@ -156,7 +156,8 @@ impl<L, S: EventStore> SubsetView<L, S> {
             .publish_all(tx, events.into_iter().collect::<EventBatch>())
     }
 
-    /// As [`RelayBus::publish_detached`], for events of the list.
+    /// Like [`RelayBus::publish_detached`], which publishes in its own transaction, but accepts only events in the list
+    /// `L`.
     pub fn publish_detached<E: Event, I>(&self, event: E) -> Publish<'_, S>
     where
         L: Includes<E, I>,
@@ -164,7 +165,7 @@ impl<L, S: EventStore> SubsetView<L, S> {
         self.bus.publish_detached(event)
     }
 
-    /// As [`RelayBus::publish_all_detached`], for events of one type of the list.
+    /// Like [`RelayBus::publish_all_detached`], for several events of a single type from the list `L`.
     pub fn publish_all_detached<E, I>(
         &self,
         events: impl IntoIterator<Item = E>,
@@ -177,7 +178,7 @@ impl<L, S: EventStore> SubsetView<L, S> {
             .publish_all_detached(events.into_iter().collect::<EventBatch>())
     }
 
-    /// A batch for events of all types of the list.
+    /// Creates an empty batch that can mix events of any of the types in the list `L`.
     ///
     /// ```
     /// # use relaybus::{Event, MemoryStore, RelayBus, Result, catalog};
@@ -202,7 +203,7 @@ impl<L, S: EventStore> SubsetView<L, S> {
         }
     }
 
-    /// As [`RelayBus::publish_all`], for a batch of this list.
+    /// Publishes a batch in the given transaction, like [`RelayBus::publish_all`].
     pub fn publish_batch<'a, H>(&'a self, tx: &'a mut H, batch: SubsetBatch<L>) -> PublishAll<'a, S>
     where
         H: HandleOf<S::Family> + ?Sized,
@@ -210,13 +211,13 @@ impl<L, S: EventStore> SubsetView<L, S> {
         self.bus.publish_all(tx, batch.events)
     }
 
-    /// As [`RelayBus::publish_all_detached`], for a batch of this list.
+    /// Publishes a batch in its own transaction, like [`RelayBus::publish_all_detached`].
     pub fn publish_batch_detached(&self, batch: SubsetBatch<L>) -> PublishAll<'_, S> {
         self.bus.publish_all_detached(batch.events)
     }
 }
 
-/// Events of the list `L` and no others, in the order in which they were added: made by
+/// A batch that accepts only events in the list `L`, and keeps them in insertion order. Create it with
 /// [`SubsetView::batch`].
 pub struct SubsetBatch<L> {
     events: EventBatch,
@@ -224,7 +225,7 @@ pub struct SubsetBatch<L> {
 }
 
 impl<L> SubsetBatch<L> {
-    /// Adds an event.
+    /// Adds an event and returns the batch, for chaining.
     #[must_use]
     pub fn with<E: Event, I>(mut self, event: E) -> Self
     where
@@ -242,13 +243,13 @@ impl<L> SubsetBatch<L> {
         self.events.push(event);
     }
 
-    /// How many events it has.
+    /// Returns the number of events in the batch.
     #[must_use]
     pub fn len(&self) -> usize {
         self.events.len()
     }
 
-    /// Whether it has none.
+    /// Returns `true` if the batch is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.events.is_empty()

@@ -4,8 +4,10 @@ use super::Catalog;
 use crate::event::EventType;
 use crate::transport::WireType;
 
-/// The wire names of a catalog, for the codec of a service that only consumes it and so has no
-/// route to declare them.
+/// Returns the wire names that a catalog declares with `#[wire("..")]`.
+///
+/// Routes pass these names to the codec automatically. A service that only consumes the catalog has no routes, so it
+/// must pass the result of this function to its codec.
 ///
 /// ```
 /// # use relaybus::{Event, catalog};

@@ -1,4 +1,4 @@
-//! A message of a broker, as codecs write and read it.
+//! The broker message type that codecs encode to and decode from.
 
 use std::borrow::Cow;
 
@@ -9,55 +9,55 @@ use crate::error::Error;
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::headers::Headers;
 
-/// A message: what a codec makes of an event, and what a transport has received.
+/// A broker message: the output of encoding an event, and the input for decoding one.
 ///
-/// The transport sets `destination`, `position` and `timestamp` of what it receives. A codec leaves
-/// `destination` and `position` of what it writes as they are: they are the route's and the broker's.
+/// For a received message, the transport sets `destination`, `position` and `timestamp`. When encoding, a codec leaves
+/// `destination` and `position` unset, because the route and the broker determine them.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Message<'m> {
-    /// The kind of broker that it is for.
+    /// The broker protocol that the message uses.
     pub binding: Binding,
     /// The topic or the routing key.
     pub destination: Cow<'m, str>,
-    /// Where the record lies, on Kafka.
+    /// The record's partition and offset. Kafka only.
     pub position: Option<Position>,
-    /// The record's key, on Kafka.
+    /// The record key. Kafka only.
     pub key: Option<Cow<'m, [u8]>>,
-    /// The record's value, or the body. A record without one deletes its key.
+    /// The Kafka record value or the AMQP message body. On Kafka, `None` is a tombstone.
     pub body: Option<Cow<'m, [u8]>>,
-    /// The headers, in their order. Values that are no text are given as text: numbers in decimal
-    /// digits, points in time as milliseconds since the Unix epoch.
+    /// The message headers, in order. Typed values are converted to text: numbers to decimal digits, and timestamps to
+    /// milliseconds since the Unix epoch.
     pub headers: Vec<(Cow<'m, str>, Cow<'m, [u8]>)>,
-    /// When it was made, as the broker knows it; else when it was received. A codec leaves it out
-    /// where the broker's own time will do.
+    /// The broker's timestamp for the message, or the time of receipt if the broker has none. When encoding, a codec
+    /// can leave it unset to use the broker's default.
     pub timestamp: Option<Timestamp>,
-    /// The properties of AMQP; Kafka has none.
+    /// The AMQP message properties. Unused on Kafka.
     pub properties: Properties<'m>,
 }
 
-/// The place of a record in its topic.
+/// The position of a Kafka record in its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// The partition.
     pub partition: i32,
-    /// The offset in it.
+    /// The offset within the partition.
     pub offset: i64,
 }
 
-/// Properties of an AMQP message, which tools of the broker show.
+/// The standard properties of an AMQP message, which the broker's management tools display.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Properties<'m> {
-    /// `content_type`.
+    /// The `content_type` property.
     pub content_type: Option<Cow<'m, str>>,
-    /// `message_id`: the id of the event.
+    /// The `message_id` property, which holds the event id.
     pub message_id: Option<Cow<'m, str>>,
-    /// `type`: the event type.
+    /// The `type` property, which holds the event type.
     pub message_type: Option<Cow<'m, str>>,
-    /// `app_id`: the source.
+    /// The `app_id` property, which holds the event's source.
     pub app_id: Option<Cow<'m, str>>,
-    /// `correlation_id`.
+    /// The `correlation_id` property.
     pub correlation_id: Option<Cow<'m, str>>,
 }
 
@@ -68,7 +68,7 @@ const MAX_PROPERTY: usize = 255;
 const OWN_AMQP_HEADERS: [&str; 4] = ["x-death", "x-first-death-", "x-last-death-", "x-relaybus-"];
 
 impl<'m> Message<'m> {
-    /// An empty message for such a broker.
+    /// Creates an empty message for the given broker protocol.
     #[must_use]
     pub fn new(binding: Binding) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl<'m> Message<'m> {
         }
     }
 
-    /// A record of a topic.
+    /// Creates an empty Kafka record in `topic`.
     #[must_use]
     pub fn kafka(topic: &'m str) -> Self {
         Self {
@@ -92,7 +92,7 @@ impl<'m> Message<'m> {
         }
     }
 
-    /// A message with a routing key.
+    /// Creates an empty AMQP message with the given routing key.
     #[must_use]
     pub fn amqp(routing_key: &'m str) -> Self {
         Self {
@@ -101,55 +101,59 @@ impl<'m> Message<'m> {
         }
     }
 
-    /// The same message with this key.
+    /// Sets the record key.
     #[must_use]
     pub fn with_key(mut self, key: &'m (impl AsRef<[u8]> + ?Sized)) -> Self {
         self.key = Some(key.as_ref().into());
         self
     }
 
-    /// The same message with this body.
+    /// Sets the body.
     #[must_use]
     pub fn with_body(mut self, body: &'m (impl AsRef<[u8]> + ?Sized)) -> Self {
         self.body = Some(body.as_ref().into());
         self
     }
 
-    /// The same message with one more header.
+    /// Appends a header.
     #[must_use]
     pub fn with_header(mut self, name: &'m str, value: &'m (impl AsRef<[u8]> + ?Sized)) -> Self {
         self.headers.push((name.into(), value.as_ref().into()));
         self
     }
 
-    /// The same message with this time.
+    /// Sets the timestamp.
     #[must_use]
     pub fn with_timestamp(mut self, timestamp: Timestamp) -> Self {
         self.timestamp = Some(timestamp);
         self
     }
 
-    /// The last value of a header, when it is text.
+    /// Returns the value of the last header called `name`, or `None` if there is no such header or its value is not
+    /// UTF-8.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         let (_, value) = self.headers.iter().rfind(|(other, _)| other == name)?;
         std::str::from_utf8(value).ok()
     }
 
-    /// The body as text.
+    /// Returns the body as a string.
     ///
     /// # Errors
-    /// When there is none, or it is not UTF-8.
+    /// Fails if the message has no body, or if the body is not UTF-8.
     pub fn text(&self) -> Result<&str, Refusal> {
-        let body = self.body.as_ref().ok_or("it has no body")?;
-        std::str::from_utf8(body).map_err(|_| "its body is not UTF-8".into())
+        let body = self.body.as_ref().ok_or("the message has no body")?;
+        std::str::from_utf8(body).map_err(|_| "the message body is not UTF-8".into())
     }
 
-    /// An event with what message and broker know of it beside its codec: the key of the record, the
-    /// topic or the sender as its source, and the time of the message unless `occurred_at` is given.
+    /// Builds an event from the given id, type and payload, and fills in the other fields from this message. Use it to
+    /// implement [`Codec::decode`](super::Codec::decode).
+    ///
+    /// The ordering key is the record key. The source is the `app_id` property if it is set, and otherwise the
+    /// destination. The time is `occurred_at` if it is given, and otherwise the message timestamp.
     ///
     /// # Errors
-    /// When the id, the type or the payload cannot be an event's, or there is no time.
+    /// Fails if the id, event type, payload or record key is not valid for an event, or if there is no timestamp.
     pub fn event(
         &self,
         id: &str,
@@ -162,14 +166,14 @@ impl<'m> Message<'m> {
         let payload = RawPayload::new(payload).map_err(reason_of)?;
         let occurred_at = occurred_at
             .or(self.timestamp)
-            .ok_or("neither the message nor its broker tells when it happened")?;
+            .ok_or("neither the message nor the broker provides a timestamp for the event")?;
         let mut event = Envelope::new(id, event_type, self.source(), payload, occurred_at);
         event.key = self.record_key()?;
         Ok(event)
     }
 
-    /// What identifies the message where its producer set no id: the record's position, or the
-    /// property `message_id`. It is the same whenever the message is delivered again.
+    /// Returns an id for a message whose format has no event id: the record's position on Kafka, or the `message_id`
+    /// property on AMQP. The id stays the same when the broker redelivers the message.
     #[must_use]
     pub fn broker_id(&self) -> Option<String> {
         match self.binding {
@@ -181,7 +185,7 @@ impl<'m> Message<'m> {
         }
     }
 
-    /// The same message, holding its own data.
+    /// Converts the message into one that owns all of its data.
     #[must_use]
     pub fn into_owned(self) -> Message<'static> {
         fn text(text: Cow<'_, str>) -> Cow<'static, str> {

@@ -1,14 +1,14 @@
-//! Codecs: what an event looks like as a message of a broker, in both directions.
+//! Codecs convert events to broker messages and back.
 //!
-//! | codec | writes | reads |
+//! | Codec | Encodes | Decodes |
 //! | --- | --- | --- |
-//! | [`CloudEvents::Binary`], the default | attributes as headers, the payload as the body | the same, strictly |
-//! | [`CloudEvents::Structured`] | one JSON document | both modes |
-//! | [`JsonEnvelope`] | the JSON envelope of other services, or the bare payload | the same mapping |
-//! | [`PlainJson`] | CloudEvents in binary mode | any JSON, and CloudEvents |
-//! | a [`Codec`] of one's own | what it likes | what it likes |
+//! | [`CloudEvents::Binary`] (default) | Attributes as headers, the payload as the body | Binary mode only |
+//! | [`CloudEvents::Structured`] | One JSON document | Binary and structured mode |
+//! | [`JsonEnvelope`] | A custom JSON envelope, or only the payload | The same format |
+//! | [`PlainJson`] | CloudEvents in binary mode | Any JSON body, and CloudEvents |
+//! | Your own [`Codec`] | Any format | Any format |
 //!
-//! The text of a payload travels untouched: numbers such as `12.50` keep their digits.
+//! The payload's JSON text is passed through unchanged, so a number such as `12.50` keeps its exact digits.
 //!
 //! ```
 //! use relaybus::codec::{Binding, CloudEvents, Codec};
@@ -43,20 +43,20 @@ use crate::envelope::Envelope;
 use crate::error::{Error, Result};
 use crate::transport::WireType;
 
-/// How a kind of broker carries what belongs to a message.
+/// The broker protocol of a message, which determines where a codec can put the event's fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Binding {
-    /// Records with a key, a value and headers.
+    /// Kafka records, which have a key, a value and headers.
     Kafka,
-    /// AMQP 0-9-1, which RabbitMQ speaks: a body, headers and a fixed set of properties.
+    /// AMQP 0-9-1 messages, as used by RabbitMQ, which have a body, headers and a fixed set of properties.
     Amqp,
 }
 
-/// Turns events into messages and messages into events.
+/// Encodes events as broker messages, and decodes broker messages into events.
 ///
-/// Both directions are pure: a message that is delivered again is decoded again, and must give the
-/// same id, because the inbox knows an event by it.
+/// Both methods must be pure functions. In particular, decoding a redelivered message must produce the same event id,
+/// because the inbox deduplicates events by id.
 ///
 /// ```
 /// use relaybus::Envelope;
@@ -71,58 +71,62 @@ pub enum Binding {
 ///     }
 ///
 ///     fn decode(&self, message: &Message<'_>) -> Result<Envelope, Refusal> {
-///         let (id, payload) = message.text()?.split_once(';').ok_or("it has no `;`")?;
+///         let (id, payload) = message.text()?.split_once(';').ok_or("the body has no `;`")?;
 ///         // Source, key and time are filled in from the message.
 ///         message.event(id, "order.placed.v1", payload, None)
 ///     }
 /// }
 /// ```
+#[doc(alias("serializer", "deserializer"))]
 pub trait Codec: Send + Sync + 'static {
-    /// The message that an event is.
+    /// Encodes an event as a message.
     ///
     /// # Errors
-    /// When the event can never be written. It goes to the dead letters, so this must not depend on
-    /// the moment.
+    /// Fails if the event can never be encoded. The delivery is then dead-lettered without a retry, so do not return an
+    /// error for a temporary condition.
     fn encode<'e>(&'e self, event: &'e Envelope, binding: Binding) -> Result<Message<'e>, Refusal>;
 
-    /// The event that a message is.
+    /// Decodes a message into an event.
     ///
     /// # Errors
-    /// When the message can never be read. It goes to the broker's dead letters.
+    /// Fails if the message can never be decoded. The transport then sends it to the broker's dead-letter queue.
     fn decode(&self, message: &Message<'_>) -> Result<Envelope, Refusal>;
 
-    /// This codec with these names for event types on the wire, which catalogs and routes declared.
+    /// Returns a copy of this codec that uses the given wire names instead of the event types. The names come from
+    /// catalogs and routes.
     ///
-    /// Defaults to a refusal: most formats have one name for a type.
+    /// The default implementation returns an error, because most formats cannot map names.
     ///
     /// # Errors
-    /// `RELAYBUS_WIRE_TYPES_UNSUPPORTED` when it cannot map names, `RELAYBUS_WIRE_TYPE_COLLISION`
-    /// when they clash with those that it has.
+    /// Returns `RELAYBUS_WIRE_TYPES_UNSUPPORTED` if the codec cannot map names, and `RELAYBUS_WIRE_TYPE_COLLISION` if
+    /// the names conflict with wire names that the codec already has.
     fn with_wire_types(&self, names: &[WireType]) -> Result<Arc<dyn Codec>> {
         Err(Error::WireTypesUnsupported {
             message: format!(
-                "this codec cannot map the names of {} event types on the wire: use a `JsonEnvelope` with the type in the body or in a header, or take the names out",
+                "this codec does not support wire names, but {} event types have one: use a `JsonEnvelope` \
+                 with the type in the body or in a header, or remove the wire names",
                 names.len()
             ),
         })
     }
 }
 
-/// Why an event can never be written, or a message never be read.
+/// A permanent codec error: the reason why an event cannot be encoded or a message cannot be decoded.
+#[doc(alias = "CodecError")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     reason: String,
 }
 
 impl Refusal {
-    /// A refusal for this reason, told of the message or event: `it has no id`.
+    /// Creates an error with a reason that describes the message or event, such as `the message has no id`.
     pub fn new(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
         }
     }
 
-    /// The reason.
+    /// Returns the reason.
     #[must_use]
     pub fn reason(&self) -> &str {
         &self.reason
@@ -143,7 +147,7 @@ impl From<&str> for Refusal {
     }
 }
 
-/// As the inbox says of a message that is no event.
+/// Converts the codec error into [`Error::InvalidEnvelope`], which the inbox also returns for an invalid message.
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
         Self::InvalidEnvelope {

@@ -1,4 +1,4 @@
-//! Plain JSON: reads what producers send that know nothing of events, and writes CloudEvents.
+//! A codec that decodes plain JSON messages without an envelope, and encodes CloudEvents.
 
 use super::cloud_events::{self, CloudEvents};
 use super::json::{Object, Said, said};
@@ -11,11 +11,11 @@ use crate::event::OrderingKey;
 type Pick = Box<dyn Fn(&Message<'_>) -> Option<String> + Send + Sync>;
 type PickTime = Box<dyn Fn(&Message<'_>) -> Option<Timestamp> + Send + Sync>;
 
-/// Reads the whole body as the payload, whatever JSON it is. Functions find the rest; one that finds
-/// nothing, or an empty text, leaves it to the default. A message that is a CloudEvent is read as one,
-/// so both may come from one topic.
+/// A codec for plain JSON messages without an envelope. It uses the whole body as the payload, and calls extractor
+/// functions that you supply for the other fields. If an optional extractor returns `None` or an empty string, that
+/// field gets its default. CloudEvents are detected and decoded as such, so a topic can contain both formats.
 ///
-/// It writes CloudEvents in binary mode.
+/// Outgoing events are encoded as CloudEvents in binary mode.
 ///
 /// ```
 /// use relaybus::clock::Timestamp;
@@ -39,8 +39,8 @@ pub struct PlainJson {
 }
 
 impl PlainJson {
-    /// Messages whose event type this function finds; see [`from_header`], [`from_field`] and
-    /// [`fixed`].
+    /// Creates a codec that gets each message's event type from the function `event_type`. See [`from_header`],
+    /// [`from_field`] and [`fixed`].
     pub fn typed_by(
         event_type: impl Fn(&Message<'_>) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
@@ -53,8 +53,8 @@ impl PlainJson {
         }
     }
 
-    /// Where the id is. Defaults to [`Message::broker_id`]: a producer that sends an event twice gives
-    /// it two, so prefer an id of the producer's.
+    /// Sets the extractor for the event id. Defaults to [`Message::broker_id`]. Prefer an id that the producer assigns:
+    /// an event that is sent twice can get two different broker ids, and is then not deduplicated.
     #[must_use]
     pub fn id(
         mut self,
@@ -64,7 +64,7 @@ impl PlainJson {
         self
     }
 
-    /// Where the ordering key is. Defaults to the record's key.
+    /// Sets the extractor for the ordering key. Defaults to the Kafka record key.
     #[must_use]
     pub fn key(
         mut self,
@@ -74,8 +74,8 @@ impl PlainJson {
         self
     }
 
-    /// Where the source is. Defaults to the sender that the message names, else to its topic or
-    /// routing key.
+    /// Sets the extractor for the event's source. Defaults to the AMQP `app_id` property if it is set, and otherwise to
+    /// the topic or routing key.
     #[must_use]
     pub fn source(
         mut self,
@@ -85,7 +85,7 @@ impl PlainJson {
         self
     }
 
-    /// When it happened. Defaults to the time of the message.
+    /// Sets the extractor for the time at which the event occurred. Defaults to the message timestamp.
     #[must_use]
     pub fn occurred_at(
         mut self,
@@ -96,7 +96,7 @@ impl PlainJson {
     }
 }
 
-/// Finds a value in a header.
+/// Returns an extractor that reads the message header `name`.
 pub fn from_header(
     name: impl Into<String>,
 ) -> impl Fn(&Message<'_>) -> Option<String> + Send + Sync + 'static {
@@ -104,9 +104,10 @@ pub fn from_header(
     move |message| message.header(&name).map(str::to_owned)
 }
 
-/// Finds a value in the body, by the names of the fields that lead to it: `order.reference`.
+/// Returns an extractor that reads a field of the JSON body by its dot-separated path, such as `order.reference`.
 ///
-/// A value that is neither a string nor `null` counts as its JSON text, so an id of 64 bits keeps its digits.
+/// A value that is neither a string nor `null` is returned as its JSON text, so a 64-bit integer id keeps all of its
+/// digits.
 pub fn from_field(
     path: impl Into<String>,
 ) -> impl Fn(&Message<'_>) -> Option<String> + Send + Sync + 'static {
@@ -121,7 +122,7 @@ pub fn from_field(
     }
 }
 
-/// The same value for every message.
+/// Returns an extractor that yields `value` for every message.
 pub fn fixed(
     value: impl Into<String>,
 ) -> impl Fn(&Message<'_>) -> Option<String> + Send + Sync + 'static {
@@ -143,10 +144,10 @@ impl Codec for PlainJson {
         if cloud_events::is_one(message) {
             return CloudEvents::Structured.decode(message);
         }
-        let event_type = found(Some(&self.event_type), message).ok_or("it has no event type")?;
+        let event_type = found(Some(&self.event_type), message).ok_or("the message has no event type")?;
         let id = found(self.id.as_ref(), message)
             .or_else(|| message.broker_id())
-            .ok_or("it has no id, and its broker gives it none that would last")?;
+            .ok_or("the message has no id, and the broker provides no stable id for it")?;
         let occurred_at = self.occurred_at.as_ref().and_then(|pick| pick(message));
         let mut event = message.event(&id, &event_type, message.text()?, occurred_at)?;
         if let Some(key) = found(self.key.as_ref(), message) {

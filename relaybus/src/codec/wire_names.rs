@@ -46,7 +46,8 @@ impl WireNames {
         }
         match self.by_name.get(event_type.as_str()) {
             Some(other) => Err(Refusal::new(format!(
-                "its type `{event_type}` is the wire name of `{other}`: give it a wire name of its own"
+                "the event's type `{event_type}` is already the wire name of `{other}`: give the event its \
+                 own wire name"
             ))),
             None => Ok(event_type.as_str()),
         }

@@ -1,4 +1,5 @@
-//! AsyncAPI 3 documents: what a service sends and receives, for people and tools of any language.
+//! Generates AsyncAPI 3 documents, which describe the events that a service sends and receives in a language-neutral
+//! format.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,8 @@ use super::{DescribedCatalog, DescribedEvent, described};
 use crate::catalog::{CatalogRole, CatalogRoute, Consume, Produce, Role, RoleKind};
 use crate::transport::Route;
 
-/// An [AsyncAPI](https://www.asyncapi.com) 3.0 document of a service: channels, what is sent to
-/// them and received from them, messages under their wire names with headers and payload.
+/// Builds an [AsyncAPI](https://www.asyncapi.com) 3.0 document for a service. The document lists the channels, the send
+/// and receive operations on them, and each message with its wire name, headers and payload schema.
 ///
 /// ```
 /// # use relaybus::{catalog, catalog::{consume, produce}, Event}; use relaybus::catalog::schema::AsyncApi;
@@ -27,11 +28,11 @@ use crate::transport::Route;
 /// assert_eq!(document["components"]["messages"]["OrderShipped"]["name"], "order.shipped.v1");
 /// ```
 ///
-/// Payloads are described as consumers read them: a field that may be absent is not
-/// required. The headers are those of the [`MessageHeaders`] that are chosen.
-/// [`AsyncApi::to_json`] sorts the keys.
+/// Payload schemas describe what consumers accept, so a field that may be absent when deserializing is not marked as
+/// required. The documented headers depend on the selected [`MessageHeaders`]. [`AsyncApi::to_json`] sorts the keys of
+/// its output.
 #[derive(Debug)]
-#[must_use = "a document is made by `to_json`"]
+#[must_use = "call `to_json` to produce the document"]
 pub struct AsyncApi {
     info: Map<String, Value>,
     headers: MessageHeaders,
@@ -40,17 +41,17 @@ pub struct AsyncApi {
     messages: Vec<Message>,
 }
 
-/// How the attributes of an event travel beside its payload: CloudEvents 1.0 in binary mode, as the
-/// broker has headers.
+/// Selects the message headers that an AsyncAPI document describes. Event attributes are sent as CloudEvents 1.0
+/// binary-mode headers, whose names depend on the broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MessageHeaders {
-    /// `ce_id`, `ce_type`, and the ordering key as the record's key. The default.
+    /// Kafka headers such as `ce_id` and `ce_type`, with the ordering key as the record key. This is the default.
     #[default]
     Kafka,
-    /// `cloudEvents:id`, `cloudEvents:type`: those of AMQP.
+    /// AMQP headers such as `cloudEvents:id` and `cloudEvents:type`.
     Amqp,
-    /// Not described, for codecs of one's own.
+    /// The document does not describe headers. Use this with a custom codec.
     Undescribed,
 }
 
@@ -79,7 +80,7 @@ enum Action {
 }
 
 impl AsyncApi {
-    /// A document with the title and the version of the service.
+    /// Creates an empty document with the service's title and version.
     pub fn new(title: impl Into<String>, version: impl Into<String>) -> Self {
         let mut settings = SchemaSettings::draft07();
         settings.definitions_path = "/components/schemas".into();
@@ -95,28 +96,28 @@ impl AsyncApi {
         }
     }
 
-    /// A document of a catalog alone, as its publisher has it: each event is sent to a channel of
-    /// its own, its event type.
+    /// Creates a document for a single catalog, from the publisher's point of view. Each event is sent to its own
+    /// channel, which is named after the event type.
     pub fn of_catalog<C: DescribedCatalog>(version: impl Into<String>) -> Self {
         let role: Role<C, Produce> = crate::catalog::produce();
         Self::new(C::NAME, version).route(&Route::catalog(role, ""))
     }
 
-    /// What the service does, in Markdown.
+    /// Sets the description of the service, in Markdown.
     pub fn description(mut self, description: impl Into<String>) -> Self {
         self.info
             .insert("description".to_owned(), json!(description.into()));
         self
     }
 
-    /// How the attributes of events travel. Set it before the events. Defaults to
-    /// [`MessageHeaders::Kafka`].
+    /// Selects the message headers to describe. Call this before adding events, because it affects only events that are
+    /// added later. Defaults to [`MessageHeaders::Kafka`].
     pub fn headers(mut self, headers: MessageHeaders) -> Self {
         self.headers = headers;
         self
     }
 
-    /// The service sends these events to `destination`.
+    /// Documents that the service sends the role's events to `destination`.
     pub fn sends<C: DescribedCatalog>(
         mut self,
         role: Role<C, Produce>,
@@ -127,7 +128,7 @@ impl AsyncApi {
         self
     }
 
-    /// The service sends the events of this route where it sends them, under its wire names.
+    /// Documents that the service sends the route's events, using the route's destinations and wire names.
     pub fn route<C: DescribedCatalog>(mut self, route: &CatalogRoute<C>) -> Self {
         let destination = |event: &DescribedEvent| route.destination_of(event.meta);
         self.add(route.role(), Action::Send, destination, |event| {
@@ -136,7 +137,7 @@ impl AsyncApi {
         self
     }
 
-    /// The service receives these events from `destination`.
+    /// Documents that the service receives the role's events from `destination`.
     pub fn receives<C: DescribedCatalog>(
         mut self,
         role: Role<C, Consume>,
@@ -220,7 +221,7 @@ impl AsyncApi {
         key
     }
 
-    /// The document.
+    /// Returns the finished document as JSON.
     #[must_use]
     pub fn to_json(mut self) -> Value {
         let (mut channels, mut operations) = (Map::new(), Map::new());

@@ -1,8 +1,8 @@
-//! Catalogs as contracts between teams: the JSON schema of every event, an AsyncAPI document, and a
-//! snapshot that tells whether a change breaks somebody. Feature `schema`.
+//! Catalogs as contracts between teams: JSON schemas for events, AsyncAPI documents, and snapshots that detect breaking
+//! changes. Requires the `schema` feature.
 //!
-//! `#[catalog(schema)]` asks for it, and the events of that catalog derive `schemars::JsonSchema`;
-//! other catalogs and their events need nothing.
+//! To opt in, mark a catalog with `#[catalog(schema)]` and derive `schemars::JsonSchema` for its events. Other catalogs
+//! and their events are not affected.
 //!
 //! ```
 //! use relaybus::catalog::schema::{AsyncApi, CatalogSnapshot, DescribedCatalog};
@@ -35,12 +35,13 @@
 //! # Ok::<(), relaybus::Error>(())
 //! ```
 //!
-//! # Keeping a contract
+//! # Detecting breaking changes
 //!
-//! A snapshot is a file beside the code, committed with it. `relaybus_testing::catalog_snapshots!`
-//! is the test that compares the two, `cargo relaybus catalog` the command that does the same for a
-//! workspace, writes snapshots and compares with an earlier release. What they find, they say with
-//! its consequence: [`CatalogSnapshot::compare`] has the rules.
+//! A snapshot is a JSON file that describes a catalog, and that you commit with your code.
+//! `relaybus_testing::catalog_snapshots!` generates a test that compares the catalog with its snapshot.
+//! `cargo relaybus catalog` runs the same check for a whole workspace, and can also update snapshots and compare with
+//! an earlier release. Both report each change together with its consequences. See [`CatalogSnapshot::compare`] for the
+//! compatibility rules.
 
 mod asyncapi;
 mod canonical;
@@ -58,15 +59,16 @@ use serde_json::{Map, Value, json};
 use super::{Catalog, EventMeta, MemberOf};
 use canonical::canonical;
 
-/// An event with a JSON schema: every type that derives `schemars::JsonSchema`.
+/// An event that has a JSON schema. Implemented for every type that implements `schemars::JsonSchema`.
 #[diagnostic::on_unimplemented(
     message = "the event `{Self}` has no JSON schema",
     label = "does not implement `JsonSchema`",
-    note = "derive it for the event and the types in it: `#[derive(schemars::JsonSchema)]`, with `schemars = \"1\"` in the dependencies",
-    note = "or take `schema` out of `#[catalog(..)]`"
+    note = "add `#[derive(schemars::JsonSchema)]` to the event and to the types of its fields, with \
+         `schemars = \"1\"` in the dependencies",
+    note = "or remove `schema` from `#[catalog(..)]`"
 )]
 pub trait Described {
-    /// Its schema.
+    /// Returns the event's JSON schema.
     fn schema(generator: &mut SchemaGenerator) -> Schema;
 }
 
@@ -77,7 +79,7 @@ impl<T: JsonSchema> Described for T {
     }
 }
 
-/// What a described catalog knows of an event beside its [`EventMeta`].
+/// The JSON schema and ordering key of a catalog's event. Complements the event's [`EventMeta`].
 #[derive(Clone, Copy, Debug)]
 pub struct EventSchema {
     schema: fn(&mut SchemaGenerator) -> Schema,
@@ -85,7 +87,7 @@ pub struct EventSchema {
 }
 
 impl EventSchema {
-    /// The schema of `E`, which is an event of the catalog `C`. For generated code.
+    /// Creates the schema entry for the event `E` of the catalog `C`. Used by generated code.
     #[must_use]
     pub const fn of<C, E: MemberOf<C> + Described>() -> Self {
         Self {
@@ -95,22 +97,22 @@ impl EventSchema {
     }
 }
 
-/// A catalog that describes its events. `#[catalog(schema)]` implements it.
+/// A catalog whose events have JSON schemas. Implement it with `#[catalog(schema)]`.
 #[diagnostic::on_unimplemented(
     message = "the catalog `{Self}` does not describe its events",
     label = "has no JSON schemas",
     note = "write `#[catalog(schema)]` on it, and derive `schemars::JsonSchema` for its events"
 )]
 pub trait DescribedCatalog: Catalog {
-    /// The schemas of its events, in the order of [`Catalog::EVENTS`].
+    /// The schemas of the catalog's events, in the order of [`Catalog::EVENTS`].
     const SCHEMAS: &'static [EventSchema];
 
-    /// The JSON schema (draft 2020-12) of the whole catalog: one of its events, as its type and its
-    /// payload. The schemas of the payloads are those that consumers read by, under `$defs`. The
-    /// keys are sorted.
+    /// Returns a JSON schema (draft 2020-12) for the whole catalog. It matches any one of the catalog's events, as an
+    /// object with `type` and `payload` fields. The payload schemas are under `$defs` and describe what consumers
+    /// accept. Keys are sorted.
     ///
-    /// Each event also tells `x-wire-name`, the name it has on the wire, and `x-ordering-key`,
-    /// where it has one.
+    /// Each event's schema also contains its wire name as `x-wire-name` and, if the event has an ordering key, the
+    /// key's source as `x-ordering-key`.
     #[must_use]
     fn json_schema() -> Value {
         let mut generator = SchemaSettings::draft2020_12().into_generator();

@@ -1,4 +1,4 @@
-//! What a catalog looked like: a file that is committed and compared.
+//! Catalog snapshots: files that you commit and later compare with the current catalog.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ use crate::error::{Error, Result};
 /// The version of the file's form.
 const FORMAT: u64 = 1;
 
-/// What a catalog promises: its name, and for each event its type, names, ordering key and payload.
-/// It is read from a catalog or from a file, and compared.
+/// A snapshot of a catalog's contract: the catalog's name, and each event's type, names, ordering key and payload
+/// schema. Create one from a catalog or parse one from a file, then compare two snapshots to find breaking changes.
 ///
 /// ```
 /// # use relaybus::{Event, catalog}; use relaybus::catalog::schema::CatalogSnapshot;
@@ -30,31 +30,31 @@ const FORMAT: u64 = 1;
 pub struct CatalogSnapshot {
     /// The name of the catalog.
     pub catalog: String,
-    /// Its events, by event type.
+    /// The catalog's events, keyed by event type.
     pub events: BTreeMap<String, EventSnapshot>,
 }
 
-/// What a catalog promises about an event.
+/// The contract of one event in a catalog snapshot.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct EventSnapshot {
-    /// The name of its variant.
+    /// The name of the enum variant.
     pub name: String,
-    /// Its name on the wire: the event type, where it has no other.
+    /// The event's wire name. Equals the event type unless the catalog declares another name.
     pub wire: String,
-    /// Earlier names of its type.
+    /// Previous names of the event type.
     pub formerly: Vec<String>,
-    /// Where its ordering key comes from.
+    /// The source of the ordering key, such as a field name, if the event has a key.
     pub key: Option<String>,
-    /// The JSON schema that consumers read it by.
+    /// The JSON schema of the payloads that consumers accept (deserialization).
     pub reads: Value,
-    /// The JSON schema of what publishers write: fields that readers do without may
-    /// always be there.
+    /// The JSON schema of the payloads that publishers produce (serialization). It may require fields that are optional
+    /// for consumers.
     pub writes: Value,
 }
 
 impl CatalogSnapshot {
-    /// The catalog as it is in this program.
+    /// Takes a snapshot of the catalog `C` as it is compiled into this program.
     #[must_use]
     pub fn of<C: DescribedCatalog>() -> Self {
         let events =
@@ -65,19 +65,19 @@ impl CatalogSnapshot {
         }
     }
 
-    /// Reads the text of a file.
+    /// Parses the contents of a snapshot file.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when it is no snapshot of a catalog.
+    /// Returns `RELAYBUS_CONFIGURATION` if the text is not a valid catalog snapshot.
     pub fn parse(text: &str) -> Result<Self> {
         if text.lines().any(|line| line.starts_with("<<<<<<<")) {
-            return Err(not_a_snapshot("it has the marks of a merge with conflicts"));
+            return Err(not_a_snapshot("it contains merge conflict markers"));
         }
         let file: Value = serde_json::from_str(text)
-            .map_err(|error| not_a_snapshot(&format!("it is not JSON, {error}")))?;
+            .map_err(|error| not_a_snapshot(&format!("it is not JSON: {error}")))?;
         if file["relaybusCatalog"] != json!(FORMAT) {
             return Err(not_a_snapshot(
-                "`relaybusCatalog`, the version of its form, is not 1",
+                "the format version in `relaybusCatalog` is not 1",
             ));
         }
         let Value::Object(events) = &file["events"] else {
@@ -92,8 +92,7 @@ impl CatalogSnapshot {
         })
     }
 
-    /// The text of the file: the same for the same catalog, with sorted keys and a line
-    /// break at its end.
+    /// Returns the contents of the snapshot file. The output is deterministic, has sorted keys and ends with a newline.
     #[must_use]
     pub fn to_text(&self) -> String {
         let events: Map<String, Value> = self
@@ -105,31 +104,34 @@ impl CatalogSnapshot {
         format!("{:#}\n", canonical(&file))
     }
 
-    /// What changes for whom when `new` takes the place of this one. The oldest severity first,
-    /// then by event and field.
+    /// Lists what changes, and who is affected, when `new` replaces this snapshot. The changes are sorted by severity,
+    /// most severe first, and then by event and field.
     ///
-    /// | change | verdict |
+    /// | Change | Severity |
     /// | --- | --- |
-    /// | an event or an optional field is added, a rule is relaxed for readers only, documentation changes | compatible |
-    /// | a value or a variant is added to an enum | with care: deploy consumers first, those already deployed cannot decode it |
-    /// | unknown fields are refused that were ignored; numbers get digits that readers drop | with care |
-    /// | an event has another type, and names the one before in `formerly` | with care: deploy consumers first, those already deployed do not know the new one |
-    /// | a field is removed, or may be left out or null where it never was | breaks deployed consumers |
-    /// | a required field is added, or an optional one becomes required | breaks events already stored, and publishers not upgraded |
-    /// | a value or a variant is removed from an enum | breaks events already stored, and publishers not upgraded |
-    /// | a set becomes a list, or the other way round | with care: duplicates are read once |
-    /// | a field has another type, range, format or length | breaks whom the new rule or value does not fit |
-    /// | an event is removed, or has another type, wire name, no longer an earlier name that it had, ordering key or variant; the catalog has another name | breaks |
+    /// | An event or an optional field is added, a rule is relaxed only for consumers, or documentation changes | Compatible |
+    /// | A value or variant is added to an enum | Caution: upgrade consumers first, because deployed consumers cannot decode it |
+    /// | Unknown fields were ignored and are now rejected, or numbers gain precision that consumers drop | Caution |
+    /// | The event type changes, and `formerly` lists the old type | Caution: upgrade consumers first, because deployed consumers do not know the new type |
+    /// | A set becomes a list, or a list becomes a set | Caution: a consumer that reads a set drops duplicates |
+    /// | A field is removed, or can now be omitted or null | Breaking for deployed consumers |
+    /// | A required field is added, or an optional field becomes required | Breaking for stored events and for publishers that are not upgraded |
+    /// | A value or variant is removed from an enum | Breaking for stored events and for publishers that are not upgraded |
+    /// | A field's type, range, format or length changes | Breaking for consumers whose schema does not accept the values that they receive |
+    /// | An event is removed; its event type, wire name, ordering key or variant name changes; a name is removed from `formerly`; or the catalog is renamed | Breaking |
     ///
-    /// It compares what consumers read by with what publishers write, so a field with
-    /// `#[serde(default)]` or an `Option` may come and stay. It follows `$ref`, `allOf`, `anyOf`,
-    /// `oneOf`, tagged and untagged enums, maps and tuples; a rule that it does not know counts as
-    /// changed when it is not the same on both sides.
+    /// The comparison checks the schema that publishers write against the schema that consumers accept, so adding an
+    /// `Option` field or a field with `#[serde(default)]` is compatible. It understands `$ref`, `allOf`, `anyOf`,
+    /// `oneOf`, tagged and untagged enums, maps and tuples. Any other schema rule is reported as a change unless it is
+    /// identical in both snapshots.
     ///
-    /// It sees what JSON schemas tell. They do not tell `#[serde(alias)]` and `#[serde(other)]`, so
-    /// a field or value that is read by these alone counts as removed; nor the range of numbers
-    /// that are keys of a map, so a `BTreeMap<u64, _>` in place of a `BTreeMap<u8, _>` goes
-    /// unnoticed. A type that never could read what it writes has not changed by that.
+    /// The comparison sees only what JSON schemas express:
+    /// - Schemas omit `#[serde(alias)]` and `#[serde(other)]`, so a field or value that is accepted only through these
+    ///   attributes is reported as removed.
+    /// - Schemas omit the range of numeric map keys, so a change from `BTreeMap<u8, _>` to `BTreeMap<u64, _>` is not
+    ///   detected.
+    /// - If a type already could not deserialize its own output in the old snapshot, that mismatch is not reported as a
+    ///   change.
     #[must_use]
     pub fn compare(&self, new: &Self) -> Comparison {
         compare(self, new)
@@ -197,7 +199,7 @@ fn parsed(event_type: &str, event: &Value) -> Result<EventSnapshot> {
         None => Vec::new(),
         Some(names) => serde_json::from_value(names.clone()).map_err(|_| {
             not_a_snapshot(&format!(
-                "`formerly` of the event `{event_type}` is no list of texts"
+                "`formerly` of the event `{event_type}` is not a list of strings"
             ))
         })?,
     };
@@ -215,12 +217,12 @@ fn text_at(value: &Value, name: &str) -> Result<String> {
     value[name]
         .as_str()
         .map(str::to_owned)
-        .ok_or_else(|| not_a_snapshot(&format!("`{name}` is no text")))
+        .ok_or_else(|| not_a_snapshot(&format!("`{name}` is not a string")))
 }
 
 fn not_a_snapshot(why: &str) -> Error {
     Error::configuration(format!(
-        "this is not the snapshot of a catalog ({why}): take the committed file, or write it anew with \
+        "this is not a valid catalog snapshot ({why}): restore the committed file, or regenerate it with \
          `cargo relaybus catalog update --accept`"
     ))
 }

@@ -43,7 +43,7 @@ pub(super) fn encode(event: &Envelope, binding: Binding) -> Result<Message<'_>, 
 /// Whoever receives it would refuse it.
 pub(super) fn check(event: &Envelope) -> Result<(), Refusal> {
     if event.source.is_empty() {
-        return Err("it has no source, which every CloudEvent needs: name one with `.source(..)` on the builder of the bus".into());
+        return Err("the event has no source, which CloudEvents requires: set one with `.source(..)` on the bus builder".into());
     }
     Ok(())
 }
@@ -56,7 +56,7 @@ pub(super) fn key_of(event: &Envelope) -> Option<Cow<'_, [u8]>> {
 /// The time of an event as the wire has it.
 pub(super) fn time_of(event: &Envelope) -> Result<String, Refusal> {
     time::write(event.occurred_at).ok_or_else(|| {
-        Refusal::new("it happened outside of the years 0 to 9999, which RFC 3339 cannot write")
+        Refusal::new("the event's time is outside the years 0 to 9999, so it cannot be written as RFC 3339")
     })
 }
 
@@ -137,7 +137,7 @@ pub(super) fn decode(message: &Message<'_>) -> Result<Envelope, Refusal> {
     for (name, value) in &message.headers {
         if let Some(attribute) = attribute(name, message.binding) {
             let text = std::str::from_utf8(value)
-                .map_err(|_| Refusal::new(format!("its header `{name}` is not UTF-8")))?;
+                .map_err(|_| Refusal::new(format!("the message header `{name}` is not UTF-8")))?;
             attributes.set(attribute, text)?;
         }
     }
@@ -154,7 +154,7 @@ fn check_subject(message: &Message<'_>, attributes: &Attributes<'_>) -> Result<(
     match attributes.subject.as_deref() {
         Some(subject) if message.key.as_deref().unwrap_or_default() != subject.as_bytes() => {
             Err(Refusal::new(format!(
-                "its `ce_subject` is `{subject}`, and its record key is another"
+                "the record key differs from the `ce_subject` header, which is `{subject}`"
             )))
         }
         _ => Ok(()),
@@ -182,7 +182,7 @@ fn check_content_type(message: &Message<'_>, attributes: &Attributes<'_>) -> Res
     let mut stating = names.filter(|name| name.eq_ignore_ascii_case(CONTENT_TYPE));
     if message.binding == Binding::Kafka && stating.nth(1).is_some() {
         return Err(Refusal::new(format!(
-            "it has the header `{CONTENT_TYPE}` twice"
+            "the message has the header `{CONTENT_TYPE}` twice"
         )));
     }
     let by_attribute = attributes.data_content_type.as_deref();
@@ -194,7 +194,7 @@ fn check_content_type(message: &Message<'_>, attributes: &Attributes<'_>) -> Res
     };
     match stated {
         Some(media) if !media.is_empty() && !is_json(media) => Err(Refusal::new(format!(
-            "its content type is `{media}`, expected `{JSON}`"
+            "the message's content type is `{media}`, expected `{JSON}`"
         ))),
         _ => Ok(()),
     }

@@ -1,7 +1,7 @@
-//! CloudEvents 1.0, in the two modes that brokers know.
+//! CloudEvents 1.0, in binary and structured content mode.
 //!
-//! On Kafka as its protocol binding says. RabbitMQ speaks AMQP 0-9-1, for which there is none: there
-//! the binding of AMQP 1.0 is used, with its names for headers.
+//! On Kafka, the codec follows the CloudEvents Kafka protocol binding. There is no binding for AMQP 0-9-1, which
+//! RabbitMQ uses, so there the codec uses the header names of the AMQP 1.0 binding.
 
 mod attributes;
 mod binary;
@@ -12,25 +12,27 @@ use std::borrow::Cow;
 use super::{Binding, Codec, Message, Refusal};
 use crate::envelope::Envelope;
 
-/// CloudEvents, which their SDKs read and write in many languages.
+/// Encodes and decodes events as CloudEvents 1.0, a format that has SDKs in many languages.
 ///
-/// | of the event | Kafka | RabbitMQ |
+/// In binary mode, the event's fields map to the message as follows:
+///
+/// | Event field | Kafka | RabbitMQ |
 /// | --- | --- | --- |
-/// | id, type, source | `ce_id`, `ce_type`, `ce_source` | `cloudEvents:id`, .. and properties |
+/// | id, type, source | `ce_id`, `ce_type`, `ce_source` | `cloudEvents:id`, `cloudEvents:type`, `cloudEvents:source`, and AMQP properties |
 /// | time, in milliseconds | `ce_time` | `cloudEvents:time` |
 /// | key | the record's key, `ce_subject` | `cloudEvents:subject` |
-/// | correlation, causation | `ce_correlationid`, `ce_causationid` | `cloudEvents:correlationid`, .. |
-/// | headers | under their names; `x-relaybus-h-..` where the protocol has that name | `relaybus:..` |
+/// | correlation, causation | `ce_correlationid`, `ce_causationid` | `cloudEvents:correlationid`, `cloudEvents:causationid` |
+/// | headers | `<name>`, or `x-relaybus-h-<name>` if the name is reserved | `relaybus:<name>` |
 ///
-/// Attributes that are nobody's here, such as `ce_traceparent`, become headers of the event.
+/// When decoding, unknown extension attributes, such as `ce_traceparent`, become headers of the event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CloudEvents {
-    /// Attributes as headers, the payload as the body. Reads this mode alone, and strictly: a
-    /// producer that writes something else is found at once. The default.
+    /// Binary mode: attributes are message headers, and the payload is the body. Decoding accepts only binary mode, so
+    /// a producer that sends another format is noticed immediately. This is the default.
     #[default]
     Binary,
-    /// One JSON document with the attributes and the payload as `data`. Reads both modes, so a topic
-    /// can move from one to the other.
+    /// Structured mode: the body is one JSON document that contains the attributes, with the payload under `data`.
+    /// Decoding accepts both modes, so you can migrate a topic from one mode to the other.
     Structured,
 }
 

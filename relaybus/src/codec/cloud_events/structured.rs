@@ -26,7 +26,8 @@ pub(super) fn encode(event: &Envelope, binding: Binding) -> Result<Message<'_>, 
             for (name, value) in event.headers.iter() {
                 if is_own_amqp_header(name) {
                     return Err(Refusal::new(format!(
-                        "its header `{name}` has a name of the broker's, which readers drop: give it another one"
+                        "the event header `{name}` has a name that is reserved for the broker, so consumers \
+                         would drop it: rename the header"
                     )));
                 }
                 message.push_header(name, value);
@@ -70,20 +71,20 @@ pub(super) fn is_one(message: &Message<'_>) -> bool {
 
 pub(super) fn decode(message: &Message<'_>) -> Result<Envelope, Refusal> {
     let document = Object::read(message.text()?)
-        .ok_or("it is no CloudEvent: neither has it attributes as headers, nor is it an object")?;
+        .ok_or("the message is not a CloudEvent: it has no attribute headers, and its body is not a JSON object")?;
     let mut attributes = Attributes::default();
     let mut data = None;
     for (name, value) in document.iter() {
         match (name, said(value)) {
             ("data", _) => data = Some(value),
             ("data_base64", _) => {
-                return Err("its payload is binary (`data_base64`), expected JSON".into());
+                return Err("the CloudEvent's payload is binary (`data_base64`), expected JSON".into());
             }
             (_, Said::Text(text)) => attributes.set(name, text)?,
             (_, Said::Nothing | Said::Other) => {}
         }
     }
-    let data = data.ok_or("it has no `data`")?;
+    let data = data.ok_or("the CloudEvent has no `data`")?;
     attributes.into_event(message, data, headers(message))
 }
 

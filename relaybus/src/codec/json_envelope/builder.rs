@@ -1,4 +1,4 @@
-//! Building a mapping, and what is checked of it at boot.
+//! The builder for [`JsonEnvelope`], which validates the mapping when the codec is built.
 
 use std::sync::Arc;
 
@@ -11,16 +11,16 @@ use crate::envelope::Envelope;
 use crate::error::{Error, Result};
 use crate::transport::WireType;
 
-/// A mapping that has a type, and needs an id.
-#[must_use = "it is no codec yet: say where the id is, then the payload, then `build`"]
+/// A [`JsonEnvelope`] builder stage: the event type is mapped, and the event id must be mapped next.
+#[must_use = "the codec is incomplete: map the id and the payload, then call `build`"]
 #[derive(Debug)]
 pub struct NeedsId {
     event_type: TypeFrom,
     locations: Vec<(Part, Location)>,
 }
 
-/// A mapping that has a type and an id, and needs the payload.
-#[must_use = "it is no codec yet: say where the payload is, then `build`"]
+/// A [`JsonEnvelope`] builder stage: the event type and id are mapped, and the payload must be mapped next.
+#[must_use = "the codec is incomplete: map the payload, then call `build`"]
 #[derive(Debug)]
 pub struct NeedsPayload {
     event_type: TypeFrom,
@@ -37,21 +37,23 @@ impl NeedsId {
         }
     }
 
-    /// The id is there. A message without one cannot be read.
+    /// Maps the event id to `location`. A message without an id there is rejected.
     pub fn id(self, location: Location) -> NeedsPayload {
         self.identified(IdFrom::There, Some(location))
     }
 
-    /// The id is there, or in older messages of other producers nowhere: then it is the broker's.
+    /// Maps the event id to `location`. If a message has no id there, for example because an older producer sent it,
+    /// the codec uses the id that the broker provides (see [`Message::broker_id`](crate::codec::Message::broker_id)).
     pub fn id_or_broker_id(self, location: Location) -> NeedsPayload {
         self.identified(IdFrom::ThereOrBroker, Some(location))
     }
 
-    /// The body has no id. On RabbitMQ it is the property `message_id`. On Kafka it is the position
-    /// of the record, `kafka:orders:0:17`, but in records written here, which have it in the header
-    /// `relaybus-event-id`.
+    /// Uses the broker's id for the message, for formats that have no id field. On RabbitMQ, this is the `message_id`
+    /// property. On Kafka, it is the record's position, such as `kafka:orders:0:17`. Records that this codec writes to
+    /// Kafka carry the event id in the `relaybus-event-id` header, which takes precedence over the position.
     ///
-    /// A producer that sends an event twice gives it two positions.
+    /// If another producer sends an event to Kafka twice, the records have different positions and are not
+    /// deduplicated.
     pub fn broker_id(self) -> NeedsPayload {
         self.identified(IdFrom::Broker, None)
     }
@@ -68,22 +70,22 @@ impl NeedsId {
 }
 
 impl NeedsPayload {
-    /// The payload is at this path of the body.
+    /// Maps the payload to `path` in the body.
     pub fn payload(mut self, path: impl Into<String>) -> JsonEnvelopeBuilder {
         self.locations
             .push((Part::Payload, Location::Body(path.into())));
         JsonEnvelopeBuilder::new(self, false)
     }
 
-    /// The body is the payload; everything else is in headers.
+    /// Uses the whole body as the payload. All other mapped fields must then be in headers.
     pub fn whole_body(self) -> JsonEnvelopeBuilder {
         JsonEnvelopeBuilder::new(self, true)
     }
 }
 
-/// A mapping that has all it needs, and takes more. What is not mapped and what the broker does not
-/// carry by itself is not there when the message is read.
-#[must_use = "it is no codec yet: call `build`"]
+/// The last [`JsonEnvelope`] builder stage: the required fields are mapped, and optional fields can be added. A field
+/// that is neither mapped nor carried by the broker itself is lost when the event is sent.
+#[must_use = "call `build` to create the codec"]
 pub struct JsonEnvelopeBuilder {
     event_type: TypeFrom,
     id: IdFrom,
@@ -122,59 +124,61 @@ impl JsonEnvelopeBuilder {
         self
     }
 
-    /// Where the ordering key is. Defaults to the key of a Kafka record; RabbitMQ has none.
+    /// Maps the ordering key. Defaults to the record key on Kafka. RabbitMQ has no default.
     pub fn key(self, location: Location) -> Self {
         self.at(Part::Key, location)
     }
 
-    /// Where the source is. Defaults to the topic, or on RabbitMQ to the property `app_id`.
+    /// Maps the event's source. Defaults to the topic on Kafka, and to the `app_id` property on RabbitMQ.
     pub fn source(self, location: Location) -> Self {
         self.at(Part::Source, location)
     }
 
-    /// Where the time is. Defaults to that of the message, which on RabbitMQ has whole seconds.
+    /// Maps the time at which the event occurred. Defaults to the message timestamp, which has a resolution of one
+    /// second on RabbitMQ.
     pub fn occurred_at(self, location: Location) -> Self {
         self.at(Part::OccurredAt, location)
     }
 
-    /// How the time is written. Defaults to RFC 3339.
+    /// Sets the format of the `occurred_at` field. Defaults to RFC 3339.
     pub fn time_format(mut self, format: TimeFormat) -> Self {
         self.time = format;
         self
     }
 
-    /// Where the correlation id is.
+    /// Maps the correlation id.
     pub fn correlation_id(self, location: Location) -> Self {
         self.at(Part::CorrelationId, location)
     }
 
-    /// Where the causation id is.
+    /// Maps the causation id.
     pub fn causation_id(self, location: Location) -> Self {
         self.at(Part::CausationId, location)
     }
 
-    /// The event's headers are an object at this path of the body. By default they are headers of the
-    /// message.
+    /// Maps the event's headers to a JSON object at `path` in the body. By default, they are sent as message headers.
     pub fn headers(mut self, path: impl Into<String>) -> Self {
         self.headers = HeadersIn::Body;
         self.at(Part::Headers, Location::Body(path.into()))
     }
 
-    /// The event's headers are spread over the top level of the body: every text there that has no
-    /// other meaning is one.
+    /// Maps the event's headers to top-level fields of the body. When decoding, every top-level string field that is
+    /// not otherwise mapped becomes a header.
     pub fn headers_at_top_level(mut self) -> Self {
         self.headers = HeadersIn::TopLevel;
         self
     }
 
-    /// What the top level has besides, numbers and objects for example, is kept in this field of the
-    /// payload, and written back from it. Without it, it is not read.
+    /// Preserves unmapped top-level fields of the body, such as numbers and objects. Decoding collects them into the
+    /// payload field `payload_field`, and encoding writes them back to the top level. Without this option, they are
+    /// ignored.
     pub fn other_fields(mut self, payload_field: impl Into<String>) -> Self {
         self.other_fields = Some(payload_field.into());
         self
     }
 
-    /// Also writes this value, and never reads it: `.extra(body("provider"), |_| "shop".into())`.
+    /// Writes an additional computed value at `location`, for example `.extra(body("provider"), |_| "shop".into())`.
+    /// The value is ignored when decoding.
     pub fn extra(
         mut self,
         location: Location,
@@ -185,27 +189,28 @@ impl JsonEnvelopeBuilder {
         self.at(Part::Extra(number), location)
     }
 
-    /// The order of the fields at the top level, for readers that compare bytes. Others follow, as
-    /// they come.
+    /// Sets the order of the body's top-level fields, for consumers that compare messages byte by byte. Fields that are
+    /// not listed follow in their default order.
     pub fn field_order<N: Into<String>>(mut self, names: impl IntoIterator<Item = N>) -> Self {
         self.field_order = names.into_iter().map(Into::into).collect();
         self
     }
 
-    /// The content type. Defaults to `application/json`.
+    /// Sets the content type of outgoing messages. Defaults to `application/json`.
     pub fn content_type(mut self, content_type: impl Into<String>) -> Self {
         self.content_type = Some(content_type.into());
         self
     }
 
-    /// Writes no content type.
+    /// Omits the content type from outgoing messages.
     pub fn without_content_type(mut self) -> Self {
         self.content_type = None;
         self
     }
 
-    /// Writes another key to Kafka than the event's, or none. Consumers see the events of a key in
-    /// order only when it is the event's.
+    /// Computes the Kafka record key with `key` instead of using the event's ordering key. Return `None` for a record
+    /// without a key. Consumers are guaranteed to receive an ordering key's events in order only if it is also the
+    /// record key.
     pub fn record_key(
         mut self,
         key: impl Fn(&Envelope) -> Option<String> + Send + Sync + 'static,
@@ -214,22 +219,24 @@ impl JsonEnvelopeBuilder {
         self
     }
 
-    /// Names of event types on the wire; the others travel as themselves. A service that only
-    /// consumes a catalog gives its names with [`catalog::wire_types`](crate::catalog::wire_types).
+    /// Sets the wire names that messages carry instead of these event types. Other event types are sent unchanged. A
+    /// service that only consumes a catalog can get the catalog's names from
+    /// [`catalog::wire_types`](crate::catalog::wire_types).
     pub fn wire_types(mut self, names: impl IntoIterator<Item = WireType>) -> Self {
         self.names.extend(names);
         self
     }
 
-    /// The codec.
+    /// Validates the mapping and builds the codec.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when two values have one location, or a mapping with the whole body as
-    /// the payload has something else in it; `RELAYBUS_WIRE_TYPE_COLLISION` when names clash.
+    /// Returns `RELAYBUS_CONFIGURATION` if two fields are mapped to the same location, or if the whole body is the
+    /// payload and another field is mapped into the body. Returns `RELAYBUS_WIRE_TYPE_COLLISION` if wire names
+    /// conflict.
     pub fn build(self) -> Result<JsonEnvelope> {
         if let (TypeFrom::Fixed(fixed), false) = (&self.event_type, self.names.is_empty()) {
             return Err(refused(&format!(
-                "has the fixed type `{fixed}` and names for types: keep one of them"
+                "has both the fixed type `{fixed}` and wire names: use only one of the two"
             )));
         }
         let mut names = WireNames::default();
@@ -237,7 +244,7 @@ impl JsonEnvelopeBuilder {
         let spreads = self.headers == HeadersIn::TopLevel || self.other_fields.is_some();
         if self.is_bare && spreads {
             return Err(refused(
-                "has the whole body as its payload, and fields beside it: give the payload a path",
+                "uses the whole body as its payload, so it cannot have other top-level fields: give the payload a path",
             ));
         }
         let (body, paths, message_headers) = self.located()?;
@@ -273,14 +280,15 @@ impl JsonEnvelopeBuilder {
             match location {
                 Location::Body(path) if self.is_bare => {
                     return Err(refused(&format!(
-                        "has the whole body as its payload, so nothing else can be at `{path}`: use a header"
+                        "uses the whole body as its payload, so no other field can be at `{path}`: use a header"
                     )));
                 }
                 Location::Body(path) => {
                     let steps: Vec<String> = path.split('.').map(str::to_owned).collect();
                     if steps.iter().any(String::is_empty) || !body.insert(&steps, *part) {
                         return Err(refused(&format!(
-                            "has an empty name in `{path}`, or two values there: give each a place of its own"
+                            "has an empty segment in the path `{path}`, or maps two fields there: give each \
+                             field its own valid path"
                         )));
                     }
                     paths.push((*part, steps));
@@ -293,7 +301,8 @@ impl JsonEnvelopeBuilder {
                         || headers.iter().any(is_taken)
                     {
                         return Err(refused(&format!(
-                            "cannot put a value into the header `{name}`: it has another meaning, or another value"
+                            "cannot map a field to the header `{name}`, because that name is empty, reserved \
+                             or already mapped: use another header"
                         )));
                     }
                     headers.push((*part, name.clone()));

@@ -1,21 +1,21 @@
 //! Where a value is: at a path of the body, or in a header.
 
-/// Where a value of an event is in a message.
+/// The location of an event field in a broker message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
-    /// In the body, at this path.
+    /// A dot-separated path in the JSON body.
     Body(String),
-    /// In the header of this name.
+    /// The name of a message header.
     Header(String),
 }
 
-/// In the body, at a path of names: `meta.correlationId`. A number is the element of an array:
-/// `messageType.0`.
+/// Returns a location in the JSON body. `path` is a dot-separated list of field names, such as `meta.correlationId`. A
+/// number selects an array element, as in `messageType.0`.
 pub fn body(path: impl Into<String>) -> Location {
     Location::Body(path.into())
 }
 
-/// In the header of this name.
+/// Returns the location of the message header `name`.
 pub fn header(name: impl Into<String>) -> Location {
     Location::Header(name.into())
 }

@@ -6,7 +6,7 @@ use super::super::json::push_text;
 use crate::envelope::Envelope;
 use crate::event::EventType;
 
-/// How a point in time is written.
+/// The format of timestamps in a [`JsonEnvelope`](super::JsonEnvelope).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimeFormat {
     /// RFC 3339 with milliseconds: `2026-01-01T00:00:00.000Z`. The default.

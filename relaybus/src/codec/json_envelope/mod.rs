@@ -1,4 +1,4 @@
-//! The JSON envelope of other services: a mapping that says where each value of an event is.
+//! A configurable codec for the JSON envelope formats of other services.
 
 mod builder;
 mod location;
@@ -20,10 +20,11 @@ use crate::event::EventType;
 use crate::transport::WireType;
 use mapping::{Mapping, TypeFrom};
 
-/// Writes and reads a JSON envelope as other services have it.
+/// A codec for a custom JSON envelope format, such as one that your other services already use. You describe the format
+/// by mapping each event field to a location in the message.
 ///
-/// Type, id and payload come first; a mapping without one of them does not compile. The fields of the
-/// body are written in the order in which they are named here.
+/// Map the event type, the id and the payload first, in that order; omitting one is a compile error. The body's fields
+/// are written in the order in which you map them.
 ///
 /// ```
 /// use relaybus::codec::{Binding, Codec, JsonEnvelope, body};
@@ -47,7 +48,7 @@ use mapping::{Mapping, TypeFrom};
 /// # Ok::<(), relaybus::Error>(())
 /// ```
 ///
-/// The bare payload, with the type in a header:
+/// This codec uses the payload as the whole body, and puts the event type in a header:
 ///
 /// ```
 /// use relaybus::codec::{JsonEnvelope, header};
@@ -61,13 +62,13 @@ pub struct JsonEnvelope {
 }
 
 impl JsonEnvelope {
-    /// An envelope with the event type there.
+    /// Starts a mapping whose event type is at `location`.
     pub fn typed_by(location: Location) -> NeedsId {
         NeedsId::new(TypeFrom::There, Some(location))
     }
 
-    /// An envelope that does not tell its type, because all events have this one. Others cannot be
-    /// sent with it.
+    /// Starts a mapping for a format that has no event type field, because every message has the type `event_type`.
+    /// Encoding an event of any other type fails.
     pub fn fixed_type(event_type: EventType) -> NeedsId {
         NeedsId::new(TypeFrom::Fixed(event_type), None)
     }
@@ -86,7 +87,8 @@ impl Codec for JsonEnvelope {
         if let TypeFrom::Fixed(event_type) = &self.mapping.event_type {
             return Err(Error::WireTypesUnsupported {
                 message: format!(
-                    "this codec has the fixed type `{event_type}` and cannot map names of event types: say where the type is with `JsonEnvelope::typed_by`"
+                    "this codec has the fixed type `{event_type}`, so it does not support wire names: map the \
+                     event type with `JsonEnvelope::typed_by`"
                 ),
             });
         }

@@ -28,7 +28,7 @@ pub(super) fn decode(
     let body = if mapping.is_bare {
         None
     } else {
-        Some(Object::read(text).ok_or("its body is no JSON object")?)
+        Some(Object::read(text).ok_or("the message body is not a JSON object")?)
     };
     let found = Found {
         mapping,
@@ -37,7 +37,7 @@ pub(super) fn decode(
     };
     let event_type = match &mapping.event_type {
         TypeFrom::Fixed(fixed) => Cow::Borrowed(fixed.as_str()),
-        TypeFrom::There => found.text(Part::Type)?.ok_or("it has no event type")?,
+        TypeFrom::There => found.text(Part::Type)?.ok_or("the message has no event type")?,
     };
     let payload = found.payload(text)?;
     let mut event = message.event(
@@ -75,7 +75,7 @@ impl<'m> Found<'m> {
             Said::Text(text) => Ok(Some(text).filter(|text| !text.is_empty())),
             Said::Nothing => Ok(None),
             Said::Other => Err(Refusal::new(format!(
-                "`{}` of its body is no text",
+                "the field `{}` of the message body is not a string",
                 self.path(part).join(".")
             ))),
         }
@@ -109,7 +109,7 @@ impl<'m> Found<'m> {
             IdFrom::Broker => brokers(),
             IdFrom::ThereOrBroker => self.text(Part::Id)?.or_else(brokers),
         };
-        id.ok_or_else(|| "it has no id".into())
+        id.ok_or_else(|| "the message has no id".into())
     }
 
     fn occurred_at(&self) -> Result<Option<Timestamp>, Refusal> {
@@ -122,14 +122,14 @@ impl<'m> Found<'m> {
             TimeFormat::EpochSeconds => time::read_count(&text, 1_000_000),
         };
         at.map(Some)
-            .ok_or_else(|| Refusal::new(format!("its time `{text}` is none, or of another format")))
+            .ok_or_else(|| Refusal::new(format!("the message's time `{text}` is not a valid timestamp in the configured format")))
     }
 
     fn payload(&self, text: &'m str) -> Result<Cow<'m, str>, Refusal> {
         if self.mapping.is_bare {
             return Ok(Cow::Borrowed(text));
         }
-        let payload = self.value(Part::Payload).ok_or("it has no payload")?;
+        let payload = self.value(Part::Payload).ok_or("the message has no payload")?;
         match (&self.mapping.other_fields, &self.body) {
             (Some(field), Some(body)) => self.with_others(payload, field, body),
             _ => Ok(Cow::Borrowed(payload)),
@@ -151,11 +151,11 @@ impl<'m> Found<'m> {
             if others == "{}" {
                 return Ok(Cow::Borrowed(payload));
             }
-            return Err("its payload is no object, and there are fields to keep in it".into());
+            return Err("the message has unmapped fields to preserve, but its payload is not a JSON object".into());
         };
         if members.get(field).is_some() {
             return Err(Refusal::new(format!(
-                "its payload has a field `{field}` already, where the others are kept"
+                "the message's payload already has the field `{field}`, which is reserved for unmapped fields"
             )));
         }
         let all = members.iter().chain([(field, others.as_str())]);
@@ -179,7 +179,7 @@ impl<'m> Found<'m> {
             (HeadersIn::Body, _) => match self.value(Part::Headers) {
                 None | Some("null") => Ok(Vec::new()),
                 Some(value) => {
-                    let object = Object::read(value).ok_or("its headers are no object")?;
+                    let object = Object::read(value).ok_or("the headers field of the message body is not a JSON object")?;
                     Ok(texts(&object, &|_| true))
                 }
             },

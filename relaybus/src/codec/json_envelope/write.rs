@@ -34,7 +34,7 @@ pub(super) fn encode<'e>(
         TypeFrom::Fixed(fixed) if *fixed == event.event_type => fixed.as_str(),
         TypeFrom::Fixed(fixed) => {
             return Err(Refusal::new(format!(
-                "its type is `{}`, and this format carries `{fixed}` alone",
+                "the event's type is `{}`, but this codec supports only `{fixed}`",
                 event.event_type
             )));
         }
@@ -76,7 +76,7 @@ fn time_of(mapping: &Mapping, event: &Envelope) -> Result<String, Refusal> {
     match mapping.time {
         _ if !mapping.is_mapped(Part::OccurredAt) => Ok(String::new()),
         TimeFormat::Rfc3339 => time::write(event.occurred_at).ok_or_else(|| {
-            "it happened outside of the years 0 to 9999, which RFC 3339 cannot write".into()
+            "the event's time is outside the years 0 to 9999, so it cannot be written as RFC 3339".into()
         }),
         TimeFormat::EpochMillis => Ok(millis.to_string()),
         TimeFormat::EpochSeconds => Ok(millis.div_euclid(1000).to_string()),
@@ -174,7 +174,7 @@ fn refuse_twice(fields: &[(Cow<'_, str>, String)]) -> Result<(), Refusal> {
     names.sort_unstable();
     match names.windows(2).find(|pair| pair[0] == pair[1]) {
         Some(pair) => Err(Refusal::new(format!(
-            "its header or field `{}` has a name that this format uses: give it another one",
+            "the event's header or field `{}` has a name that the message format already uses: rename it",
             pair[0]
         ))),
         None => Ok(()),
@@ -188,7 +188,7 @@ fn others_of<'p>(payload: &'p str, field: &str) -> Result<Vec<(Cow<'p, str>, Str
     };
     let kept = Object::read(kept).ok_or_else(|| {
         Refusal::new(format!(
-            "`{field}` of its payload is no object, so it has no fields"
+            "the payload field `{field}` is not a JSON object, so it cannot be expanded into top-level fields"
         ))
     })?;
     let members = kept.into_members().into_iter();
@@ -234,7 +234,7 @@ fn write_headers<'e>(
             };
         if is_taken {
             return Err(Refusal::new(format!(
-                "its header `{name}` has a name that this format uses: give it another one"
+                "the event header `{name}` has a name that the message format already uses: rename the header"
             )));
         }
         message.push_header(name, value);

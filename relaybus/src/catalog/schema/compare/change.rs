@@ -1,20 +1,20 @@
-//! Changes of a contract: how bad they are, and whom they concern.
+//! The result of comparing two catalog snapshots: each change, its severity and who is affected.
 
 use std::fmt;
 
-/// How bad a change is.
+/// The severity of a change to a catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// Nobody has to do anything.
+    /// The change is compatible, and no action is needed.
     Compatible,
-    /// Nothing breaks when it is rolled out in the right order, which the change tells.
+    /// The change is safe if you roll it out in the right order. The change's description explains what to watch for.
     Caution,
-    /// Somebody cannot go on as before.
+    /// The change breaks existing consumers, publishers or stored events.
     Breaking,
 }
 
 impl Severity {
-    /// Its name: `compatible`, `caution` or `breaking`.
+    /// Returns the severity's name: `compatible`, `caution` or `breaking`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -25,23 +25,22 @@ impl Severity {
     }
 }
 
-/// Whom a change concerns.
+/// The consumers or publishers that a change to a catalog affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Audience {
-    /// Consumers of the old contract, which read the events of the new one.
+    /// Consumers that still use the old catalog and receive events from publishers that use the new one.
     DeployedConsumers,
-    /// Consumers of the new contract, which read events that were stored or sent before the change.
+    /// Consumers that use the new catalog and read events that were stored or sent before the change.
     StoredEvents,
-    /// Publishers of the old contract, whose events are read by consumers of the new one.
+    /// Publishers that still use the old catalog and send events to consumers that use the new one.
     DeployedPublishers,
-    /// Publishers of contracts to come.
+    /// Publishers that will use future versions of the catalog.
     LaterPublishers,
 }
 
 impl Audience {
-    /// Its name: `deployed_consumers`, `stored_events`, `deployed_publishers` or
-    /// `later_publishers`.
+    /// Returns the audience's name: `deployed_consumers`, `stored_events`, `deployed_publishers` or `later_publishers`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -66,17 +65,18 @@ impl fmt::Display for Audience {
     }
 }
 
-/// A change, and whom it concerns.
+/// One difference between two catalog snapshots, and who is affected by it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Change {
-    /// How bad it is.
+    /// The severity of the change.
     pub severity: Severity,
-    /// The event, `OrderPlaced (order.placed.v1)`; empty when it is about the whole catalog.
+    /// The event that changed, such as `OrderPlaced (order.placed.v1)`. Empty if the change applies to the whole
+    /// catalog.
     pub event: String,
-    /// What changed, as a sentence.
+    /// A sentence that describes the change.
     pub what: String,
-    /// Who is concerned, and how.
+    /// Each affected audience, with a description of the effect.
     pub affects: Vec<(Audience, String)>,
 }
 
@@ -94,23 +94,23 @@ impl fmt::Display for Change {
     }
 }
 
-/// What changed between two snapshots of a catalog: what
-/// [`CatalogSnapshot::compare`](super::super::CatalogSnapshot::compare) answers.
+/// The differences between two snapshots of a catalog, as returned by
+/// [`CatalogSnapshot::compare`](super::super::CatalogSnapshot::compare).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Comparison {
-    /// The changes, the worst first.
+    /// The changes, most severe first.
     pub changes: Vec<Change>,
 }
 
 impl Comparison {
-    /// Whether somebody cannot go on as before.
+    /// Returns `true` if at least one change is breaking.
     #[must_use]
     pub fn is_breaking(&self) -> bool {
         self.worst() == Some(Severity::Breaking)
     }
 
-    /// How bad the worst change is.
+    /// Returns the highest severity among the changes, or `None` if nothing changed.
     #[must_use]
     pub fn worst(&self) -> Option<Severity> {
         self.changes.iter().map(|change| change.severity).max()

@@ -16,7 +16,7 @@ impl Walk<'_> {
                 let field = joined(path, name);
                 let what = match (writer.properties.contains_key(name), self.direction) {
                     (true, Direction::NewToDeployed) => {
-                        format!("the field `{field}` may be left out now")
+                        format!("the field `{field}` may now be omitted")
                     }
                     (true, Direction::OldToNew) => format!("the field `{field}` became required"),
                     (false, Direction::NewToDeployed) => format!("the field `{field}` was removed"),
@@ -33,13 +33,13 @@ impl Walk<'_> {
                 (None, Some(Value::Bool(false))) => {
                     let field = joined(path, name);
                     let (seen, who) = match self.direction {
-                        Direction::NewToDeployed => ("added", "deployed consumers refuse"),
-                        Direction::OldToNew => ("removed", "consumers of this version refuse"),
+                        Direction::NewToDeployed => ("added", "deployed consumers reject"),
+                        Direction::OldToNew => ("removed", "consumers of this version reject"),
                     };
                     self.breaks(
                         &field,
                         format!(
-                            "the field `{field}` was {seen}, and {who} fields that they do not know"
+                            "the field `{field}` was {seen}, and {who} unknown fields"
                         ),
                     );
                 }
@@ -111,7 +111,7 @@ impl Walk<'_> {
                     );
                 }
                 (_, Direction::NewToDeployed) => {
-                    let why = "they decode the new events, and never find it again";
+                    let why = "they can decode the new events, but the field will always be missing";
                     let affects = vec![(Audience::DeployedConsumers, why.to_owned())];
                     self.report(
                         &field,
@@ -141,8 +141,8 @@ impl Walk<'_> {
                 self.breaks(path, what);
             }
             (None, true) if given.is_none() && self.direction == Direction::OldToNew => {
-                let what = format!("{} refuses fields that it does not know now", subject(path));
-                let why = "consumers of this version refuse events with a field more";
+                let what = format!("{} now rejects unknown fields", subject(path));
+                let why = "consumers of this version reject events that have an additional field";
                 self.report(
                     path,
                     what,

@@ -1,4 +1,4 @@
-//! What changes for whom between two snapshots of a catalog.
+//! Compares two snapshots of a catalog and works out who is affected by each change.
 
 mod alternatives;
 mod change;
@@ -20,7 +20,7 @@ pub(super) fn compare(old: &CatalogSnapshot, new: &CatalogSnapshot) -> Compariso
             severity: Severity::Breaking,
             event: String::new(),
             what: format!(
-                "the catalog `{}` is called `{}` now",
+                "the catalog `{}` was renamed to `{}`",
                 old.catalog, new.catalog
             ),
             affects: vec![(
@@ -73,7 +73,8 @@ fn title(event_type: &str, event: &EventSnapshot) -> String {
 
 fn lost_handlers(ids: &str) -> String {
     format!(
-        "those that wait for the handlers `{ids}` find them no longer, unless a `prefix` or `id` keeps their ids"
+        "pending deliveries for the handlers `{ids}` lose their handler, unless `prefix` or `id` keeps the \
+         handler ids unchanged"
     )
 }
 
@@ -82,7 +83,7 @@ fn retyped(before: &str, old: &EventSnapshot, now: &str, new: &EventSnapshot) ->
     let renamed = Change {
         severity: Severity::Caution,
         event: title(now, new),
-        what: format!("the event type changed from `{before}` to `{now}`, which is read under both names"),
+        what: format!("the event type changed from `{before}` to `{now}`, and consumers of this version accept both names"),
         affects: vec![(
             Audience::DeployedConsumers,
             "they do not know the new type, and no longer receive the event: deploy consumers first".to_owned(),
@@ -130,7 +131,7 @@ fn gone(event_type: &str, event: &EventSnapshot, new: &CatalogSnapshot) -> Chang
             ),
             (
                 Audience::DeployedPublishers,
-                "nothing handles what they send".to_owned(),
+                "nothing handles the events that they send".to_owned(),
             ),
         ],
     }
@@ -160,7 +161,7 @@ fn compare_names(old: &EventSnapshot, new: &EventSnapshot) -> Vec<Break> {
     let mut changes = Vec::new();
     if old.name != new.name {
         changes.push((
-            format!("the variant `{}` is called `{}` now", old.name, new.name),
+            format!("the variant `{}` was renamed to `{}`", old.name, new.name),
             vec![(Audience::StoredEvents, lost_handlers("<prefix>.on_<event>"))],
         ));
     }
@@ -170,15 +171,15 @@ fn compare_names(old: &EventSnapshot, new: &EventSnapshot) -> Vec<Break> {
         .filter(|former| !new.formerly.contains(former))
     {
         changes.push((
-            format!("`{former}` is no longer an earlier name of the event type"),
+            format!("`{former}` was removed from the event's `formerly` list"),
             vec![
                 (
                     Audience::StoredEvents,
-                    "those stored under that name become dead letters".to_owned(),
+                    "events stored under that name become dead letters".to_owned(),
                 ),
                 (
                     Audience::DeployedPublishers,
-                    "nothing handles what they send under that name".to_owned(),
+                    "nothing handles the events that they send under that name".to_owned(),
                 ),
             ],
         ));
@@ -196,11 +197,12 @@ fn compare_names(old: &EventSnapshot, new: &EventSnapshot) -> Vec<Break> {
                 ),
                 (
                     Audience::StoredEvents,
-                    "messages still at the broker have a name that they do not know".to_owned(),
+                    "messages that are still in the broker carry the old name, which these consumers do not \
+                     know".to_owned(),
                 ),
                 (
                     Audience::DeployedPublishers,
-                    "what they send has a name that consumers of this version do not know"
+                    "they send the old name, which consumers of this version do not know"
                         .to_owned(),
                 ),
             ],
@@ -227,7 +229,7 @@ fn compare_keys(old: &EventSnapshot, new: &EventSnapshot) -> Option<Break> {
         vec![
             (
                 Audience::DeployedConsumers,
-                "they get events in another order than they rely on".to_owned(),
+                "they may receive events in a different order than they expect".to_owned(),
             ),
             (Audience::StoredEvents, why.to_owned()),
         ],

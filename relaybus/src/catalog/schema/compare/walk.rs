@@ -34,7 +34,7 @@ pub(super) struct Finding {
 const NOT_DECODED_NEW: &str = "they cannot decode the new events";
 /// What consumers of the new contract get from the old one.
 const NOT_DECODED_STORED: &str = "they cannot decode those events";
-const NOT_DECODED_SENT: &str = "consumers of this version cannot decode what they send";
+const NOT_DECODED_SENT: &str = "consumers of this version cannot decode the events that they send";
 
 /// Most findings of a comparison: a type that is used in many places may differ in all of them.
 const MOST: usize = 200;
@@ -166,7 +166,7 @@ impl<'s> Walk<'s> {
             let (old, new) = self.in_time(in_words(writes), in_words(reads));
             let what = if old == new {
                 format!(
-                    "{} has other rules, which this check does not know",
+                    "{} changed in JSON Schema rules that this check cannot analyze",
                     subject(path)
                 )
             } else {
@@ -255,7 +255,7 @@ impl<'s> Walk<'s> {
         match self.direction {
             Direction::OldToNew => self.breaks(path, format!("{case} of {place} was removed")),
             Direction::NewToDeployed => {
-                let why = "they cannot decode events that have it: deploy them first, before anybody publishes it";
+                let why = "they cannot decode events that contain it: upgrade consumers before any publisher sends it";
                 let affects = vec![(Audience::DeployedConsumers, why.to_owned())];
                 self.report(
                     path,
@@ -289,7 +289,7 @@ impl<'s> Walk<'s> {
                 "the precision of {} changed from {old} to {new}",
                 subject(path)
             );
-            self.loses(path, what, "they read it with fewer digits");
+            self.loses(path, what, "they decode the number with less precision");
         }
         self.rules(path, &number.rules, &others);
     }
@@ -331,7 +331,7 @@ impl<'s> Walk<'s> {
                 "the uniqueness of {} changed from {old} to {new}",
                 subject(path)
             );
-            self.loses(path, what, "they read once what is in it twice");
+            self.loses(path, what, "they drop duplicate elements when decoding");
         }
         self.rules(path, &writer.rules, &rules);
         let at = |list: &List, index: usize| list.first.get(index).or(list.items.as_ref()).cloned();

@@ -23,10 +23,10 @@ pub(super) fn in_words(alternatives: &[Alternative]) -> String {
             }
             Alternative::Number(number) if number.whole => "an integer".to_owned(),
             Alternative::Number(_) => "a number".to_owned(),
-            Alternative::Text(_) => "a text".to_owned(),
+            Alternative::Text(_) => "a string".to_owned(),
             Alternative::List(_) => "a list".to_owned(),
             Alternative::Object(_) => "an object".to_owned(),
-            Alternative::Opaque(_) => "something that a rule describes".to_owned(),
+            Alternative::Opaque(_) => "a value with a custom schema rule".to_owned(),
         };
         if !words.contains(&word) {
             words.push(word);
@@ -96,14 +96,14 @@ fn limit_in_words(limit: f64) -> String {
 /// A keyword of JSON Schema in words.
 pub(super) fn rule_in_words(rule: &str) -> &str {
     match rule {
-        "minLength" | "minItems" | "minProperties" => "least length",
-        "maxLength" | "maxItems" | "maxProperties" => "largest length",
+        "minLength" | "minItems" | "minProperties" => "minimum length",
+        "maxLength" | "maxItems" | "maxProperties" => "maximum length",
         "uniqueItems" => "uniqueness",
         "multipleOf" => "step",
         "exclusiveMinimum" | "exclusiveMaximum" => "limit",
         "contentEncoding" => "encoding",
         "not" => "exclusion",
-        "propertyNames" => "rule about the names",
+        "propertyNames" => "rule for field names",
         other => other,
     }
 }
