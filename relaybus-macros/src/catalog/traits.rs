@@ -224,7 +224,7 @@ impl Method<'_> {
             #[doc = #about]
             ///
             /// # Errors
-            /// What makes the attempt fail.
+            /// Return an error to fail the current attempt.
             #method
         }
     }
