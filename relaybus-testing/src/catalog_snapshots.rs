@@ -293,12 +293,12 @@ mod tests {
         assert!(
             check(&file, &before, None)
                 .unwrap_err()
-                .contains("this is not the snapshot of a catalog")
+                .contains("this is not a valid catalog snapshot")
         );
         let error = check(&file, &before, Some("write".as_ref())).unwrap_err();
         assert_eq!(
             error,
-            "`RELAYBUS_CATALOGS` is `write`: set it to `update` or `accept`, or to nothing"
+            "`RELAYBUS_CATALOGS` is `write`: set it to `update` or `accept`, or unset it"
         );
     }
 }

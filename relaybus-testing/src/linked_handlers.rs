@@ -132,8 +132,7 @@ fn metadata(package: &str) -> Metadata {
         .args(arguments)
         .current_dir(package)
         .output();
-    let answer =
-        answer.unwrap_or_else(|error| panic!("could not run `cargo metadata`: {error}"));
+    let answer = answer.unwrap_or_else(|error| panic!("could not run `cargo metadata`: {error}"));
     serde_json::from_slice(&answer.stdout).unwrap_or_else(|error| {
         panic!(
             "could not parse the output of `cargo metadata`: {error}\n{}",

@@ -12,7 +12,7 @@ fn crates_that_nothing_names_are_told() {
     })
     .unwrap_err();
     let told = told.downcast_ref::<String>().unwrap();
-    let expected = "Beside the bus write:\nuse orders as _;\nuse shipping as _;";
+    let expected = "Add this where you build the bus:\nuse orders as _;\nuse shipping as _;";
     assert!(told.ends_with(expected), "{told}");
 }
 

@@ -91,6 +91,6 @@ async fn discovered_once_with_everything_checked() {
         "Catalog events this service does not cover:
   - UserEvents.UserRegistered (user.registered.v1): consumed here, needs handler method on_user_registered
   - shipping: OrderEvents.OrderShipped (order.shipped.v1) has no route to a transport
-A handler in a crate that nothing names is not linked into the program: write `use the_crate as _;` beside the bus"
+A crate that is never referenced is not linked, so its handlers are not discovered: add `use the_crate as _;` where you build the bus"
     );
 }

@@ -69,8 +69,11 @@ fn parse_enum(item: TokenStream, diag: &mut Diagnostics) -> Option<ItemEnum> {
         // An enum that does not parse is reported where it goes wrong.
         diag.push(error);
     } else {
-        diag.at(start, "`#[catalog]` must be placed on an enum with one variant per event: \
-             `enum OrderEvents { OrderPlaced(OrderPlaced) }`");
+        diag.at(
+            start,
+            "`#[catalog]` must be placed on an enum with one variant per event: \
+             `enum OrderEvents { OrderPlaced(OrderPlaced) }`",
+        );
     }
     None
 }
@@ -149,7 +152,10 @@ fn take_wire(attrs: &mut Vec<Attribute>, diag: &mut Diagnostics) -> Option<LitSt
     *attrs = others;
     let first = wires.first()?;
     for second in wires.iter().skip(1) {
-        diag.over(second, "an event can have only one wire name: keep one `#[wire(..)]`");
+        diag.over(
+            second,
+            "an event can have only one wire name: keep one `#[wire(..)]`",
+        );
     }
     let text = match &first.meta {
         Meta::List(list) => syn::parse2::<syn::Expr>(list.tokens.clone())

@@ -124,7 +124,9 @@ pub(crate) fn traits(model: &Model, form: Form) -> TokenStream {
     };
     let about =
         format!("Handlers for the events of [`{item}`]: one method per event{in_transaction}.");
-    let about_twin = format!("A dyn-compatible version of [`{name}`]. An `Arc` of this trait object implements [`{name}`].");
+    let about_twin = format!(
+        "A dyn-compatible version of [`{name}`]. An `Arc` of this trait object implements [`{name}`]."
+    );
     let comma = if bounded.is_empty() {
         quote!()
     } else {

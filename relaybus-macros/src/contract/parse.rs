@@ -102,8 +102,10 @@ impl Model {
         input.parse::<Token![:]>()?;
         if word == "name" {
             self.visibility = input.parse()?;
-            self.name =
-                Some(Ident::parse_any(input).map_err(|_| shape("a module's name must be a Rust identifier"))?);
+            self.name = Some(
+                Ident::parse_any(input)
+                    .map_err(|_| shape("a module's name must be a Rust identifier"))?,
+            );
             return Ok(());
         }
         if !input.peek(token::Bracket) {
@@ -150,8 +152,7 @@ fn skip_to_comma(input: ParseStream<'_>) -> syn::Result<()> {
     Ok(())
 }
 
-const CATALOGS: &str =
-    "expected a catalog, such as `OrderEvents`, or some of its events, such as `OrderEvents::{OrderPlaced}`";
+const CATALOGS: &str = "expected a catalog, such as `OrderEvents`, or some of its events, such as `OrderEvents::{OrderPlaced}`";
 
 /// `OrderEvents`, or `OrderEvents::{OrderPlaced, OrderShipped}`.
 fn part(input: ParseStream<'_>) -> syn::Result<Part> {

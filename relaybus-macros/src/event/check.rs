@@ -44,7 +44,9 @@ fn former_types(model: &Model, diag: &mut Diagnostics) {
         {
             diag.over(
                 former,
-                format!("`{name}` is the current event type: list only previous names in `formerly`"),
+                format!(
+                    "`{name}` is the current event type: list only previous names in `formerly`"
+                ),
             );
         } else if model.formerly[..index]
             .iter()

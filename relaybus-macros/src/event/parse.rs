@@ -72,7 +72,10 @@ fn event_type(
     diag: &mut Diagnostics,
 ) -> Option<LitStr> {
     for extra in arguments.positional.iter().skip(1) {
-        diag.over(extra, "an event can have only one event type: keep one string");
+        diag.over(
+            extra,
+            "an event can have only one event type: keep one string",
+        );
     }
     let Some(first) = arguments.positional.first() else {
         if !arguments.faulty {

@@ -48,9 +48,8 @@ fn handler(input: ParseStream<'_>) -> syn::Result<TypePath> {
         Ok(Type::Path(path)) => {
             input.advance_to(&fork);
             if input.peek(token::Paren) {
-                return Err(input.error(
-                    "`handlers!` takes function names, not calls: remove the parentheses",
-                ));
+                return Err(input
+                    .error("`handlers!` takes function names, not calls: remove the parentheses"));
             }
             Ok(path.clone())
         }

@@ -99,7 +99,8 @@ fn handle<'s>(signature: &'s Signature, diag: &mut Diagnostics) -> Option<(&'s P
 }
 
 fn output<'s>(signature: &'s Signature, diag: &mut Diagnostics) -> Option<&'s Type> {
-    let message = "a `#[transaction]` function commits on `Ok` and rolls back on `Err`: return a `Result`";
+    let message =
+        "a `#[transaction]` function commits on `Ok` and rolls back on `Err`: return a `Result`";
     let syn::ReturnType::Type(_, output) = &signature.output else {
         diag.over(&signature.ident, message);
         return None;

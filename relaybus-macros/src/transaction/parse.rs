@@ -131,9 +131,9 @@ fn function(input: ParseStream<'_>) -> syn::Result<Written> {
             "`#[transaction]` must be placed on an async function: put it on the methods of this block",
         ));
     }
-    let signature = input
-        .parse::<syn::Signature>()
-        .map_err(|_| refused("`#[transaction]` must be placed on an async function: write `async fn`"))?;
+    let signature = input.parse::<syn::Signature>().map_err(|_| {
+        refused("`#[transaction]` must be placed on an async function: write `async fn`")
+    })?;
     if !input.peek(token::Brace) {
         return Err(syn::Error::new(
             signature.ident.span(),

@@ -24,9 +24,9 @@ impl InMemoryTransport {
             }
         }
         let codec = state.codec.clone();
-        let message = codec
-            .encode(event, Binding::Kafka)
-            .map_err(|refusal| self.error(&format!("cannot encode this event: {refusal}"), false))?;
+        let message = codec.encode(event, Binding::Kafka).map_err(|refusal| {
+            self.error(&format!("cannot encode this event: {refusal}"), false)
+        })?;
         state.was_used = true;
         state.published.push(Published {
             destination: destination.to_owned(),
@@ -108,9 +108,9 @@ impl Transport for InMemoryTransport {
             (Some(_), _) => {
                 Some("already has the wire names of another bus: give each bus its own transport")
             }
-            (None, true) => {
-                Some("was used before it was given wire names: register it with the bus before using it")
-            }
+            (None, true) => Some(
+                "was used before it was given wire names: register it with the bus before using it",
+            ),
             (None, false) => None,
         };
         if let Some(refusal) = refusal {

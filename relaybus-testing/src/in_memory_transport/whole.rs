@@ -37,11 +37,13 @@ impl Codec for Whole {
     }
 
     fn decode(&self, message: &Message<'_>) -> Result<Envelope, Refusal> {
-        let body: Value =
-            serde_json::from_str(message.text()?).map_err(|_| Refusal::new("the message body is not JSON"))?;
+        let body: Value = serde_json::from_str(message.text()?)
+            .map_err(|_| Refusal::new("the message body is not JSON"))?;
         let text = |name: &str| body[name].as_str();
-        let required =
-            |name: &str| text(name).ok_or_else(|| Refusal::new(format!("the message has no string field `{name}`")));
+        let required = |name: &str| {
+            text(name)
+                .ok_or_else(|| Refusal::new(format!("the message has no string field `{name}`")))
+        };
         let wire_name = required("type")?;
         let named = self.names.iter().find(|(_, name)| *name == wire_name);
         let event_type = named.map_or(wire_name, |(event_type, _)| event_type);

@@ -144,7 +144,8 @@ impl Codec for PlainJson {
         if cloud_events::is_one(message) {
             return CloudEvents::Structured.decode(message);
         }
-        let event_type = found(Some(&self.event_type), message).ok_or("the message has no event type")?;
+        let event_type =
+            found(Some(&self.event_type), message).ok_or("the message has no event type")?;
         let id = found(self.id.as_ref(), message)
             .or_else(|| message.broker_id())
             .ok_or("the message has no id, and the broker provides no stable id for it")?;

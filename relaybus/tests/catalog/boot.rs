@@ -6,7 +6,7 @@ use relaybus::{Handler, Route, catalog, consume, consumer, produce};
 
 use super::*;
 
-const GIVEN: &str = "\nThis bus has the handlers it was given: name more in `.handlers(handlers![..])`, or call `.discover_handlers()`";
+const GIVEN: &str = "\nThis bus has only the handlers that were registered explicitly: add more with `.handlers(handlers![..])`, or call `.discover_handlers()`";
 
 fn handle<E: Event>(
     builder: RelayBusBuilder<MemoryStore>,

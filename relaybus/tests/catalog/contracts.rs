@@ -123,7 +123,7 @@ cases! {
     may_be_absent_now:
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { #[serde(skip_serializing_if = "Option::is_none")] a: Option<u8> } } [E { a: None }, E { a: Some(1) }]
-        "`a` may be null now; the field `a` may be left out now"
+        "`a` may be null now; the field `a` may now be omitted"
     may_be_null_now:
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { a: Option<u8> } } [E { a: None }, E { a: Some(1) }]
@@ -151,7 +151,7 @@ cases! {
     texts_for_numbers:
         { struct E { a: i64 } } [E { a: 1 }]
         => { struct E { a: String } } [E { a: "1".into() }]
-        "`a` changed from an integer to a text"
+        "`a` changed from an integer to a string"
     a_value_more:
         { struct E { s: S } enum S { A } } [E { s: S::A }]
         => { struct E { s: S } enum S { A, B } } [E { s: S::A }, E { s: S::B }]
@@ -167,11 +167,11 @@ cases! {
     a_closed_set_of_texts:
         { struct E { s: String } } [E { s: "x".into() }]
         => { struct E { s: S } enum S { A } } [E { s: S::A }]
-        "`s` changed from a text to always `A`"
+        "`s` changed from a string to always `A`"
     data_in_a_variant:
         { enum E { A, B(u8) } } [E::A, E::B(1)]
         => { enum E { A, B(String) } } [E::A, E::B("x".into())]
-        "`B` changed from an integer to a text"
+        "`B` changed from an integer to a string"
     a_variant_more:
         { #[serde(tag = "t")] enum E { A { x: u8 }, B } } [E::A { x: 1 }, E::B]
         => { #[serde(tag = "t")] enum E { A { x: u8 }, B, C { y: u8 } } } [E::C { y: 1 }]
@@ -191,15 +191,15 @@ cases! {
     fields_that_are_not_known_are_refused:
         { #[serde(deny_unknown_fields)] struct E { a: u8 } } [E { a: 1 }]
         => { #[serde(deny_unknown_fields)] struct E { a: u8, b: Option<u8> } } [E { a: 1, b: None }]
-        "the field `b` was added, and deployed consumers refuse fields that they do not know; the optional field `b` was added"
+        "the field `b` was added, and deployed consumers reject unknown fields; the optional field `b` was added"
     a_longer_tuple:
         { struct E(u8, u8); } [E(1, 2)]
         => { struct E(u8, u8, u8); } [E(1, 2, 3)]
-        "the largest length of the payload changed from `2` to `3`; the least length of the payload changed from `2` to `3`"
+        "the maximum length of the payload changed from `2` to `3`; the minimum length of the payload changed from `2` to `3`"
     values_of_a_map:
         { struct E { m: BTreeMap<String, u8> } } [E { m: [("k".to_owned(), 1)].into() }]
         => { struct E { m: BTreeMap<String, String> } } [E { m: [("k".to_owned(), "v".to_owned())].into() }]
-        "`m{}` changed from an integer to a text"
+        "`m{}` changed from an integer to a string"
     fields_of_a_flattened_struct:
         { struct E { a: u8, #[serde(flatten)] f: F } struct F { x: u8 } } [E { a: 1, f: F { x: 1 } }]
         => { struct E { a: u8, #[serde(flatten)] f: F } struct F { x: u8, y: u8 } } [E { a: 1, f: F { x: 1, y: 1 } }]

@@ -7,7 +7,7 @@ cases! {
     values_of_a_map_by_numbers:
         { struct E { m: BTreeMap<u32, V> } struct V { x: u8 } } [E { m: [(1, V { x: 1 })].into() }]
         => { struct E { m: BTreeMap<u32, V> } struct V { x: String } } [E { m: [(1, V { x: "x".into() })].into() }]
-        "`m{}.x` changed from an integer to a text"
+        "`m{}.x` changed from an integer to a string"
     a_map_by_texts_for_numbers:
         { struct E { m: BTreeMap<u32, u8> } } [E { m: [(1, 1)].into() }]
         => { struct E { m: BTreeMap<String, u8> } } [E { m: [("k".to_owned(), 1)].into() }]
@@ -23,7 +23,7 @@ cases! {
     a_key_more_in_a_map_by_names:
         { struct E { m: BTreeMap<K, u8> } #[derive(PartialEq, Eq, PartialOrd, Ord)] enum K { A } } [E { m: [(K::A, 1)].into() }]
         => { struct E { m: BTreeMap<K, u8> } #[derive(PartialEq, Eq, PartialOrd, Ord)] enum K { A, B } } [E { m: [(K::B, 1)].into() }]
-        "the field `m.B` was added, and deployed consumers refuse fields that they do not know; the optional field `m.B` was added"
+        "the field `m.B` was added, and deployed consumers reject unknown fields; the optional field `m.B` was added"
     a_field_of_a_generic_type:
         { struct E { a: G<u8> } struct G<T> { x: T } } [E { a: G { x: 1 } }]
         => { struct E { a: G<u8> } struct G<T> { x: T, y: T } } [E { a: G { x: 1, y: 1 } }]
@@ -31,7 +31,7 @@ cases! {
     the_parameter_of_a_generic_type:
         { struct E { a: G<u8> } struct G<T> { x: T } } [E { a: G { x: 1 } }]
         => { struct E { a: G<String> } struct G<T> { x: T } } [E { a: G { x: "x".into() } }]
-        "`a.x` changed from an integer to a text"
+        "`a.x` changed from an integer to a string"
     a_field_of_a_type_with_a_name_in_words:
         { struct E { a: N } #[schemars(rename = "The Name<%>/~")] struct N { x: u8 } } [E { a: N { x: 1 } }]
         => { struct E { a: N } #[schemars(rename = "The Name<%>/~")] struct N { x: u8, y: u8 } } [E { a: N { x: 1, y: 1 } }]
@@ -47,7 +47,7 @@ cases! {
     a_list_for_a_tuple:
         { struct E { a: (u8, u8) } } [E { a: (1, 2) }]
         => { struct E { a: Vec<u8> } } [E { a: vec![1] }]
-        "the largest length of `a` changed from `2` to none; the least length of `a` changed from `2` to none"
+        "the maximum length of `a` changed from `2` to none; the minimum length of `a` changed from `2` to none"
     an_array_for_a_tuple:
         { struct E { a: (u8, u8) } } [E { a: (1, 2) }]
         => { struct E { a: [u8; 2] } } [E { a: [1, 2] }]
@@ -71,7 +71,7 @@ cases! {
     left_out_when_empty:
         { struct E { a: Vec<u8> } } [E { a: vec![1] }]
         => { struct E { #[serde(default, skip_serializing_if = "Vec::is_empty")] a: Vec<u8> } } [E { a: vec![] }]
-        "the field `a` may be left out now"
+        "the field `a` may now be omitted"
     only_written:
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { a: u8, #[serde(skip_deserializing)] b: u8 } } [E { a: 1, b: 2 }]
@@ -95,7 +95,7 @@ cases! {
     flattened_fields_that_may_be_absent:
         { struct E { a: u8, #[serde(flatten)] f: F } struct F { x: u8 } } [E { a: 1, f: F { x: 1 } }]
         => { struct E { a: u8, #[serde(flatten)] f: Option<F> } struct F { x: u8 } } [E { a: 1, f: None }]
-        "the field `x` may be left out now"
+        "the field `x` may now be omitted"
     a_flattened_map_more:
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { a: u8, #[serde(flatten)] f: BTreeMap<String, u8> } } [E { a: 1, f: [("k".to_owned(), 1)].into() }]
@@ -103,7 +103,7 @@ cases! {
     a_field_beside_a_flattened_map:
         { struct E { a: u8, #[serde(flatten)] f: BTreeMap<String, u8> } } [E { a: 1, f: [("b".to_owned(), 1)].into() }]
         => { struct E { a: u8, b: Option<String>, #[serde(flatten)] f: BTreeMap<String, u8> } } [E { a: 1, b: Some("x".into()), f: BTreeMap::new() }]
-        "`b` changed from an integer to a text"
+        "`b` changed from an integer to a string"
     a_field_in_a_flattened_variant:
         { struct E { a: u8, #[serde(flatten)] f: F } #[serde(tag = "t")] enum F { X { x: u8 } } } [E { a: 1, f: F::X { x: 1 } }]
         => { struct E { a: u8, #[serde(flatten)] f: F } #[serde(tag = "t")] enum F { X { x: u8, y: u8 } } } [E { a: 1, f: F::X { x: 1, y: 1 } }]
@@ -131,15 +131,15 @@ cases! {
     a_tag_in_place_of_none:
         { enum E { A { x: u8 } } } [E::A { x: 1 }]
         => { #[serde(untagged)] enum E { A { x: u8 } } } [E::A { x: 1 }]
-        "the field `A` was removed; the field `x` was added, and deployed consumers refuse fields that they do not know; the required field `x` was added"
+        "the field `A` was removed; the field `x` was added, and deployed consumers reject unknown fields; the required field `x` was added"
     a_longer_variant:
         { enum E { A(u8, u8), B } } [E::A(1, 1)]
         => { enum E { A(u8, u8, u8), B } } [E::A(1, 1, 1)]
-        "the largest length of `A` changed from `2` to `3`; the least length of `A` changed from `2` to `3`"
+        "the maximum length of `A` changed from `2` to `3`; the minimum length of `A` changed from `2` to `3`"
     a_letter_for_a_text:
         { struct E { a: char } } [E { a: 'x' }]
         => { struct E { a: String } } [E { a: "xy".into() }]
-        "the largest length of `a` changed from `1` to none; the least length of `a` changed from `1` to none"
+        "the maximum length of `a` changed from `1` to none; the minimum length of `a` changed from `1` to none"
     nothing_for_a_unit:
         { struct E { a: () } } [E { a: () }]
         => { struct E { a: Option<u8> } } [E { a: Some(1) }]
@@ -151,11 +151,11 @@ cases! {
     refused_in_a_field:
         { struct E { a: F } struct F { x: u8 } } [E { a: F { x: 1 } }]
         => { struct E { a: F } #[serde(deny_unknown_fields)] struct F { x: u8 } } [E { a: F { x: 1 } }]
-        "`a` refuses fields that it does not know now"
+        "`a` now rejects unknown fields"
     refused_and_less:
         { #[serde(deny_unknown_fields)] struct E { a: u8, b: u8 } } [E { a: 1, b: 1 }]
         => { #[serde(deny_unknown_fields)] struct E { a: u8 } } [E { a: 1 }]
-        "the field `b` was removed; the field `b` was removed, and consumers of this version refuse fields that they do not know"
+        "the field `b` was removed; the field `b` was removed, and consumers of this version reject unknown fields"
     types_that_have_each_other:
         { struct E { a: Vec<F> } struct F { e: Vec<E>, x: u8 } } [E { a: vec![F { e: vec![], x: 1 }] }]
         => { struct E { a: Vec<F> } struct F { e: Vec<E>, x: u16 } } [E { a: vec![F { e: vec![], x: 300 }] }]

@@ -124,7 +124,7 @@ fn an_event_is_routed_once_to_a_destination() {
         Route::catalog(produce::<OrderEvents>().only::<(OrderPlaced,)>(), "wire")
             .destination("orders")
     };
-    let twice = "events that catalog routes send to one destination twice:\n  - order.placed.v1 of OrderEvents to `orders` of the transport `wire`: keep one of its routes";
+    let twice = "catalog routes send these events to the same destination twice:\n  - order.placed.v1 of OrderEvents to `orders` of the transport `wire`: keep one of its routes";
     assert_eq!(
         refusal(builder().route(placed()).route(placed())),
         ("RELAYBUS_ROUTE_DUPLICATE_EVENT", twice.to_owned())

@@ -74,46 +74,49 @@ fn what_is_no_cloud_event_in_binary_mode_is_refused() {
     for (message, reason) in [
         (
             without("ce_specversion"),
-            "it is no CloudEvent: it has no attribute `specversion`",
+            "the message is not a CloudEvent: it has no attribute `specversion`",
         ),
-        (without("ce_id"), "it has no attribute `id`"),
-        (with("ce_id", ""), "it has no attribute `id`"),
-        (without("ce_type"), "it has no attribute `type`"),
-        (without("ce_source"), "it has no attribute `source`"),
+        (without("ce_id"), "the CloudEvent has no attribute `id`"),
+        (with("ce_id", ""), "the CloudEvent has no attribute `id`"),
+        (without("ce_type"), "the CloudEvent has no attribute `type`"),
+        (
+            without("ce_source"),
+            "the CloudEvent has no attribute `source`",
+        ),
         (
             with("ce_specversion", "0.3"),
-            "it is a CloudEvent of version `0.3`, expected `1.0`",
+            "the CloudEvent has version `0.3`, expected `1.0`",
         ),
         (
             with("ce_time", "yesterday"),
-            "its time `yesterday` is no point in time of RFC 3339",
+            "the CloudEvent's time `yesterday` is not an RFC 3339 timestamp",
         ),
         (
             with("ce_time", "1767225600"),
-            "its time `1767225600` is no point in time of RFC 3339",
+            "the CloudEvent's time `1767225600` is not an RFC 3339 timestamp",
         ),
         (
             with("content-type", "application/xml").with_header("Content-Type", "application/json"),
-            "it has the header `content-type` twice",
+            "the message has the header `content-type` twice",
         ),
         (
             with("content-type", "application/xml"),
-            "its content type is `application/xml`, expected `application/json`",
+            "the message's content type is `application/xml`, expected `application/json`",
         ),
         (
             with("content-type", "application/cloudevents+json"),
-            "its content type is `application/cloudevents+json`, expected `application/json`",
+            "the message's content type is `application/cloudevents+json`, expected `application/json`",
         ),
         (
             record().with_header("Ce_Id", "e-2"),
-            "it has the attribute `id` twice",
+            "the CloudEvent has the attribute `id` twice",
         ),
         (
             with("ce_subject", "order-2").with_key("order-1"),
-            "its `ce_subject` is `order-2`, and its record key is another",
+            "the record key differs from the `ce_subject` header, which is `order-2`",
         ),
-        (tombstone, "it has no body"),
-        (record().with_body(&[0xFF]), "its body is not UTF-8"),
+        (tombstone, "the message has no body"),
+        (record().with_body(&[0xFF]), "the message body is not UTF-8"),
     ] {
         assert_eq!(refusal(&CloudEvents::Binary, &message), reason);
     }
@@ -152,7 +155,7 @@ fn structured_mode_reads_both_modes() {
     );
     assert_eq!(
         refusal(&CloudEvents::Binary, &document),
-        "its content type is `application/cloudevents+json`, expected `application/json`"
+        "the message's content type is `application/cloudevents+json`, expected `application/json`"
     );
 }
 
@@ -162,17 +165,17 @@ fn documents_that_are_none_are_refused() {
         let message = Message::amqp("orders").with_body(body).with_timestamp(TIME);
         refusal(&CloudEvents::Structured, &message)
     };
-    let start = "it is no CloudEvent: neither has it attributes as headers, nor is it an object";
+    let start = "the message is not a CloudEvent: it has no attribute headers, and its body is not a JSON object";
     assert_eq!(read("[]"), start);
     assert_eq!(read("{"), start);
-    assert_eq!(read(r#"{"id":"1"}"#), "it has no `data`");
+    assert_eq!(read(r#"{"id":"1"}"#), "the CloudEvent has no `data`");
     assert_eq!(
         read(r#"{"specversion":"1.0","data_base64":"AA=="}"#),
-        "its payload is binary (`data_base64`), expected JSON"
+        "the CloudEvent's payload is binary (`data_base64`), expected JSON"
     );
     assert_eq!(
         read(r#"{"specversion":"1.0","id":"1","id":"2","data":1}"#),
-        "it has the attribute `id` twice"
+        "the CloudEvent has the attribute `id` twice"
     );
 }
 

@@ -73,22 +73,25 @@ fn whole_numbers_are_texts_and_large_ones_are_none() {
     for (body, reason) in [
         (
             r#"{"type":"a.v1","id":9007199254740993,"data":1}"#,
-            "`id` of its body is no text",
+            "the field `id` of the message body is not a string",
         ),
         (
             r#"{"type":"a.v1","id":1.5,"data":1}"#,
-            "`id` of its body is no text",
+            "the field `id` of the message body is not a string",
         ),
         (
             r#"{"type":{},"id":"1","data":1}"#,
-            "`type` of its body is no text",
+            "the field `type` of the message body is not a string",
         ),
-        (r#"{"type":"a.v1","data":1}"#, "it has no id"),
-        (r#"{"type":"a.v1","id":"","data":1}"#, "it has no id"),
-        (r#"{"id":"1","data":1}"#, "it has no event type"),
-        (r#"{"type":"a.v1","id":"1"}"#, "it has no payload"),
-        ("[]", "its body is no JSON object"),
-        ("", "its body is no JSON object"),
+        (r#"{"type":"a.v1","data":1}"#, "the message has no id"),
+        (
+            r#"{"type":"a.v1","id":"","data":1}"#,
+            "the message has no id",
+        ),
+        (r#"{"id":"1","data":1}"#, "the message has no event type"),
+        (r#"{"type":"a.v1","id":"1"}"#, "the message has no payload"),
+        ("[]", "the message body is not a JSON object"),
+        ("", "the message body is not a JSON object"),
     ] {
         assert_eq!(refusal(&codec, &record(body)), reason, "{body}");
     }
@@ -134,7 +137,7 @@ fn times_in_three_formats() {
             &codec,
             &record(r#"{"type":"a.v1","id":"1","data":1,"at":"GMT"}"#)
         ),
-        "its time `GMT` is none, or of another format"
+        "the message's time `GMT` is not a valid timestamp in the configured format"
     );
 }
 
@@ -163,11 +166,11 @@ fn fields_that_nobody_mapped_are_kept_in_the_payload() {
     for (body, reason) in [
         (
             r#"{"type":"a.v1","id":"1","data":5,"n":1}"#,
-            "its payload is no object, and there are fields to keep in it",
+            "the message has unmapped fields to preserve, but its payload is not a JSON object",
         ),
         (
             r#"{"type":"a.v1","id":"1","data":{"wire":1}}"#,
-            "its payload has a field `wire` already, where the others are kept",
+            "the message's payload already has the field `wire`, which is reserved for unmapped fields",
         ),
     ] {
         assert_eq!(refusal(&codec, &record(body)), reason);

@@ -92,10 +92,10 @@ fn a_message_that_nothing_identifies_is_refused() {
     let message = Message::amqp("orders").with_timestamp(TIME);
     assert_eq!(
         refusal(&codec, &message.clone().with_body("{}")),
-        "it has no event type"
+        "the message has no event type"
     );
     assert_eq!(
         refusal(&codec, &message.with_body(r#"{"type":"a.v1"}"#)),
-        "it has no id, and its broker gives it none that would last"
+        "the message has no id, and the broker provides no stable id for it"
     );
 }

@@ -127,19 +127,16 @@ fn a_snapshot_says_both_sides_once_and_comes_back_from_its_text() {
 fn texts_that_are_no_snapshots_are_refused() {
     for (text, why) in [
         ("", "it is not JSON"),
-        (
-            "{\n<<<<<<< HEAD\n}\n",
-            "it has the marks of a merge with conflicts",
-        ),
-        ("{}", "the version of its form, is not 1"),
+        ("{\n<<<<<<< HEAD\n}\n", "it contains merge conflict markers"),
+        ("{}", "the format version in `relaybusCatalog` is not 1"),
         (
             r#"{"relaybusCatalog":2}"#,
-            "the version of its form, is not 1",
+            "the format version in `relaybusCatalog` is not 1",
         ),
         (r#"{"relaybusCatalog":1}"#, "it has no `events`"),
         (
             r#"{"relaybusCatalog":1,"events":{}}"#,
-            "`catalog` is no text",
+            "`catalog` is not a string",
         ),
         (
             r#"{"relaybusCatalog":1,"catalog":"a","events":{"x":{"name":"X"}}}"#,
@@ -147,7 +144,7 @@ fn texts_that_are_no_snapshots_are_refused() {
         ),
         (
             r#"{"relaybusCatalog":1,"catalog":"a","events":{"x":{"name":"X","wire":5,"payload":{}}}}"#,
-            "`wire` is no text",
+            "`wire` is not a string",
         ),
     ] {
         let error = CatalogSnapshot::parse(text).unwrap_err();
@@ -200,7 +197,7 @@ fn changes_of_types_are_found_through_their_schemas() {
         said,
         [
             "breaking: the field `note` was removed",
-            "breaking: `payment<card>.number` changed from a text to an integer",
+            "breaking: `payment<card>.number` changed from a string to an integer",
             "caution: the variant `voucher` of `payment` was added",
             "compatible: the optional field `channel` was added",
         ]

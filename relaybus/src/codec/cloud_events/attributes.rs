@@ -54,7 +54,9 @@ impl<'m> Attributes<'m> {
                 .push((name.to_owned(), value.into().into_owned())),
             Some((_, slot @ None)) => *slot = Some(value.into()),
             Some((name, Some(_))) => {
-                return Err(Refusal::new(format!("the CloudEvent has the attribute `{name}` twice")));
+                return Err(Refusal::new(format!(
+                    "the CloudEvent has the attribute `{name}` twice"
+                )));
             }
         }
         Ok(())
@@ -74,7 +76,11 @@ impl<'m> Attributes<'m> {
                     "the CloudEvent has version `{other}`, expected `{VERSION}`"
                 )));
             }
-            None => return Err("the message is not a CloudEvent: it has no attribute `specversion`".into()),
+            None => {
+                return Err(
+                    "the message is not a CloudEvent: it has no attribute `specversion`".into(),
+                );
+            }
         }
         let id = required("id", self.id)?;
         let event_type = required("type", self.event_type)?;
@@ -82,7 +88,9 @@ impl<'m> Attributes<'m> {
         let occurred_at = match &self.time {
             None => None,
             Some(text) => Some(time_of(text, message.binding).ok_or_else(|| {
-                Refusal::new(format!("the CloudEvent's time `{text}` is not an RFC 3339 timestamp"))
+                Refusal::new(format!(
+                    "the CloudEvent's time `{text}` is not an RFC 3339 timestamp"
+                ))
             })?),
         };
         let mut event = message.event(&id, &event_type, payload, occurred_at)?;
@@ -108,7 +116,8 @@ fn time_of(text: &str, binding: Binding) -> Option<crate::clock::Timestamp> {
 }
 
 fn required<'m>(name: &str, value: Option<Cow<'m, str>>) -> Result<Cow<'m, str>, Refusal> {
-    non_empty(value).ok_or_else(|| Refusal::new(format!("the CloudEvent has no attribute `{name}`")))
+    non_empty(value)
+        .ok_or_else(|| Refusal::new(format!("the CloudEvent has no attribute `{name}`")))
 }
 
 fn non_empty(value: Option<Cow<'_, str>>) -> Option<Cow<'_, str>> {

@@ -56,7 +56,9 @@ pub(super) fn key_of(event: &Envelope) -> Option<Cow<'_, [u8]>> {
 /// The time of an event as the wire has it.
 pub(super) fn time_of(event: &Envelope) -> Result<String, Refusal> {
     time::write(event.occurred_at).ok_or_else(|| {
-        Refusal::new("the event's time is outside the years 0 to 9999, so it cannot be written as RFC 3339")
+        Refusal::new(
+            "the event's time is outside the years 0 to 9999, so it cannot be written as RFC 3339",
+        )
     })
 }
 

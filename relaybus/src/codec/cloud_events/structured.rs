@@ -78,7 +78,9 @@ pub(super) fn decode(message: &Message<'_>) -> Result<Envelope, Refusal> {
         match (name, said(value)) {
             ("data", _) => data = Some(value),
             ("data_base64", _) => {
-                return Err("the CloudEvent's payload is binary (`data_base64`), expected JSON".into());
+                return Err(
+                    "the CloudEvent's payload is binary (`data_base64`), expected JSON".into(),
+                );
             }
             (_, Said::Text(text)) => attributes.set(name, text)?,
             (_, Said::Nothing | Said::Other) => {}

@@ -37,7 +37,9 @@ pub(super) fn decode(
     };
     let event_type = match &mapping.event_type {
         TypeFrom::Fixed(fixed) => Cow::Borrowed(fixed.as_str()),
-        TypeFrom::There => found.text(Part::Type)?.ok_or("the message has no event type")?,
+        TypeFrom::There => found
+            .text(Part::Type)?
+            .ok_or("the message has no event type")?,
     };
     let payload = found.payload(text)?;
     let mut event = message.event(
@@ -121,15 +123,20 @@ impl<'m> Found<'m> {
             TimeFormat::EpochMillis => time::read_count(&text, 1_000),
             TimeFormat::EpochSeconds => time::read_count(&text, 1_000_000),
         };
-        at.map(Some)
-            .ok_or_else(|| Refusal::new(format!("the message's time `{text}` is not a valid timestamp in the configured format")))
+        at.map(Some).ok_or_else(|| {
+            Refusal::new(format!(
+                "the message's time `{text}` is not a valid timestamp in the configured format"
+            ))
+        })
     }
 
     fn payload(&self, text: &'m str) -> Result<Cow<'m, str>, Refusal> {
         if self.mapping.is_bare {
             return Ok(Cow::Borrowed(text));
         }
-        let payload = self.value(Part::Payload).ok_or("the message has no payload")?;
+        let payload = self
+            .value(Part::Payload)
+            .ok_or("the message has no payload")?;
         match (&self.mapping.other_fields, &self.body) {
             (Some(field), Some(body)) => self.with_others(payload, field, body),
             _ => Ok(Cow::Borrowed(payload)),
@@ -151,7 +158,10 @@ impl<'m> Found<'m> {
             if others == "{}" {
                 return Ok(Cow::Borrowed(payload));
             }
-            return Err("the message has unmapped fields to preserve, but its payload is not a JSON object".into());
+            return Err(
+                "the message has unmapped fields to preserve, but its payload is not a JSON object"
+                    .into(),
+            );
         };
         if members.get(field).is_some() {
             return Err(Refusal::new(format!(
@@ -179,7 +189,8 @@ impl<'m> Found<'m> {
             (HeadersIn::Body, _) => match self.value(Part::Headers) {
                 None | Some("null") => Ok(Vec::new()),
                 Some(value) => {
-                    let object = Object::read(value).ok_or("the headers field of the message body is not a JSON object")?;
+                    let object = Object::read(value)
+                        .ok_or("the headers field of the message body is not a JSON object")?;
                     Ok(texts(&object, &|_| true))
                 }
             },

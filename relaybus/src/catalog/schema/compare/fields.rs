@@ -38,9 +38,7 @@ impl Walk<'_> {
                     };
                     self.breaks(
                         &field,
-                        format!(
-                            "the field `{field}` was {seen}, and {who} unknown fields"
-                        ),
+                        format!("the field `{field}` was {seen}, and {who} unknown fields"),
                     );
                 }
                 (None, Some(wanted)) => self.node(&joined(path, name), given, wanted),
@@ -111,7 +109,8 @@ impl Walk<'_> {
                     );
                 }
                 (_, Direction::NewToDeployed) => {
-                    let why = "they can decode the new events, but the field will always be missing";
+                    let why =
+                        "they can decode the new events, but the field will always be missing";
                     let affects = vec![(Audience::DeployedConsumers, why.to_owned())];
                     self.report(
                         &field,

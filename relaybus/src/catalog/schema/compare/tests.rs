@@ -123,7 +123,7 @@ fn fields_that_come_and_go() {
         (
             with_required(),
             with_optional(),
-            &["breaking D: the field `b` may be left out now"],
+            &["breaking D: the field `b` may now be omitted"],
         ),
         (with_required(), with_default.clone(), &[]),
         (
@@ -158,14 +158,14 @@ fn payloads_that_refuse_what_they_do_not_know() {
         (
             open(&["a"]),
             closed(&["a"]),
-            &["caution L: the payload refuses fields that it does not know now"],
+            &["caution L: the payload now rejects unknown fields"],
         ),
         (closed(&["a"]), open(&["a"]), &[]),
         (
             closed(&["a"]),
             optional(closed(&["a", "b"])),
             &[
-                "breaking D: the field `b` was added, and deployed consumers refuse fields that they do not know",
+                "breaking D: the field `b` was added, and deployed consumers reject unknown fields",
                 "compatible: the optional field `b` was added",
             ],
         ),
@@ -174,7 +174,7 @@ fn payloads_that_refuse_what_they_do_not_know() {
             closed(&["a"]),
             &[
                 "breaking D: the field `b` was removed",
-                "breaking SP: the field `b` was removed, and consumers of this version refuse fields that they do not know",
+                "breaking SP: the field `b` was removed, and consumers of this version reject unknown fields",
             ],
         ),
     ]);
@@ -188,17 +188,17 @@ fn types() {
         (
             text(),
             int("int64"),
-            &["breaking DSP: `a` changed from a text to an integer"],
+            &["breaking DSP: `a` changed from a string to an integer"],
         ),
         (
             text(),
             json!(true),
-            &["breaking D: `a` changed from a text to any value"],
+            &["breaking D: `a` changed from a string to any value"],
         ),
         (
             json!({}),
             text(),
-            &["breaking SP: `a` changed from any value to a text"],
+            &["breaking SP: `a` changed from any value to a string"],
         ),
         (
             int("int64"),
@@ -224,22 +224,22 @@ fn types() {
         (
             nullable,
             int("int8"),
-            &["breaking DSP: `a` changed from a text to an integer"],
+            &["breaking DSP: `a` changed from a string to an integer"],
         ),
         (
             text(),
             json!({ "type": "array", "items": text() }),
-            &["breaking DSP: `a` changed from a text to a list"],
+            &["breaking DSP: `a` changed from a string to a list"],
         ),
         (
             text(),
             json!({ "enum": ["x", "y"] }),
-            &["breaking SP: `a` changed from a text to one of `x`, `y`"],
+            &["breaking SP: `a` changed from a string to one of `x`, `y`"],
         ),
         (
             json!({ "enum": ["x", "y"] }),
             text(),
-            &["breaking D: `a` changed from one of `x`, `y` to a text"],
+            &["breaking D: `a` changed from one of `x`, `y` to a string"],
         ),
         (
             json!({ "const": 1 }),
@@ -317,12 +317,12 @@ fn rules_of_texts() {
         (
             with("maxLength", json!(9)),
             with("maxLength", json!(5)),
-            &["breaking SP: the largest length of `a` changed from `9` to `5`"],
+            &["breaking SP: the maximum length of `a` changed from `9` to `5`"],
         ),
         (
             with("minLength", json!(2)),
             with("minLength", json!(1)),
-            &["breaking D: the least length of `a` changed from `2` to `1`"],
+            &["breaking D: the minimum length of `a` changed from `2` to `1`"],
         ),
         (
             with("pattern", json!("^a")),
@@ -346,34 +346,34 @@ fn lists_maps_and_tuples() {
         (
             json!({ "type": "array" }),
             list(text()),
-            &["breaking SP: `a[]` changed from any value to a text"],
+            &["breaking SP: `a[]` changed from any value to a string"],
         ),
         (
             list(text()),
             list(int("int8")),
-            &["breaking DSP: `a[]` changed from a text to an integer"],
+            &["breaking DSP: `a[]` changed from a string to an integer"],
         ),
         (
             map(text()),
             map(int("int8")),
-            &["breaking DSP: `a{}` changed from a text to an integer"],
+            &["breaking DSP: `a{}` changed from a string to an integer"],
         ),
         (
             map(json!(true)),
             map(text()),
-            &["breaking SP: `a{}` changed from any value to a text"],
+            &["breaking SP: `a{}` changed from any value to a string"],
         ),
         (
             tuple(json!([text(), text()]), 2),
             tuple(json!([text(), int("int8")]), 2),
-            &["breaking DSP: `a[1]` changed from a text to an integer"],
+            &["breaking DSP: `a[1]` changed from a string to an integer"],
         ),
         (
             tuple(json!([text()]), 1),
             tuple(json!([text(), text()]), 2),
             &[
-                "breaking D: the largest length of `a` changed from `1` to `2`",
-                "breaking SP: the least length of `a` changed from `1` to `2`",
+                "breaking D: the maximum length of `a` changed from `1` to `2`",
+                "breaking SP: the minimum length of `a` changed from `1` to `2`",
             ],
         ),
         (
@@ -427,7 +427,7 @@ fn enums_with_data_however_serde_writes_them() {
         (
             one_of(&[cash(), external("Card", text())]),
             one_of(&[cash(), external("Card", int("int8"))]),
-            &["breaking DSP: `a.Card` changed from a text to an integer"],
+            &["breaking DSP: `a.Card` changed from a string to an integer"],
         ),
         (
             cash(),
@@ -452,7 +452,7 @@ fn enums_with_data_however_serde_writes_them() {
             one_of(&[internal("card", "number", int("int8"))]),
             &[
                 "breaking SP: the variant `bank` of `a` was removed",
-                "breaking DSP: `a<card>.number` changed from a text to an integer",
+                "breaking DSP: `a<card>.number` changed from a string to an integer",
             ],
         ),
         (
@@ -562,19 +562,19 @@ fn references_are_followed_and_may_go_in_circles() {
         (
             node(text()),
             renamed(int("int8")),
-            &["breaking DSP: `value` changed from a text to an integer"],
+            &["breaking DSP: `value` changed from a string to an integer"],
         ),
         (merged, flat, &[]),
         (
             in_words(text()),
             in_words(int("int8")),
-            &["breaking DSP: `a` changed from a text to an integer"],
+            &["breaking DSP: `a` changed from a string to an integer"],
         ),
         (in_words(text()), a(text()), &[]),
         (
             tagged_flat,
             tagged_changed,
-            &["breaking DSP: `<X>.b` changed from a text to an integer"],
+            &["breaking DSP: `<X>.b` changed from a string to an integer"],
         ),
     ]);
 }
@@ -610,13 +610,17 @@ fn what_it_cannot_follow_counts_as_changed_when_it_is_not_the_same() {
         (
             whole(rule(1)),
             whole(rule(2)),
-            &["breaking DSP: the payload has other rules, which this check does not know"],
+            &[
+                "breaking DSP: the payload changed in JSON Schema rules that this check cannot analyze",
+            ],
         ),
         (whole(circle.clone()), whole(circle), &[]),
         (
             beside(text()),
             beside(int("int8")),
-            &["breaking DSP: the payload has other rules, which this check does not know"],
+            &[
+                "breaking DSP: the payload changed in JSON Schema rules that this check cannot analyze",
+            ],
         ),
     ]);
 }
@@ -628,7 +632,7 @@ fn fields_by_pattern() {
         (
             by("^a", text()),
             by("^a", int("int8")),
-            &["breaking DSP: `a{}` changed from a text to an integer"],
+            &["breaking DSP: `a{}` changed from a string to an integer"],
         ),
         (
             by("^a", text()),
@@ -641,7 +645,7 @@ fn fields_by_pattern() {
             &[
                 "breaking D: the names of fields in `a` changed from a list of names to `^a`",
                 "breaking D: the field `a.x` was removed",
-                "breaking SP: the field `a.x` was removed, and consumers of this version refuse fields that they do not know",
+                "breaking SP: the field `a.x` was removed, and consumers of this version reject unknown fields",
             ],
         ),
     ]);
@@ -665,7 +669,7 @@ fn values_of_one_kind_come_and_go_one_by_one() {
             values(json!(["x"])),
             json!({ "type": "string", "format": "uuid" }),
             &[
-                "breaking D: `a` changed from always `x` to a text",
+                "breaking D: `a` changed from always `x` to a string",
                 "breaking SP: the value `x` of `a` was removed",
             ],
         ),
@@ -691,7 +695,7 @@ fn what_never_fitted_has_not_changed() {
     assert_eq!(compared(never_fitted(), never_fitted()), "");
     assert!(
         compared(event(&a(text())), never_fitted())
-            .contains("`a` changed from a text to an integer")
+            .contains("`a` changed from a string to an integer")
     );
 }
 
@@ -714,21 +718,21 @@ fn an_event_that_is_called_or_ordered_otherwise() {
         wire,
         "breaking: Placed (placed.v1): the wire name changed from `placed.v1` to `Placed!`
     consumers already deployed that read new events: they do not know the new name
-    consumers of this version that read events stored before the change: messages still at the broker have a name that they do not know
-    publishers that are not upgraded: what they send has a name that consumers of this version do not know"
+    consumers of this version that read events stored before the change: messages that are still in the broker carry the old name, which these consumers do not know
+    publishers that are not upgraded: they send the old name, which consumers of this version do not know"
     );
     let (_, key) = changed(&|event| event.key = None);
     assert_eq!(
         key,
         "breaking: Placed (placed.v1): the ordering key changed from `id` to none
-    consumers already deployed that read new events: they get events in another order than they rely on
+    consumers already deployed that read new events: they may receive events in a different order than they expect
     consumers of this version that read events stored before the change: events stored before and after the change are not kept in order with each other"
     );
     let (severity, name) = changed(&|event| event.name = "Ordered".to_owned());
     assert_eq!(severity, Some(Severity::Breaking));
     assert!(
         name.starts_with(
-            "breaking: Ordered (placed.v1): the variant `Placed` is called `Ordered` now\n"
+            "breaking: Ordered (placed.v1): the variant `Placed` was renamed to `Ordered`\n"
         ),
         "{name}"
     );
@@ -756,7 +760,7 @@ fn events_that_come_and_go() {
         "breaking: Shipped (shipped.v1): the event was removed
     consumers already deployed that read new events: they no longer receive the event
     consumers of this version that read events stored before the change: nothing handles those events
-    publishers that are not upgraded: nothing handles what they send"
+    publishers that are not upgraded: nothing handles the events that they send"
     );
 }
 
@@ -781,7 +785,7 @@ fn an_event_of_another_type() {
     let now = catalog([("placed.v2", reads_both)]);
     assert_eq!(
         placed().compare(&now).to_string(),
-        "caution: Placed (placed.v2): the event type changed from `placed.v1` to `placed.v2`, which is read under both names
+        "caution: Placed (placed.v2): the event type changed from `placed.v1` to `placed.v2`, and consumers of this version accept both names
     consumers already deployed that read new events: they do not know the new type, and no longer receive the event: deploy consumers first"
     );
     let mut forgotten = now.clone();
@@ -792,7 +796,7 @@ fn an_event_of_another_type() {
     let forgotten = now.compare(&forgotten).to_string();
     assert!(
         forgotten
-            .starts_with("breaking: Placed (placed.v2): `placed.v1` is no longer an earlier name of the event type\n"),
+            .starts_with("breaking: Placed (placed.v2): `placed.v1` was removed from the event's `formerly` list\n"),
         "{forgotten}"
     );
     let mut renamed = placed();
@@ -801,7 +805,7 @@ fn an_event_of_another_type() {
         placed()
             .compare(&renamed)
             .to_string()
-            .starts_with("breaking: the catalog `Orders` is called `Purchases` now\n")
+            .starts_with("breaking: the catalog `Orders` was renamed to `Purchases`\n")
     );
 }
 
@@ -815,9 +819,9 @@ fn the_worst_comes_first_and_says_what_breaks() {
         comparison.to_string(),
         "breaking: Placed (placed.v1): the required field `b` was added
     consumers of this version that read events stored before the change: they cannot decode those events
-    publishers that are not upgraded: consumers of this version cannot decode what they send
+    publishers that are not upgraded: consumers of this version cannot decode the events that they send
 caution: Placed (placed.v1): the value `y` of `s` was added
-    consumers already deployed that read new events: they cannot decode events that have it: deploy them first, before anybody publishes it
+    consumers already deployed that read new events: they cannot decode events that contain it: upgrade consumers before any publisher sends it
 compatible: Placed (placed.v1): the optional field `c` was added"
     );
 }
