@@ -1,4 +1,4 @@
-//! What operators ask: lists and counts.
+//! Contract tests for listing and counting deliveries and events.
 
 use std::collections::BTreeSet;
 
@@ -53,8 +53,8 @@ pub async fn statistics_count_by_status<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The oldest due time is that of the delivery that has waited longest; what is not
-/// due has not waited.
+/// `oldest_due_at` is the due time of the delivery that has waited longest. Deliveries that are not due yet do not
+/// count as waiting.
 pub async fn statistics_tell_how_long_work_waits<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -87,8 +87,8 @@ pub async fn statistics_tell_how_long_work_waits<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Every stored event is listed, by id, whole, once over all pages: also one that nobody handles,
-/// that is handled already or that is delayed. What was rolled back is not.
+/// Listing returns every stored event exactly once across all pages, complete and ordered by id. This includes events
+/// that have no handlers, are already handled or are delayed. It excludes events that were rolled back.
 pub async fn events_are_listed_whoever_handles_them<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut whole = event("d").key("k").event_type("suite.other").due(at(900));
@@ -119,7 +119,7 @@ pub async fn events_are_listed_whoever_handles_them<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The backlog names every handler with unfinished deliveries, known to a process or not.
+/// The backlog lists every handler that has unfinished deliveries, even if no running process has that handler.
 pub async fn the_backlog_names_every_handler<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -165,7 +165,7 @@ pub async fn the_backlog_names_every_handler<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A list can be narrowed to a status, a handler, a type, a key, and to all of them.
+/// A list of deliveries can be filtered by status, handler, event type and ordering key, alone or in combination.
 pub async fn lists_are_filtered<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -237,7 +237,7 @@ pub async fn lists_are_filtered<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Pages neither skip nor repeat a delivery, however many handlers an event has.
+/// Pagination neither skips nor repeats a delivery, however many handlers an event has.
 pub async fn pages_show_each_delivery_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -263,7 +263,8 @@ pub async fn pages_show_each_delivery_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Pages show what exists throughout once, while other deliveries come and go.
+/// A delivery that exists throughout a paginated listing appears exactly once, even while other deliveries are added
+/// and removed.
 pub async fn pages_survive_changes<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -307,7 +308,7 @@ pub async fn pages_survive_changes<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A record of a running delivery has the token of its lease.
+/// The record of a running delivery contains the fencing token of its lease.
 pub async fn a_running_delivery_shows_its_token<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;

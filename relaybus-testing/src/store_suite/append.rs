@@ -1,11 +1,11 @@
-//! Appending: events are stored with one delivery for each handler.
+//! Contract tests for appending events: each event is stored with one delivery per handler.
 
 use relaybus::store::{AppendOutcome, DeliveryQuery, Settled};
 
 use super::StoreFactory;
 use super::kit::{Rig, at, event, ids, sorted_ids};
 
-/// An appended event is handed to its handler, once.
+/// An appended event is delivered to its handler once.
 pub async fn an_event_is_delivered_to_its_handler<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let outcomes = rig.append([event("e1")], at(0)).await;
@@ -20,7 +20,7 @@ pub async fn an_event_is_delivered_to_its_handler<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Each handler of an event has its own delivery: completing one leaves the others.
+/// Each handler of an event has its own delivery, and completing one delivery does not affect the others.
 pub async fn every_handler_gets_its_own_delivery<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").to(&["a", "b", "c"])], at(0)).await;
@@ -38,7 +38,8 @@ pub async fn every_handler_gets_its_own_delivery<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The outcome of each event says how many deliveries it got, in the order of the batch.
+/// An append returns one outcome per event, in batch order, with the number of deliveries that were created for the
+/// event.
 pub async fn outcomes_count_the_deliveries_created<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let drafts = [
@@ -62,7 +63,7 @@ pub async fn outcomes_count_the_deliveries_created<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event that nobody handles is stored all the same, so that its id is known.
+/// An event without handlers is still stored, so that a duplicate of it can be detected.
 pub async fn an_event_without_handlers_is_stored<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     assert_eq!(
@@ -77,7 +78,7 @@ pub async fn an_event_without_handlers_is_stored<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An empty batch is no error and stores nothing.
+/// Appending an empty batch succeeds and stores nothing.
 pub async fn an_empty_batch_is_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     assert!(rig.append([], at(0)).await.is_empty());
@@ -85,7 +86,7 @@ pub async fn an_empty_batch_is_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A delivery with a delay is handed out when it is due and not before.
+/// A delayed delivery can be claimed once it is due, and not earlier.
 pub async fn a_delayed_delivery_waits_for_its_time<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -105,8 +106,7 @@ pub async fn a_delayed_delivery_waits_for_its_time<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Events of one batch and key are handled in the order in which they were published,
-/// whatever their ids are.
+/// Events in one batch that share an ordering key are handled in publish order, regardless of their ids.
 pub async fn a_batch_keeps_the_order_of_publication<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let names = ["m", "z", "a", "10", "9", "b", "Z", "0"];
@@ -117,7 +117,7 @@ pub async fn a_batch_keeps_the_order_of_publication<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A batch of thousands of events is stored as a whole.
+/// A batch of thousands of events is stored completely.
 pub async fn a_large_batch_is_stored_completely<F: StoreFactory>(f: &F) {
     const EVENTS: usize = 3_000;
     let rig = Rig::open(f).await;
@@ -142,7 +142,7 @@ pub async fn a_large_batch_is_stored_completely<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Events whose ids were made just now are stored and known like all others.
+/// Events that are marked as having a newly generated id are stored and deduplicated like any other event.
 pub async fn fresh_ids_are_stored_like_others<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(

@@ -1,4 +1,4 @@
-//! Claiming: what a turn hands out, and what it leaves alone.
+//! Contract tests for claiming: which deliveries a `turn` call (one dispatch cycle) returns, and which it skips.
 
 use relaybus::store::{
     ClaimRequest, Completed, DeliveryStatus, RunPart, Settled, TurnRequest, lane_of,
@@ -7,7 +7,7 @@ use relaybus::store::{
 use super::StoreFactory;
 use super::kit::{LOOKS, Rig, Worker, at, event, ids, sorted_ids};
 
-/// A turn on an empty store answers with nothing.
+/// A turn on an empty store returns no deliveries.
 pub async fn nothing_is_claimed_from_an_empty_store<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -21,7 +21,7 @@ pub async fn nothing_is_claimed_from_an_empty_store<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A turn hands out at most as many runs as asked for.
+/// A turn returns no more runs than its limit.
 pub async fn at_most_the_limit_is_claimed<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..20).map(|n| event(&format!("e{n:02}"))), at(0))
@@ -40,7 +40,7 @@ pub async fn at_most_the_limit_is_claimed<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A limit of zero, or no free slot, claims nothing.
+/// A turn claims nothing if its limit is zero or if no handler has a free slot.
 pub async fn a_limit_of_zero_claims_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -55,7 +55,7 @@ pub async fn a_limit_of_zero_claims_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// No turn hands out more runs of a handler than it has free slots.
+/// A turn never returns more runs for a handler than that handler has free slots.
 pub async fn slots_of_a_handler_bound_its_runs<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -80,7 +80,7 @@ pub async fn slots_of_a_handler_bound_its_runs<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Deliveries of handlers that were not asked for are neither handed out nor changed.
+/// A turn neither claims nor changes deliveries of handlers that the request does not list.
 pub async fn only_handlers_asked_for_are_claimed<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -105,7 +105,7 @@ pub async fn only_handlers_asked_for_are_claimed<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A session never gets a delivery again that it holds.
+/// A session cannot claim a delivery that it already holds.
 pub async fn a_claimed_delivery_is_not_handed_out_again<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -120,7 +120,8 @@ pub async fn a_claimed_delivery_is_not_handed_out_again<F: StoreFactory>(f: &F) 
     rig.close().await;
 }
 
-/// Nobody gets a delivery that another live session holds, neither here nor in another instance.
+/// A delivery that a live session holds cannot be claimed by another session, on the same store instance or on a
+/// different one.
 pub async fn a_claimed_delivery_is_not_handed_to_another_worker<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append((0..8).map(|n| event(&format!("e{n}"))), at(0))
@@ -140,8 +141,7 @@ pub async fn a_claimed_delivery_is_not_handed_to_another_worker<F: StoreFactory>
     rig.close().await;
 }
 
-/// A turn that stopped at its limit says that more may be due, and a store without work
-/// says so in the end.
+/// A turn that stops at its limit sets `more`. Once no deliveries are left, a turn no longer sets it.
 pub async fn more_is_said_while_more_is_due<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..5).map(|n| event(&format!("e{n}"))), at(0))
@@ -161,8 +161,8 @@ pub async fn more_is_said_while_more_is_due<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A claim ends with the delivery that reaches its bytes, says that more is due, and keeps the
-/// order of keys. An event that has more bytes than any claim may have is claimed like others.
+/// A claim stops after the delivery that reaches its byte limit, reports that more is due, and preserves the order
+/// within each key. An event that is larger than the byte limit can still be claimed.
 pub async fn a_claim_ends_with_its_bytes<F: StoreFactory>(f: &F) {
     const EVENTS: usize = 12;
     let large = format!("\"{}\"", "x".repeat(10_000));
@@ -227,8 +227,9 @@ pub async fn a_claim_ends_with_its_bytes<F: StoreFactory>(f: &F) {
     }
 }
 
-/// However many deliveries a session holds, it says that more is due: by `more`, or by `full` where
-/// it takes none before something ends. What ends in a turn makes room for its own claim.
+/// However many deliveries a session holds, a turn reports that more are due. It sets `more`, or `full` if the session
+/// cannot claim more until a delivery finishes. Deliveries that a turn completes free capacity for the claim in that
+/// same turn.
 pub async fn a_full_session_does_not_look_like_an_empty_queue<F: StoreFactory>(f: &F) {
     const MANY: usize = 2_000;
     const STEP: usize = 100;
@@ -260,7 +261,7 @@ pub async fn a_full_session_does_not_look_like_an_empty_queue<F: StoreFactory>(f
     rig.close().await;
 }
 
-/// The first claim of a delivery counts no attempt and is not a redelivery.
+/// On its first claim, a delivery has an attempt count of zero and is not marked as redelivered.
 pub async fn a_first_claim_has_no_attempts<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -276,7 +277,8 @@ pub async fn a_first_claim_has_no_attempts<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The token has the lane of the key (or of the id without one) and the claims that ended before.
+/// A fencing token contains the number of earlier claims of the delivery, and the lane of its ordering key (or of its
+/// event id, if it has no key).
 pub async fn the_token_names_lane_and_claims<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("order-1")], at(0))
@@ -304,7 +306,8 @@ pub async fn the_token_names_lane_and_claims<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A worker that holds as much as its limit still gets more: running deliveries are no candidates.
+/// Running deliveries do not count toward a turn's limit, so a worker that already holds that many can still claim
+/// more.
 pub async fn running_deliveries_do_not_use_up_the_limit<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..30).map(|n| event(&format!("e{n:02}"))), at(0))
@@ -321,8 +324,8 @@ pub async fn running_deliveries_do_not_use_up_the_limit<F: StoreFactory>(f: &F) 
     rig.close().await;
 }
 
-/// One turn completes and claims: the follower of a completed head may come with the same answer,
-/// and never without.
+/// One turn can both complete and claim deliveries. The next delivery of a key may be returned by the turn that
+/// completes the previous one, but never earlier.
 pub async fn one_turn_completes_and_claims<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -357,7 +360,7 @@ pub async fn one_turn_completes_and_claims<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Completions of one turn are answered one by one, in their order, each by its own lease.
+/// A turn returns one result per completion, in request order, and checks the lease of each completion separately.
 pub async fn completions_are_answered_in_their_order<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..40).map(|n| event(&format!("e{n:02}"))), at(0))
@@ -383,7 +386,7 @@ pub async fn completions_are_answered_in_their_order<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A worker that keeps taking turns handles everything that nobody else holds.
+/// A worker that keeps calling `turn` eventually handles every delivery that no other worker holds.
 pub async fn a_claimer_that_keeps_on_drains_the_store<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let drafts = (0..300).map(|n| {
@@ -406,8 +409,8 @@ pub async fn a_claimer_that_keeps_on_drains_the_store<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Workers that know different handlers handle everything between them, however they share the
-/// rest of the work.
+/// Workers with different sets of handlers together handle every delivery, however they divide the handlers that they
+/// have in common.
 pub async fn workers_with_different_handlers_get_it_all<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;
@@ -447,8 +450,8 @@ pub async fn workers_with_different_handlers_get_it_all<F: StoreFactory>(f: &F) 
     rig.close().await;
 }
 
-/// A worker with other handlers that joins while the first is at work gets what was stored for it
-/// before, and its share of what both handle.
+/// A worker that joins later with a different set of handlers receives the deliveries that were already waiting for
+/// those handlers. Deliveries of a handler that both workers have are handled exactly once.
 pub async fn a_late_worker_with_other_handlers_gets_what_waits<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;

@@ -1,6 +1,7 @@
-//! Completing a delivery in its handler's transaction: with the commit, fenced, and once.
+//! Contract tests for `complete_in`, which completes a delivery inside its handler's transaction. The completion takes
+//! effect at commit, is fenced by the lease, and applies only once.
 //!
-//! No case takes a turn while a transaction is open, unless the store has concurrent writers.
+//! No test calls `turn` while a transaction is open, unless the store supports concurrent writers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use super::kit::{
     Rig, Worker, after_the_lease, append_in, at, begin, buried, event, handler, ids, sorted_ids,
 };
 
-/// A delivery that its handler's transaction completes is gone with the commit.
+/// A delivery that is completed in its handler's transaction is removed when that transaction commits.
 pub async fn complete_in_takes_effect_with_the_commit<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -55,7 +56,7 @@ pub async fn complete_in_takes_effect_with_the_commit<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A delivery whose handler's transaction rolls back is held as before, and may complete later.
+/// If the handler's transaction rolls back, the session still holds the delivery and can complete it later.
 pub async fn a_rolled_back_complete_in_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -93,7 +94,7 @@ pub async fn a_rolled_back_complete_in_changes_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A handler's transaction that lost its lease is told so, and changes nothing.
+/// If the lease was lost, `complete_in` reports that and changes nothing.
 pub async fn complete_in_is_fenced<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("taken"), event("released"), event("done")], at(0))
@@ -135,8 +136,7 @@ pub async fn complete_in_is_fenced<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A completed delivery cannot be completed again in a transaction, and one transaction
-/// completes it once.
+/// `complete_in` completes a delivery only once. A second transaction finds that the delivery is gone.
 pub async fn complete_in_applies_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -157,7 +157,7 @@ pub async fn complete_in_applies_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Elements of a run may be completed by transactions, one after another.
+/// The deliveries of a run can be completed one after another, each in its own transaction.
 pub async fn a_run_is_completed_by_transactions<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=4).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -189,8 +189,8 @@ pub async fn a_run_is_completed_by_transactions<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A worker that dies after its transaction completed an element of a run is charged for
-/// the next one only.
+/// If a worker crashes after its transaction completed one delivery of a run, the takeover counts an attempt only for
+/// the next delivery.
 pub async fn a_takeover_after_complete_in_charges_the_next_element<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -217,7 +217,7 @@ pub async fn a_takeover_after_complete_in_charges_the_next_element<F: StoreFacto
     rig.close().await;
 }
 
-/// A takeover and a handler's transaction never both succeed.
+/// When a takeover races with the commit of a handler's transaction, only one of them succeeds.
 pub async fn a_takeover_and_a_commit_exclude_each_other<F: StoreFactory>(f: &F) {
     for round in 0..5 {
         let rig = Rig::open(f).await;
@@ -262,7 +262,7 @@ pub async fn a_takeover_and_a_commit_exclude_each_other<F: StoreFactory>(f: &F) 
     }
 }
 
-/// `inspect` tells what became of a lease: held, gone or lost.
+/// `inspect` reports the state of a lease: held, gone or lost.
 pub async fn inspect_tells_what_became_of_a_lease<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let names = ["again", "dead", "done", "held", "released"];

@@ -1,8 +1,8 @@
-//! Dropped futures: a call that is abandoned anywhere leaves no lock, no open transaction, and
-//! nothing half done.
+//! Contract tests for cancellation. Dropping a store call's future at any point must not leave a lock, an open
+//! transaction or a partial change behind.
 //!
-//! A dropped call may still have taken effect, now or a moment later, so the cases repeat it as the
-//! dispatcher does and look at what all of it led to.
+//! A cancelled call may still take effect, immediately or a moment later. The tests therefore retry the call, as the
+//! dispatcher does, and check the combined result.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -52,7 +52,7 @@ pub(super) async fn polled<F: Future>(future: F, polls: usize) -> Option<F::Outp
     .await
 }
 
-/// An append that is dropped has stored all of its events or none, and the next call works.
+/// A cancelled append stores either all of its events or none, and the next call succeeds.
 pub async fn a_dropped_append_is_whole_or_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for polls in 0..POLLS {
@@ -80,7 +80,7 @@ pub async fn a_dropped_append_is_whole_or_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A transaction that is dropped while it opens, stores or commits holds up nobody.
+/// A transaction that is cancelled while it begins, appends or rolls back does not block other callers.
 pub async fn a_dropped_transaction_holds_up_nobody<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let options = TransactionOptions::default();
@@ -112,8 +112,8 @@ pub async fn a_dropped_transaction_holds_up_nobody<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A commit that is dropped took effect or did not, for the delivery and the writes alike, and
-/// `inspect` tells which.
+/// A cancelled commit is atomic: the delivery's completion and the handler's writes either both take effect or neither
+/// does. `inspect` reports which happened.
 pub async fn a_dropped_commit_is_whole_or_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -159,7 +159,7 @@ pub async fn a_dropped_commit_is_whole_or_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A completion inside a transaction that is dropped half way leaves the delivery as it was.
+/// Cancelling `complete_in` and dropping its transaction leaves the delivery unchanged.
 pub async fn a_dropped_complete_in_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -191,8 +191,8 @@ pub async fn a_dropped_complete_in_changes_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// What a dropped turn claimed is not lost: when its session ends in order, everything is
-/// there, uncharged.
+/// Deliveries claimed by a cancelled turn are not lost. After the session closes normally, they can all be claimed
+/// again, with no attempt counted.
 pub async fn a_dropped_claim_loses_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for polls in 0..POLLS {
@@ -229,8 +229,8 @@ pub async fn a_dropped_claim_loses_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A session goes on after a turn of it was dropped: what that turn claimed comes again or
-/// stays until the end.
+/// A session remains usable after one of its turns is cancelled. The deliveries that the turn claimed are either
+/// returned by a later turn or held until the session ends.
 pub async fn a_session_goes_on_after_a_dropped_turn<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -269,7 +269,7 @@ pub async fn a_session_goes_on_after_a_dropped_turn<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A completion that is repeated after its turn was dropped leads to one completion.
+/// Retrying a completion after its turn was cancelled completes the delivery only once.
 pub async fn a_dropped_completion_may_be_repeated<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -309,7 +309,7 @@ pub async fn a_dropped_completion_may_be_repeated<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A settlement that is repeated after the first one was dropped charges one attempt.
+/// Retrying a cancelled settlement counts only one attempt.
 pub async fn a_dropped_settlement_may_be_repeated<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -339,7 +339,7 @@ pub async fn a_dropped_settlement_may_be_repeated<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A session that is dropped while it opens or closes stops nobody.
+/// Cancelling the opening or closing of a session does not block other workers.
 pub async fn a_dropped_session_stops_nobody<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for polls in 0..POLLS {

@@ -1,4 +1,5 @@
-//! The completion history: kept where the store says so, and nothing pretended where it does not.
+//! Contract tests for the completion history. A store that declares a history must keep one, and any other store must
+//! report no completed deliveries.
 
 use relaybus::store::{
     Completed, DeliveryQuery, DeliveryStatus, RunPart, Settled, StoreTransaction,
@@ -8,7 +9,7 @@ use relaybus::{event::EventType, store::EventStore};
 use super::StoreFactory;
 use super::kit::{Rig, again, at, begin, event, handler};
 
-/// Completed deliveries are counted and listed by a store with a history, and by no other.
+/// A store counts and lists completed deliveries if, and only if, it keeps a completion history.
 pub async fn completed_deliveries_are_listed_with_a_history<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -52,7 +53,7 @@ pub async fn completed_deliveries_are_listed_with_a_history<F: StoreFactory>(f: 
     rig.close().await;
 }
 
-/// A record says how many attempts had failed before the success.
+/// A history record contains the number of attempts that failed before the successful one.
 pub async fn a_record_keeps_the_attempts<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -73,7 +74,7 @@ pub async fn a_record_keeps_the_attempts<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A completion that is repeated leaves one record.
+/// Completing a delivery twice leaves only one history record.
 pub async fn a_repeated_completion_leaves_one_record<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -87,7 +88,7 @@ pub async fn a_repeated_completion_leaves_one_record<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The record of a transactional handler is written with its transaction.
+/// The history record of a transactional handler is written in the handler's transaction.
 pub async fn a_transaction_writes_its_record<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -114,7 +115,7 @@ pub async fn a_transaction_writes_its_record<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The history is filtered and paged like everything else.
+/// The completion history supports the same filters and pagination as other lists of deliveries.
 pub async fn the_history_is_filtered<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(

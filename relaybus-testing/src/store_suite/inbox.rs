@@ -1,5 +1,5 @@
-//! Idempotent appends: an event id is stored once, and a handler that had its delivery never gets
-//! another. An event of another type is refused under a known id, whatever became of the first.
+//! Contract tests for deduplication. An event id is stored only once, and each handler gets at most one delivery for
+//! it. An event that reuses a stored id with a different event type is rejected, whatever the state of the first event.
 
 use relaybus::store::{
     AppendOutcome, DeliveryQuery, DeliveryStatus, HandleOf, Settled, StoreTransaction,
@@ -12,7 +12,7 @@ use super::kit::{
     refused_in, sorted_ids,
 };
 
-/// An id that is stored again is known, and adds nothing.
+/// Appending an event id again reports it as a duplicate and stores nothing.
 pub async fn an_id_is_stored_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -27,7 +27,7 @@ pub async fn an_id_is_stored_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A handler that already completed an event never gets it again.
+/// A handler that has completed an event gets no new delivery when the event is appended again.
 pub async fn a_completed_handler_gets_nothing_again<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -41,7 +41,8 @@ pub async fn a_completed_handler_gets_nothing_again<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A handler added to an event later gets it, the others do not, whatever has completed.
+/// Appending an event again with additional handlers creates deliveries only for the new handlers, whether or not the
+/// existing deliveries have completed.
 pub async fn a_handler_added_later_gets_the_event<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").to(&["done", "open"])], at(0)).await;
@@ -69,7 +70,7 @@ pub async fn a_handler_added_later_gets_the_event<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event stored without handlers delivers to those that are added later.
+/// An event that was stored without handlers is delivered to handlers that a later append adds.
 pub async fn handlers_may_come_after_an_event<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").to(&[])], at(0)).await;
@@ -82,7 +83,7 @@ pub async fn handlers_may_come_after_an_event<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A delivery that is running is not doubled by a repeated append.
+/// Appending an event again does not duplicate a delivery that is running.
 pub async fn a_running_delivery_is_not_doubled<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -98,7 +99,7 @@ pub async fn a_running_delivery_is_not_doubled<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A dead delivery stays dead when its event comes again.
+/// A dead letter stays in the dead-letter queue when its event is appended again.
 pub async fn a_dead_delivery_is_not_revived<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -118,7 +119,7 @@ pub async fn a_dead_delivery_is_not_revived<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An id that comes twice in one batch is stored once.
+/// An event id that appears twice in one batch is stored once.
 pub async fn duplicates_within_a_batch_are_known<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let drafts = [
@@ -142,7 +143,7 @@ pub async fn duplicates_within_a_batch_are_known<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// What was stored first under an id stays: a later copy changes nothing of it.
+/// The first event stored under an id is kept. A later duplicate does not change it.
 pub async fn the_first_copy_stays<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k").payload(r#"{"copy":1}"#)], at(0))
@@ -166,7 +167,7 @@ pub async fn the_first_copy_stays<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An id whose transaction rolled back is free.
+/// An event id can be used again after the transaction that appended it rolls back.
 pub async fn a_rolled_back_id_is_free<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").to(&["a"])], at(0)).await;
@@ -199,7 +200,7 @@ pub async fn a_rolled_back_id_is_free<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Many that store one id at the same time store it once, and each handler gets one delivery.
+/// Concurrent appends of the same event id store the event once, and create one delivery per handler.
 pub async fn racing_appends_store_an_id_once<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let stores = [
@@ -247,8 +248,8 @@ fn other(id: &str) -> Draft {
     event(id).event_type("suite.other").to(&["other"])
 }
 
-/// An id that is known with another type is refused, while its event waits, is dead, or has
-/// completed: nobody gets an event in place of another.
+/// An event that reuses a stored id with a different event type is rejected, whether the first event is pending,
+/// dead-lettered or completed. A handler therefore never receives the wrong event.
 pub async fn an_id_of_another_type_is_refused<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &**rig.store();
@@ -295,7 +296,8 @@ pub async fn an_id_of_another_type_is_refused<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event that is stored under another name of its type is the same event, and keeps that name.
+/// An event that was stored under a previous name of its type is recognized as a duplicate, and keeps its stored type
+/// name.
 pub async fn an_id_of_a_renamed_type_is_known<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -343,7 +345,7 @@ pub async fn an_id_of_a_renamed_type_is_known<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A refused event leaves the transaction that it was published in as it was, and usable.
+/// A rejected event leaves the transaction in which it was published unchanged and usable.
 pub async fn a_refused_event_leaves_its_transaction_usable<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &**rig.store();
@@ -369,8 +371,8 @@ pub async fn a_refused_event_leaves_its_transaction_usable<F: StoreFactory>(f: &
     rig.close().await;
 }
 
-/// Of a batch with an event that is refused nothing is stored, and no event that was there gets a
-/// handler by it; also when two events of the batch itself share the id.
+/// If one event in a batch is rejected, nothing in the batch is stored and no handler is added to an existing event.
+/// This also applies when the conflict is between two events of the batch itself.
 pub async fn a_refused_batch_stores_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &**rig.store();
@@ -405,9 +407,9 @@ pub async fn a_refused_batch_stores_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Of transactions that store events of two types under one id at the same time, those of one
-/// type win and the others are refused: at their append, or at their commit where a store learns
-/// of it only then.
+/// When concurrent transactions append two different event types under one id, those with one type succeed and the
+/// others are rejected. The rejection happens at the append, or at the commit if the store cannot detect the conflict
+/// earlier.
 pub async fn racing_types_of_an_id_exclude_each_other<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let stores = [

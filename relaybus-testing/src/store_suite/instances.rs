@@ -1,4 +1,4 @@
-//! The life of the store itself: setting up, closing, instances beside each other, and who is woken.
+//! Contract tests for the store's lifecycle: setup, closing, multiple instances and commit notifications.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,8 +10,8 @@ use tokio::sync::Notify;
 use super::StoreFactory;
 use super::kit::{Draft, Rig, append, append_in, at, begin, event, ids};
 
-/// Setting up again changes nothing, also while others do and work goes on, and a store that is
-/// set up verifies.
+/// `setup` is idempotent, even when it runs concurrently or while deliveries are in flight. `verify` succeeds
+/// afterwards.
 pub async fn setup_is_idempotent<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append([event("e1").key("k")], at(0)).await;
@@ -37,7 +37,7 @@ pub async fn setup_is_idempotent<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Closing twice is fine, and closing at once after it too.
+/// A store can be closed twice, and force-closed after that.
 pub async fn closing_twice_is_fine<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -48,7 +48,7 @@ pub async fn closing_twice_is_fine<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A store has a name, and what it can do it says the same way each time.
+/// A store has a valid name and at least one transaction handle type, and reports the same capabilities on every call.
 pub async fn a_store_describes_itself<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let name = rig.store().name();
@@ -67,8 +67,8 @@ pub async fn a_store_describes_itself<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A second instance sees what the first one stored, where there can be one; where not, the
-/// factory says so.
+/// If the store supports several instances, a second instance sees the data that the first one stored. Otherwise, the
+/// factory must not provide a second instance.
 pub async fn several_instances_share_their_data<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -87,7 +87,7 @@ pub async fn several_instances_share_their_data<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A durable store has its data after it was closed; another one starts empty.
+/// A durable store keeps its data after it is closed. A non-durable store starts empty.
 pub async fn a_durable_store_survives_its_instance<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -117,8 +117,8 @@ pub async fn a_durable_store_survives_its_instance<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A store that reports commits calls the watcher for each way to store, and forgets it with its
-/// guard. One that does not report leaves it to the poll, which finds everything.
+/// A store that reports commits calls the watcher for every way of appending events, and releases the watcher when its
+/// guard is dropped. With any other store, polling finds all events.
 pub async fn a_watch_reports_commits<F: StoreFactory>(f: &F) {
     const PATIENCE: Duration = Duration::from_secs(20);
     let mut rig = Rig::open(f).await;
@@ -165,8 +165,8 @@ pub async fn a_watch_reports_commits<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A commit that stored something due wakes once, and one that did not wakes nobody: each
-/// wake-up costs a claim.
+/// A commit that stores a due delivery wakes the watcher exactly once, and any other commit does not wake it. This
+/// matters because each wake-up triggers a claim.
 pub async fn a_commit_wakes_once_or_not_at_all<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &**rig.store();

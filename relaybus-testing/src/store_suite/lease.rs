@@ -1,4 +1,5 @@
-//! Leases: sessions that die, what happens to what they held, and sessions that only looked dead.
+//! Contract tests for leases: sessions that crash, the takeover of their deliveries, and sessions that only appear to
+//! be dead.
 
 use std::time::Duration;
 
@@ -13,8 +14,7 @@ use super::kit::{
     LEASE, LOOKS, Rig, Worker, after_the_lease, again, at, event, handler, ids, sorted_ids,
 };
 
-/// A delivery of a worker that died is handed to another when the lease has ended, with one
-/// attempt charged.
+/// When a crashed worker's lease expires, another worker can claim its delivery, and one attempt is counted.
 pub async fn a_dead_workers_delivery_is_redelivered<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -51,7 +51,7 @@ pub async fn a_dead_workers_delivery_is_redelivered<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// After a pause beyond the lease, the sessions of one process do not take each other over.
+/// If a process is frozen for longer than the lease, its sessions do not take each other over when it resumes.
 pub async fn a_session_that_is_known_to_live_is_not_taken_over<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let living = [format!("worker-{:032x}", fastrand::u128(..))];
@@ -70,7 +70,7 @@ pub async fn a_session_that_is_known_to_live_is_not_taken_over<F: StoreFactory>(
     rig.close().await;
 }
 
-/// A session that renews is never taken over, however long a handler runs.
+/// A session that keeps renewing its lease is never taken over, however long a handler runs.
 pub async fn a_renewing_session_is_never_taken_over<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -94,7 +94,8 @@ pub async fn a_renewing_session_is_never_taken_over<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A worker that lost its session can neither claim nor complete nor settle, and disturbs nobody.
+/// A worker whose session was taken over cannot claim, complete or settle deliveries, and does not affect other
+/// workers.
 pub async fn a_worker_that_lost_its_session_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -148,7 +149,7 @@ pub async fn a_worker_that_lost_its_session_changes_nothing<F: StoreFactory>(f: 
     rig.close().await;
 }
 
-/// A worker that lost its session opens a new one and goes on.
+/// A worker whose session was taken over can open a new session and continue.
 pub async fn a_lost_session_is_replaced_by_a_new_one<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -171,7 +172,7 @@ pub async fn a_lost_session_is_replaced_by_a_new_one<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A session whose time has passed, but that nobody took over, goes on: only a takeover ends it.
+/// A session whose lease has expired remains usable until another worker actually takes it over.
 pub async fn an_expired_session_that_nobody_took_goes_on<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -201,7 +202,7 @@ pub async fn an_expired_session_that_nobody_took_goes_on<F: StoreFactory>(f: &F)
     rig.close().await;
 }
 
-/// A delivery that kills its workers is charged an attempt each time, so that it reaches its limit.
+/// Each crash that a poison message causes counts as an attempt, so the delivery eventually reaches its attempt limit.
 pub async fn a_poison_delivery_is_charged_every_time<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k"), event("e2").key("k")], at(0))
@@ -234,9 +235,8 @@ pub async fn a_poison_delivery_is_charged_every_time<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// From the second attempt that a crash costs it on, a delivery waits as the session that
-/// takes over says, and its followers with it. What is charged for the first time, or not at
-/// all, is due as before.
+/// From a delivery's second crashed attempt onward, the takeover delays it by the backoff of the session that takes
+/// over, and later deliveries with the same key wait too. Other deliveries keep their due time.
 pub async fn a_second_crash_makes_a_delivery_wait<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let wait = |handler: &HandlerId, attempts| {
@@ -287,8 +287,8 @@ pub async fn a_second_crash_makes_a_delivery_wait<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A takeover charges what the dead session may have been running, and nothing that
-/// had ended before.
+/// A takeover counts an attempt for the deliveries that the crashed session may have been running, but not for those
+/// that it had already settled.
 pub async fn a_takeover_charges_only_what_was_held<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let names = ["done", "failed", "released", "held", "untouched"];
@@ -338,7 +338,8 @@ pub async fn a_takeover_charges_only_what_was_held<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Deliveries of handlers that the heir does not know are charged and freed like all others.
+/// A takeover releases the crashed session's deliveries and counts their attempts, even if the worker that takes over
+/// does not have their handlers.
 pub async fn a_takeover_frees_deliveries_of_unknown_handlers<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -365,7 +366,8 @@ pub async fn a_takeover_frees_deliveries_of_unknown_handlers<F: StoreFactory>(f:
     rig.close().await;
 }
 
-/// Workers that race for a dead session get its deliveries once, and charge them once.
+/// When several workers race to take over a crashed session, each of its deliveries is claimed once and has one attempt
+/// counted.
 pub async fn racing_heirs_charge_once<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append((0..12).map(|n| event(&format!("e{n:02}"))), at(0))
@@ -414,7 +416,7 @@ pub async fn racing_heirs_charge_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Closing a session hands back all it holds at once, without a charge, and ends its leases.
+/// Closing a session ends its leases and immediately releases all of its deliveries, without counting an attempt.
 pub async fn closing_a_session_hands_back_uncharged<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -456,7 +458,7 @@ pub async fn closing_a_session_hands_back_uncharged<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Leases of a closed session are fenced.
+/// The leases of a closed session can no longer be used to complete deliveries.
 pub async fn leases_of_a_closed_session_are_fenced<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -478,8 +480,7 @@ pub async fn leases_of_a_closed_session_are_fenced<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A session that never claimed anything can be closed, and so can one whose
-/// deliveries are all done.
+/// A session can be closed if it never claimed anything, or if all of its deliveries are done.
 pub async fn an_idle_session_closes<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.worker(&["h"], at(0)).await.close(at(0)).await;
@@ -491,7 +492,7 @@ pub async fn an_idle_session_closes<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A dead session that held nothing is forgotten, and stands in nobody's way.
+/// A crashed session that held no deliveries does not block other workers.
 pub async fn a_dead_session_without_work_is_forgotten<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for _ in 0..5 {
@@ -505,7 +506,8 @@ pub async fn a_dead_session_without_work_is_forgotten<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Turns without a sweep find what is due as well; only dead sessions may wait for a sweep.
+/// A turn without a sweep still claims due deliveries. Only the takeover of crashed sessions may be deferred to a
+/// sweep.
 pub async fn a_turn_without_a_sweep_claims<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;

@@ -1,4 +1,4 @@
-//! Order: the deliveries of one handler and key, one at a time and in commit order.
+//! Contract tests for ordering: deliveries with the same handler and ordering key run one at a time, in commit order.
 
 use relaybus::store::{
     AppendOutcome, Completed, DeliveryId, DeliveryQuery, Requeued, RunPart, Settled,
@@ -11,7 +11,7 @@ use super::kit::{
     Rig, Worker, after_the_lease, again, at, begin, buried, event, handler, ids, sorted_ids,
 };
 
-/// The deliveries of a key are handed out one at a time.
+/// Deliveries with the same ordering key are claimed one at a time.
 pub async fn one_delivery_of_a_key_at_a_time<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append((0..4).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -28,7 +28,7 @@ pub async fn one_delivery_of_a_key_at_a_time<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The order of a key is that of storing, not of ids, due times or numbers read as text.
+/// Deliveries with the same key run in the order in which they were stored, regardless of their ids and due times.
 pub async fn the_order_is_that_of_storing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut names = Vec::new();
@@ -44,7 +44,7 @@ pub async fn the_order_is_that_of_storing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A head that waits for its retry holds back its followers, and nobody else.
+/// While the first delivery of a key waits for a retry, it blocks the later deliveries of that key, but no others.
 pub async fn a_retrying_head_blocks_its_key<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -72,7 +72,7 @@ pub async fn a_retrying_head_blocks_its_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A head that is not due yet holds back followers that are.
+/// If the first delivery of a key is not due yet, it blocks later deliveries of that key even if they are due.
 pub async fn a_delayed_head_blocks_its_key<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -87,7 +87,7 @@ pub async fn a_delayed_head_blocks_its_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A dead head releases its followers.
+/// Dead-lettering the first delivery of a key unblocks the later deliveries of that key.
 pub async fn a_dead_head_releases_its_key<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -104,7 +104,7 @@ pub async fn a_dead_head_releases_its_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A released head keeps its place.
+/// A delivery that is released stays first in the order of its key.
 pub async fn a_released_head_keeps_its_place<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -121,7 +121,7 @@ pub async fn a_released_head_keeps_its_place<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The key of a dead worker goes on in order.
+/// After a crashed worker is taken over, the deliveries of its key continue in order.
 pub async fn a_takeover_keeps_the_order<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=4).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -141,7 +141,7 @@ pub async fn a_takeover_keeps_the_order<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A requeued head goes before followers that have not run yet.
+/// A requeued dead letter runs before later deliveries of its key that have not started yet.
 pub async fn a_requeued_head_goes_before_waiting_followers<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -160,7 +160,8 @@ pub async fn a_requeued_head_goes_before_waiting_followers<F: StoreFactory>(f: &
     rig.close().await;
 }
 
-/// A requeued head waits while a follower runs: never two of a key at once.
+/// A requeued dead letter waits while a later delivery of its key is running, so two deliveries of one key never run
+/// concurrently.
 pub async fn a_requeued_head_waits_for_a_running_follower<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=4).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -182,7 +183,8 @@ pub async fn a_requeued_head_waits_for_a_running_follower<F: StoreFactory>(f: &F
     rig.close().await;
 }
 
-/// A follower that fails behind a requeued head waits for it.
+/// If a running delivery fails after an earlier delivery of its key was requeued, its retry waits for the requeued
+/// delivery.
 pub async fn a_failed_follower_waits_for_a_requeued_head<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -203,7 +205,7 @@ pub async fn a_failed_follower_waits_for_a_requeued_head<F: StoreFactory>(f: &F)
     rig.close().await;
 }
 
-/// Each handler has its own order of a key: a blocked one does not hold back another.
+/// Ordering is per handler: a key that is blocked for one handler is not blocked for another.
 pub async fn handlers_of_a_key_are_independent<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -228,7 +230,7 @@ pub async fn handlers_of_a_key_are_independent<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Keys are independent of each other, and unkeyed deliveries of everything.
+/// Different keys do not block each other, and deliveries without a key are never blocked.
 pub async fn keys_are_independent<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let drafts = (0..20).map(|n| event(&format!("head{n:02}")).key(&format!("k{n}")));
@@ -246,7 +248,7 @@ pub async fn keys_are_independent<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A handler that is added later to an event gets it before later events of its key.
+/// A handler that is added to an existing event receives that event before later events with the same key.
 pub async fn a_handler_added_later_gets_the_earlier_event_first<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -266,7 +268,7 @@ pub async fn a_handler_added_later_gets_the_earlier_event_first<F: StoreFactory>
     rig.close().await;
 }
 
-/// A delivery added to an earlier event waits while a later one of its key runs.
+/// A delivery that is added to an earlier event waits while a later delivery with the same key is running.
 pub async fn a_delivery_added_later_waits_for_a_running_one<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -287,7 +289,7 @@ pub async fn a_delivery_added_later_waits_for_a_running_one<F: StoreFactory>(f: 
     rig.close().await;
 }
 
-/// The order holds for events that several instances store.
+/// A key's order is preserved when its events are appended through different store instances.
 pub async fn the_order_holds_across_instances<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;
@@ -303,7 +305,7 @@ pub async fn the_order_holds_across_instances<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Requeueing several dead deliveries of a key runs them in their order.
+/// When several dead letters with the same key are requeued, they run in their original order.
 pub async fn requeued_deliveries_run_in_their_order<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=4).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -324,8 +326,7 @@ pub async fn requeued_deliveries_run_in_their_order<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event outside of the order of its key keeps the key. It waits for nothing of it, and nothing
-/// of it waits for the event.
+/// An unordered event keeps its ordering key, but neither waits for nor blocks other events with that key.
 pub async fn an_event_outside_the_order_holds_nothing_up<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let later = || event("later").key("k").due(at(50)).unordered();
@@ -363,8 +364,8 @@ pub async fn an_event_outside_the_order_holds_nothing_up<F: StoreFactory>(f: &F)
     rig.close().await;
 }
 
-/// It stays outside: after a failure, requeued from the dead letters, for a handler that gets it
-/// later, and in lists by its key.
+/// An unordered event stays unordered after a failure, after a requeue, and for a handler that is added later.
+/// Filtering by its key still finds it.
 pub async fn an_event_outside_the_order_stays_outside<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(

@@ -1,8 +1,9 @@
-//! Purging: what is past its retention goes, in bounded steps, and nothing else does.
+//! Contract tests for purging: a purge deletes data that is past its retention period, in bounded steps, and deletes
+//! nothing else.
 //!
-//! A store may measure a completion that followed its event closely from the event, and may keep
-//! its newest event. So the cases leave days between what is kept and what goes, and store a
-//! younger event beside those that are purged.
+//! If a delivery completed soon after its event was stored, a store may measure retention from the event instead. A
+//! store may also always keep its newest event. The tests therefore leave days between data that is kept and data that
+//! is purged, and always store one newer event.
 
 use relaybus::store::{
     AppendOutcome, DeliveryQuery, DeliveryStatus, PurgeRequest, Purged, Settled,
@@ -56,7 +57,7 @@ async fn keep_one<F: StoreFactory>(rig: &Rig<'_, F>, now: Timestamp) {
     rig.append([event("youngest").to(&["nobody"])], now).await;
 }
 
-/// Events whose deliveries all completed before the cut go; their ids are free again.
+/// A purge deletes events whose deliveries all completed before the cutoff. Their ids can then be used again.
 pub async fn completed_events_go<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -90,7 +91,7 @@ pub async fn completed_events_go<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Events whose deliveries completed after the cut stay, and with them the memory of their ids.
+/// A purge keeps events whose deliveries completed after the cutoff, so their ids are still deduplicated.
 pub async fn recently_completed_events_stay<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], day(30))
@@ -104,8 +105,8 @@ pub async fn recently_completed_events_stay<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Retention counts from the completion, not from the event: what waited for days is
-/// kept for its time.
+/// Retention is measured from the completion, so an event that waited for days is still kept for the full retention
+/// period.
 pub async fn retention_counts_from_the_completion<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2")], day(0)).await;
@@ -129,7 +130,7 @@ pub async fn retention_counts_from_the_completion<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Retention counts from the last completion of an event's deliveries.
+/// For an event with several deliveries, retention is measured from the last completion.
 pub async fn retention_counts_from_the_last_completion<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").to(&["fast", "slow"])], day(0))
@@ -155,7 +156,8 @@ pub async fn retention_counts_from_the_last_completion<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Events with a delivery that is pending, waits for a retry, runs or is dead stay, however old.
+/// A purge keeps an event of any age if one of its deliveries is pending, waiting for a retry, running or
+/// dead-lettered.
 pub async fn unfinished_events_stay<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let names = ["dead", "pending", "retry", "running"];
@@ -185,7 +187,7 @@ pub async fn unfinished_events_stay<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Dead deliveries older than the cut go, younger ones stay.
+/// A purge of dead letters deletes those that are older than the cutoff, and keeps newer ones.
 pub async fn dead_deliveries_go_when_asked_for<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], day(0)).await;
@@ -209,8 +211,7 @@ pub async fn dead_deliveries_go_when_asked_for<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event that is left without deliveries by a purge of dead letters goes with
-/// the completed ones.
+/// When a purge deletes an event's last dead letter, the event is purged like a completed one.
 pub async fn events_of_purged_dead_deliveries_go<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").to(&["h", "i"])], day(0))
@@ -234,7 +235,7 @@ pub async fn events_of_purged_dead_deliveries_go<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event that never had a delivery goes when it is older than the cut.
+/// A purge deletes an event that never had a delivery once the event is older than the cutoff.
 pub async fn events_without_deliveries_go<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("old").to(&[])], day(0)).await;
@@ -251,7 +252,7 @@ pub async fn events_without_deliveries_go<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A purge that is asked for nothing deletes nothing.
+/// A purge without a cutoff deletes nothing, and dead letters are deleted only on request.
 pub async fn nothing_goes_unasked<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -282,7 +283,7 @@ pub async fn nothing_goes_unasked<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A purge works in steps of about its limit, and says whether there is more.
+/// Each purge call deletes a batch of roughly its limit, and reports whether more remains.
 pub async fn a_purge_works_in_steps<F: StoreFactory>(f: &F) {
     const LIMIT: usize = 10;
     let rig = Rig::open(f).await;
@@ -316,7 +317,7 @@ pub async fn a_purge_works_in_steps<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Purging beside a waiting key leaves its order and its deliveries alone.
+/// A purge does not change the unfinished deliveries of a blocked key, or their order.
 pub async fn a_purge_leaves_waiting_keys_alone<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..6).map(|n| event(&format!("e{n}")).key("k")), day(0))
@@ -337,7 +338,8 @@ pub async fn a_purge_leaves_waiting_keys_alone<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A handler that is added to an event while it is purged gets its delivery, whoever comes first.
+/// A handler that is added to an event while the event is being purged gets its delivery, whichever operation runs
+/// first.
 pub async fn a_purge_loses_no_added_handler<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;

@@ -1,4 +1,4 @@
-//! Races: many workers and publishers on several instances at once.
+//! Contract tests for race conditions, with many concurrent workers and publishers on several store instances.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -167,8 +167,8 @@ async fn race<S: EventStore>(
     worker.close(at(1)).await;
 }
 
-/// Twelve claimers on three instances, thirty keys: never a key in flight twice, never out of
-/// order, nothing twice.
+/// With twelve workers on three instances and thirty keys, no key is in flight twice, every key stays in order, and no
+/// delivery is handled twice.
 pub async fn twelve_claimers_keep_thirty_keys_in_order<F: StoreFactory>(f: &F) {
     const RACERS: usize = 12;
     const KEYS: usize = 30;
@@ -208,8 +208,8 @@ pub async fn twelve_claimers_keep_thirty_keys_in_order<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Publishers and claimers at once, with transactions that roll back: what was committed is handled
-/// once and in order.
+/// With concurrent publishers and workers, and some transactions that roll back, every committed event is handled once
+/// and in order.
 pub async fn publishers_and_claimers_race<F: StoreFactory>(f: &F) {
     const EACH: usize = 40;
     const RACERS: usize = 4;
@@ -270,8 +270,7 @@ fn drafts_of(publisher: usize, n: usize) -> [Draft; 2] {
     [keyed, event(&format!("u{publisher}-{n:02}"))]
 }
 
-/// An event that commits while the one before it completes is handed out: no wake-up falls
-/// between the two.
+/// An event that commits while the previous delivery of its key is being completed can still be claimed afterwards.
 pub async fn a_follower_that_meets_a_completion_is_found<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;
@@ -296,8 +295,8 @@ pub async fn a_follower_that_meets_a_completion_is_found<F: StoreFactory>(f: &F)
     rig.close().await;
 }
 
-/// Workers that fail, release and leave all the time: every delivery completes once, its
-/// attempts counted.
+/// When workers constantly fail deliveries, release them and close their sessions, every delivery still completes
+/// exactly once.
 pub async fn restless_workers_lose_nothing<F: StoreFactory>(f: &F) {
     const EVENTS: usize = 60;
     let mut rig = Rig::open(f).await;
@@ -351,7 +350,7 @@ pub async fn restless_workers_lose_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Instances that start at the same time on fresh data all work.
+/// Several instances can run `setup` and start claiming at the same time.
 pub async fn workers_that_start_together_all_work<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append((0..200).map(|n| event(&format!("e{n:03}"))), at(0))

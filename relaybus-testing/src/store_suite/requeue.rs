@@ -1,4 +1,4 @@
-//! Requeueing: what is dead gets another life, and nothing else changes.
+//! Contract tests for requeueing: dead letters become pending again, and other deliveries are not changed.
 
 use relaybus::event::EventId;
 use relaybus::store::{DeliveryId, DeliveryStatus, EventStore, Requeued, Settled};
@@ -10,7 +10,7 @@ fn delivery(handler_name: &str, event_id: &str) -> DeliveryId {
     DeliveryId::new(handler(handler_name), EventId::new(event_id).unwrap())
 }
 
-/// Requeueing changes dead deliveries only, and answers for each.
+/// A requeue changes only dead letters, and returns a result for each requested delivery.
 pub async fn only_dead_deliveries_are_requeued<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(["dead", "done", "held"].map(event), at(0)).await;
@@ -58,7 +58,7 @@ pub async fn only_dead_deliveries_are_requeued<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A requeued delivery is due at once and has all its attempts again.
+/// A requeued delivery is due immediately, and its attempt count is reset to zero.
 pub async fn a_requeued_delivery_starts_over<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -100,7 +100,7 @@ pub async fn a_requeued_delivery_starts_over<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A delivery that is requeued twice is requeued once.
+/// Requeueing a delivery a second time has no effect.
 pub async fn requeueing_twice_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;

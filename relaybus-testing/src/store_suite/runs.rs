@@ -1,5 +1,5 @@
-//! Runs: several deliveries of one key in one claim, in order, and what becomes of the
-//! rest when one fails.
+//! Contract tests for runs. A run is a sequence of deliveries with the same handler and key that are claimed together.
+//! The tests cover their order, and what happens to the rest of a run when one delivery fails.
 
 use relaybus::store::EventStore;
 use relaybus::store::{Completed, LeaseState, Requeued, RunPart, Settled, Settlement, Verdict};
@@ -11,7 +11,7 @@ fn of_key(names: &[&str]) -> Vec<Draft> {
     names.iter().map(|name| event(name).key("k")).collect()
 }
 
-/// A run has the due deliveries of its key in order, as many as asked for.
+/// A run contains the next due deliveries of its key, in order, up to the requested length.
 pub async fn a_run_has_the_next_deliveries_of_its_key<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4", "e5"]), at(0))
@@ -54,7 +54,7 @@ pub async fn a_run_ends_where_nothing_is_due<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The limit of a claim counts runs, and unkeyed deliveries are runs of one.
+/// A claim's limit counts runs rather than deliveries. A delivery without a key is a run of length one.
 pub async fn the_limit_counts_runs<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -82,7 +82,7 @@ pub async fn the_limit_counts_runs<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Each handler has its own runs of a key.
+/// A run contains deliveries of only one handler.
 pub async fn runs_are_of_one_handler<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -103,7 +103,7 @@ pub async fn runs_are_of_one_handler<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Between two elements of a run nobody else gets anything of its key.
+/// Until a run ends, no other delivery of its key can be claimed, even between two deliveries of the run.
 pub async fn a_run_keeps_its_key_until_it_ends<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4"]), at(0)).await;
@@ -129,7 +129,7 @@ pub async fn a_run_keeps_its_key_until_it_ends<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Elements of a run may complete in one turn, in order.
+/// All deliveries of a run can be completed in a single turn, in order.
 pub async fn a_whole_run_may_complete_in_one_turn<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4"]), at(0)).await;
@@ -153,7 +153,7 @@ pub async fn a_whole_run_may_complete_in_one_turn<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The completion of an element that is repeated after a lost answer does not end the run.
+/// Repeating the completion of a delivery after a lost response does not end its run.
 pub async fn a_repeated_completion_keeps_the_run<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -183,7 +183,8 @@ pub async fn a_repeated_completion_keeps_the_run<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// When the k-th element fails, the rest goes back uncharged and waits behind it.
+/// When a delivery in a run fails, the remaining deliveries are released without counting an attempt, and wait for its
+/// retry.
 pub async fn a_failed_element_gives_back_the_rest<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4"]), at(0)).await;
@@ -209,7 +210,7 @@ pub async fn a_failed_element_gives_back_the_rest<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The tokens of the rest end with the settlement of the element before.
+/// Settling a delivery in a run invalidates the fencing tokens of the run's remaining deliveries.
 pub async fn tokens_of_the_rest_end<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -237,7 +238,7 @@ pub async fn tokens_of_the_rest_end<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An element that is buried lets the rest go on at once.
+/// When a delivery in a run is dead-lettered, the remaining deliveries can be claimed again immediately.
 pub async fn a_buried_element_lets_the_rest_go_on<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -255,7 +256,7 @@ pub async fn a_buried_element_lets_the_rest_go_on<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A run that is released goes back as a whole, uncharged.
+/// Releasing a run releases all of its deliveries, without counting an attempt.
 pub async fn a_released_run_goes_back_uncharged<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -275,7 +276,7 @@ pub async fn a_released_run_goes_back_uncharged<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A settlement that comes too late does not give back what another holds.
+/// A settlement with an outdated lease does not release deliveries that have since been claimed again.
 pub async fn a_late_settlement_of_a_run_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -301,7 +302,8 @@ pub async fn a_late_settlement_of_a_run_changes_nothing<F: StoreFactory>(f: &F) 
     rig.close().await;
 }
 
-/// When a worker dies in a run, the element it may have been running is charged, and no follower.
+/// When a worker crashes during a run, an attempt is counted only for the delivery that may have been running, and not
+/// for the later ones.
 pub async fn a_takeover_charges_only_the_head_of_a_run<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4"]), at(0)).await;
@@ -333,7 +335,8 @@ pub async fn a_takeover_charges_only_the_head_of_a_run<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A head that may have run before is claimed alone: if it kills its worker, no follower pays.
+/// A redelivery is claimed as a run of length one, so later deliveries of its key are not affected if it crashes the
+/// worker.
 pub async fn a_redelivered_head_runs_alone<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -347,7 +350,7 @@ pub async fn a_redelivered_head_runs_alone<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A run may end early: what was claimed behind the last element is handed out again, uncharged.
+/// A worker can end a run early. The remaining deliveries can then be claimed again, with no attempt counted.
 pub async fn a_run_may_end_early<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -365,7 +368,7 @@ pub async fn a_run_may_end_early<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Events of the key that are stored while a run goes on come after it.
+/// Events that are stored while a run of their key is in progress are delivered after that run.
 pub async fn events_stored_during_a_run_come_after_it<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2"]), at(0)).await;
@@ -385,7 +388,7 @@ pub async fn events_stored_during_a_run_come_after_it<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A dead delivery that is requeued during a run of its key waits for the run.
+/// A dead letter that is requeued while a run of its key is in progress waits until that run ends.
 pub async fn a_requeue_waits_for_a_run<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e0", "e1", "e2", "e3"]), at(0)).await;

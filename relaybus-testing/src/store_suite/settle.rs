@@ -1,4 +1,5 @@
-//! Settling: completed, rescheduled, buried and released deliveries, each fenced by its lease.
+//! Contract tests for settling deliveries: completing, rescheduling, dead-lettering and releasing them. Each operation
+//! is fenced by the delivery's lease.
 
 use relaybus::store::{
     Completed, DeliveryQuery, DeliveryStatus, RunPart, Settled, Settlement, Verdict,
@@ -7,7 +8,7 @@ use relaybus::store::{
 use super::StoreFactory;
 use super::kit::{Rig, again, at, buried, event, failure, ids};
 
-/// A failed delivery runs again when it is due, with one attempt charged and the failure kept.
+/// A rescheduled delivery runs again when it is due. One attempt is counted, and the error is recorded.
 pub async fn a_rescheduled_delivery_comes_back_when_due<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -38,7 +39,7 @@ pub async fn a_rescheduled_delivery_comes_back_when_due<F: StoreFactory>(f: &F) 
     rig.close().await;
 }
 
-/// A delivery that is rescheduled for a time that has passed is due at once.
+/// A delivery that is rescheduled to a time in the past is due immediately.
 pub async fn a_reschedule_into_the_past_is_due_at_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(100))
@@ -56,8 +57,8 @@ pub async fn a_reschedule_into_the_past_is_due_at_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A delivery whose attempt the database failed runs again when it is due, with the failure kept
-/// and no attempt charged. An older attempt of it is fenced, and its followers wait.
+/// A delivery that is postponed after a database error runs again when it is due. The error is recorded, but no attempt
+/// is counted. The old lease becomes invalid, and later deliveries of the key wait.
 pub async fn a_postponed_delivery_costs_no_attempt<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k"), event("e2").key("k")], at(0))
@@ -98,7 +99,7 @@ pub async fn a_postponed_delivery_costs_no_attempt<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A buried delivery is dead: kept with its failure, and never handed out.
+/// A dead-lettered delivery is kept together with its error, and is never claimed again.
 pub async fn a_buried_delivery_is_dead<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -117,7 +118,7 @@ pub async fn a_buried_delivery_is_dead<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Burying what was not run costs no attempt.
+/// A delivery that did not run can be dead-lettered without counting an attempt.
 pub async fn burying_may_charge_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -136,7 +137,8 @@ pub async fn burying_may_charge_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A released delivery goes back as it was: due as before, nothing charged, no failure.
+/// A released delivery returns to its previous state: its due time is unchanged, no attempt is counted and no error is
+/// recorded.
 pub async fn a_released_delivery_goes_back_as_it_was<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -167,7 +169,7 @@ pub async fn a_released_delivery_goes_back_as_it_was<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A release keeps the attempts and the failure of earlier runs.
+/// Releasing a delivery keeps the attempt count and the error from its earlier attempts.
 pub async fn a_release_keeps_earlier_attempts<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -190,7 +192,7 @@ pub async fn a_release_keeps_earlier_attempts<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A completed delivery is gone: it is not handed out, and nothing of it is pending.
+/// A completed delivery is never claimed again, and no longer counts as pending.
 pub async fn a_completed_delivery_is_gone<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -212,7 +214,7 @@ pub async fn a_completed_delivery_is_gone<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Completing again what was completed answers that it is gone.
+/// Completing a delivery a second time returns `Settled::Gone`.
 pub async fn completing_twice_answers_gone<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -236,8 +238,7 @@ pub async fn completing_twice_answers_gone<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A turn that is repeated because its answer was lost answers that its completions are gone,
-/// and harms nothing.
+/// A turn that is retried after a lost response returns `Settled::Gone` for its completions, and has no other effect.
 pub async fn a_repeated_turn_answers_gone<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..6).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -265,7 +266,7 @@ pub async fn a_repeated_turn_answers_gone<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A settlement that is repeated because its answer was lost changes nothing the second time.
+/// A settlement that is retried after a lost response changes nothing the second time.
 pub async fn settling_twice_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("again"), event("dead"), event("back")], at(0))
@@ -306,7 +307,7 @@ pub async fn settling_twice_changes_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Settlements of one call are answered one by one, in their order.
+/// A `settle` call returns one result per settlement, in request order.
 pub async fn settlements_are_answered_in_their_order<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..9).map(|n| event(&format!("e{n}"))), at(0))
@@ -335,7 +336,7 @@ pub async fn settlements_are_answered_in_their_order<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An older attempt cannot write, not even one of the same session.
+/// The lease of an earlier attempt cannot complete or settle a delivery, even within the same session.
 pub async fn an_older_attempt_is_fenced<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -364,8 +365,8 @@ pub async fn an_older_attempt_is_fenced<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A completion that comes after the same attempt was settled changes nothing, and the
-/// other way round.
+/// An attempt ends only once: a completion after a settlement changes nothing, and neither does a settlement after a
+/// completion.
 pub async fn an_attempt_ends_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("again"), event("back"), event("done")], at(0))

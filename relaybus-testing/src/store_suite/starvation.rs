@@ -1,4 +1,5 @@
-//! Starvation: what cannot be handed out never hides what can.
+//! Contract tests for starvation: deliveries that cannot be claimed must never prevent other deliveries from being
+//! claimed.
 
 use relaybus::store::Settled;
 
@@ -13,7 +14,7 @@ const CROWD: usize = 400;
 /// the claim's limit.
 const PATIENCE: usize = CROWD / 5 + 2 * LOOKS;
 
-/// The followers of a head that waits for its retry do not hide deliveries behind them.
+/// A long queue behind a delivery that is waiting for a retry does not starve deliveries with other keys.
 pub async fn followers_of_a_blocked_head_hide_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -37,7 +38,7 @@ pub async fn followers_of_a_blocked_head_hide_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The followers of a running head do not hide deliveries behind them.
+/// A long queue behind a running delivery does not starve deliveries with other keys.
 pub async fn followers_of_a_running_head_hide_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -56,7 +57,7 @@ pub async fn followers_of_a_running_head_hide_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A handler without free slots does not hide another.
+/// The backlog of a handler that has no free slots does not starve other handlers.
 pub async fn a_handler_without_slots_hides_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -75,7 +76,7 @@ pub async fn a_handler_without_slots_hides_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A handler with a backlog leaves room for another in the same turns.
+/// A handler with a large backlog does not delay the claims for another handler.
 pub async fn a_busy_handler_leaves_room_for_others<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -108,7 +109,7 @@ pub async fn a_busy_handler_leaves_room_for_others<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Deliveries of handlers that no process knows hide nothing.
+/// Deliveries for handlers that no process has do not starve other deliveries.
 pub async fn unknown_handlers_hide_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -122,7 +123,7 @@ pub async fn unknown_handlers_hide_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Deliveries that are not due hide nothing.
+/// Deliveries that are not due yet do not starve deliveries that are due.
 pub async fn delayed_deliveries_hide_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -136,7 +137,7 @@ pub async fn delayed_deliveries_hide_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A retry comes back though newer deliveries keep coming.
+/// A retry that is due is claimed even while new deliveries keep arriving.
 pub async fn a_retry_is_not_forgotten_under_load<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("old")], at(0)).await;
@@ -160,7 +161,8 @@ pub async fn a_retry_is_not_forgotten_under_load<F: StoreFactory>(f: &F) {
     panic!("a retry that was due at second 10 was never handed out under load");
 }
 
-/// A delivery that turns up with a due time long past, as one of a late commit does, is found.
+/// A delivery is claimed even if it appears with a due time far in the past, as happens when a transaction commits
+/// late.
 pub async fn a_delivery_that_turns_up_late_is_found<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..50).map(|n| event(&format!("e{n:02}"))), at(5_000))

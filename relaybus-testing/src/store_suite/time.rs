@@ -1,5 +1,5 @@
-//! Time that jumps, forwards and back: nothing is lost, nothing is handed out twice,
-//! leases stay fenced.
+//! Contract tests for clock jumps, both forward and backward: no delivery is lost or claimed twice, and leases stay
+//! fenced.
 
 use relaybus::clock::Timestamp;
 use relaybus::store::{
@@ -13,8 +13,8 @@ use super::kit::{LEASE, LOOKS, Rig, after_the_lease, again, at, event, handler, 
 #[doc(hidden)]
 pub use self::a_clock_that_goes_back_holds_nothing_up as a_clock_that_goes_back_loses_nothing;
 
-/// What is due stays due when the clock goes back, and comes once. What was delayed waits for
-/// the clock as it is.
+/// When the clock jumps backward, due deliveries stay due and are claimed once. A delayed delivery waits until the
+/// clock reaches its due time.
 pub async fn a_clock_that_goes_back_holds_nothing_up<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(3_600)).await;
@@ -32,7 +32,8 @@ pub async fn a_clock_that_goes_back_holds_nothing_up<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Who comes after the clock went back finds what was stored before, as due as ever.
+/// A worker that starts after the clock jumped backward can immediately claim the deliveries that were due before the
+/// jump.
 pub async fn a_worker_that_comes_later_waits_for_no_clock<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -59,7 +60,8 @@ pub async fn a_worker_that_comes_later_waits_for_no_clock<F: StoreFactory>(f: &F
     rig.close().await;
 }
 
-/// A retry does not wait for as long as the clock went back: it is due at once.
+/// When the clock jumps backward, a scheduled retry becomes due immediately instead of being delayed by the size of the
+/// jump.
 pub async fn a_retry_waits_for_no_clock<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k"), event("e2").key("k")], at(3_000))
@@ -121,7 +123,7 @@ fn jumped(now: Timestamp, steady: Timestamp) -> TurnRequest<'static> {
     request
 }
 
-/// A worker whose wall clock jumps ahead takes over nobody who lives.
+/// A worker whose wall clock jumps forward does not take over live sessions.
 pub async fn a_clock_that_jumps_ahead_ends_no_lease<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -143,7 +145,7 @@ pub async fn a_clock_that_jumps_ahead_ends_no_lease<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A dead worker is taken over when its lease has lasted, although the wall clock went back.
+/// A crashed worker is taken over once its lease duration has elapsed, even if the wall clock jumped backward.
 pub async fn a_clock_that_goes_back_stretches_no_lease<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(3_600)).await;
@@ -170,8 +172,7 @@ pub async fn a_clock_that_goes_back_stretches_no_lease<F: StoreFactory>(f: &F) {
     panic!("the lease of a dead worker never ends");
 }
 
-/// A clock that goes back ends no lease: nobody else gets the delivery, and its
-/// worker completes it.
+/// A backward clock jump does not end a lease: no other worker gets the delivery, and its holder can complete it.
 pub async fn a_clock_that_goes_back_keeps_leases<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -194,7 +195,7 @@ pub async fn a_clock_that_goes_back_keeps_leases<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A renewal by a clock that went back does not shorten the lease.
+/// Renewing a lease after the clock jumped backward does not shorten the lease.
 pub async fn a_renewal_never_shortens_a_lease<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -210,7 +211,7 @@ pub async fn a_renewal_never_shortens_a_lease<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A worker whose clock jumps far ahead goes on with what it holds.
+/// A worker whose clock jumps far forward can still complete the deliveries that it holds.
 pub async fn a_clock_that_jumps_ahead_ends_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -232,7 +233,7 @@ pub async fn a_clock_that_jumps_ahead_ends_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A reschedule by a clock that went back counts from there.
+/// A retry that is scheduled after the clock jumped backward is timed by the new clock value.
 pub async fn a_retry_follows_a_clock_that_went_back<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k"), event("e2").key("k")], at(0))
@@ -251,7 +252,8 @@ pub async fn a_retry_follows_a_clock_that_went_back<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event stored by a clock that is behind comes after what was stored before it.
+/// An event that is stored by a process with a lagging clock is still ordered after the events that were stored before
+/// it.
 pub async fn a_clock_that_is_behind_keeps_the_order<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("first").key("k")], at(100)).await;
@@ -265,7 +267,7 @@ pub async fn a_clock_that_is_behind_keeps_the_order<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// After a takeover the dead worker's clock may be anywhere: its token does not match.
+/// After a takeover, the old worker's fencing token is rejected regardless of the time on that worker's clock.
 pub async fn a_fence_does_not_depend_on_clocks<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -289,7 +291,7 @@ pub async fn a_fence_does_not_depend_on_clocks<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Times are kept to the microsecond, from before the epoch to the year 9999.
+/// Timestamps are stored with microsecond precision, from before the Unix epoch up to the year 9999.
 pub async fn times_are_kept_to_the_microsecond<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let times = [
@@ -330,7 +332,7 @@ pub async fn times_are_kept_to_the_microsecond<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A delivery that is due a microsecond later is not handed out, and is a microsecond later.
+/// Due times are exact to the microsecond: a delivery cannot be claimed even one microsecond early.
 pub async fn due_means_due_to_the_microsecond<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let due = Timestamp::from_micros(at(10).as_micros() + 1);
@@ -341,7 +343,8 @@ pub async fn due_means_due_to_the_microsecond<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A worker that was frozen goes on with an old time, and without a sweep. What its heir runs stays held.
+/// A frozen worker that resumes after a takeover, with an outdated time and without a sweep, does not affect the
+/// deliveries that the new owner holds.
 pub async fn a_session_that_was_taken_over_brings_nothing_forward<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("a")], at(0)).await;

@@ -1,8 +1,7 @@
-//! Transactions: what is stored in one exists with it, and a handler's transaction
-//! completes its delivery.
+//! Contract tests for transactions: events that are appended in a transaction exist only if it commits.
 //!
-//! A case never takes a turn while a transaction is open, unless the store has concurrent writers:
-//! where it has not, the turn would wait for the transaction.
+//! No test calls `turn` while a transaction is open, unless the store supports concurrent writers. With other stores,
+//! the call would block until the transaction ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +22,7 @@ pub use super::complete_in::{
     complete_in_takes_effect_with_the_commit, inspect_tells_what_became_of_a_lease,
 };
 
-/// What a committed transaction stored is there, all of it.
+/// All events that a committed transaction appended are delivered.
 pub async fn a_committed_append_is_delivered<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut tx = begin(&**rig.store()).await;
@@ -56,7 +55,7 @@ pub async fn a_committed_append_is_delivered<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// What a rolled back transaction stored never was; its ids are free again.
+/// A rolled-back transaction leaves no events behind, and their ids can be used again.
 pub async fn a_rolled_back_append_leaves_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut tx = begin(&**rig.store()).await;
@@ -77,7 +76,7 @@ pub async fn a_rolled_back_append_leaves_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A transaction that is dropped is rolled back, and holds up nobody.
+/// A transaction that is dropped is rolled back, and does not block other callers.
 pub async fn a_dropped_transaction_leaves_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for _ in 0..10 {
@@ -98,7 +97,7 @@ pub async fn a_dropped_transaction_leaves_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// What is not committed is seen by nobody.
+/// Uncommitted events are invisible outside their transaction.
 pub async fn an_uncommitted_append_is_invisible<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;
@@ -131,7 +130,7 @@ pub async fn an_uncommitted_append_is_invisible<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event that commits late is found, though younger ones were handled before it.
+/// An event whose transaction commits late is still delivered, even if newer events were handled in the meantime.
 pub async fn a_late_commit_is_found<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = Arc::clone(rig.store());
@@ -180,7 +179,7 @@ pub async fn a_late_commit_is_found<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Two transactions that store events of one key are handled in the order in which they committed.
+/// Events with the same key from two concurrent transactions are handled in commit order.
 pub async fn the_order_of_a_key_is_that_of_commits<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for round in 0..10_i64 {
@@ -217,7 +216,7 @@ pub async fn the_order_of_a_key_is_that_of_commits<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An id that is stored twice in one transaction is known the second time.
+/// An event id that is appended twice in one transaction is reported as a duplicate the second time.
 pub async fn a_transaction_knows_its_own_ids<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut tx = begin(&**rig.store()).await;
@@ -236,8 +235,8 @@ pub async fn a_transaction_knows_its_own_ids<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A store opens a transaction at each level that it has; of another it says so instead of
-/// ignoring the wish.
+/// A store opens transactions at every isolation level that it supports, and returns an error for any other level
+/// instead of ignoring it.
 pub async fn isolation_levels_are_kept_or_refused<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let strictest = rig.store().capabilities().effective_isolation();
@@ -278,7 +277,7 @@ pub async fn isolation_levels_are_kept_or_refused<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A transaction that the store opens lends itself by its type, and nothing of an unknown type.
+/// A transaction provides every handle type that its store declares, and no unknown type.
 pub async fn a_transaction_lends_what_it_has<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut tx = begin(&**rig.store()).await;

@@ -1,4 +1,4 @@
-//! Events in the making.
+//! A builder for test events.
 
 use relaybus::store::{AppendBatch, NewEvent};
 use relaybus::{
@@ -10,10 +10,10 @@ use relaybus::{
 
 use super::{at, handler};
 
-/// An event in the making; see [`event`].
+/// A builder for a test event. Create one with [`event`].
 #[derive(Clone, Debug)]
 pub struct Draft {
-    /// The envelope, to be changed at will.
+    /// The event's envelope, which a test can modify freely.
     pub envelope: Envelope<RawPayload>,
     handlers: Vec<HandlerId>,
     due_at: Option<Timestamp>,
@@ -22,7 +22,8 @@ pub struct Draft {
     other_names: Vec<EventType>,
 }
 
-/// An event of the suite: type `suite.happened`, for the handler `h`, without a key, due at once.
+/// Creates a test event with the type `suite.happened` and no ordering key. It is addressed to the handler `h` and is
+/// due immediately.
 #[must_use]
 pub fn event(id: &str) -> Draft {
     let payload = RawPayload::new(format!("{{\"id\":{}}}", serde_json::Value::from(id))).unwrap();
@@ -44,63 +45,63 @@ pub fn event(id: &str) -> Draft {
 }
 
 impl Draft {
-    /// With an ordering key.
+    /// Sets the ordering key.
     #[must_use]
     pub fn key(mut self, key: &str) -> Self {
         self.envelope.key = Some(OrderingKey::new(key).unwrap());
         self
     }
 
-    /// For these handlers instead of `h`.
+    /// Addresses the event to these handlers instead of `h`.
     #[must_use]
     pub fn to(mut self, handlers: &[&str]) -> Self {
         self.handlers = handlers.iter().map(|name| handler(name)).collect();
         self
     }
 
-    /// Due then instead of at once.
+    /// Delays the event until `due_at`.
     #[must_use]
     pub fn due(mut self, due_at: Timestamp) -> Self {
         self.due_at = Some(due_at);
         self
     }
 
-    /// With this JSON text as payload.
+    /// Sets the payload to this JSON text.
     #[must_use]
     pub fn payload(mut self, json: &str) -> Self {
         self.envelope.payload = RawPayload::new(json).unwrap();
         self
     }
 
-    /// Of this type.
+    /// Sets the event type.
     #[must_use]
     pub fn event_type(mut self, name: &str) -> Self {
         self.envelope.event_type = EventType::new(name).unwrap();
         self
     }
 
-    /// Outside of the order of its key.
+    /// Exempts the event from the ordering of its key.
     #[must_use]
     pub fn unordered(mut self) -> Self {
         self.is_unordered = true;
         self
     }
 
-    /// Of a type that has this name too.
+    /// Adds an alternative name for the event type, such as a previous name.
     #[must_use]
     pub fn also_named(mut self, name: &str) -> Self {
         self.other_names.push(EventType::new(name).unwrap());
         self
     }
 
-    /// Marked as having an id that no earlier event can have.
+    /// Marks the event's id as newly generated, which means that no stored event can have it.
     #[must_use]
     pub fn fresh(mut self) -> Self {
         self.fresh_id = true;
         self
     }
 
-    /// As an event to store at `now`.
+    /// Builds the event, to be stored at the time `now`.
     #[must_use]
     pub fn build(self, now: Timestamp) -> NewEvent {
         let mut event = NewEvent::new(
@@ -115,7 +116,7 @@ impl Draft {
     }
 }
 
-/// The drafts as a batch to store at `now`.
+/// Builds a batch from the drafts, to be stored at the time `now`.
 #[must_use]
 pub fn batch(drafts: impl IntoIterator<Item = Draft>, now: Timestamp) -> AppendBatch {
     AppendBatch::new(

@@ -1,4 +1,4 @@
-//! What the cases share: events to append, a rig of stores, and a worker that takes turns.
+//! Helpers for the store contract tests: an event builder, a store fixture and a simulated worker.
 
 mod draft;
 mod rig;
@@ -13,35 +13,35 @@ use std::time::Duration;
 use relaybus::store::{Claimed, Verdict};
 use relaybus::{clock::Timestamp, registry::HandlerId};
 
-/// How long a session of the suite lives without a renewal.
+/// The lease duration of the suite's sessions: how long a session stays alive without a renewal.
 pub const LEASE: Duration = Duration::from_secs(30);
 
-/// Turns without work after which a worker believes that there is none: enough for a store that
-/// first has to notice a dead session, then to take what it owned, then to claim, and that looks at
-/// its backlog in pieces.
+/// The number of consecutive empty turns after which a worker concludes that there is no work. It allows for a store
+/// that needs separate turns to detect a crashed session, take it over and claim its deliveries, and that scans its
+/// backlog in chunks.
 pub const LOOKS: usize = 6;
 
-/// A point of the suite's time: seconds after its start.
+/// Returns the time `seconds` after the suite's fixed start time.
 #[must_use]
 pub fn at(seconds: i64) -> Timestamp {
     const START: i64 = 1_767_225_600_000_000; // 2026-01-01T00:00:00Z
     Timestamp::from_micros(START + seconds * 1_000_000)
 }
 
-/// When a session opened or renewed at second 0 to 60 is dead for every store, whatever margin it
-/// leaves for clocks.
+/// Returns a time at which every store considers a session expired if it was last renewed between seconds 0 and 60,
+/// whatever margin the store allows for clock skew.
 #[must_use]
 pub fn after_the_lease() -> Timestamp {
     at(660)
 }
 
-/// The handler of that name.
+/// Returns the handler id `name`.
 #[must_use]
 pub fn handler(name: &str) -> HandlerId {
     HandlerId::new(name).unwrap()
 }
 
-/// The ids of the events.
+/// Returns the event ids of the claimed deliveries.
 #[must_use]
 pub fn ids(claimed: &[Claimed]) -> Vec<&str> {
     claimed
@@ -50,7 +50,7 @@ pub fn ids(claimed: &[Claimed]) -> Vec<&str> {
         .collect()
 }
 
-/// The ids of the events, sorted.
+/// Returns the event ids of the claimed deliveries, sorted.
 #[must_use]
 pub fn sorted_ids(claimed: &[Claimed]) -> Vec<&str> {
     let mut ids = ids(claimed);
@@ -58,7 +58,7 @@ pub fn sorted_ids(claimed: &[Claimed]) -> Vec<&str> {
     ids
 }
 
-/// The verdict of a handler that failed and runs again at `due_at`.
+/// Returns the verdict for a failed attempt that is to be retried at `due_at`.
 #[must_use]
 pub fn again(due_at: Timestamp) -> Verdict {
     Verdict::Reschedule {
@@ -67,7 +67,7 @@ pub fn again(due_at: Timestamp) -> Verdict {
     }
 }
 
-/// The verdict of a handler that failed for good.
+/// Returns the verdict that dead-letters a delivery and counts an attempt.
 #[must_use]
 pub fn buried() -> Verdict {
     Verdict::Bury {
@@ -76,7 +76,7 @@ pub fn buried() -> Verdict {
     }
 }
 
-/// The failure that [`again`] and [`buried`] report, as JSON text.
+/// Returns the error that [`again`] and [`buried`] record, as JSON text.
 #[must_use]
 pub fn failure() -> String {
     r#"{"name":"Error","message":"it said \"no\" – für immer"}"#.to_owned()

@@ -1,4 +1,4 @@
-//! The stores of a case, and what is asked of them directly.
+//! The store fixture of a test, and helpers that call the store directly.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use relaybus::{Result, clock::Timestamp, store::EventStore};
 use super::super::StoreFactory;
 use super::{Draft, Worker, batch, handler};
 
-/// A store under test with the factory that made it.
+/// A test fixture that holds the store under test and the factory that created it.
 pub struct Rig<'f, F: StoreFactory> {
     factory: &'f F,
     store: Arc<F::Store>,
@@ -19,7 +19,7 @@ pub struct Rig<'f, F: StoreFactory> {
 }
 
 impl<'f, F: StoreFactory> Rig<'f, F> {
-    /// A fresh store.
+    /// Creates a fixture with a new, empty store.
     pub async fn open(factory: &'f F) -> Self {
         Self {
             factory,
@@ -28,19 +28,20 @@ impl<'f, F: StoreFactory> Rig<'f, F> {
         }
     }
 
-    /// The store.
+    /// Returns the store under test.
     #[must_use]
     pub fn store(&self) -> &Arc<F::Store> {
         &self.store
     }
 
-    /// The factory.
+    /// Returns the factory that created the store.
     #[must_use]
     pub fn factory(&self) -> &'f F {
         self.factory
     }
 
-    /// Another instance on the same data; where the store has only one, that one again.
+    /// Opens another store instance on the same data. If the store supports only one instance, returns the existing
+    /// one.
     pub async fn another(&mut self) -> Arc<F::Store> {
         match self.factory.peer(&self.store).await {
             Some(peer) => {
@@ -52,13 +53,13 @@ impl<'f, F: StoreFactory> Rig<'f, F> {
         }
     }
 
-    /// Whether the store keeps a record of completed deliveries.
+    /// Returns `true` if the store keeps a history of completed deliveries.
     #[must_use]
     pub fn keeps_history(&self) -> bool {
         self.store.capabilities().completion_history
     }
 
-    /// Stores events, due at `now` unless they say otherwise.
+    /// Appends events in their own transaction. They are due at `now`, unless a draft sets another due time.
     pub async fn append(
         &self,
         drafts: impl IntoIterator<Item = Draft>,
@@ -67,12 +68,12 @@ impl<'f, F: StoreFactory> Rig<'f, F> {
         append(&*self.store, drafts, now).await
     }
 
-    /// A worker on the store for these handlers.
+    /// Opens a worker session on the store for these handlers.
     pub async fn worker(&self, handlers: &[&str], now: Timestamp) -> Worker<F::Store> {
         Worker::open(&self.store, handlers, now).await
     }
 
-    /// The deliveries that match, all pages of them.
+    /// Returns all deliveries that match `query`, following every page.
     pub async fn deliveries(&self, query: DeliveryQuery, now: Timestamp) -> Vec<DeliveryRecord> {
         let mut all = Vec::new();
         let mut query = query;
@@ -93,7 +94,7 @@ impl<'f, F: StoreFactory> Rig<'f, F> {
         }
     }
 
-    /// The delivery of an event for a handler, as an operator sees it.
+    /// Returns the record of the delivery for this handler and event, if the store lists one.
     pub async fn delivery(
         &self,
         handler_name: &str,
@@ -107,12 +108,12 @@ impl<'f, F: StoreFactory> Rig<'f, F> {
             .find(|record| record.id.event_id().as_str() == event_id)
     }
 
-    /// The statistics of the store.
+    /// Returns the store's statistics.
     pub async fn statistics(&self, now: Timestamp) -> Statistics {
         self.store.statistics(now).await.unwrap()
     }
 
-    /// Ends the stores.
+    /// Closes every store instance that the fixture opened.
     pub async fn close(self) {
         for peer in self.peers {
             self.factory.destroy(peer).await;
@@ -121,7 +122,7 @@ impl<'f, F: StoreFactory> Rig<'f, F> {
     }
 }
 
-/// Stores events in a transaction of the store's own.
+/// Appends events in their own transaction, and returns one outcome per event.
 pub async fn append<S: EventStore>(
     store: &S,
     drafts: impl IntoIterator<Item = Draft>,
@@ -133,10 +134,11 @@ pub async fn append<S: EventStore>(
     outcomes
 }
 
-/// Tries to store events of which one is refused for its type, and checks the words of the error.
+/// Appends events, and asserts that the store rejects them because an id is already in use with another event type. The
+/// error message must name both types.
 ///
 /// # Panics
-/// When nothing is refused.
+/// Panics if the store does not reject the events.
 pub async fn refused<S: EventStore>(
     store: &S,
     drafts: impl IntoIterator<Item = Draft>,
@@ -145,10 +147,10 @@ pub async fn refused<S: EventStore>(
     expect_conflict(store.append_alone(&batch(drafts, now)).await);
 }
 
-/// As [`refused`], in a transaction.
+/// Like [`refused`], but appends the events in `transaction`.
 ///
 /// # Panics
-/// When nothing is refused.
+/// Panics if the store does not reject the events.
 pub async fn refused_in<S: EventStore>(
     store: &S,
     transaction: &mut S::Transaction,
@@ -172,7 +174,7 @@ fn expect_conflict(answer: Result<Appended>) {
     );
 }
 
-/// Opens a transaction with the store's defaults.
+/// Begins a transaction with the store's default options.
 pub async fn begin<S: EventStore>(store: &S) -> S::Transaction {
     store
         .begin(&TransactionOptions::default())
@@ -180,7 +182,7 @@ pub async fn begin<S: EventStore>(store: &S) -> S::Transaction {
         .expect("begin")
 }
 
-/// Stores events in a transaction.
+/// Appends events in `transaction`, and returns one outcome per event.
 pub async fn append_in<S: EventStore>(
     store: &S,
     transaction: &mut S::Transaction,

@@ -1,4 +1,4 @@
-//! A worker: a session and the turns it takes.
+//! A simulated worker, which drives a store session as the dispatcher does.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use relaybus::{Result, clock::Timestamp, registry::HandlerId, store::EventStore}
 
 use super::{LEASE, LOOKS, handler, ids};
 
-/// A session that takes turns as a dispatcher does: it renews with each, and sweeps.
+/// A simulated worker. It owns a store session and calls `turn` (one dispatch cycle) as the dispatcher does, renewing
+/// its lease and sweeping for crashed sessions each time.
 pub struct Worker<S: EventStore> {
     store: Arc<S>,
     session: S::Session,
@@ -26,7 +27,8 @@ impl<S: EventStore> Worker<S> {
         Self::open_with(store, handlers, AfterCrash::default(), now).await
     }
 
-    /// As [`Worker::open`]; what it takes over waits as `after_crash` says.
+    /// Like [`Worker::open`], but `after_crash` sets the backoff for deliveries that this worker takes over from
+    /// crashed sessions.
     pub async fn open_with(
         store: &Arc<S>,
         handlers: &[&str],
@@ -51,14 +53,13 @@ impl<S: EventStore> Worker<S> {
         }
     }
 
-    /// Its store.
+    /// Returns the worker's store.
     #[must_use]
     pub fn store(&self) -> &Arc<S> {
         &self.store
     }
 
-    /// Claims at most this many runs of a handler in a turn; of the others without a
-    /// bound of their own.
+    /// Limits each turn to `limit` runs of the handler `handler_name`. Other handlers have no limit of their own.
     #[must_use]
     pub fn slots(mut self, handler_name: &str, limit: usize) -> Self {
         for slot in &mut self.slots {
@@ -69,36 +70,36 @@ impl<S: EventStore> Worker<S> {
         self
     }
 
-    /// Claims end with the delivery that reaches so many bytes.
+    /// Sets the byte limit of each claim. A claim stops after the delivery that reaches this limit.
     #[must_use]
     pub fn bytes(mut self, bytes: usize) -> Self {
         self.bytes = bytes;
         self
     }
 
-    /// Sessions of dead workers that the turns of this worker took over.
+    /// Returns the number of crashed sessions that this worker has taken over.
     #[must_use]
     pub fn taken_over(&self) -> usize {
         self.taken_over
     }
 
-    /// Says with the next turn that this lease ended without a statement of this session.
+    /// Reports in the next turn that this lease ended outside the session, for example in a handler's transaction.
     pub fn finish(&mut self, lease: &Lease) {
         self.finished.push(lease.clone());
     }
 
-    /// Sends a turn as it is.
+    /// Sends `request` to the store unchanged.
     pub async fn send(&mut self, request: &TurnRequest<'_>) -> Result<Turn> {
         self.store.turn(&mut self.session, request).await
     }
 
-    /// The session, for calls that the worker has no method for.
+    /// Returns the session, for store calls that the worker has no method for.
     pub fn session(&mut self) -> &mut S::Session {
         &mut self.session
     }
 
-    /// A turn that renews, sweeps, completes, and claims at most `limit` runs of at most
-    /// `run_length` deliveries.
+    /// Runs one turn, which renews the lease, sweeps, completes the deliveries in `completed`, and claims at most
+    /// `limit` runs of at most `run_length` deliveries each.
     pub async fn turn(
         &mut self,
         completed: &[Completed],
@@ -124,7 +125,7 @@ impl<S: EventStore> Worker<S> {
         Ok(turn)
     }
 
-    /// Takes turns until something is claimed or [`LOOKS`] turns found nothing.
+    /// Runs turns until one claims something, or until [`LOOKS`] turns have found nothing.
     pub async fn claim_runs(
         &mut self,
         limit: usize,
@@ -143,7 +144,8 @@ impl<S: EventStore> Worker<S> {
         Vec::new()
     }
 
-    /// Takes turns with runs of one until something is claimed or [`LOOKS`] turns found nothing.
+    /// Claims single deliveries (runs of length one). Runs turns until one claims something, or until [`LOOKS`] turns
+    /// have found nothing.
     pub async fn claim(&mut self, limit: usize, now: Timestamp) -> Vec<Claimed> {
         self.claim_runs(limit, 1, now)
             .await
@@ -152,8 +154,7 @@ impl<S: EventStore> Worker<S> {
             .collect()
     }
 
-    /// Takes turns until at least `wanted` deliveries were claimed or [`LOOKS`] turns in a
-    /// row found nothing.
+    /// Claims exactly `wanted` deliveries, and fails the test if [`LOOKS`] consecutive turns find nothing before that.
     pub async fn claim_all(&mut self, wanted: usize, now: Timestamp) -> Vec<Claimed> {
         let mut claimed = Vec::new();
         while claimed.len() < wanted {
@@ -167,14 +168,14 @@ impl<S: EventStore> Worker<S> {
         claimed
     }
 
-    /// Claims one delivery and expects it to be of this event.
+    /// Claims one delivery, and asserts that it belongs to the event `event_id`.
     pub async fn claim_event(&mut self, event_id: &str, now: Timestamp) -> Claimed {
         let mut claimed = self.claim(1, now).await;
         assert_eq!(ids(&claimed), [event_id], "the next delivery");
         claimed.remove(0)
     }
 
-    /// Claims one run of at most `run_length` and expects it to be of these events.
+    /// Claims one run of at most `run_length` deliveries, and asserts that it consists of the events `event_ids`.
     pub async fn claim_run(
         &mut self,
         run_length: usize,
@@ -188,7 +189,7 @@ impl<S: EventStore> Worker<S> {
         run
     }
 
-    /// Expects that [`LOOKS`] turns find nothing.
+    /// Asserts that [`LOOKS`] consecutive turns claim nothing.
     pub async fn expect_nothing(&mut self, now: Timestamp) {
         let found = self.claim_runs(100, 1, now).await;
         let found: Vec<Claimed> = found.into_iter().flat_map(|run| run.deliveries).collect();
@@ -199,18 +200,18 @@ impl<S: EventStore> Worker<S> {
         );
     }
 
-    /// Completes a delivery that ends its run.
+    /// Completes a delivery as the last one of its run.
     pub async fn complete(&mut self, claimed: &Claimed, now: Timestamp) -> Settled {
         self.complete_part(&claimed.lease, RunPart::Last, now).await
     }
 
-    /// Completes a delivery of a run.
+    /// Completes a delivery of a run. `part` says whether the run continues after it.
     pub async fn complete_part(&mut self, lease: &Lease, part: RunPart, now: Timestamp) -> Settled {
         self.complete_many(&[Completed::new(lease.clone(), part)], now)
             .await[0]
     }
 
-    /// Completes deliveries in one turn that claims nothing.
+    /// Completes several deliveries in one turn, without claiming any.
     pub async fn complete_many(&mut self, completed: &[Completed], now: Timestamp) -> Vec<Settled> {
         let mut request = TurnRequest::new(now).completing(completed);
         request.renew = Some(now.after(LEASE));
@@ -258,8 +259,8 @@ impl<S: EventStore> Worker<S> {
         answers
     }
 
-    /// Claims and completes one by one until [`LOOKS`] turns in a row find nothing; what was
-    /// completed, in order.
+    /// Claims and completes deliveries until [`LOOKS`] consecutive turns find nothing. Returns the completed deliveries
+    /// in order.
     pub async fn drain(&mut self, now: Timestamp) -> Vec<Claimed> {
         let mut done: Vec<Claimed> = Vec::new();
         let mut finished: Vec<Completed> = Vec::new();
@@ -289,10 +290,10 @@ impl<S: EventStore> Worker<S> {
         done
     }
 
-    /// Ends the process of this worker: the session is never heard of again.
+    /// Simulates a crash of the worker's process: the session is abandoned without being closed.
     pub fn crash(self) {}
 
-    /// Ends the session in order.
+    /// Closes the session gracefully.
     pub async fn close(self, now: Timestamp) {
         self.store
             .close_session(self.session, now)

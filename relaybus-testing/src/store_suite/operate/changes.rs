@@ -1,4 +1,4 @@
-//! Steps that change deliveries and sessions.
+//! Contract tests for admin actions that change deliveries and sessions.
 
 use relaybus::store::DeliveryStatus::{Dead, Pending};
 use relaybus::store::operate::{Change, Delivery, Listing};
@@ -13,8 +13,8 @@ use crate::store_suite::kit::{
     LEASE, Rig, after_the_lease, again, at, buried, event, handler, ids, sorted_ids,
 };
 
-/// Dead letters are listed in the order of their key, whenever and of whatever they died, and come
-/// back to their places in it, each at its time.
+/// Dead letters are listed in the order of their key, regardless of when and why they failed. After a requeue, each one
+/// returns to its original position in the key, with the requested due time.
 pub async fn requeued_deliveries_keep_their_places<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -56,7 +56,8 @@ pub async fn requeued_deliveries_keep_their_places<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event is delivered to a handler that it never had, and to none whose delivery was discarded.
+/// An operator can deliver an event to a handler that never had a delivery for it, but not to a handler whose delivery
+/// was discarded.
 pub async fn an_event_remembers_what_was_discarded_and_delivered<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -95,7 +96,8 @@ pub async fn an_event_remembers_what_was_discarded_and_delivered<F: StoreFactory
     rig.close().await;
 }
 
-/// What is not due becomes so with its attempts as they are, and passes nothing of its key.
+/// `Change::RunNow` makes a delivery due immediately. The delivery keeps its attempt count, and does not overtake
+/// earlier deliveries of its key.
 pub async fn what_runs_now_keeps_its_attempts_and_its_place<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -129,7 +131,7 @@ pub async fn what_runs_now_keeps_its_attempts_and_its_place<F: StoreFactory>(f: 
     rig.close().await;
 }
 
-/// What is given up is a dead letter like others, at no charge, and its key goes on.
+/// `Change::GiveUp` moves a delivery to the dead-letter queue without counting an attempt, and unblocks its key.
 pub async fn giving_up_frees_the_key<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -160,8 +162,8 @@ pub async fn giving_up_frees_the_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// No step changes what a session holds, what has changed since it was read, or what has another
-/// status than the step is for.
+/// An admin action does not change a delivery that a session holds, that has changed since it was read, or whose status
+/// does not fit the action.
 pub async fn what_a_worker_did_meanwhile_stands<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -206,7 +208,8 @@ pub async fn what_a_worker_did_meanwhile_stands<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Sessions are listed until they end. One that an operator ends is charged as after a crash.
+/// Sessions are listed until they end. When an operator ends a session, its running deliveries have an attempt counted,
+/// as after a crash.
 pub async fn a_session_is_listed_until_it_is_ended<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -249,7 +252,8 @@ pub async fn a_session_is_listed_until_it_is_ended<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A purge goes on in steps while it has more to do, and counts events and dead letters.
+/// An admin purge continues in steps until it is finished, and records the number of events and dead letters that it
+/// deleted.
 pub async fn a_purge_is_recorded<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -278,7 +282,7 @@ pub async fn a_purge_is_recorded<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// What an earlier purge has passed over, while it had to stay, is found by an operator's.
+/// An admin purge starts at the oldest event, so it finds events that an earlier purge had to skip.
 pub async fn an_operators_purge_begins_at_the_beginning<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

@@ -1,4 +1,5 @@
-//! Explanations are held to the claim, over histories that repeat from their seeds.
+//! Checks that `explain` agrees with what a claim actually returns, using random histories that are reproducible from a
+//! seed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +23,8 @@ const ROUNDS: i64 = 24;
 /// Deliveries at which publishing waits: each is explained in every round.
 const ENOUGH: usize = 9;
 
-/// [`Why::Next`] is the answer exactly for the deliveries with which a free worker's runs begin.
-/// `RELAYBUS_EXPLAIN_SEEDS` sets the number of histories; it defaults to 2.
+/// `explain` returns [`Why::Next`] for exactly those deliveries that start the runs which an idle worker claims next.
+/// `RELAYBUS_EXPLAIN_SEEDS` sets the number of random histories to test, and defaults to 2.
 pub async fn next_is_what_a_free_worker_takes<F: StoreFactory>(f: &F) {
     let seeds = std::env::var("RELAYBUS_EXPLAIN_SEEDS").map_or(2, |text| text.parse().unwrap());
     let (mut taken, mut left) = (0, 0);

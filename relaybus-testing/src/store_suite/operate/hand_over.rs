@@ -1,4 +1,4 @@
-//! Handing the deliveries of one handler over to another.
+//! Contract tests for hand-overs, which reassign the deliveries of one handler to another.
 
 use relaybus::store::operate::{Change, Counting, Listing};
 use relaybus::store::{AppendOutcome, Settled};
@@ -7,7 +7,8 @@ use super::desk::{all_dead, hand_over, key, keyed, names, only, sorted, step};
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, again, at, buried, event, handler, ids, sorted_ids};
 
-/// Deliveries go as they are, and their events have the new handler for the old: so they can go back.
+/// A hand-over reassigns deliveries without changing their state. Each event then lists the new handler instead of the
+/// old one, so the hand-over can be reversed.
 pub async fn deliveries_are_handed_over_as_they_are<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -74,7 +75,8 @@ pub async fn deliveries_are_handed_over_as_they_are<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Those of a key go from the earliest on, and fall in with the other handler's by their events.
+/// A hand-over reassigns a key's deliveries oldest first, and merges them with the new handler's deliveries in event
+/// order.
 pub async fn a_hand_over_keeps_the_order_of_a_key<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -114,7 +116,8 @@ pub async fn a_hand_over_keeps_the_order_of_a_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Beside a session of the old handler nothing moves. Once that is ended all does, though no worker runs.
+/// A hand-over moves nothing while a session of the old handler exists. Once that session is ended, all deliveries
+/// move, even if no worker is running.
 pub async fn a_hand_over_waits_for_a_session_and_takes_what_an_ended_one_held<F: StoreFactory>(
     f: &F,
 ) {
@@ -142,7 +145,8 @@ pub async fn a_hand_over_waits_for_a_session_and_takes_what_an_ended_one_held<F:
     rig.close().await;
 }
 
-/// Nothing starts beside a run of the other handler, and that one gets no event twice.
+/// A reassigned delivery does not start while the new handler is running a delivery with the same key, and the new
+/// handler never gets an event twice.
 pub async fn a_hand_over_leaves_what_runs_and_doubles_nothing<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

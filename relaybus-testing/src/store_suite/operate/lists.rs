@@ -1,4 +1,4 @@
-//! Lists of deliveries, and the kinds of dead letters.
+//! Contract tests for admin lists of deliveries, and for the error groups of dead letters.
 
 use relaybus::clock::Timestamp;
 use relaybus::store::DeliveryStatus::Dead;
@@ -8,7 +8,7 @@ use super::desk::{all_dead, dies_of, discard, give_up, key, keyed, kind, names, 
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, again, at, buried, event, handler};
 
-/// The unfinished are listed by when they are due, by key, and where they hold a key up.
+/// Unfinished deliveries can be listed by due time and by key. Failing deliveries that block a key have their own list.
 pub async fn the_unfinished_are_listed_in_their_orders<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -54,7 +54,8 @@ pub async fn the_unfinished_are_listed_in_their_orders<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Dead letters are grouped by handler and kind, and counted and listed by kind and time.
+/// Dead letters are grouped by handler and error fingerprint, and can be counted and listed by error group and time
+/// range.
 pub async fn dead_letters_are_grouped_by_their_kind<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -127,8 +128,8 @@ pub async fn dead_letters_are_grouped_by_their_kind<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Pages show each once where all have one time, and go on when their last row has gone. Another
-/// text than their own is no place to go on from, and an unknown handler has nothing.
+/// Pagination returns each delivery once even if all timestamps are equal, and continues even if the last row of a page
+/// was deleted. An invalid cursor is rejected, and the list for an unknown handler is empty.
 pub async fn a_page_goes_on_where_the_last_one_ended<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

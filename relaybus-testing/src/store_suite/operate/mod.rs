@@ -1,7 +1,8 @@
-//! Operating: what [`AdminStore`](relaybus::store::operate::AdminStore) answers and changes.
+//! Contract tests for the admin queries and actions of [`AdminStore`](relaybus::store::operate::AdminStore).
 //!
-//! A store without one says so in [`StoreFactory::is_operated`](super::StoreFactory::is_operated);
-//! then these cases expect that it has none. What a question costs, only a store's own tests can see.
+//! If your store has no admin interface, return `false` from
+//! [`StoreFactory::is_operated`](super::StoreFactory::is_operated). These tests then only check that the interface is
+//! absent. They do not measure the cost of queries, so cover that in the store's own tests.
 
 mod changes;
 mod desk;

@@ -1,4 +1,4 @@
-//! Pauses of handlers and keys, and what claims make of them.
+//! Contract tests for pausing handlers and keys, and for the effect of a pause on claims.
 
 use relaybus::store::operate::{Change, Pause};
 use relaybus::store::{ClaimRequest, Completed, HandlerSlots, RunPart, Settled, TurnRequest};
@@ -7,7 +7,7 @@ use super::desk::{give_up, keyed, pause, requeue, sorted, target};
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, at, buried, event, handler, ids, sorted_ids};
 
-/// Nothing of a paused handler is handed out or written to; what runs may end.
+/// The deliveries of a paused handler are neither claimed nor modified. Deliveries that are already running can finish.
 pub async fn a_paused_handler_starts_nothing<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -65,7 +65,8 @@ pub async fn a_paused_handler_starts_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A paused key stands still, whatever becomes its first delivery, and hides no other work.
+/// No delivery of a paused key is claimed, even if a different delivery becomes the first of that key. The key does not
+/// starve other deliveries.
 pub async fn a_paused_key_holds_up_nothing_else<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

@@ -1,4 +1,4 @@
-//! Questions about queues, one delivery, and events.
+//! Contract tests for admin queries about queues, single deliveries and events.
 
 use relaybus::observe::ErrorInfo;
 use relaybus::store::DeliveryStatus::{Dead, Pending, Processing};
@@ -14,7 +14,8 @@ use super::desk::{
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, again, at, buried, event, failure, handler, ids};
 
-/// Each handler with unfinished or dead deliveries is counted; what runs is not waiting.
+/// The queue counts cover each handler that has unfinished deliveries or dead letters. A running delivery does not
+/// count as waiting.
 pub async fn queues_count_what_waits_is_later_and_is_dead<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -68,7 +69,7 @@ pub async fn queues_count_what_waits_is_later_and_is_dead<F: StoreFactory>(f: &F
     rig.close().await;
 }
 
-/// An event leads to its deliveries, whatever has moved them since it was stored.
+/// An event's deliveries can be found by the event id, whatever has happened to them since the event was stored.
 pub async fn a_delivery_is_located_wherever_it_is<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -142,7 +143,8 @@ pub async fn a_delivery_is_located_wherever_it_is<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Each verdict with an error leaves a failure; the first and the last nine stay, also after a requeue.
+/// Each verdict that has an error adds an entry to the delivery's failure history. The first entry and the last nine
+/// are kept, even after a requeue.
 pub async fn the_first_failure_and_the_last_nine_are_kept<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -187,8 +189,8 @@ pub async fn the_first_failure_and_the_last_nine_are_kept<F: StoreFactory>(f: &F
     rig.close().await;
 }
 
-/// A chain has the unfinished of one handler and key. It is the turn of the one that runs, also when
-/// an earlier one came back.
+/// A chain consists of the unfinished deliveries with one handler and key. A running delivery counts as the first of
+/// its chain, even if an earlier delivery was requeued.
 pub async fn a_chain_tells_whose_turn_it_is<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -235,7 +237,7 @@ pub async fn a_chain_tells_whose_turn_it_is<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Events are found by their ids, by how those begin, and from the newest back.
+/// Events can be searched by id or by id prefix, and listed newest first.
 pub async fn events_are_found_by_id_beginning_and_age<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -283,7 +285,8 @@ pub async fn events_are_found_by_id_beginning_and_age<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Handlers, ids, keys and errors are any text in each question and step, and distinct by their bytes.
+/// Every admin query and action accepts any text in handler ids, event ids, keys and errors, and compares these values
+/// by their bytes.
 pub async fn any_text_is_asked_for_and_acted_on<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

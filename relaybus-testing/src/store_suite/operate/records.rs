@@ -1,4 +1,4 @@
-//! What is written down: the records of actions, and the reports of workers.
+//! Contract tests for the audit log of admin actions, and for the reports that workers store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::store_suite::StoreFactory;
 use crate::store_suite::dropped::polled;
 use crate::store_suite::kit::{Rig, at, buried, event};
 
-/// A step counts only as the next one of an action that is not finished.
+/// A step of an admin action is applied only if it is the next step and the action is not finished, so repeating a step
+/// has no effect.
 pub async fn a_step_is_made_and_recorded_once<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -62,7 +63,8 @@ pub async fn a_step_is_made_and_recorded_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Of those who make one step at once, one changes rows. Actions on the same rows share their hits.
+/// When several callers submit the same step concurrently, only one of them changes rows. When different actions target
+/// the same rows, each row is changed and counted by only one of them.
 pub async fn steps_at_once_change_each_row_once<F: StoreFactory>(f: &F) {
     let Some(mut rig) = Rig::operated(f).await else {
         return;
@@ -114,7 +116,8 @@ pub async fn steps_at_once_change_each_row_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A step that is dropped has changed rows and record or neither, so its repetition counts them.
+/// A cancelled step updates either both the rows and the audit record, or neither, so the count is correct after a
+/// retry.
 pub async fn a_dropped_step_may_be_repeated<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -138,7 +141,8 @@ pub async fn a_dropped_step_may_be_repeated<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A store that reports commits reports a step that made something due; of another the poll finds it.
+/// A store that reports commits wakes the workers when an admin action makes a delivery due. With any other store,
+/// polling finds the delivery.
 pub async fn a_step_wakes_workers<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -164,7 +168,7 @@ pub async fn a_step_wakes_workers<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// There is one report of a kind, time and name; ranges have their beginning and not their end.
+/// A report is identified by its kind, time and name. Time ranges include their start and exclude their end.
 pub async fn reports_are_kept_by_kind_time_and_name<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
