@@ -8,7 +8,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.service_name }}: a delivery has waited for {{ $value | humanizeDuration }}"
-          description: "No worker takes it, a broker is away, or its key is held. `relaybus status` says which."
+          description: "No worker is claiming the delivery, a broker is unavailable, or its ordering key is blocked. Run `relaybus status` to find the cause."
 
       # A counter is born at 1, which `increase` does not see. So a series that was not there 15 minutes ago
       # counts too, unless it is an old one whose whole target was missing then, as after a failed scrape.
@@ -27,8 +27,8 @@ groups:
           )
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.service_name }}: deliveries of {{ $labels.messaging_consumer_group_name }} died of {{ $labels.error_type }}"
-          description: "They stay until somebody requeues or discards them. `relaybus dead` shows them by their errors."
+          summary: "{{ $labels.service_name }}: deliveries of {{ $labels.messaging_consumer_group_name }} were dead-lettered with {{ $labels.error_type }}"
+          description: "The deliveries stay in the dead-letter queue until an operator requeues or discards them. `relaybus dead` lists them, grouped by error."
 
       # The latency is recorded at every attempt, also of routes, which have no `messaging_process_duration`.
       - alert: RelayBusRetriesRise
@@ -40,7 +40,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.service_name }}: {{ $labels.messaging_consumer_group_name }} fails {{ $value | humanizePercentage }} of its attempts"
-          description: "Something that it needs is failing. Mend that or pause the handler, before its attempts are used up."
+          description: "A dependency of the handler is probably failing. Fix it or pause the handler before its deliveries run out of attempts."
 
       # Born at 1, as the dead letters are.
       - alert: RelayBusLeaseLost
@@ -58,8 +58,8 @@ groups:
           )
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.service_name }}: {{ $labels.messaging_consumer_group_name }} lost a lease while it ran"
-          description: "The process stood still or was cut off from its store. A handler that is not transactional may have taken effect twice."
+          summary: "{{ $labels.service_name }}: {{ $labels.messaging_consumer_group_name }} lost a lease while it was running"
+          description: "The process was frozen or lost its connection to the store. A non-transactional handler may have applied its effects twice."
 
       - alert: RelayBusStoreFails
         expr: sum by (service_name) (rate(relaybus_failures_total[5m])) > 0.1
@@ -67,7 +67,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.service_name }}: the bus keeps catching errors"
-          description: "Look at the database, and at the lines `relaybus failure` of the log."
+          description: "Check the database, and search the log for `relaybus failure`."
 
       - alert: RelayBusSilent
         expr: |
@@ -76,5 +76,5 @@ groups:
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.service_name }}: nobody reports the backlog"
-          description: "Its processes are gone, are not scraped, or cannot read their store. A stale backlog would not be noticed."
+          summary: "{{ $labels.service_name }}: no process is reporting the backlog"
+          description: "The service's processes are down, are not being scraped, or cannot read their store. A stale backlog would go unnoticed."

@@ -1,38 +1,38 @@
-//! Where the suite gets its stores from.
+//! The factory trait through which the suite creates the stores under test.
 
 use std::future::Future;
 use std::sync::Arc;
 
 use relaybus::store::EventStore;
 
-/// Makes the stores that the contract cases run against.
+/// Creates the stores that the contract tests run against.
 ///
-/// A factory is made anew for every case and dropped after it, also when the case failed: what must
-/// be cleaned up in any case (a temporary folder, a schema) is best owned by the factory.
+/// Each test creates a new factory and drops it afterwards, even if the test failed. Let the factory own any resource
+/// that must always be cleaned up, such as a temporary directory or a database schema.
 pub trait StoreFactory: Send + Sync + 'static {
     /// The store under test.
     type Store: EventStore;
 
-    /// A fresh, empty store that is ready for use (`setup` ran).
+    /// Creates a new, empty store on which `setup` has already run.
     fn create(&self) -> impl Future<Output = Self::Store> + Send;
 
-    /// Another instance with its own connections on the data of `store`, also after
-    /// `store` was closed.
+    /// Opens another instance on the same data as `store`, with its own connections. This must also work after `store`
+    /// was closed.
     ///
-    /// `None` when the store lives in one instance only; its `several_processes` is off then.
+    /// Return `None` if the store supports only one instance. Its `several_processes` capability must then be `false`.
     fn peer(&self, store: &Self::Store) -> impl Future<Output = Option<Self::Store>> + Send;
 
-    /// Whether the store has [`EventStore::operate`]. Defaults to `true`, so that no store passes
-    /// the cases of [`operate`](super::operate) by leaving it out.
+    /// Whether the store provides an admin interface through [`EventStore::operate`]. Defaults to `true`, so that a
+    /// store cannot pass the [`operate`](super::operate) tests by accidentally omitting the interface.
     fn is_operated(&self) -> bool {
         true
     }
 
-    /// Ends a store that a case used. Defaults to [`EventStore::close`].
+    /// Shuts down a store after a test has used it. The default implementation calls [`EventStore::close`].
     fn destroy(&self, store: Arc<Self::Store>) -> impl Future<Output = ()> + Send {
         async move {
             let closed = store.close().await;
-            assert!(closed.is_ok(), "the store does not close: {closed:?}");
+            assert!(closed.is_ok(), "could not close the store: {closed:?}");
         }
     }
 }

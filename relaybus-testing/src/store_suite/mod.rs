@@ -1,27 +1,27 @@
-//! The store contract: every behaviour of [`EventStore`](relaybus::store::EventStore) as one named case.
+//! The contract test suite for stores. Each required behaviour of [`EventStore`](relaybus::store::EventStore) has one
+//! named test case.
 //!
-//! A case is a generic async function over a [`StoreFactory`];
-//! [`store_contract!`](crate::store_contract) makes one test of each. The cases are
-//! split by subject, one file each; [`kit`] has what they share. The table of all cases
-//! is [`store_cases!`](crate::store_cases), and a test of this crate proves that no
-//! case is missing in it.
+//! A case is an async function that is generic over a [`StoreFactory`], and [`store_contract!`](crate::store_contract)
+//! generates one test for each case. The cases are grouped into modules by subject, and [`kit`] contains their shared
+//! helpers. [`store_cases!`](crate::store_cases) lists all cases, and a test in this crate checks that the list is
+//! complete.
 //!
-//! # What the cases rely on
+//! # Assumptions of the tests
 //!
-//! - Only the `now` they pass. Nothing waits for real time but a few cases about tasks that
-//!   block each other.
-//! - A claimer may not see the unclaimed work of another (a store may lease groups of deliveries),
-//!   so a case that expects work keeps taking turns, and a case that hands work from one worker to
-//!   another ends the first one's session or lets it expire.
-//! - A session is renewed with every turn unless the case is about its end; a dead one is taken
-//!   over ten minutes later, which leaves room for any margin of a store.
-//! - Differences that a store declares in its [`Capabilities`](relaybus::store::Capabilities)
-//!   change what a case expects, never whether it runs.
+//! - Time comes only from the `now` argument that the tests pass to the store. Only a few tests, in which tasks block
+//!   each other, wait in real time.
+//! - A store may lease whole groups of deliveries to one session, so a worker does not necessarily see deliveries that
+//!   another worker has not claimed yet. A test that expects work therefore calls `turn` (one dispatch cycle)
+//!   repeatedly. A test that moves work between workers first closes the old session or lets it expire.
+//! - Every turn renews the session, unless the test is about the session's end. A crashed session is taken over ten
+//!   minutes later, which exceeds any safety margin that a store adds to the lease.
+//! - A store's [`Capabilities`](relaybus::store::Capabilities) can change what a test expects, but never cause a test
+//!   to be skipped.
 //!
 //! # Cancel safety
 //!
-//! A case is a test: dropping one leaves its store to the factory, which cleans up
-//! when it is dropped.
+//! If the future of a case is dropped, its store is not closed. The factory is responsible for cleaning up when it is
+//! dropped.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

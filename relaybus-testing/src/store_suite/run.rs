@@ -1,17 +1,18 @@
-//! Runs one case: a runtime of its own, and a limit so that a hanging store fails by name.
+//! Runs one test case on its own runtime, with a timeout so that a hanging store fails the test by name.
 
 use std::time::Duration;
 
-/// Longest time a case may take. A case takes milliseconds; this is for a store or broker that hangs.
+/// The timeout for one test case. A case normally takes milliseconds, so this only catches a store or broker that
+/// hangs.
 pub const CASE_LIMIT: Duration = Duration::from_secs(120);
 
-/// Runs `case` against what `factory` makes, on a runtime of its own with two workers.
+/// Runs the test `case` with `factory`, on a new Tokio runtime with two worker threads.
 ///
-/// What [`store_contract!`](crate::store_contract) and
-/// [`transport_contract!`](crate::transport_contract) expand to; call it to run a single case by hand.
+/// The tests that [`store_contract!`](crate::store_contract) and [`transport_contract!`](crate::transport_contract)
+/// generate call this function. You can also call it directly to run a single case.
 ///
 /// # Panics
-/// When the case fails or takes longer than [`CASE_LIMIT`].
+/// Panics if the case fails or takes longer than [`CASE_LIMIT`].
 pub fn run<F, C>(name: &str, factory: F, case: C)
 where
     C: AsyncFnOnce(&F),

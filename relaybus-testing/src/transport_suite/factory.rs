@@ -1,4 +1,4 @@
-//! Where the suite gets its transports from, and what it does to their broker.
+//! The factory trait through which the suite creates transports and controls their broker.
 
 use std::future::Future;
 use std::time::Duration;
@@ -6,37 +6,38 @@ use std::time::Duration;
 use relaybus::codec::Message;
 use relaybus::transport::Transport;
 
-/// Makes the transports that the contract cases run against, all on one broker.
+/// Creates the transports that the contract tests run against. All of them must use the same broker.
 ///
-/// A factory is made anew for every case and dropped after it, also when the case failed.
+/// Each test creates a new factory and drops it afterwards, even if the test failed.
 pub trait TransportFactory: Send + Sync + 'static {
     /// The transport under test.
     type Transport: Transport;
 
-    /// A transport that nobody has connected. Those of one group share what they receive.
+    /// Creates a transport that is not connected yet. `group` is its consumer group: transports in the same group
+    /// divide the incoming messages between them.
     fn create(&self, group: &str) -> impl Future<Output = Self::Transport> + Send;
 
-    /// A destination of this case's own, ready for use and with nothing in it. Its name begins so.
+    /// Creates an empty destination for the exclusive use of this test, and returns its name, which starts with `name`.
     fn destination(&self, name: &str) -> impl Future<Output = String> + Send;
 
-    /// Puts a message there, as a producer does that knows nothing of relaybus.
+    /// Sends a raw message to `destination`, to simulate a producer that does not use relaybus.
     fn put(&self, destination: &str, message: Message<'_>) -> impl Future<Output = ()> + Send;
 
-    /// The bodies of the messages from there that were no events, or events that can never be stored.
-    /// `group` is who received them.
+    /// Returns the bodies of the messages from `destination` that the consumer group `group` dead-lettered, because
+    /// they could not be decoded or could never be stored.
     fn dead_letters(
         &self,
         destination: &str,
         group: &str,
     ) -> impl Future<Output = Vec<Vec<u8>>> + Send;
 
-    /// The broker goes away.
+    /// Stops the broker, to simulate an outage.
     fn stop_broker(&self) -> impl Future<Output = ()> + Send;
 
-    /// The broker comes back, with what it had.
+    /// Restarts the broker with its data intact.
     fn start_broker(&self) -> impl Future<Output = ()> + Send;
 
-    /// Longest time until a message has arrived, or a transport has connected. Defaults to 30 s.
+    /// The timeout for a message to arrive, or for a transport to connect. Defaults to 30 s.
     fn patience(&self) -> Duration {
         Duration::from_secs(30)
     }

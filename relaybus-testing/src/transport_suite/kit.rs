@@ -1,4 +1,5 @@
-//! What the cases share: events, sends as the bus makes them, and an inbox that remembers.
+//! Helpers for the transport contract tests: test events, send functions that behave like the bus, and an inbox that
+//! records what it receives.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -19,7 +20,7 @@ use super::TransportFactory;
 /// 2026-01-01T00:00:00.123Z.
 const TIME: Timestamp = Timestamp::from_micros(1_767_225_600_123_000);
 
-/// An event of this id and key; its payload has the id.
+/// Creates a test event with this id and ordering key. Its payload contains the id.
 #[must_use]
 pub fn event(id: &str, key: Option<&str>) -> Envelope {
     let mut event = Envelope::new(
@@ -33,7 +34,7 @@ pub fn event(id: &str, key: Option<&str>) -> Envelope {
     event
 }
 
-/// An event that no wire can carry: it happened after the year 9999.
+/// Creates an event that cannot be encoded, because its timestamp is after the year 9999.
 #[must_use]
 pub fn unsendable(id: &str, key: Option<&str>) -> Envelope {
     let mut event = event(id, key);
@@ -41,8 +42,8 @@ pub fn unsendable(id: &str, key: Option<&str>) -> Envelope {
     event
 }
 
-/// Sends events of one key as the bus does: in a run where the transport takes them, else one by one up
-/// to the first that fails. How many were confirmed, and the error of the next.
+/// Sends events with the same key as the bus does: as one run if the transport accepts runs, and otherwise one at a
+/// time until the first failure. Returns the number of confirmed events, and the error of the first event that failed.
 pub async fn send(
     transport: &dyn Transport,
     destination: &str,
@@ -65,10 +66,10 @@ pub async fn send(
     (confirmed, Ok(()))
 }
 
-/// Sends everything.
+/// Sends all of the events.
 ///
 /// # Panics
-/// When something is not confirmed.
+/// Panics if the broker does not confirm every event.
 pub async fn send_all(transport: &dyn Transport, destination: &str, events: &[Envelope]) {
     let events: Vec<&Envelope> = events.iter().collect();
     let (confirmed, answer) = send(transport, destination, &events).await;
@@ -76,7 +77,7 @@ pub async fn send_all(transport: &dyn Transport, destination: &str, events: &[En
     assert_eq!(confirmed, events.len());
 }
 
-/// A transport that is connected and ready.
+/// Creates a transport, connects it and waits until it is ready.
 pub async fn connected<F: TransportFactory>(factory: &F, group: &str) -> F::Transport {
     let transport = factory.create(group).await;
     transport.connect().await.unwrap();
@@ -85,7 +86,7 @@ pub async fn connected<F: TransportFactory>(factory: &F, group: &str) -> F::Tran
     transport
 }
 
-/// A transport that listens there, and what it hears.
+/// Creates a transport that subscribes to `destinations`, and a listener that records the events it receives.
 pub async fn listening<F: TransportFactory>(
     factory: &F,
     group: &str,
@@ -96,7 +97,7 @@ pub async fn listening<F: TransportFactory>(
     (transport, listener)
 }
 
-/// A transport that listens there for this listener.
+/// Creates a transport that subscribes to `destinations` and passes the events it receives to `listener`.
 pub async fn listen<F: TransportFactory>(
     factory: &F,
     group: &str,
@@ -109,7 +110,7 @@ pub async fn listen<F: TransportFactory>(
     transport
 }
 
-/// Waits until something is so, this long at most.
+/// Waits until `is_so` returns `true`, for at most `patience`. Returns `false` on timeout.
 pub async fn within(patience: Duration, is_so: impl Fn() -> bool) -> bool {
     let waiting = async {
         while !is_so() {
@@ -119,7 +120,7 @@ pub async fn within(patience: Duration, is_so: impl Fn() -> bool) -> bool {
     tokio::time::timeout(patience, waiting).await.is_ok()
 }
 
-/// An inbox that stores each id once, as the bus does, and fails on demand.
+/// A test inbox that records events and deduplicates them by id, like the bus's inbox. A test can make it fail.
 #[derive(Clone)]
 pub struct Listener(Arc<Heard>);
 
@@ -149,7 +150,7 @@ impl fmt::Debug for Listener {
 }
 
 impl Listener {
-    /// One that waits so long for what it expects.
+    /// Creates a listener whose waiting methods time out after `patience`.
     #[must_use]
     pub fn new(patience: Duration) -> Self {
         Self(Arc::new(Heard {
@@ -168,38 +169,38 @@ impl Listener {
         self.state().failures.extend(std::iter::repeat_n((), count));
     }
 
-    /// No batch can be stored, until told otherwise.
+    /// While `fails` is `true`, every batch fails with a retryable error.
     pub fn fail_always(&self, fails: bool) {
         self.state().fails_always = fails;
     }
 
-    /// Waits until a batch could not be stored.
+    /// Waits until at least one batch has failed.
     ///
     /// # Panics
-    /// When none comes.
+    /// Panics on timeout.
     pub async fn until_failed(&self) {
         let has_failed = within(self.0.patience, || self.state().failed > 0).await;
         assert!(has_failed, "no batch has come");
     }
 
-    /// The event of this id can never be stored.
+    /// Makes the listener permanently reject the event with this id.
     pub fn refuse(&self, id: &str) {
         self.state().refused.insert(id.to_owned());
     }
 
-    /// Failures that are still to come.
+    /// Returns the number of failures from `fail_next` that have not occurred yet.
     #[must_use]
     pub fn failures_left(&self) -> usize {
         self.state().failures.len()
     }
 
-    /// What was stored, in its order.
+    /// Returns the stored events, in order.
     #[must_use]
     pub fn stored(&self) -> Vec<Received> {
         self.state().stored.clone()
     }
 
-    /// The ids of what was stored.
+    /// Returns the ids of the stored events, in order.
     #[must_use]
     pub fn ids(&self) -> Vec<String> {
         let state = self.state();
@@ -207,16 +208,16 @@ impl Listener {
         ids.collect()
     }
 
-    /// Why messages were no events.
+    /// Returns the reasons that the transport reported for messages that it could not decode.
     #[must_use]
     pub fn invalid(&self) -> Vec<String> {
         self.state().invalid.clone()
     }
 
-    /// Waits until so many events were stored.
+    /// Waits until at least `count` events have been stored.
     ///
     /// # Panics
-    /// When they do not come.
+    /// Panics on timeout.
     pub async fn until(&self, count: usize) {
         let mut stored = self.0.stored.subscribe();
         let waiting = stored.wait_for(|stored| *stored >= count);

@@ -1,20 +1,20 @@
-//! The transport contract: every behaviour of [`Transport`](relaybus::transport::Transport) as one
-//! named case.
+//! The contract test suite for transports. Each required behaviour of [`Transport`](relaybus::transport::Transport) has
+//! one named test case.
 //!
-//! A case is a generic async function over a [`TransportFactory`];
-//! [`transport_contract!`](crate::transport_contract) makes one test of each. The table of all cases is
-//! [`transport_cases!`](crate::transport_cases).
+//! A case is an async function that is generic over a [`TransportFactory`], and
+//! [`transport_contract!`](crate::transport_contract) generates one test for each case.
+//! [`transport_cases!`](crate::transport_cases) lists all cases.
 //!
-//! # What the cases rely on
+//! # Assumptions of the tests
 //!
-//! - Sending and receiving are transports of their own, as they are in two services. A receiver listens
+//! - The sender and the receiver are separate transports, as they would be in two services. The receiver subscribes
 //!   before anything is sent.
-//! - A message may arrive more than once, as brokers are; what counts is its first appearance.
-//! - Events are compared in milliseconds, which is what most wires carry.
+//! - A broker may deliver a message more than once. Only its first arrival counts.
+//! - Timestamps are compared to the millisecond, which is the precision of most message formats.
 //!
 //! # Cancel safety
 //!
-//! A case is a test: dropping one leaves its broker to the factory.
+//! If the future of a case is dropped, the factory is responsible for cleaning up the broker.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

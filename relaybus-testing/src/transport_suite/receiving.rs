@@ -1,4 +1,4 @@
-//! Receiving: acknowledged is what was stored, and nothing else.
+//! Contract tests for receiving: a transport acknowledges a message only after the inbox has stored it.
 
 use relaybus::Envelope;
 use relaybus::codec::Message;
@@ -17,7 +17,7 @@ fn ids(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("e{number}")).collect()
 }
 
-/// Events of one key are stored in the order in which they were sent.
+/// Events with the same key are stored in the order in which they were sent.
 pub async fn messages_come_in_order<F: TransportFactory>(factory: &F) {
     let there = factory.destination("ordered").await;
     let (receiver, heard) = listening(factory, "ordered", std::slice::from_ref(&there)).await;
@@ -29,7 +29,7 @@ pub async fn messages_come_in_order<F: TransportFactory>(factory: &F) {
     receiver.close().await.unwrap();
 }
 
-/// A store that is away for a while makes no dead letters.
+/// During a temporary store outage, a batch is retried and not dead-lettered.
 pub async fn a_batch_that_cannot_be_stored_comes_again<F: TransportFactory>(factory: &F) {
     let there = factory.destination("again").await;
     let (receiver, heard) = listening(factory, "again", std::slice::from_ref(&there)).await;
@@ -44,7 +44,7 @@ pub async fn a_batch_that_cannot_be_stored_comes_again<F: TransportFactory>(fact
     receiver.close().await.unwrap();
 }
 
-/// What comes while a batch waits for the store is stored behind it.
+/// Messages that arrive while a batch is waiting for the store are stored after that batch.
 pub async fn nothing_overtakes_a_batch_that_waits<F: TransportFactory>(factory: &F) {
     let there = factory.destination("waits").await;
     let (receiver, heard) = listening(factory, "waits", std::slice::from_ref(&there)).await;
@@ -61,7 +61,7 @@ pub async fn nothing_overtakes_a_batch_that_waits<F: TransportFactory>(factory: 
     receiver.close().await.unwrap();
 }
 
-/// An event that can never be stored is put aside, and those behind it go on.
+/// An event that can never be stored is dead-lettered, and the events after it are still received.
 pub async fn what_can_never_be_stored_is_a_dead_letter<F: TransportFactory>(factory: &F) {
     let there = factory.destination("never").await;
     let (receiver, heard) = listening(factory, "never", std::slice::from_ref(&there)).await;
@@ -79,7 +79,7 @@ pub async fn what_can_never_be_stored_is_a_dead_letter<F: TransportFactory>(fact
     assert!(body.contains("e1"), "{body}");
 }
 
-/// A message of a foreign producer is put aside as it is, and observers hear of it.
+/// A message that cannot be decoded is dead-lettered unchanged, and is reported to observers.
 pub async fn a_message_that_is_no_event_is_a_dead_letter<F: TransportFactory>(factory: &F) {
     let there = factory.destination("foreign").await;
     let (receiver, heard) = listening(factory, "foreign", std::slice::from_ref(&there)).await;
@@ -96,7 +96,7 @@ pub async fn a_message_that_is_no_event_is_a_dead_letter<F: TransportFactory>(fa
     assert_eq!(dead, [b"no event"]);
 }
 
-/// A service that stops leaves what it could not store to the next one.
+/// When a service stops, the messages that it could not store go to the next member of its consumer group.
 pub async fn what_was_not_stored_comes_to_the_next_of_its_group<F: TransportFactory>(factory: &F) {
     let there = factory.destination("next").await;
     let (first, away) = listening(factory, "next", std::slice::from_ref(&there)).await;
@@ -112,7 +112,7 @@ pub async fn what_was_not_stored_comes_to_the_next_of_its_group<F: TransportFact
     second.close().await.unwrap();
 }
 
-/// Two instances of a service store everything between them, and not both everything.
+/// Two members of a consumer group divide the messages between them, instead of each receiving all of them.
 pub async fn a_group_shares_its_messages<F: TransportFactory>(factory: &F) {
     const COUNT: usize = 60;
     let there = factory.destination("shared").await;
@@ -130,7 +130,7 @@ pub async fn a_group_shares_its_messages<F: TransportFactory>(factory: &F) {
     assert!(stored() < 2 * COUNT, "each of them got everything");
 }
 
-/// Services do not take each other's messages away.
+/// Each consumer group receives every message.
 pub async fn each_group_gets_every_message<F: TransportFactory>(factory: &F) {
     let there = factory.destination("groups").await;
     let (one, first) = listening(factory, "billing", std::slice::from_ref(&there)).await;
@@ -144,7 +144,7 @@ pub async fn each_group_gets_every_message<F: TransportFactory>(factory: &F) {
     other.close().await.unwrap();
 }
 
-/// Each event says where it came from.
+/// A subscription can cover several destinations, and each received event carries the destination that it came from.
 pub async fn a_subscription_may_have_several_destinations<F: TransportFactory>(factory: &F) {
     let (orders, refunds) = (
         factory.destination("orders").await,

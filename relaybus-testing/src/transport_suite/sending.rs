@@ -1,4 +1,5 @@
-//! Sending: what arrives, in which order, and what becomes of what cannot be sent.
+//! Contract tests for sending: the content and order of the events that arrive, and the handling of events that cannot
+//! be sent.
 
 use relaybus::Envelope;
 use relaybus::event::{Headers, RawPayload};
@@ -7,7 +8,7 @@ use relaybus::transport::Transport;
 use super::TransportFactory;
 use super::kit::{connected, event, listening, send, send_all, unsendable};
 
-/// Everything of an event comes along, to the millisecond.
+/// Every field of an event arrives unchanged, with its timestamp accurate to the millisecond.
 pub async fn an_event_arrives_whole<F: TransportFactory>(factory: &F) {
     let there = factory.destination("whole").await;
     let (receiver, heard) = listening(factory, "whole", std::slice::from_ref(&there)).await;
@@ -26,7 +27,7 @@ pub async fn an_event_arrives_whole<F: TransportFactory>(factory: &F) {
     receiver.close().await.unwrap();
 }
 
-/// Numbers keep their digits, and texts their characters.
+/// A payload arrives byte for byte, including the exact digits of numbers and non-ASCII text.
 pub async fn a_payload_arrives_byte_for_byte<F: TransportFactory>(factory: &F) {
     let there = factory.destination("payloads").await;
     let (receiver, heard) = listening(factory, "payloads", std::slice::from_ref(&there)).await;
@@ -58,7 +59,7 @@ pub async fn a_payload_arrives_byte_for_byte<F: TransportFactory>(factory: &F) {
     receiver.close().await.unwrap();
 }
 
-/// Sends of several keys overlap; those of one key keep their order.
+/// Events with the same key arrive in order, even while events with other keys are sent concurrently.
 pub async fn events_of_a_key_arrive_in_order<F: TransportFactory>(factory: &F) {
     const KEYS: usize = 6;
     const EACH: usize = 40;
@@ -86,7 +87,8 @@ pub async fn events_of_a_key_arrive_in_order<F: TransportFactory>(factory: &F) {
     receiver.close().await.unwrap();
 }
 
-/// The bus buries it at once, instead of trying for ever.
+/// An event that can never be sent fails with a permanent error, so the bus dead-letters it instead of retrying
+/// forever.
 pub async fn what_can_never_be_sent_is_refused_for_good<F: TransportFactory>(factory: &F) {
     let there = factory.destination("refused").await;
     let sender = connected(factory, "senders").await;
@@ -97,7 +99,7 @@ pub async fn what_can_never_be_sent_is_refused_for_good<F: TransportFactory>(fac
     sender.close().await.unwrap();
 }
 
-/// What stands behind a refused event waits until that is settled.
+/// When an event in a run is rejected, the later events of the run are not sent, so they cannot overtake it.
 pub async fn nothing_overtakes_an_event_that_failed<F: TransportFactory>(factory: &F) {
     let there = factory.destination("behind").await;
     let (receiver, heard) = listening(factory, "behind", std::slice::from_ref(&there)).await;
@@ -119,7 +121,7 @@ pub async fn nothing_overtakes_an_event_that_failed<F: TransportFactory>(factory
     receiver.close().await.unwrap();
 }
 
-/// Events that travel together are judged one by one.
+/// When events are sent concurrently, the rejection of one event does not make the others fail.
 pub async fn a_refused_event_takes_no_neighbour_along<F: TransportFactory>(factory: &F) {
     let there = factory.destination("neighbours").await;
     let (receiver, heard) = listening(factory, "neighbours", std::slice::from_ref(&there)).await;
@@ -147,7 +149,8 @@ pub async fn a_refused_event_takes_no_neighbour_along<F: TransportFactory>(facto
     receiver.close().await.unwrap();
 }
 
-/// While the broker is away nothing is confirmed and nothing is given up; then everything arrives.
+/// During a broker outage, sends are neither confirmed nor failed permanently. Once the broker is back, every event
+/// arrives.
 pub async fn a_broker_that_is_away_loses_nothing<F: TransportFactory>(factory: &F) {
     let there = factory.destination("away").await;
     let (receiver, heard) = listening(factory, "away", std::slice::from_ref(&there)).await;

@@ -1,9 +1,10 @@
-//! The one table of all contract cases, and the macros that read it.
+//! The list of all transport contract tests, and the macros that use it.
 
-/// Calls `$callback!` with every contract case, as `{ $argument.. } module { case case .. } ..`.
+/// Invokes `$callback!` with the list of all transport contract tests, in the form
+/// `{ $argument.. } module { case case .. } ..`.
 ///
-/// The table is written once, here. [`transport_contract!`](crate::transport_contract) makes tests of
-/// it; a tool may read it too.
+/// This macro holds the only copy of the list. [`transport_contract!`](crate::transport_contract) generates tests from
+/// it, and other tools can use it too.
 #[macro_export]
 macro_rules! transport_cases {
     ($callback:path, { $($argument:tt)* }) => {
@@ -39,7 +40,7 @@ macro_rules! transport_cases {
     };
 }
 
-/// Makes one test per contract case, in a module named by the caller:
+/// Generates the contract test suite for a transport: one test per case, in a module with the name that you give.
 ///
 /// ```text
 /// relaybus_testing::transport_contract! {
@@ -48,8 +49,7 @@ macro_rules! transport_cases {
 /// }
 /// ```
 ///
-/// The factory expression is evaluated for every case. The tests are named
-/// `<module>::<subject>::<case>`.
+/// The factory expression is evaluated once for each test. The tests are named `<module>::<subject>::<case>`.
 #[macro_export]
 macro_rules! transport_contract {
     (mod $name:ident; factory = $factory:expr $(;)?) => {

@@ -110,24 +110,24 @@ use crate::error::Result;
 use crate::publish::EventBatch;
 use crate::registry::Consumable;
 
-/// The events of one domain, as an enum with one variant an event. `#[catalog]` implements it.
+/// A catalog: an enum of the events of one domain, with one variant per event. Implement it with `#[catalog]`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a catalog",
     label = "expected an enum with `#[catalog]`",
     note = "write `#[relaybus::catalog]` on an enum of events: `enum OrderEvents {{ OrderPlaced(OrderPlaced) }}`"
 )]
 pub trait Catalog: Consumable {
-    /// Its name: the enum's, unless `#[catalog(name = "..")]` gives another one. The default
-    /// prefix of handler ids.
+    /// The catalog's name: the name of the enum, unless overridden with `#[catalog(name = "..")]`. It is the default
+    /// prefix of handler ids in `catalog_handlers`.
     const NAME: &'static str;
-    /// Its events, in the order of the enum.
+    /// The catalog's events, in declaration order.
     const EVENTS: &'static [EventMeta];
 
-    /// Decodes an event into the variant of its type.
+    /// Decodes an event into the variant that matches its event type.
     ///
     /// # Errors
-    /// `RELAYBUS_EVENT_VALIDATION` when the catalog has no event of the type, or the payload does
-    /// not decode or is not valid.
+    /// Returns `RELAYBUS_EVENT_VALIDATION` if the catalog has no event of that type, or if the payload fails to
+    /// deserialize or to validate.
     fn decode(envelope: &Envelope<RawPayload>) -> Result<Envelope<Self>> {
         Self::decode_from(envelope)
     }
