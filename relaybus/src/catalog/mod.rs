@@ -1,11 +1,15 @@
-//! Catalogs at run time: the events of one domain as a type, so that the compiler and the boot tell
-//! of the event nobody handles before production does.
+//! Event catalogs. A catalog groups the events of one domain into a type, so that a missing handler or route is
+//! reported at compile time or at startup instead of in production.
 //!
-//! A catalog is an enum with `#[catalog]`. Its constants name its events ([`Catalog::EVENTS`]); a
-//! handler trait with one method an event is generated beside it and registered through
-//! [`HandledBy`]; a [`CatalogView`] publishes its events and no others; a [`Role`] says what this
-//! service does with it, and a [`Contract`] what one module does. What types cannot see is checked
-//! when the bus starts, before any I/O.
+//! A catalog is an enum marked `#[catalog]`. This module provides:
+//! - [`Catalog::EVENTS`], which lists the catalog's events.
+//! - [`HandledBy`], which registers an implementation of the catalog's generated handler trait. That trait has one
+//!   method per event.
+//! - [`CatalogView`], a publisher that accepts only the catalog's events.
+//! - [`Role`], which declares whether this service consumes or produces the events.
+//! - [`Contract`], which declares the same for one module of the application.
+//!
+//! The bus checks at startup, before any I/O, whatever the compiler cannot check.
 //!
 //! ```
 //! use relaybus::{catalog, catalog::HandlerResult, consumers, Envelope, Event, HandlerContext, handlers, MemoryStore, RelayBus, Result};
@@ -106,24 +110,24 @@ use crate::error::Result;
 use crate::publish::EventBatch;
 use crate::registry::Consumable;
 
-/// The events of one domain, as an enum with one variant an event. `#[catalog]` implements it.
+/// A catalog: an enum of the events of one domain, with one variant per event. Implement it with `#[catalog]`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a catalog",
     label = "expected an enum with `#[catalog]`",
     note = "write `#[relaybus::catalog]` on an enum of events: `enum OrderEvents {{ OrderPlaced(OrderPlaced) }}`"
 )]
 pub trait Catalog: Consumable {
-    /// Its name: the enum's, unless `#[catalog(name = "..")]` gives another one. The default
-    /// prefix of handler ids.
+    /// The catalog's name: the name of the enum, unless overridden with `#[catalog(name = "..")]`. It is the default
+    /// prefix of handler ids in `catalog_handlers`.
     const NAME: &'static str;
-    /// Its events, in the order of the enum.
+    /// The catalog's events, in declaration order.
     const EVENTS: &'static [EventMeta];
 
-    /// Decodes an event into the variant of its type.
+    /// Decodes an event into the variant that matches its event type.
     ///
     /// # Errors
-    /// `RELAYBUS_EVENT_VALIDATION` when the catalog has no event of the type, or the payload does
-    /// not decode or is not valid.
+    /// Returns `RELAYBUS_EVENT_VALIDATION` if the catalog has no event of that type, or if the payload fails to
+    /// deserialize or to validate.
     fn decode(envelope: &Envelope<RawPayload>) -> Result<Envelope<Self>> {
         Self::decode_from(envelope)
     }
