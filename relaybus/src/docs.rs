@@ -1,38 +1,63 @@
-//! Pages for readers, in the order in which one needs them.
+//! The relaybus manual. Start with the [table of contents](crate::docs::contents).
 //!
-//! They are the files of the folder `docs`. Their examples are compiled and run by the tests.
+//! Each module shows one Markdown file from the repository's `docs` directory. The test suite
+//! compiles the examples on these pages.
 
-/// A page of the folder `docs`. Its links lead to files there, and to modules here: of two link
-/// definitions of one name, the first counts.
+/// Declares a module that shows one page of the manual.
+///
+/// A page defines its link labels as relative file paths, which do not work in rustdoc. This macro
+/// defines the same labels as module paths ahead of the page's text. In Markdown, the first
+/// definition of a label takes precedence.
 macro_rules! page {
     ($name:ident, $text:expr) => {
-        #[doc = "[start]: crate::docs::start\n[publishing]: crate::docs::publishing"]
-        #[doc = "[handlers]: crate::docs::handlers\n[testing]: crate::docs::testing"]
-        #[doc = "[production]: crate::docs::production\n[options]: crate::docs::options"]
-        #[doc = "[guarantees]: crate::docs::guarantees\n[catalogs]: crate::docs::catalogs"]
+        #[doc = "[contents]: crate::docs::contents"]
+        #[doc = "[installation]: crate::docs::installation"]
+        #[doc = "[start]: crate::docs::start"]
+        #[doc = "[concepts]: crate::docs::concepts"]
+        #[doc = "[guarantees]: crate::docs::guarantees"]
+        #[doc = "[comparison]: crate::docs::comparison"]
+        #[doc = "[publishing]: crate::docs::publishing"]
+        #[doc = "[handlers]: crate::docs::handlers"]
+        #[doc = "[testing]: crate::docs::testing"]
+        #[doc = "[catalogs]: crate::docs::catalogs"]
+        #[doc = "[brokers]: crate::docs::brokers"]
+        #[doc = "[kafka]: crate::docs::kafka"]
         #[doc = "[rabbitmq]: crate::docs::rabbitmq"]
-        #[doc = "[operations]: crate::docs::operations\n[on-call]: crate::docs::on_call"]
-        #[doc = "[program]: crate::docs::program\n[dashboard]: crate::docs::dashboard"]
-        #[doc = "[kafka]: crate::docs::kafka\n[telemetry]: crate::docs::telemetry"]
-        #[doc = "[mongodb]: crate::docs::mongodb\n[mongodb-upgrade]: crate::docs::mongodb_upgrade"]
-        #[doc = "[brokers]: crate::docs::brokers\n[inside]: crate::docs::inside"]
-        #[doc = "[sqlite]: crate::docs::sqlite\n[postgres]: crate::docs::postgres\n"]
+        #[doc = "[sqlite]: crate::docs::sqlite"]
+        #[doc = "[postgres]: crate::docs::postgres"]
+        #[doc = "[mongodb]: crate::docs::mongodb"]
+        #[doc = "[mongodb-upgrade]: crate::docs::mongodb_upgrade"]
+        #[doc = "[production]: crate::docs::production"]
+        #[doc = "[operations]: crate::docs::operations"]
+        #[doc = "[dashboard]: crate::docs::dashboard"]
+        #[doc = "[telemetry]: crate::docs::telemetry"]
+        #[doc = "[troubleshooting]: crate::docs::troubleshooting"]
+        #[doc = "[on-call]: crate::docs::on_call"]
+        #[doc = "[tuning]: crate::docs::tuning"]
+        #[doc = "[upgrading]: crate::docs::upgrading"]
+        #[doc = "[options]: crate::docs::options"]
+        #[doc = "[program]: crate::docs::program"]
+        #[doc = "[macros]: crate::docs::macros"]
+        #[doc = "[errors]: crate::docs::errors"]
+        #[doc = "[inside]: crate::docs::inside\n"]
         #[doc = $text]
         pub mod $name {}
     };
 }
 
+page!(contents, include_str!("../docs/README.md"));
+page!(installation, include_str!("../docs/installation.md"));
 page!(start, include_str!("../docs/start.md"));
+page!(concepts, include_str!("../docs/concepts.md"));
+page!(guarantees, include_str!("../docs/guarantees.md"));
+page!(comparison, include_str!("../docs/comparison.md"));
 page!(publishing, include_str!("../docs/publishing.md"));
 page!(handlers, include_str!("../docs/handlers.md"));
 page!(testing, include_str!("../docs/testing.md"));
-page!(production, include_str!("../docs/production.md"));
-page!(telemetry, include_str!("../docs/telemetry.md"));
-page!(on_call, include_str!("../docs/on-call.md"));
-page!(operations, include_str!("../docs/operations.md"));
-page!(program, include_str!("../docs/program.md"));
-page!(dashboard, include_str!("../docs/dashboard.md"));
-page!(options, include_str!("../docs/options.md"));
+page!(catalogs, include_str!("../docs/catalogs.md"));
+page!(brokers, include_str!("../docs/brokers.md"));
+page!(kafka, include_str!("../docs/transports/kafka.md"));
+page!(rabbitmq, include_str!("../docs/transports/rabbitmq.md"));
 page!(sqlite, include_str!("../docs/stores/sqlite.md"));
 page!(postgres, include_str!("../docs/stores/postgres.md"));
 page!(mongodb, include_str!("../docs/stores/mongodb.md"));
@@ -40,9 +65,16 @@ page!(
     mongodb_upgrade,
     include_str!("../docs/stores/mongodb-upgrade.md")
 );
-page!(guarantees, include_str!("../docs/guarantees.md"));
-page!(catalogs, include_str!("../docs/catalogs.md"));
-page!(brokers, include_str!("../docs/brokers.md"));
-page!(rabbitmq, include_str!("../docs/transports/rabbitmq.md"));
-page!(kafka, include_str!("../docs/transports/kafka.md"));
+page!(production, include_str!("../docs/production.md"));
+page!(operations, include_str!("../docs/operations.md"));
+page!(dashboard, include_str!("../docs/dashboard.md"));
+page!(telemetry, include_str!("../docs/telemetry.md"));
+page!(troubleshooting, include_str!("../docs/troubleshooting.md"));
+page!(on_call, include_str!("../docs/on-call.md"));
+page!(tuning, include_str!("../docs/tuning.md"));
+page!(upgrading, include_str!("../docs/upgrading.md"));
+page!(options, include_str!("../docs/options.md"));
+page!(program, include_str!("../docs/program.md"));
+page!(macros, include_str!("../docs/macros.md"));
+page!(errors, include_str!("../docs/errors.md"));
 page!(inside, include_str!("../docs/inside.md"));

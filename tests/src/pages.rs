@@ -1,5 +1,5 @@
-//! The README and the pages of the folder `docs`: their examples are compiled, and run where they
-//! can, with the doc tests of this crate, which has every store and the test kit.
+//! Turns the examples in the README and in `docs` into doc tests. They are tested here because this
+//! crate depends on every store and on the test helpers.
 
 macro_rules! page {
     ($name:ident, $text:expr) => {
@@ -9,6 +9,18 @@ macro_rules! page {
 }
 
 page!(Readme, include_str!("../../README.md"));
+page!(Contents, include_str!("../../docs/README.md"));
+page!(Installation, include_str!("../../docs/installation.md"));
+page!(Concepts, include_str!("../../docs/concepts.md"));
+page!(Comparison, include_str!("../../docs/comparison.md"));
+page!(
+    Troubleshooting,
+    include_str!("../../docs/troubleshooting.md")
+);
+page!(Tuning, include_str!("../../docs/tuning.md"));
+page!(Upgrading, include_str!("../../docs/upgrading.md"));
+page!(Macros, include_str!("../../docs/macros.md"));
+page!(Errors, include_str!("../../docs/errors.md"));
 page!(Start, include_str!("../../docs/start.md"));
 page!(Publishing, include_str!("../../docs/publishing.md"));
 page!(Handlers, include_str!("../../docs/handlers.md"));
