@@ -17,7 +17,9 @@ page!(
     Troubleshooting,
     include_str!("../../docs/troubleshooting.md")
 );
+#[cfg(feature = "postgres")]
 page!(Tuning, include_str!("../../docs/tuning.md"));
+#[cfg(feature = "postgres")]
 page!(Upgrading, include_str!("../../docs/upgrading.md"));
 page!(Macros, include_str!("../../docs/macros.md"));
 page!(Errors, include_str!("../../docs/errors.md"));
