@@ -70,7 +70,7 @@ impl<'a, S: EventStore> Worker<'a, S> {
                 0
             };
             if idle > 1_000 {
-                return Err(format!("the store handed out {done} of {count} deliveries").into());
+                return Err(format!("the store returned only {done} of {count} deliveries").into());
             }
             completed.clear();
             for run in turn.runs {

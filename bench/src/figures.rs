@@ -1,63 +1,73 @@
-//! Figures: a name, a value and its unit, printed as a table or as JSON lines.
+//! A measured value with its name, its unit and the value of each round.
 
-use crate::effort::Effort;
+use crate::effort::{Effort, median};
 
-/// What a benchmark answers.
+/// The results of a benchmark group.
 pub(crate) type Outcome = Result<Vec<Figure>, relaybus::BoxError>;
 
 /// One measured value.
 #[derive(Debug, serde::Serialize)]
 pub(crate) struct Figure {
-    /// What was measured.
+    /// What was measured. The benchmark page looks the value up by this name.
     pub(crate) name: String,
-    /// The value.
+    /// The value: the median, if there were several rounds.
     pub(crate) value: f64,
-    /// Its unit: `per second`, `ratio`, `us`, `ms`.
+    /// The unit, such as `per second`, `ratio`, `us` or `ms`.
     pub(crate) unit: &'static str,
+    /// The value of each round. Empty for ratios of medians and for single measurements.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) samples: Vec<f64>,
 }
 
 impl Figure {
-    /// A rate per second.
-    pub(crate) fn rate(name: &str, value: f64) -> Self {
+    /// A single value.
+    pub(crate) fn new(name: &str, value: f64, unit: &'static str) -> Self {
         Self {
             name: name.to_owned(),
             value,
-            unit: "per second",
+            unit,
+            samples: Vec::new(),
         }
+    }
+
+    /// Adds the value of each round.
+    pub(crate) fn with_samples(mut self, samples: Vec<f64>) -> Self {
+        self.samples = samples;
+        self
+    }
+
+    /// A rate per second.
+    pub(crate) fn rate(name: &str, value: f64) -> Self {
+        Self::new(name, value, "per second")
     }
 
     /// A time in microseconds.
     pub(crate) fn micros(name: &str, value: f64) -> Self {
-        Self {
-            name: name.to_owned(),
-            value,
-            unit: "us",
-        }
+        Self::new(name, value, "us")
     }
 
-    /// A piece of work: its time, and the processor's.
-    pub(crate) fn effort(name: &str, effort: Effort) -> [Self; 2] {
+    /// The median wall-clock time and the median CPU time of several rounds.
+    pub(crate) fn effort(name: &str, rounds: &[Effort]) -> [Self; 2] {
+        let middle: Effort = median(rounds);
+        let wall: Vec<f64> = rounds.iter().map(|round| round.wall).collect();
+        let cpu: Vec<f64> = rounds.iter().map(|round| round.cpu).collect();
         [
-            Self::micros(name, effort.wall),
-            Self::micros(&format!("{name}, processor"), effort.cpu),
+            Self::micros(name, middle.wall).with_samples(wall),
+            Self::micros(&format!("{name}, processor"), middle.cpu).with_samples(cpu),
         ]
     }
 
-    /// How much more a limit costs than ours, by time and by the processor's.
-    pub(crate) fn ratios(name: &str, limit: Effort, ours: Effort) -> [Self; 2] {
+    /// The time of `one` divided by the time of `other`, for wall-clock time and for CPU time.
+    pub(crate) fn ratios(name: &str, one: Effort, other: Effort) -> [Self; 2] {
         let by = |a: f64, b: f64| if b > 0.0 { a / b } else { 0.0 };
         [
-            Self::ratio(name, by(limit.wall, ours.wall)),
-            Self::ratio(&format!("{name}, processor"), by(limit.cpu, ours.cpu)),
+            Self::ratio(name, by(one.wall, other.wall)),
+            Self::ratio(&format!("{name}, processor"), by(one.cpu, other.cpu)),
         ]
     }
 
-    /// A ratio to the raw limit or to a peer of the same run.
+    /// A ratio between two results of the same run.
     pub(crate) fn ratio(name: &str, value: f64) -> Self {
-        Self {
-            name: name.to_owned(),
-            value,
-            unit: "ratio",
-        }
+        Self::new(name, value, "ratio")
     }
 }

@@ -1,4 +1,4 @@
-//! `cargo xtask bench [group ..]`: measures relaybus beside the raw limit of the same run.
+//! `cargo xtask bench [group ..]`: measures relaybus, and a baseline in the same run.
 #![allow(
     clippy::disallowed_methods,
     clippy::print_stdout,
@@ -12,6 +12,7 @@ mod compile;
 mod effort;
 mod events;
 mod figures;
+mod labels;
 mod memory;
 #[cfg(feature = "mongodb")]
 mod mongodb;
@@ -19,13 +20,24 @@ mod pages;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod processes;
+mod results;
 mod sqlite;
 
 use std::time::Duration;
 
-use figures::Outcome;
+use figures::{Figure, Outcome};
+use relaybus::BoxError;
+use results::Run;
 
-fn main() -> Result<(), relaybus::BoxError> {
+const USAGE: &str = "\
+usage: cargo xtask bench [--smoke] [group ...]
+
+Runs the benchmark groups whose names start with one of the arguments, or all groups, and saves
+their results in bench/results. bench/README.md lists the groups and describes what they measure.
+
+  --smoke   run each group briefly to check that it works, and do not save the results";
+
+fn main() -> Result<(), BoxError> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if arguments
         .first()
@@ -33,17 +45,54 @@ fn main() -> Result<(), relaybus::BoxError> {
     {
         return processes::process(&arguments[1..]);
     }
+    if arguments.iter().any(|argument| argument == "--help") {
+        println!("{USAGE}");
+        return Ok(());
+    }
     let smoke = arguments.iter().any(|argument| argument == "--smoke");
+    let wanted: Vec<&String> = arguments
+        .iter()
+        .filter(|argument| !argument.starts_with("--"))
+        .collect();
+    let is_wanted = |group: &str| {
+        wanted.is_empty()
+            || wanted
+                .iter()
+                .any(|wanted| group.starts_with(wanted.as_str()))
+    };
+    run_embedded(smoke, &is_wanted)?;
+    #[cfg(feature = "mongodb")]
+    for (group, sides) in mongodb::GROUPS.iter().filter(|(name, _)| is_wanted(name)) {
+        let measure = || mongodb::compare(sides, smoke);
+        run_group(group, mongodb::version()?, smoke, &measure)?;
+    }
+    #[cfg(feature = "mongodb")]
+    if is_wanted("mongodb-pages") && !(smoke && wanted.is_empty()) {
+        let measure = || mongodb::pages(smoke);
+        run_group("mongodb-pages", mongodb::version()?, smoke, &measure)?;
+    }
+    #[cfg(feature = "postgres")]
+    for group in postgres::GROUPS.iter().filter(|group| is_wanted(group)) {
+        if !(smoke && wanted.is_empty() && postgres::is_slow(group)) {
+            postgres::run(group, smoke)?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs the wanted groups among those that need no server.
+fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), BoxError> {
     let scale = |count: usize| if smoke { count / 100 } else { count };
+    let rounds: usize = if smoke { 1 } else { 5 };
     let groups: [(&str, &dyn Fn() -> Outcome); 10] = [
         ("memory-200", &|| {
-            memory::deliveries(scale(1_000_000), None, 200)
+            memory::deliveries(scale(1_000_000), None, 200, rounds)
         }),
         ("memory-10", &|| {
-            memory::deliveries(scale(300_000), None, 10)
+            memory::deliveries(scale(300_000), None, 10, rounds)
         }),
         ("memory-keyed", &|| {
-            memory::deliveries(scale(300_000), Some(1000), 200)
+            memory::deliveries(scale(300_000), Some(1000), 200, rounds)
         }),
         ("sqlite-publish", &|| sqlite::publish(scale(2_000))),
         ("sqlite-dispatch", &|| sqlite::dispatch(scale(20_000))),
@@ -54,7 +103,7 @@ fn main() -> Result<(), relaybus::BoxError> {
         ("sqlite-processes", &|| {
             processes::fairness(Duration::from_millis(if smoke { 200 } else { 5_000 }))
         }),
-        // It compiles everything that relaybus needs into a folder of its own: minutes.
+        // A smoke run skips this group: it compiles relaybus and its dependencies, which takes minutes.
         ("compile", &|| {
             if smoke {
                 Ok(Vec::new())
@@ -66,39 +115,36 @@ fn main() -> Result<(), relaybus::BoxError> {
             processes::wake_up(if smoke { 20 } else { 1_000 })
         }),
     ];
-    let wanted: Vec<&String> = arguments
-        .iter()
-        .filter(|argument| !argument.starts_with("--"))
-        .collect();
-    let is_wanted = |group: &str| {
-        wanted.is_empty()
-            || wanted
-                .iter()
-                .any(|wanted| group.starts_with(wanted.as_str()))
-    };
-    for (group, run) in groups.into_iter().filter(|(group, _)| is_wanted(group)) {
-        print(group, run())?;
-    }
-    #[cfg(feature = "mongodb")]
-    for (group, sides) in mongodb::GROUPS.iter().filter(|(name, _)| is_wanted(name)) {
-        print(group, mongodb::compare(sides, smoke))?;
-    }
-    #[cfg(feature = "mongodb")]
-    if is_wanted("mongodb-pages") && !(smoke && wanted.is_empty()) {
-        print("mongodb-pages", mongodb::pages(smoke))?;
-    }
-    #[cfg(feature = "postgres")]
-    for group in postgres::GROUPS.iter().filter(|group| is_wanted(group)) {
-        if !(smoke && wanted.is_empty() && postgres::is_slow(group)) {
-            postgres::run(group, smoke)?;
-        }
+    for (group, measure) in groups.into_iter().filter(|(group, _)| is_wanted(group)) {
+        let software: String = if group.starts_with("sqlite") {
+            sqlite::version()?
+        } else if group == "compile" {
+            results::output("rustc", &["--version"]).unwrap_or_else(|| "rustc".to_owned())
+        } else {
+            "in-memory store".to_owned()
+        };
+        run_group(group, software, smoke, measure)?;
     }
     Ok(())
 }
 
-fn print(group: &str, outcome: Outcome) -> Result<(), relaybus::BoxError> {
-    for figure in outcome.map_err(|error| format!("{group}: {error}"))? {
-        println!("{:<60} {:>14.2} {}", figure.name, figure.value, figure.unit);
+/// Runs one group and prints its results. Saves them too, except in a smoke run.
+fn run_group(
+    group: &str,
+    software: String,
+    smoke: bool,
+    measure: &dyn Fn() -> Outcome,
+) -> Result<(), BoxError> {
+    let run: Run = Run::start(software);
+    let figures: Vec<Figure> = measure().map_err(|error| format!("{group}: {error}"))?;
+    let mut rounds: usize = 1;
+    for figure in &figures {
+        let label: String = labels::label(&figure.name);
+        println!("{label:<90} {:>14.2} {}", figure.value, figure.unit);
+        rounds = rounds.max(figure.samples.len());
     }
-    Ok(())
+    if smoke {
+        return Ok(());
+    }
+    run.save(group, rounds, &figures, &[])
 }

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use relaybus::{DispatcherOptions, Envelope, Event, EventBatch, Handler, MemoryStore, RelayBus};
+use relaybus::{
+    BoxError, DispatcherOptions, Envelope, Event, EventBatch, Handler, MemoryStore, RelayBus,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::effort::Watch;
+use crate::effort::{Effort, Watch, median};
 use crate::figures::{Figure, Outcome};
 
 #[derive(Event, Serialize, Deserialize)]
@@ -17,8 +19,32 @@ struct Noop {
     number: u64,
 }
 
-/// Deliveries a second through the whole bus with handlers that do nothing.
-pub(crate) fn deliveries(count: usize, keys: Option<usize>, concurrency: usize) -> Outcome {
+/// Deliveries per second through the whole bus, with empty handlers.
+pub(crate) fn deliveries(
+    count: usize,
+    keys: Option<usize>,
+    concurrency: usize,
+    rounds: usize,
+) -> Outcome {
+    let mut efforts: Vec<Effort> = Vec::new();
+    for _ in 0..rounds {
+        efforts.push(drain(count, keys, concurrency)?);
+    }
+    let name: String = match keys {
+        Some(keys) => format!("memory: no-op deliveries, {keys} keys, concurrency {concurrency}"),
+        None => format!("memory: no-op deliveries, concurrency {concurrency}"),
+    };
+    let middle: Effort = median(&efforts);
+    let rates: Vec<f64> = efforts.iter().map(|effort| 1e6 / effort.wall).collect();
+    let cpu: Vec<f64> = efforts.iter().map(|effort| effort.cpu).collect();
+    Ok(vec![
+        Figure::rate(&name, 1e6 / middle.wall).with_samples(rates),
+        Figure::micros(&format!("{name}, a delivery, processor"), middle.cpu).with_samples(cpu),
+    ])
+}
+
+/// Drains a backlog of `count` events once, and returns the time per delivery.
+fn drain(count: usize, keys: Option<usize>, concurrency: usize) -> Result<Effort, BoxError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -50,19 +76,6 @@ pub(crate) fn deliveries(count: usize, keys: Option<usize>, concurrency: usize) 
         done.1.notified().await;
         let effort = watch.stop();
         bus.stop().await?;
-        let name = match keys {
-            Some(keys) => {
-                format!("memory: no-op deliveries, {keys} keys, concurrency {concurrency}")
-            }
-            None => format!("memory: no-op deliveries, concurrency {concurrency}"),
-        };
-        let mut figures = vec![Figure::rate(&name, count as f64 / effort.wall * 1e6)];
-        if effort.cpu > 0.0 {
-            figures.push(Figure::rate(
-                &format!("{name}, of processor time"),
-                count as f64 / effort.cpu * 1e6,
-            ));
-        }
-        Ok(figures)
+        Ok(effort.each(count))
     })
 }

@@ -97,7 +97,7 @@ pub(crate) fn compare(sides: &[Side], smoke: bool) -> Outcome {
     let (rounds, size) = if smoke { (1, 1) } else { (5, 20) };
     runtime()?.block_on(async {
         let database = database().await?;
-        let mut efforts = vec![Vec::new(); sides.len()];
+        let mut efforts: Vec<Vec<Effort>> = vec![Vec::new(); sides.len()];
         for _ in 0..rounds {
             for (side, efforts) in sides.iter().zip(&mut efforts) {
                 let bench = Bench::fresh(database.clone()).await?;
@@ -112,7 +112,11 @@ pub(crate) fn compare(sides: &[Side], smoke: bool) -> Outcome {
                 format!("mongodb: {}", side.name()),
                 median(&efforts[index]).wall,
             );
-            figures.push(Figure::rate(&name, 1e6 / each));
+            let rates: Vec<f64> = efforts[index]
+                .iter()
+                .map(|effort| 1e6 / effort.wall)
+                .collect();
+            figures.push(Figure::rate(&name, 1e6 / each).with_samples(rates));
             if index > 0 {
                 figures.push(Figure::ratio(
                     &format!("{name} / {}", sides[0].name()),
@@ -285,6 +289,15 @@ pub(crate) fn pages(smoke: bool) -> Outcome {
         let figures = crate::pages::measure(bench.store).await?;
         bench.database.drop().await?;
         Ok(figures)
+    })
+}
+
+/// The name and version of the server.
+pub(crate) fn version() -> Result<String, BoxError> {
+    runtime()?.block_on(async {
+        let database: Database = database().await?;
+        let info: Document = database.run_command(doc! { "buildInfo": 1 }).await?;
+        Ok(format!("MongoDB {}", info.get_str("version")?))
     })
 }
 

@@ -1,4 +1,4 @@
-//! How long the pages of the dashboard take beside a million deliveries and a thousand kinds of errors.
+//! Response times of the dashboard with a million deliveries and a thousand error groups.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -121,7 +121,7 @@ pub(crate) async fn measure(store: impl EventStore + Clone) -> Outcome {
     ];
     let mut figures = Vec::new();
     for page in pages {
-        let mut times = [Vec::new(), Vec::new()];
+        let mut times: [Vec<Duration>; 2] = [Vec::new(), Vec::new()];
         for _ in 0..ROUNDS {
             let dashboard = dashboard(Admin::over(store.clone()));
             for times in &mut times {
@@ -131,13 +131,11 @@ pub(crate) async fn measure(store: impl EventStore + Clone) -> Outcome {
             }
         }
         for (mut times, viewer) in times.into_iter().zip(["first", "next"]) {
+            let samples: Vec<f64> = times.iter().map(|time| time.as_secs_f64() * 1e3).collect();
             times.sort();
             let name = format!("{}: {page:.38}, {viewer}", store.name());
-            figures.push(Figure {
-                name,
-                value: times[ROUNDS / 2].as_secs_f64() * 1e3,
-                unit: "ms",
-            });
+            let median: f64 = times[ROUNDS / 2].as_secs_f64() * 1e3;
+            figures.push(Figure::new(&name, median, "ms").with_samples(samples));
         }
     }
     store.close().await?;
@@ -157,7 +155,7 @@ pub(crate) async fn open(dashboard: &Router, page: &str) -> Result<(), BoxError>
         .oneshot(request.body(Body::empty())?)
         .await?;
     if !response.status().is_success() {
-        return Err(format!("`{page}` answers {}", response.status()).into());
+        return Err(format!("`{page}` returned status {}", response.status()).into());
     }
     to_bytes(response.into_body(), usize::MAX).await?;
     Ok(())

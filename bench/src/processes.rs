@@ -199,7 +199,11 @@ impl Started {
             output,
         };
         if started.line()?.trim() != "ready" {
-            return Err(format!("`{}` did not get ready", command.get_program().display()).into());
+            return Err(format!(
+                "`{}` did not print `ready`",
+                command.get_program().display()
+            )
+            .into());
         }
         Ok(started)
     }
@@ -278,11 +282,7 @@ pub(crate) fn fairness(time: Duration) -> Outcome {
             &named("smallest share / mean"),
             least as f64 * 8.0 / total.max(1) as f64,
         ));
-        figures.push(Figure {
-            name: named("longest wait"),
-            value: longest,
-            unit: "ms",
-        });
+        figures.push(Figure::new(&named("longest wait"), longest, "ms"));
     }
     Ok(figures)
 }
@@ -338,10 +338,8 @@ fn wake_ups(events: u64, apart: Duration, what: &str) -> Outcome {
     reader.go()?;
     let ours = waits(&committed, &listener.answer::<Vec<_>>()?)?;
     let raw = waits(&written, &reader.answer::<Vec<_>>()?)?;
-    let figure = |name: &str, value| Figure {
-        name: format!("sqlite: events {what}: {name}"),
-        value,
-        unit: "ms",
+    let figure = |name: &str, value: f64| {
+        Figure::new(&format!("sqlite: events {what}: {name}"), value, "ms")
     };
     Ok(vec![
         figure(
@@ -367,7 +365,7 @@ fn wake_ups(events: u64, apart: Duration, what: &str) -> Outcome {
 fn waits(sent: &HashMap<u64, u64>, came: &[(u64, u64)]) -> Result<Vec<f64>, BoxError> {
     if came.len() != sent.len() {
         return Err(format!(
-            "the other process got {} of {} events",
+            "the other process received only {} of {} events",
             came.len(),
             sent.len()
         )

@@ -98,13 +98,25 @@ impl Bench {
     }
 }
 
-/// Interleaved rounds of both sides; the median of each, an event.
+/// The name and version of the bundled SQLite.
+pub(crate) fn version() -> Result<String, relaybus::BoxError> {
+    runtime()?.block_on(async {
+        let options = SqliteConnectOptions::new().in_memory(true);
+        let mut connection: SqliteConnection = options.connect().await?;
+        let version: String = sqlx::query_scalar("SELECT sqlite_version()")
+            .fetch_one(&mut connection)
+            .await?;
+        Ok(format!("SQLite {version}"))
+    })
+}
+
+/// Runs relaybus and the baseline in alternating rounds, and returns each round's time per event.
 async fn rounds(
     bench: &mut Bench,
     rounds: usize,
     calls: usize,
     batch: usize,
-) -> Result<(Effort, Effort), relaybus::BoxError> {
+) -> Result<(Vec<Effort>, Vec<Effort>), relaybus::BoxError> {
     let (mut ours, mut raw) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
         let watch = Watch::start();
@@ -118,7 +130,7 @@ async fn rounds(
         }
         raw.push(watch.stop().each(calls * batch));
     }
-    Ok((median(&ours), median(&raw)))
+    Ok((ours, raw))
 }
 
 /// Publishing, by one and by a hundred.
@@ -130,16 +142,16 @@ pub(crate) fn publish(calls: usize) -> Outcome {
             let (ours, raw) = rounds(&mut bench, 5, calls.max(1), batch).await?;
             figures.extend(Figure::effort(
                 &format!("sqlite: publish {batch}, an event"),
-                ours,
+                &ours,
             ));
             figures.extend(Figure::effort(
                 &format!("sqlite: publish {batch}, an event, prepared loop"),
-                raw,
+                &raw,
             ));
             figures.extend(Figure::ratios(
                 &format!("sqlite: publish {batch}, prepared loop / ours"),
-                raw,
-                ours,
+                median(&raw),
+                median(&ours),
             ));
         }
         Ok(figures)
@@ -164,11 +176,11 @@ pub(crate) fn dispatch(deliveries: usize) -> Outcome {
                 one_text
                     .push(delete_in_one_text(&mut bench.raw, batch, count / 2, count / 2).await?);
             }
-            let (ours, looped, one_text) = (median(&ours), median(&looped), median(&one_text));
             let name = |what: &str| format!("sqlite: dispatch {batch}, {what}");
-            figures.extend(Figure::effort(&name("a delivery"), ours));
-            figures.extend(Figure::effort(&name("a delivery, prepared loop"), looped));
-            figures.extend(Figure::effort(&name("a delivery, one text"), one_text));
+            figures.extend(Figure::effort(&name("a delivery"), &ours));
+            figures.extend(Figure::effort(&name("a delivery, prepared loop"), &looped));
+            figures.extend(Figure::effort(&name("a delivery, one text"), &one_text));
+            let (ours, looped, one_text) = (median(&ours), median(&looped), median(&one_text));
             figures.extend(Figure::ratios(&name("prepared loop / ours"), looped, ours));
             figures.extend(Figure::ratios(&name("one text / ours"), one_text, ours));
         }
@@ -271,7 +283,7 @@ pub(crate) fn backlog(large: usize) -> Outcome {
         (1_000, 0, large),
     ];
     runtime()?.block_on(async {
-        let mut costs = vec![Vec::new(); kinds.len()];
+        let mut costs: Vec<Vec<Effort>> = vec![Vec::new(); kinds.len()];
         let mut benches = Vec::new();
         for (due, later, blocked) in kinds {
             let mut bench = Bench::open().await?;
@@ -287,11 +299,11 @@ pub(crate) fn backlog(large: usize) -> Outcome {
                 costs.push(drain(&bench.store, 10, 1_000).await?);
             }
         }
-        let costs: Vec<Effort> = costs.iter().map(|costs| median(costs)).collect();
         let mut figures = Vec::from(Figure::effort(
             "sqlite: claim and settle 10 beside 1,000 pending, a delivery",
-            costs[0],
+            &costs[0],
         ));
+        let costs: Vec<Effort> = costs.iter().map(|costs| median(costs)).collect();
         for (cost, what) in
             costs[1..]
                 .iter()

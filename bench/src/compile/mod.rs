@@ -46,7 +46,7 @@ pub(crate) fn cost() -> Outcome {
     write_workspace(&root)?;
     let mut figures = Vec::new();
     for (profile, arguments, rounds) in PROFILES {
-        let mut efforts = vec![Vec::new(); STYLES.len()];
+        let mut efforts: Vec<Vec<Effort>> = vec![Vec::new(); STYLES.len()];
         // What all of them need.
         build(&root, "with-macros", arguments)?;
         for _ in 0..rounds {
@@ -55,10 +55,10 @@ pub(crate) fn cost() -> Outcome {
             }
         }
         let medians: Vec<Effort> = efforts.iter().map(|efforts| median(efforts)).collect();
-        for (style, effort) in STYLES.iter().zip(&medians) {
+        for (style, samples) in STYLES.iter().zip(&efforts) {
             figures.extend(Figure::effort(
                 &format!("compile: {profile}, {}", style.0),
-                *effort,
+                samples,
             ));
         }
         for (style, effort) in STYLES
@@ -75,7 +75,9 @@ pub(crate) fn cost() -> Outcome {
         }
         let checks = medians[3].cpu - medians[0].cpu;
         figures.push(Figure::micros(
-            &format!("compile: {profile}, a module's contract over all of it, processor"),
+            &format!(
+                "compile: {profile}, checking a module contract that covers the crate, processor"
+            ),
             checks,
         ));
     }
@@ -178,11 +180,11 @@ fn sizes(root: &Path) -> Outcome {
     }
     let mut figures = Vec::new();
     for ((name, _), size) in STYLES.iter().zip(&sizes) {
-        figures.push(Figure {
-            name: format!("compile: stripped size, {name}"),
-            value: size / 1024.0,
-            unit: "KiB",
-        });
+        figures.push(Figure::new(
+            &format!("compile: stripped size, {name}"),
+            size / 1024.0,
+            "KiB",
+        ));
     }
     for ((name, _), size) in STYLES
         .iter()

@@ -67,14 +67,14 @@ pub(crate) async fn run(
 ) -> Result<Report, BoxError> {
     let mut report = Report::new("claims");
     let large = 10_000 * percent;
-    let (pages, cost) = claim(server, Beside::Little, large, rounds).await?;
+    let (pages, costs) = claim(server, Beside::Little, large, rounds).await?;
     report.figure(
         "a claim by ten beside 1,000 pending: pages a delivery",
         pages,
         "pages",
         Goal::None,
     );
-    report.cost("a claim by ten beside 1,000 pending: a delivery", cost);
+    report.cost("a claim by ten beside 1,000 pending: a delivery", &costs);
     for (beside, name) in CASES {
         // Of settled deliveries there are fewer: they are settled one by one.
         let size = if beside == Beside::LongTransaction {
@@ -90,19 +90,19 @@ pub(crate) async fn run(
             "ratio",
             Goal::AtMost(1.5),
         );
-        report.ratios(&name, other, cost, Goal::None);
+        report.ratios(&name, median(&other), median(&costs), Goal::None);
     }
     server.drop(DATABASE).await?;
     Ok(report)
 }
 
-/// Pages and costs of a delivery that is claimed beside something.
+/// Returns the pages read per claimed delivery, and the cost per delivery in each round.
 async fn claim(
     server: &mut Server,
     beside: Beside,
     size: usize,
     rounds: usize,
-) -> Result<(f64, Cost), BoxError> {
+) -> Result<(f64, Vec<Cost>), BoxError> {
     server.fresh(DATABASE).await?;
     let store = PostgresStore::builder(server.url(DATABASE)).build()?;
     store.setup().await?;
@@ -144,7 +144,7 @@ async fn claim(
     store.close().await?;
     elsewhere.close().await?;
     watch.close().await?;
-    Ok((pages / (DUE * rounds) as f64, median(&costs)))
+    Ok((pages / (DUE * rounds) as f64, costs))
 }
 
 /// Pages so far, once the sessions that ended have told theirs.

@@ -42,12 +42,12 @@ pub(crate) async fn run(
             ours.push(through_store(server, 1, batch, count).await?);
             least.push(by_id(server, batch, 4 * count).await?);
         }
-        let (ours, least) = (median(&ours), median(&least));
-        report.cost(&format!("dispatch by {batch}: a delivery"), ours);
+        report.cost(&format!("dispatch by {batch}: a delivery"), &ours);
         report.cost(
             &format!("dispatch by {batch}: a delivery, deleting by id"),
-            least,
+            &least,
         );
+        let (ours, least) = (median(&ours), median(&least));
         report.ratios(
             &format!("dispatch by {batch}: deleting by id / ours"),
             least,
@@ -79,11 +79,11 @@ async fn many_handlers(
             one.push(through_store(server, 1, batch, count).await?);
             hundred.push(through_store(server, 100, batch, count).await?);
         }
-        let (one, hundred) = (median(&one), median(&hundred));
         report.cost(
             &format!("100 handlers at work by {batch}: a delivery"),
-            hundred,
+            &hundred,
         );
+        let (one, hundred) = (median(&one), median(&hundred));
         report.ratios(
             &format!("100 handlers at work by {batch}: one handler / 100"),
             one,

@@ -123,7 +123,7 @@ impl Drain {
         watch.close().await?;
         relaybus::store::EventStore::close(bus.store()).await?;
         if left > 0 {
-            return Err(format!("{left} deliveries are left of {self:?}").into());
+            return Err(format!("{left} deliveries were not handled: {self:?}").into());
         }
         Ok(cost.each(self.events))
     }
@@ -158,7 +158,7 @@ impl Drain {
         }
         tokio::select! {
             all = tokio::time::timeout(PATIENCE, done.all.notified()) => {
-                all.map_err(|_| format!("not drained: {self:?}"))?;
+                all.map_err(|_| format!("the backlog was not drained in time: {self:?}"))?;
             }
             failed = self.watching.look(bus.admin()) => failed?,
         }

@@ -84,16 +84,9 @@ pub(crate) async fn tune(
     let mut bars = Vec::new();
     for (&(count, sessions), costs) in counts.iter().zip(&costs) {
         let cost = median(costs);
-        report.figure(
-            &format!("the whole bus with {count} slots, sessions({sessions})"),
-            rate(cost),
-            "per second",
-            Goal::None,
-        );
-        report.cost(
-            &format!("the whole bus with {count} slots, sessions({sessions}): a delivery"),
-            cost,
-        );
+        let name: String = format!("the whole bus with {count} slots, sessions({sessions})");
+        report.throughput(&name, costs);
+        report.cost(&format!("{name}: a delivery"), costs);
         bars.push((
             format!("relaybus, {count} slots, sessions({sessions})"),
             rate(cost),
@@ -122,19 +115,9 @@ pub(crate) async fn run(
             keyed.push(pair.keyed.measure(server, DATABASE).await?);
             unkeyed.push(pair.unkeyed.measure(server, DATABASE).await?);
         }
+        report.throughput(&format!("{}: keyed", pair.name), &keyed);
+        report.throughput(&format!("{}: unkeyed", pair.name), &unkeyed);
         let (keyed, unkeyed) = (median(&keyed), median(&unkeyed));
-        report.figure(
-            &format!("{}: keyed", pair.name),
-            rate(keyed),
-            "per second",
-            Goal::None,
-        );
-        report.figure(
-            &format!("{}: unkeyed", pair.name),
-            rate(unkeyed),
-            "per second",
-            Goal::None,
-        );
         report.ratios(
             &format!("keys: {}", pair.name),
             unkeyed,

@@ -14,6 +14,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::report::{Goal, Plot, Report};
 use super::server::Server;
+use crate::figures::Figure;
 use crate::processes::{Started, now_micros, rendezvous_async, share};
 
 const DATABASE: &str = "bench_latency";
@@ -50,8 +51,8 @@ pub(crate) async fn run(
             (true, _) => "another process",
             (false, true) => "the same process, fsync",
         };
-        let mut halves = Vec::new();
-        let mut tails = Vec::new();
+        let mut halves: Vec<f64> = Vec::new();
+        let mut tails: Vec<f64> = Vec::new();
         for _ in 0..rounds {
             server.durable(durable).await?;
             let waits = waits(server, seconds, elsewhere).await?;
@@ -62,21 +63,14 @@ pub(crate) async fn run(
             values.sort_by(f64::total_cmp);
             share(&values, 0.5)
         };
-        let (half, tail) = (middle(halves), middle(tails));
-        report.figure(
-            &format!("commit to handler in {name}, 1,000 events a second: half"),
-            half,
-            "ms",
-            goals[0],
-        );
-        report.figure(
-            &format!("commit to handler in {name}, 1,000 events a second: 99 %"),
-            tail,
-            "ms",
-            goals[1],
-        );
-        bars.push((format!("relaybus, {name}: half"), half));
-        bars.push((format!("relaybus, {name}: 99 %"), tail));
+        let (half, tail) = (middle(halves.clone()), middle(tails.clone()));
+        let scenario: String = format!("commit to handler in {name}, 1,000 events a second");
+        let p50: Figure = Figure::new(&format!("{scenario}: half"), half, "ms");
+        let p99: Figure = Figure::new(&format!("{scenario}: 99 %"), tail, "ms");
+        report.add(p50.with_samples(halves), goals[0]);
+        report.add(p99.with_samples(tails), goals[1]);
+        bars.push((format!("relaybus, {name}: p50"), half));
+        bars.push((format!("relaybus, {name}: p99"), tail));
     }
     server.durable(false).await?;
     server.drop(DATABASE).await?;

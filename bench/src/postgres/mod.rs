@@ -21,7 +21,8 @@ mod workers;
 use relaybus::BoxError;
 
 use crate::events::runtime;
-use report::{Machine, Report};
+use crate::results::Run;
+use report::Report;
 use server::Server;
 
 /// The groups, in the order in which they run.
@@ -80,17 +81,17 @@ pub(crate) fn run(group: &str, smoke: bool) -> Result<(), BoxError> {
     };
     runtime()?.block_on(async {
         let mut server = Server::connect().await?;
-        let machine = Machine::here(server.version().await?);
-        println!("{group}: {machine:?}");
-        let report = group_of(group, &mut server, &machine, extent).await?;
-        if smoke { Ok(()) } else { report.keep(&machine) }
+        let run: Run = Run::start(format!("PostgreSQL {}", server.version().await?));
+        println!("running {group}");
+        let report = group_of(group, &mut server, &run, extent).await?;
+        if smoke { Ok(()) } else { report.keep(&run) }
     })
 }
 
 async fn group_of(
     group: &str,
     server: &mut Server,
-    machine: &Machine,
+    run: &Run,
     extent: Extent,
 ) -> Result<Report, BoxError> {
     let Extent { rounds, percent } = extent;
@@ -104,7 +105,7 @@ async fn group_of(
         "postgres-workers" => workers::run(server, rounds.min(3), percent).await,
         "postgres-watched" => watched::cost(server, (rounds * rounds).min(24), percent).await,
         "postgres-pages" => watched::pages(server, percent).await,
-        "postgres-peers" => peers::run(server, machine, rounds.min(2), percent).await,
+        "postgres-peers" => peers::run(server, run, rounds.min(2), percent).await,
         #[cfg(feature = "kafka")]
         "kafka" => brokers::run(brokers::kafka::Kafka::connect()?, server, rounds, percent).await,
         #[cfg(feature = "rabbitmq")]
@@ -112,7 +113,7 @@ async fn group_of(
             let broker = brokers::rabbitmq::RabbitMq::connect().await?;
             brokers::run(broker, server, rounds, percent).await
         }
-        other => Err(format!("`{other}` is not a group").into()),
+        other => Err(format!("`{other}` is not a benchmark group").into()),
     }
 }
 

@@ -14,9 +14,10 @@ use super::cost::{Cost, median};
 use super::drains::Drain;
 use super::keys::slots;
 use super::publish::rate;
-use super::report::{Goal, Machine, Plot, Report};
+use super::report::{Goal, Plot, Report};
 use super::server::Server;
 use crate::processes::Started;
+use crate::results::Run;
 
 /// The variable with the folder of the built peers.
 const VARIABLE: &str = "RELAYBUS_BENCH_PEERS";
@@ -156,7 +157,7 @@ fn peers(report: &mut Report) -> Vec<Peer> {
                 most,
             });
         } else {
-            report.note(&format!("{name} was not built and is not compared"));
+            report.note(&format!("{name} could not be built, so it is left out."));
         }
     }
     built
@@ -167,11 +168,14 @@ fn peers(report: &mut Report) -> Vec<Peer> {
 /// What is known is kept after each: all of them take a while.
 pub(crate) async fn run(
     server: &mut Server,
-    machine: &Machine,
+    this_run: &Run,
     rounds: usize,
     percent: usize,
 ) -> Result<Report, BoxError> {
     let mut report = Report::new("peers");
+    report.note(&format!(
+        "The tuned settings of relaybus are `concurrency({SLOTS}).completion_batch({SLOTS}).sessions({SESSIONS})`."
+    ));
     let peers = peers(&mut report);
     for game in MATCHES {
         let game = Match {
@@ -181,7 +185,7 @@ pub(crate) async fn run(
         };
         play(server, &game, &peers, &mut report).await?;
         if percent == 100 {
-            report.keep(machine)?;
+            report.keep(this_run)?;
         }
     }
     server.durable(false).await?;
@@ -203,12 +207,16 @@ async fn play(
         for (peer, costs) in peers.iter().zip(&mut theirs) {
             match peer.play(server, game).await {
                 Ok(cost) => costs.push(cost),
-                Err(error) => report.note(&format!("{}: {} failed: {error}", game.name, peer.name)),
+                Err(error) => report.note(&format!(
+                    "{}: {} failed: {error}",
+                    crate::labels::label(game.name),
+                    peer.name
+                )),
             }
         }
     }
+    add_results(report, game, "relaybus", &ours);
     let ours = median(&ours);
-    told(report, game, "relaybus", ours);
     let mut bars = vec![("relaybus".to_owned(), rate(ours))];
     let mut best: Option<(&str, Cost)> = None;
     for (peer, costs) in peers
@@ -217,7 +225,7 @@ async fn play(
         .filter(|(_, costs)| !costs.is_empty())
     {
         let cost = median(costs);
-        told(report, game, peer.name, cost);
+        add_results(report, game, peer.name, costs);
         bars.push((peer.name.to_owned(), rate(cost)));
         if best.is_none_or(|(_, other)| cost.wall < other.wall) {
             best = Some((peer.name, cost));
@@ -239,28 +247,16 @@ async fn play(
     Ok(())
 }
 
-fn told(report: &mut Report, game: &Match, name: &str, cost: Cost) {
-    report.figure(
-        &format!("{}: {name}", game.name),
-        rate(cost),
-        "per second",
-        Goal::None,
-    );
-    report.figure(
-        &format!("{}: {name}, processor a job", game.name),
-        cost.processor(),
-        "us",
-        Goal::None,
-    );
-    report.figure(
-        &format!("{}: {name}, of the server", game.name),
-        cost.server,
-        "us",
-        Goal::None,
-    );
+fn add_results(report: &mut Report, game: &Match, queue: &str, rounds: &[Cost]) {
+    let name: String = format!("{}: {queue}", game.name);
+    report.throughput(&name, rounds);
+    report.micros(&format!("{name}, processor a job"), rounds, Cost::processor);
+    report.micros(&format!("{name}, of the server"), rounds, |cost| {
+        cost.server
+    });
 }
 
-/// How relaybus plays: with the settings that a user would find best, or without any.
+/// The workload for relaybus, with tuned or default settings.
 fn relaybus(game: &Match) -> Drain {
     let options = if game.tuned {
         slots(SLOTS).sessions(SESSIONS)

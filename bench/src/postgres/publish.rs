@@ -91,9 +91,12 @@ pub(crate) async fn run(
             }
         }
         sides.close().await?;
+        report.cost(&format!("publish {}: an event", way.name), &ours);
+        report.cost(
+            &format!("publish {}: an event, the limit", way.name),
+            &limit,
+        );
         let (ours, limit, pooled) = (median(&ours), median(&limit), median(&pooled));
-        report.cost(&format!("publish {}: an event", way.name), ours);
-        report.cost(&format!("publish {}: an event, the limit", way.name), limit);
         report.ratios(
             &format!("publish {}: limit / ours", way.name),
             limit,
@@ -107,8 +110,8 @@ pub(crate) async fn run(
             Goal::None,
         );
         bars.push((format!("{} relaybus", way.name), rate(ours)));
-        bars.push((format!("{} limit", way.name), rate(limit)));
-        bars.push((format!("{} limit by a pool", way.name), rate(pooled)));
+        bars.push((format!("{} baseline", way.name), rate(limit)));
+        bars.push((format!("{} pooled baseline", way.name), rate(pooled)));
     }
     server.durable(false).await?;
     report

@@ -1,22 +1,23 @@
-//! What a group of benchmarks answers: figures with their goals, and plots. Printed, and kept
-//! as JSON and SVG.
-
-use std::fs;
-use std::path::{Path, PathBuf};
+//! The results of a PostgreSQL group, with their targets and charts. They are printed, and saved as
+//! JSON and SVG.
 
 use relaybus::BoxError;
 use serde::Serialize;
 
-use super::cost::Cost;
+use super::cost::{Cost, median};
 use super::plot;
+use super::publish::rate;
+use crate::figures::Figure;
+use crate::labels::label;
+use crate::results::{self, Run};
 
-/// What a figure should be.
+/// The target for a result.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Goal {
     AtLeast(f64),
     AtMost(f64),
-    /// It is only told.
+    /// The result has no target.
     None,
 }
 
@@ -30,12 +31,11 @@ impl Goal {
     }
 }
 
-/// One figure.
+/// A result and its target.
 #[derive(Debug, Serialize)]
-struct Figure {
-    name: String,
-    value: f64,
-    unit: &'static str,
+struct Entry {
+    #[serde(flatten)]
+    figure: Figure,
     goal: Goal,
 }
 
@@ -51,7 +51,7 @@ impl Plot {
     pub(crate) fn new(file: &str, title: &str, bars: Vec<(String, f64)>) -> Self {
         Self {
             file: file.to_owned(),
-            title: title.to_owned(),
+            title: label(title),
             bars,
         }
     }
@@ -61,53 +61,9 @@ impl Plot {
 #[derive(Debug)]
 pub(crate) struct Report {
     group: &'static str,
-    figures: Vec<Figure>,
+    figures: Vec<Entry>,
     notes: Vec<String>,
     pub(crate) plots: Vec<Plot>,
-}
-
-/// The file of a group.
-#[derive(Serialize)]
-struct Kept<'a> {
-    machine: &'a Machine,
-    figures: &'a [Figure],
-    notes: &'a [String],
-}
-
-/// Where the figures were measured.
-#[derive(Debug, Serialize)]
-pub(crate) struct Machine {
-    server: String,
-    system: String,
-    processor: String,
-    cores: usize,
-    /// Processes that wanted to run, on average of the last minute, when the group began.
-    load: f64,
-}
-
-impl Machine {
-    pub(crate) fn here(server: String) -> Self {
-        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let processor = read("/proc/cpuinfo");
-        let processor = processor
-            .lines()
-            .find_map(|line| line.strip_prefix("model name")?.split(':').nth(1));
-        Self {
-            server: format!("PostgreSQL {server}"),
-            system: read("/proc/version")
-                .split_whitespace()
-                .take(3)
-                .collect::<Vec<_>>()
-                .join(" "),
-            processor: processor.unwrap_or("unknown").trim().to_owned(),
-            cores: std::thread::available_parallelism().map_or(0, usize::from),
-            load: read("/proc/loadavg")
-                .split(' ')
-                .next()
-                .and_then(|load| load.parse().ok())
-                .unwrap_or(0.0),
-        }
-    }
 }
 
 impl Report {
@@ -120,52 +76,64 @@ impl Report {
         }
     }
 
-    /// Adds a figure, and prints it.
-    pub(crate) fn figure(&mut self, name: &str, value: f64, unit: &'static str, goal: Goal) {
-        let judged = match goal {
-            Goal::AtLeast(least) => format!("at least {least}: "),
-            Goal::AtMost(most) => format!("at most {most}: "),
+    /// Adds a result and prints it.
+    pub(crate) fn add(&mut self, figure: Figure, goal: Goal) {
+        let target: String = match goal {
+            Goal::AtLeast(least) => format!("target is at least {least}: "),
+            Goal::AtMost(most) => format!("target is at most {most}: "),
             Goal::None => String::new(),
         };
-        let word = match (goal, goal.is_met(value)) {
+        let verdict: &str = match (goal, goal.is_met(figure.value)) {
             (Goal::None, _) => "",
             (_, true) => "met",
             (_, false) => "MISSED",
         };
-        println!("{name:<78} {value:>12.2} {unit:<10} {judged}{word}");
-        self.figures.push(Figure {
-            name: name.to_owned(),
-            value,
-            unit,
-            goal,
-        });
+        let name: String = label(&figure.name);
+        println!(
+            "{name:<90} {:>12.2} {:<10} {target}{verdict}",
+            figure.value, figure.unit
+        );
+        self.figures.push(Entry { figure, goal });
     }
 
-    /// Adds a sentence about what could not be measured, and prints it.
+    /// Adds a single value and prints it.
+    pub(crate) fn figure(&mut self, name: &str, value: f64, unit: &'static str, goal: Goal) {
+        self.add(Figure::new(name, value, unit), goal);
+    }
+
+    /// Adds a sentence that the benchmark page shows with the results, and prints it.
     pub(crate) fn note(&mut self, text: &str) {
         println!("{text}");
         self.notes.push(text.to_owned());
     }
 
-    /// What a piece of work costs: by the clock, and of the processor.
-    pub(crate) fn cost(&mut self, name: &str, cost: Cost) {
-        self.figure(name, cost.wall, "us", Goal::None);
-        self.figure(
-            &format!("{name}, processor"),
-            cost.processor(),
-            "us",
-            Goal::None,
-        );
-        self.figure(
+    /// Adds the median rate per second of several rounds.
+    pub(crate) fn throughput(&mut self, name: &str, rounds: &[Cost]) {
+        let samples: Vec<f64> = rounds.iter().copied().map(rate).collect();
+        let figure: Figure = Figure::rate(name, rate(median(rounds)));
+        self.add(figure.with_samples(samples), Goal::None);
+    }
+
+    /// Adds one part of the median cost of several rounds, in microseconds.
+    pub(crate) fn micros(&mut self, name: &str, rounds: &[Cost], part: fn(Cost) -> f64) {
+        let samples: Vec<f64> = rounds.iter().copied().map(part).collect();
+        let figure: Figure = Figure::micros(name, part(median(rounds)));
+        self.add(figure.with_samples(samples), Goal::None);
+    }
+
+    /// Adds the median wall-clock time, total CPU time and server CPU time of several rounds.
+    pub(crate) fn cost(&mut self, name: &str, rounds: &[Cost]) {
+        self.micros(name, rounds, |cost| cost.wall);
+        self.micros(&format!("{name}, processor"), rounds, Cost::processor);
+        self.micros(
             &format!("{name}, processor of the server"),
-            cost.server,
-            "us",
-            Goal::None,
+            rounds,
+            |cost| cost.server,
         );
     }
 
-    /// How much more one thing costs than another, by the clock and by the processor. The goal is
-    /// for the processor's: the clock's says as much about what else the machine does.
+    /// Adds the cost of `one` divided by the cost of `other`, for wall-clock time and for CPU time. The
+    /// CPU ratio depends less on what else the machine is doing.
     pub(crate) fn ratios(&mut self, name: &str, one: Cost, other: Cost, goal: Goal) {
         let by = |a: f64, b: f64| if b > 0.0 { a / b } else { 0.0 };
         self.figure(name, by(one.wall, other.wall), "ratio", goal);
@@ -183,26 +151,20 @@ impl Report {
         );
     }
 
-    /// Writes the figures and the plots.
-    pub(crate) fn keep(&self, machine: &Machine) -> Result<(), BoxError> {
-        let folder = results();
-        fs::create_dir_all(&folder)?;
-        let kept = serde_json::to_string_pretty(&Kept {
-            machine,
-            figures: &self.figures,
-            notes: &self.notes,
-        })?;
-        fs::write(
-            folder.join(format!("postgres-{}.json", self.group)),
-            kept + "\n",
-        )?;
+    /// Saves the results and the charts.
+    pub(crate) fn keep(&self, run: &Run) -> Result<(), BoxError> {
+        let rounds: usize = self
+            .figures
+            .iter()
+            .map(|entry| entry.figure.samples.len())
+            .max()
+            .unwrap_or(1);
+        let file: String = format!("postgres-{}", self.group);
+        run.save(&file, rounds, &self.figures, &self.notes)?;
         for plot in &self.plots {
-            plot::draw(&folder.join(format!("postgres-{}.svg", plot.file)), plot)?;
+            let file: String = format!("postgres-{}.svg", plot.file);
+            plot::draw(&results::folder().join(file), plot)?;
         }
         Ok(())
     }
-}
-
-fn results() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("results")
 }

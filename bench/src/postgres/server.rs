@@ -26,8 +26,9 @@ impl Server {
     /// # Errors
     /// When the variable is not set, or the server does not answer.
     pub(crate) async fn connect() -> Result<Self, BoxError> {
-        let url = std::env::var(VARIABLE)
-            .map_err(|_| format!("{VARIABLE} is not set: start it by `cargo xtask bench`"))?;
+        let url = std::env::var(VARIABLE).map_err(|_| {
+            format!("{VARIABLE} is not set: run the benchmarks with `cargo xtask bench`")
+        })?;
         let mut watch = url.parse::<PgConnectOptions>()?.connect().await?;
         let backend: i32 = sqlx::query("SELECT pg_backend_pid()")
             .fetch_one(&mut watch)

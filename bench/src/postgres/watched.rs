@@ -1,4 +1,4 @@
-//! What being watched costs a bus whose handlers do nothing, and how long a watcher waits.
+//! The overhead of metrics and the dashboard on a bus with empty handlers, and the dashboard's response times.
 
 use relaybus::{BoxError, DispatcherOptions};
 use relaybus_stores::PostgresStore;
@@ -8,6 +8,7 @@ use super::keys::slots;
 use super::report::{Goal, Report};
 use super::server::Server;
 use super::watching::{REFRESH, Watching};
+use crate::figures::Figure;
 use crate::pages;
 
 const DATABASE: &str = "bench_watched";
@@ -29,6 +30,7 @@ pub(super) async fn cost(
     ];
     for (name, mut drain) in drains {
         let mut sums = [(0.0, 0.0); 3];
+        let mut plain_rates: Vec<f64> = Vec::new();
         for round in 0..rounds {
             let first_fetch = REFRESH.mul_f64((round as f64 + 0.5) / rounds as f64);
             let sides = [
@@ -41,15 +43,15 @@ pub(super) async fn cost(
                 let cost = drain.measure(server, DATABASE).await?;
                 sums[side].0 += cost.wall;
                 sums[side].1 += cost.processor();
+                if side == 0 {
+                    plain_rates.push(1e6 / cost.wall);
+                }
             }
         }
         let [plain, figures, everything] = sums;
-        report.figure(
-            &format!("{name}: unwatched"),
-            1e6 * rounds as f64 / plain.0,
-            "per second",
-            Goal::None,
-        );
+        let unwatched: Figure =
+            Figure::rate(&format!("{name}: unwatched"), 1e6 * rounds as f64 / plain.0);
+        report.add(unwatched.with_samples(plain_rates), Goal::None);
         for (side, sum) in [
             ("figures", figures),
             ("figures, metrics, dashboard", everything),
@@ -75,7 +77,7 @@ pub(super) async fn pages(server: &mut Server, percent: usize) -> Result<Report,
     server.settle(DATABASE).await?;
     let mut report = Report::new("pages");
     for figure in pages::measure(store).await? {
-        report.figure(&figure.name, figure.value, figure.unit, Goal::AtMost(100.0));
+        report.add(figure, Goal::AtMost(100.0));
     }
     server.drop(DATABASE).await?;
     Ok(report)

@@ -56,9 +56,9 @@ pub(crate) async fn run(
         one.push(drained(server, 1, count).await?);
         four.push(drained(server, 4, count).await?);
     }
+    report.cost("one process drains: a delivery", &one);
+    report.cost("four processes drain: a delivery", &four);
     let (one, four) = (median(&one), median(&four));
-    report.cost("one process drains: a delivery", one);
-    report.cost("four processes drain: a delivery", four);
     let by = |of: fn(Cost) -> f64| of(one) / of(four);
     report.figure(
         "four processes / one: rate",

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::report::{Goal, Report};
 use super::server::Server;
 use crate::events::{HANDLER, event};
+use crate::figures::Figure;
 use counted::{Counted, NAME};
 
 const DATABASE: &str = "bench_broker";
@@ -77,9 +78,13 @@ impl Rates {
             .filter(|one| one.0 == name)
             .map(|one| one.1)
             .collect();
+        let samples: Vec<f64> = rates.clone();
         rates.sort_by(f64::total_cmp);
         let median = rates.get(rates.len() / 2).copied().unwrap_or_default();
-        report.figure(&name, median, "per second", Goal::None);
+        report.add(
+            Figure::rate(&name, median).with_samples(samples),
+            Goal::None,
+        );
         median
     }
 }
@@ -265,6 +270,7 @@ fn rate_since(began: Instant, count: usize) -> f64 {
 }
 
 fn address(variable: &str) -> Result<String, BoxError> {
-    std::env::var(variable)
-        .map_err(|_| format!("{variable} is not set: start it by `cargo xtask bench`").into())
+    std::env::var(variable).map_err(|_| {
+        format!("{variable} is not set: run the benchmarks with `cargo xtask bench`").into()
+    })
 }

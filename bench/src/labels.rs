@@ -1,0 +1,51 @@
+//! Turns the name of a result into the label that is printed.
+//!
+//! The names are the keys of the saved results, and the benchmark page looks them up, so they do
+//! not change.
+
+/// Parts of names and their replacements, applied in this order.
+const REPLACEMENTS: &[(&str, &str)] = &[
+    (", processor of the server", ", server CPU time"),
+    (", of the server", ", server CPU time per job"),
+    (", processor a job", ", CPU time per job"),
+    (", processor", ", CPU time"),
+    ("the server's time", "server CPU time"),
+    (" a second", " per second"),
+    (" an event", " per event"),
+    (" a delivery", " per delivery"),
+    (": half", ": p50"),
+    (", half", ", p50"),
+    ("99 %", "p99"),
+    ("limit by a pool", "pooled baseline"),
+    ("the limit", "baseline"),
+    ("limit / ours", "baseline / ours"),
+    ("/ ours", "/ relaybus"),
+    ("one text", "multi-statement call"),
+    ("usual queue", "findOneAndUpdate queue"),
+    (" on a key", " publisher(s) on one key"),
+    ("insert and work", "publish and handle"),
+    ("fsync and page images", "fsync on"),
+    ("a claim by ten", "claim 10"),
+    (" beside ", " with a backlog of "),
+    ("that nobody here has", "that is not registered"),
+    ("at its limit", "at its concurrency limit"),
+    ("unkeyed at 10", "unkeyed at concurrency 10"),
+    ("at its best", "at concurrency 400"),
+    ("unwatched", "metrics off"),
+    ("figures, metrics", "figures, OpenTelemetry"),
+    ("with figures", "with built-in metrics"),
+    ("dispatch by", "dispatch in batches of"),
+    (" at work by", ", batches of"),
+    ("one by one", "one event per request"),
+    (", first", ", first request"),
+    (", next", ", second request"),
+];
+
+/// The label for the result called `name`.
+pub(crate) fn label(name: &str) -> String {
+    let mut label: String = name.to_owned();
+    for &(part, replacement) in REPLACEMENTS {
+        label = label.replace(part, replacement);
+    }
+    label
+}
