@@ -72,6 +72,9 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
         .args(arguments)
         .status()?;
     if status.success() {
+        if !arguments.contains(&"--smoke") {
+            crate::bench_page::run()?;
+        }
         Ok("bench: done".to_owned())
     } else {
         Err(format!("the benchmarks ended with {status}").into())

@@ -7,6 +7,7 @@
 )]
 
 mod bench;
+mod bench_page;
 mod checks;
 mod child;
 mod features;
@@ -42,7 +43,8 @@ usage: cargo xtask <command>
   licences                    licence and origin of every dependency
   packages [--build]          what a registry would get: the archives of all published packages
   services up|down|status     the servers that tests talk to: all, or those whose names follow
-  bench [arguments]           the benchmarks, in the release profile";
+  bench [arguments]           the benchmarks, in the release profile
+  bench-page                  regenerate bench/README.md from the saved results in bench/results";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -59,6 +61,7 @@ fn main() -> ExitCode {
         ["packages"] => packages::run(),
         ["services", action, names @ ..] => services::run(action, names),
         ["bench", rest @ ..] => bench::run(rest),
+        ["bench-page"] => bench_page::run(),
         ["help" | "--help" | "-h"] => Ok(USAGE.to_owned()),
         _ => {
             eprintln!("{USAGE}");
