@@ -136,16 +136,16 @@ impl Drop for Schemas {
 
 const BREAKING: &str = "  breaking: BookLent (book.lent.v1): the required field `reader` was added
       consumers of this version that read events stored before the change: they cannot decode those events
-      publishers that are not upgraded: consumers of this version cannot decode what they send
+      publishers that are not upgraded: consumers of this version cannot decode the events that they send
 ";
 const CAUTION: &str = "  caution: BookReturned (book.returned.v1): the value `damaged` of `condition` was added
-      consumers already deployed that read new events: they cannot decode events that have it: deploy them first, before anybody publishes it
+      consumers already deployed that read new events: they cannot decode events that contain it: upgrade consumers before any publisher sends it
 ";
 
 const GONE: &str = "  breaking: ReaderJoined (reader.joined.v1): the event was removed
       consumers already deployed that read new events: they no longer receive the event
       consumers of this version that read events stored before the change: nothing handles those events
-      publishers that are not upgraded: nothing handles what they send
+      publishers that are not upgraded: nothing handles the events that they send
 ";
 
 #[test]
@@ -235,7 +235,7 @@ fn json_has_each_change_with_whom_it_concerns() {
             "what": "the required field `reader` was added",
             "affects": [
                 { "who": "stored_events", "why": "they cannot decode those events" },
-                { "who": "deployed_publishers", "why": "consumers of this version cannot decode what they send" },
+                { "who": "deployed_publishers", "why": "consumers of this version cannot decode the events that they send" },
             ],
         })
     );
@@ -415,7 +415,7 @@ fn what_is_not_there_is_said() {
     assert!(
         broken
             .stderr
-            .contains("this is not the snapshot of a catalog"),
+            .contains("this is not a valid catalog snapshot"),
         "{}",
         broken.stderr
     );

@@ -180,7 +180,7 @@ fn a_start_that_is_no_time_is_refused() {
         std::panic::catch_unwind(|| FakeClock::controlling_timers("tomorrow")).unwrap_err();
     let message = refused.downcast_ref::<String>().unwrap();
     assert!(
-        message.contains("`tomorrow` is not a point in time"),
+        message.contains("`tomorrow` is not a valid timestamp"),
         "{message}"
     );
 }

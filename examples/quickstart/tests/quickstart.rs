@@ -192,10 +192,10 @@ fn what_cannot_be_a_store_or_a_file_of_webhooks_is_named() {
     let folder = Folder::new("no-store");
     let cases: [(&[&str], &str); 4] = [
         (&["--store", "sqlite:///dev/null"], "is a pipe, a device"),
-        (&["--store", "sqlite://."], "is a folder"),
+        (&["--store", "sqlite://."], "is a directory"),
         (
             &["--store", "sqlite://no/such.db"],
-            "create its folder first",
+            "create its directory first",
         ),
         (&["--file", "."], "cannot be read"),
     ];

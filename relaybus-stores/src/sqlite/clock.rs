@@ -20,7 +20,7 @@
 //! begins anew when the machine starts, and a copy of the file on another machine meets another
 //! one. So the file says by whose clock its sessions are measured, and the first session that is
 //! opened by another ends all that are there: none of them lives. But containers of one machine may
-//! each have a name of their own for its clock: whose file is locked (`lease/sign`) does live.
+//! each have a name of their own for its clock: whose file is locked (`lease/liveness_lock`) does live.
 
 use std::time::{Duration, Instant};
 

@@ -24,7 +24,7 @@ async fn each_wrong_option_is_named() {
         (new().database(""), "`database` is ``"),
         (new().database("a.b"), "`database` is `a.b`"),
         (new().database("a".repeat(64)), "1 to 63"),
-        (new().database("admin"), "the server's own"),
+        (new().database("admin"), "reserved for MongoDB itself"),
         (new().collection_prefix("$x"), "`collection_prefix` is `$x`"),
         (new().purge_batch_size(0), "`purge_batch_size` is `0`"),
         (

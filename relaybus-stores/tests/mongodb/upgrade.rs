@@ -200,7 +200,7 @@ async fn a_copy_that_stopped_at_a_strange_document_is_finished_by_several_at_onc
     assert!(error.contains("`status` of the event `e250`"), "{error}");
     assert!(count(&store, "relaybus_outbox").await > 0);
     let error = store.verify().await.unwrap_err().to_string();
-    assert!(error.contains("not copied yet"), "{error}");
+    assert!(error.contains("not been migrated yet"), "{error}");
 
     let mend = doc! { "$set": { "status": "pending" } };
     collection(&store, "relaybus_deliveries")

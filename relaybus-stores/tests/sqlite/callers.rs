@@ -295,7 +295,7 @@ async fn after_a_stop_every_call_says_so() {
         let text = error.to_string();
         // The bus itself refuses to run anything.
         let names_the_stop =
-            text.contains("stopping a bus") || text.contains("the bus stops or has stopped");
+            text.contains("stopping a bus") || text.contains("the bus is stopping or has stopped");
         assert!(names_the_stop && !text.contains("see the cause"), "{text}");
     }
 }

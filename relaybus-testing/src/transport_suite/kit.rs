@@ -164,7 +164,7 @@ impl Listener {
         self.0.state.lock().unwrap()
     }
 
-    /// The next batches cannot be stored for the moment.
+    /// Makes the next `count` batches fail with a retryable error.
     pub fn fail_next(&self, count: usize) {
         self.state().failures.extend(std::iter::repeat_n((), count));
     }

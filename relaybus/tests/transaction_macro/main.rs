@@ -381,7 +381,7 @@ async fn a_level_joins_only_its_own() {
     assert_eq!(error.code(), "RELAYBUS_TRANSACTION_ISOLATION_CONFLICT");
     assert_eq!(
         error.to_string(),
-        "the running transaction has isolation level `repeatable read`, `serializable` was asked for: open it at that level"
+        "the running transaction has isolation level `repeatable read`, but `serializable` is required: open the outer transaction at that level"
     );
     let error = plain(&bus, &bus).await.unwrap_err();
     assert_eq!(error.code(), "RELAYBUS_TRANSACTION_ISOLATION_CONFLICT");
