@@ -42,12 +42,13 @@
 //!
 //! | Task | Pages |
 //! | --- | --- |
-//! | Get started | [Getting started](docs::start), [Publishing](docs::publishing), [Handlers](docs::handlers) |
+//! | Get started | [Installation](docs::installation), [Getting started](docs::start), [Publishing](docs::publishing), [Handlers](docs::handlers) |
 //! | Test a service | [Testing](docs::testing) |
 //! | Deploy to production | [Production checklist](docs::production), [Configuration](docs::options), [SQLite](docs::sqlite), [PostgreSQL](docs::postgres), [MongoDB](docs::mongodb) |
-//! | Operate a service | [Troubleshooting](docs::on_call), [Administration](docs::operations), [CLI](docs::program), [Dashboard](docs::dashboard), [Monitoring](docs::telemetry) |
+//! | Operate a service | [Troubleshooting](docs::troubleshooting), [Performance tuning](docs::tuning), [Upgrading](docs::upgrading), [Administration](docs::operations), [CLI](docs::program), [Dashboard](docs::dashboard), [Monitoring](docs::telemetry) |
 //! | Share events between services | [Catalogs](docs::catalogs), [Brokers](docs::brokers), [Kafka](docs::kafka), [RabbitMQ](docs::rabbitmq) |
-//! | Understand the design | [Guarantees](docs::guarantees), [Architecture](docs::inside) |
+//! | Understand the design | [Concepts](docs::concepts), [Comparison](docs::comparison), [Architecture](docs::inside) |
+//! | Look something up | [Macros](docs::macros), [Error codes](docs::errors) |
 //!
 //! # How an event is delivered
 //!
