@@ -5,7 +5,8 @@ use relaybus::{Result, transaction};
 
 #[transaction]
 async fn place(_: &mut MemoryTransaction, name: &str) -> Result<u32> {
-    Ok(name)
+    let placed: Result<&str> = Ok(name);
+    placed
 }
 
 fn main() {}
