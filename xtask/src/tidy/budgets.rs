@@ -2,7 +2,7 @@
 
 use super::finding::Finding;
 use super::source::{Source, words};
-use super::{File, imports, pages};
+use super::{File, imports};
 
 /// The file with the budgets.
 const BUDGETS: &str = "xtask/budgets.txt";
@@ -29,8 +29,7 @@ pub(crate) fn check(files: &[File], sources: &[Source], findings: &mut Vec<Findi
         findings.push(Finding::fail(BUDGETS, 0, "budget", "the file is missing").of_whole());
         return;
     };
-    let measures = measures(files, sources, findings);
-    for (name, measured, parts) in measures {
+    for (name, measured, parts) in measures(sources) {
         let line = budgets
             .text
             .lines()
@@ -44,7 +43,7 @@ pub(crate) fn check(files: &[File], sources: &[Source], findings: &mut Vec<Findi
     }
 }
 
-fn measures(files: &[File], sources: &[Source], findings: &[Finding]) -> Vec<Measure> {
+fn measures(sources: &[Source]) -> Vec<Measure> {
     let mut measures: Vec<Measure> = LIBRARIES
         .iter()
         .map(|library| {
@@ -71,14 +70,6 @@ fn measures(files: &[File], sources: &[Source], findings: &[Finding]) -> Vec<Mea
         listed,
     ));
 
-    let readme = files.iter().find(|file| file.path == "README.md");
-    let length = readme.map_or(0, |file| pages::words(&file.text));
-    measures.push((
-        "words of the README".to_owned(),
-        length,
-        "move details to `docs`".to_owned(),
-    ));
-
     let stores: Vec<&str> = sources
         .iter()
         .filter(|source| writes_out_a_store(source))
@@ -86,17 +77,6 @@ fn measures(files: &[File], sources: &[Source], findings: &[Finding]) -> Vec<Mea
         .collect();
     let name = "places that write out every method of a store";
     measures.push((name.to_owned(), stores.len(), stores.join(", ")));
-
-    for (name, rule) in [
-        ("files above their budget", "long-file"),
-        ("functions above their budget", "long-function"),
-    ] {
-        let count = findings
-            .iter()
-            .filter(|finding| finding.rule == rule)
-            .count();
-        measures.push((name.to_owned(), count, "split what is new".to_owned()));
-    }
     measures
 }
 
@@ -117,14 +97,10 @@ mod tests {
     use super::{BUDGETS, File, Source, check};
 
     fn failures(budgets: &str, store: &str) -> Vec<String> {
-        let file = |path: &str, text: &str| File {
-            path: path.to_owned(),
-            text: text.to_owned(),
-        };
-        let files = [
-            file(BUDGETS, budgets),
-            file("README.md", "four words and code\n"),
-        ];
+        let files = [File {
+            path: BUDGETS.to_owned(),
+            text: budgets.to_owned(),
+        }];
         let sources = [
             Source::parse("relaybus/src/lib.rs", "pub use a::{B, C};\n"),
             Source::parse("relaybus/src/store.rs", store),
@@ -145,10 +121,7 @@ largest circle of imports in relaybus-macros = 0
 largest circle of imports in relaybus-stores = 0
 largest circle of imports in relaybus-testing = 0
 names at the root of relaybus = 2
-words of the README = 4
 places that write out every method of a store = 0
-files above their budget = 0
-functions above their budget = 0
 ";
 
     #[test]
@@ -163,8 +136,8 @@ functions above their budget = 0
             ["names at the root of relaybus"]
         );
         assert_eq!(
-            failures(&ENOUGH.replace("words", "letters"), ""),
-            ["words of the README"]
+            failures(&ENOUGH.replace("names", "items"), ""),
+            ["names at the root of relaybus"]
         );
         let store = format!(
             "impl EventStore for Mine {{\n{}}}\n",

@@ -52,13 +52,24 @@ pub(crate) fn largest_circle(folder: &str, sources: &[Source]) -> Vec<String> {
     circles.max_by_key(Vec::len).unwrap_or_default()
 }
 
-/// The names that a file passes on to everybody by `pub use`.
+/// The names that a file re-exports with `pub use`, except those marked `#[doc(hidden)]`.
 pub(crate) fn exported_names(source: &Source) -> BTreeSet<String> {
     let text = code(source);
     let tokens = tokens(&text);
     let uses =
         (0..tokens.len()).filter(|&at| tokens[at] == "use" && at > 0 && tokens[at - 1] == "pub");
-    uses.flat_map(|at| imports(&tokens[at + 1..]))
+    let is_hidden = |at: usize| {
+        // The item's attributes start after the end of the previous item.
+        let attributes = tokens[..at]
+            .rsplit(|token| [";", "}"].contains(token))
+            .next();
+        attributes
+            .unwrap_or_default()
+            .windows(4)
+            .any(|four| four == ["doc", "(", "hidden", ")"])
+    };
+    uses.filter(|&at| !is_hidden(at))
+        .flat_map(|at| imports(&tokens[at + 1..]))
         .map(|(name, _)| name)
         .collect()
 }
@@ -322,6 +333,13 @@ mod tests {
             ("a/tests.rs", "use crate::b::B;\n"),
         ];
         assert_eq!(circle(&files).len(), 1);
+    }
+
+    #[test]
+    fn hidden_re_exports_are_not_counted() {
+        let text = "#[doc(hidden)]\n#[allow(\n    deprecated\n)]\npub use a::{B, c::{D}};\npub use e::F;\n";
+        let names = exported_names(&Source::parse("lib.rs", text));
+        assert_eq!(names.into_iter().collect::<Vec<_>>(), ["F"]);
     }
 
     #[test]

@@ -1,19 +1,16 @@
 //! `cargo xtask tidy`: house style, measured over the files of the repository.
 //!
-//! It fails only on what is never right; sizes, names and the like are reported, for a person to
-//! judge. Rust files are first split into code and comments (`source`), so that a rule never trips
-//! over a word in a string.
+//! Every finding fails the command. Rust files are first split into code and comments (`source`),
+//! so that a rule never matches a word in a string.
 
 mod attributes;
 mod budgets;
 mod finding;
-mod functions;
 mod imports;
 mod manifests;
 mod pages;
 mod plain;
 mod rust;
-mod size;
 mod sleeps;
 mod source;
 mod stores;
@@ -23,7 +20,7 @@ use std::io;
 use std::path::Path;
 
 use crate::{Outcome, workspace};
-use finding::{Finding, Verdict};
+use finding::Finding;
 use source::Source;
 
 /// Folders that hold nothing written by hand: builds, new outputs of UI tests, data of examples.
@@ -53,7 +50,7 @@ struct File {
 ///
 /// # Errors
 ///
-/// When a file cannot be read, or something is never right.
+/// When a file cannot be read, or breaks a rule.
 pub(crate) fn run() -> Outcome {
     let files = read(workspace::root())?;
     let sources: Vec<Source> = files
@@ -69,24 +66,15 @@ pub(crate) fn run() -> Outcome {
     pages::check_included(&files, &mut findings);
     budgets::check(&files, &sources, &mut findings);
     findings.sort();
-    let (failures, reports): (Vec<_>, Vec<_>) = findings
-        .iter()
-        .partition(|finding| finding.verdict == Verdict::Fail);
-    reports
-        .iter()
-        .chain(&failures)
-        .for_each(|finding| println!("{finding}"));
-    println!("{}", size::statistics(&sources));
-    if failures.is_empty() {
-        return Ok(format!(
-            "tidy: {} files, {} things to look at",
-            files.len(),
-            reports.len()
-        ));
+    if findings.is_empty() {
+        return Ok(format!("tidy: {} files, no findings", files.len()));
+    }
+    for finding in &findings {
+        println!("{finding}");
     }
     Err(format!(
-        "{} things that are never right, see the lines that start with FAIL",
-        failures.len()
+        "{} findings: see the lines that start with FAIL",
+        findings.len()
     )
     .into())
 }
@@ -109,7 +97,6 @@ fn check(files: &[File], sources: &[Source]) -> Vec<Finding> {
         rust::check(source, &mut findings);
         attributes::check(source, &mut findings);
         sleeps::check(source, &mut findings);
-        size::check(source, &mut findings);
     }
     stores::check(files.iter().map(|file| file.path.as_str()), &mut findings);
     findings
@@ -129,7 +116,7 @@ fn read_folder(folder: &Path, prefix: &str, files: &mut Vec<File>) -> io::Result
         let path = format!("{prefix}{name}");
         let kind = entry.file_type()?;
         if kind.is_dir() {
-            if !SKIPPED.contains(&name.as_str()) {
+            if !SKIPPED.contains(&name.as_str()) && !is_frozen_release(&path) {
                 read_folder(&entry.path(), &format!("{path}/"), files)?;
             }
         } else if kind.is_file() && is_text(&path) {
@@ -142,6 +129,12 @@ fn read_folder(folder: &Path, prefix: &str, files: &mut Vec<File>) -> io::Result
     Ok(())
 }
 
+/// Whether a folder holds the files of a past release, which must not be edited to satisfy a rule.
+fn is_frozen_release(path: &str) -> bool {
+    path.strip_prefix("tests/releases/")
+        .is_some_and(|name| name.starts_with(|first: char| first.is_ascii_digit()))
+}
+
 fn is_text(path: &str) -> bool {
     NAMES.contains(&path)
         || path
@@ -151,7 +144,14 @@ fn is_text(path: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{File, Source, check, finding::Verdict, is_text};
+    use super::{File, Source, check, is_frozen_release, is_text};
+
+    #[test]
+    fn only_the_folders_of_releases_are_frozen() {
+        assert!(is_frozen_release("tests/releases/0.1.0"));
+        assert!(!is_frozen_release("tests/releases/src"));
+        assert!(!is_frozen_release("docs/0.1.0"));
+    }
 
     #[test]
     fn text_is_told_by_name() {
@@ -199,22 +199,17 @@ mod tests {
             path: path.to_owned(),
             text: text.to_owned(),
         };
-        let long = format!("fn long() {{\n{}}}\n", "    step();\n".repeat(80));
-        let bad = "#[ignore]\nfn t() { std::thread::sleep(d); }\n".to_owned() + &long;
+        let bad = "#[ignore]\nfn t() { std::thread::sleep(d); }\n";
         let files = [
             file("Cargo.toml", "rust-version = \"1.94\"\n"),
             file("README.md", concat!("MSRV 1.80, built in /ro", "ot/x\n")),
             file("relaybus-stores/src/sqlite/claim.rs", "//! Claims.\n"),
             file("relaybus-stores/src/postgres/append.rs", "//! Appends.\n"),
-            file("tests/tests/order.rs", &bad),
+            file("tests/tests/order.rs", bad),
         ];
         let sources: Vec<Source> = files[2..].iter().map(super::parse).collect();
         let findings = check(&files, &sources);
-        let failed = |rule: &str| {
-            findings
-                .iter()
-                .any(|f| f.rule == rule && f.verdict == Verdict::Fail)
-        };
+        let failed = |rule: &str| findings.iter().any(|f| f.rule == rule);
         for rule in [
             "module-doc",
             "ignored-test",
@@ -225,10 +220,5 @@ mod tests {
         ] {
             assert!(failed(rule), "{rule}");
         }
-        assert!(
-            findings
-                .iter()
-                .any(|f| f.rule == "long-function" && f.verdict == Verdict::Report)
-        );
     }
 }

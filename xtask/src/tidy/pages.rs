@@ -48,14 +48,6 @@ pub(crate) fn check_included(files: &[File], findings: &mut Vec<Finding>) {
     }
 }
 
-/// The words of a text, code aside.
-pub(crate) fn words(text: &str) -> usize {
-    let prose = lines(text).filter(|(_, line, block)| block.is_none() && !line.starts_with("```"));
-    prose
-        .map(|(_, line, _)| line.split_whitespace().count())
-        .sum()
-}
-
 /// Each line with its index and, inside a code block, the language of that.
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str, Option<&str>)> {
     let mut block = None;
@@ -92,7 +84,7 @@ fn target(path: &str, link: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{File, check, check_included, words};
+    use super::{File, check, check_included};
 
     fn rules(text: &str) -> Vec<(&'static str, usize)> {
         let mut findings = Vec::new();
@@ -139,10 +131,5 @@ mod tests {
         files.push(file("docs/stores/b.md", ""));
         check_included(&files, &mut findings);
         assert_eq!(findings.len(), 1);
-    }
-
-    #[test]
-    fn words_of_code_do_not_count() {
-        assert_eq!(words("one two\n```rust\nlet three = 4;\n```\nfive\n"), 3);
     }
 }

@@ -95,12 +95,6 @@ impl Source {
         }
         inside
     }
-
-    /// The lines directly above `index` that are comments or attributes, nearest first.
-    pub(crate) fn heading(&self, index: usize) -> impl Iterator<Item = &Line> {
-        let above = self.lines.iter().take(index).rev();
-        above.take_while(|line| line.is_comment() || line.code.trim_start().starts_with("#["))
-    }
 }
 
 struct Splitter<'t> {
@@ -364,12 +358,6 @@ mod tests {
             "fn a() {}\n#[cfg(test)]\nmod tests {\n  fn b() {}\n}\nfn c() {}\n",
         );
         assert_eq!(source.unit_tests(), [false, true, true, true, true, false]);
-    }
-
-    #[test]
-    fn a_heading_is_what_stands_directly_above() {
-        let source = Source::parse("a.rs", "// far\n\n/// doc\n#[must_use]\nfn a() {}\n");
-        assert_eq!(source.heading(4).count(), 2);
     }
 
     #[test]
