@@ -5,13 +5,11 @@
 //! origin, when it is this workspace or the public registry. Known vulnerabilities are not looked
 //! up: that needs a network.
 
-mod expression;
-
 use serde_json::Value;
+use spdx::{Expression, ParseError, ParseMode};
 
 use crate::Outcome;
 use crate::workspace::{metadata, packages};
-use expression::Expression;
 
 /// Licences that go with `MIT OR Apache-2.0`. `MPL-2.0` would too, file by file: it is listed when
 /// a package needs it.
@@ -68,11 +66,12 @@ fn objections(package: &Value) -> Vec<String> {
     if licence.is_empty() {
         objections.push(format!("{name}: the manifest states no licence"));
     } else {
-        match Expression::parse(licence) {
-            Ok(expression) if expression.allowed(&|name| ALLOWED.contains(&name)) => {}
-            Ok(_) => objections.push(format!("{name}: `{licence}` is not allowed")),
+        match is_allowed(licence) {
+            Ok(true) => {}
+            Ok(false) => objections.push(format!("{name}: `{licence}` is not allowed")),
             Err(error) => objections.push(format!(
-                "{name}: `{licence}` is not a licence expression: {error}"
+                "{name}: `{licence}` is not a licence expression: {}",
+                error.reason
             )),
         }
     }
@@ -85,6 +84,19 @@ fn objections(package: &Value) -> Vec<String> {
     objections
 }
 
+/// Whether the allowed licences satisfy an SPDX expression.
+fn is_allowed(expression: &str) -> Result<bool, ParseError> {
+    // Older crates write `/` for `OR`, and use identifiers that SPDX has since deprecated.
+    let mode = ParseMode {
+        allow_slash_as_or_operator: true,
+        allow_postfix_plus_on_gpl: true,
+        allow_deprecated: true,
+        ..ParseMode::STRICT
+    };
+    let expression = Expression::parse_mode(expression, mode)?;
+    Ok(expression.evaluate(|licence| ALLOWED.contains(&licence.to_string().as_str())))
+}
+
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
@@ -93,7 +105,7 @@ fn text(value: &Value) -> &str {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{ALLOWED, REGISTRY, objections};
+    use super::{ALLOWED, REGISTRY, is_allowed, objections};
 
     fn package(licence: Value, source: Value) -> Value {
         json!({ "name": "left-pad", "version": "1.0.0", "license": licence, "source": source })
@@ -120,9 +132,8 @@ mod tests {
                 "left-pad 1.0.0: the manifest states no licence",
             ),
             (
-                package(json!("MIT, Apache-2.0"), json!(REGISTRY)),
-                "left-pad 1.0.0: `MIT, Apache-2.0` is not a licence expression: \
-                 unexpected `Apache-2.0`: expected `OR`, `AND` or the end",
+                package(json!("Homemade-1.0"), json!(REGISTRY)),
+                "left-pad 1.0.0: `Homemade-1.0` is not a licence expression: unknown term",
             ),
             (
                 package(json!("MIT"), json!("git+https://example.org/left-pad")),
@@ -131,6 +142,23 @@ mod tests {
         ];
         for (package, expected) in cases {
             assert_eq!(objections(&package), [expected]);
+        }
+    }
+
+    #[test]
+    fn operators_and_exceptions_are_evaluated() {
+        let cases = [
+            ("GPL-3.0-only OR MIT", true),
+            ("MIT AND GPL-3.0-only", false),
+            ("(MIT OR Apache-2.0) AND Unicode-3.0", true),
+            ("(MIT OR GPL-3.0-only) AND NCSA", false),
+            ("MIT/Apache-2.0", true),
+            ("GPL-2.0/LGPL-2.1", false),
+            ("Apache-2.0 WITH LLVM-exception", true),
+            ("MIT WITH LLVM-exception", false),
+        ];
+        for (expression, expected) in cases {
+            assert_eq!(is_allowed(expression).unwrap(), expected, "{expression}");
         }
     }
 
