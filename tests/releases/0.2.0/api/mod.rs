@@ -1,0 +1,25 @@
+//! The API of release 0.2.0. Never edit this folder: restore the API instead.
+#![allow(deprecated, reason = "the program uses the names of its own release")]
+
+mod program;
+
+#[allow(
+    warnings,
+    clippy::all,
+    reason = "generated checks that are never called"
+)]
+mod generated {
+    include!("generated/base.rs");
+    #[cfg(feature = "postgres")]
+    include!("generated/postgres.rs");
+    #[cfg(feature = "mongodb")]
+    include!("generated/mongodb.rs");
+    #[cfg(feature = "brokers")]
+    include!("generated/brokers.rs");
+    #[cfg(feature = "otel")]
+    include!("generated/otel.rs");
+    #[cfg(feature = "prometheus")]
+    include!("generated/prometheus.rs");
+    #[cfg(feature = "cli")]
+    include!("generated/cli.rs");
+}
