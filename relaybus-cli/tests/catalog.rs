@@ -7,6 +7,9 @@
     reason = "a test fails by panicking"
 )]
 
+#[path = "catalog/releases.rs"]
+mod releases;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

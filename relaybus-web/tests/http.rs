@@ -2,6 +2,9 @@
 //! `relaybus-cli` has the tests with a browser.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
+#[path = "http/releases.rs"]
+mod releases;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
