@@ -234,16 +234,17 @@ async fn a_commit_past_its_budget_is_asked_how_it_ended() {
 async fn handlers_that_conflict_or_lose_their_connection_count_once_and_are_not_charged() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
-    let mut faults = vec![Fault::LostAnswer; 3];
+    let updates = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&updates);
     proxy.harm(move |_, command| {
-        command
-            .get_str("update")
-            .ok()
-            .filter(|name| *name == "books")
-            .and_then(|_| faults.pop())
+        let is_handler = command.get_str("update").is_ok_and(|name| name == "books");
+        (is_handler && counted.fetch_add(1, Ordering::SeqCst) < 3).then_some(Fault::LostAnswer)
     });
     let bus = bus(&store, PATIENCE).await;
-    let sums = collection(&store, "books");
+    // A lost connection makes the driver clear its connection pool, which fails other calls on that
+    // client. The test therefore reads through a client that gets no faults.
+    let observer = place.store().await;
+    let sums = collection(&observer, "books");
     sums.insert_one(doc! { "_id": 0, "attempt": 0, "n": 0 })
         .await
         .unwrap();
@@ -252,13 +253,14 @@ async fn handlers_that_conflict_or_lose_their_connection_count_once_and_are_not_
     }
     bus.start().await.unwrap();
     until("all are handled", async || {
-        store.backlog().await.unwrap().is_empty()
+        observer.backlog().await.unwrap().is_empty()
     })
     .await;
     assert_eq!(
         sums.find_one(doc! {}).await.unwrap().unwrap(),
         doc! { "_id": 0, "attempt": 1_i64, "n": 50 }
     );
+    assert!(updates.load(Ordering::SeqCst) >= 50 + 3);
     bus.stop().await.unwrap();
 }
 
