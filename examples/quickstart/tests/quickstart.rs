@@ -15,9 +15,12 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::thread::sleep;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::{Value, json};
+use sqlx::sqlite::SqliteConnectOptions;
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
+use tokio::runtime::Runtime;
 
 #[cfg(all(feature = "metrics", unix))]
 #[path = "quickstart/metrics.rs"]
@@ -67,6 +70,23 @@ impl Folder {
         let (succeeded, report) = self.report(arguments);
         assert!(succeeded, "{report}");
         report
+    }
+
+    /// Counts the rows of a table in the default SQLite file. Returns 0 while the file cannot be
+    /// read: before the program has set it up, or while it recovers from a kill.
+    fn rows(&self, table: &str) -> u64 {
+        if !self.0.join("quickstart.db-wal").exists() {
+            return 0;
+        }
+        let file = SqliteConnectOptions::new().filename(self.0.join("quickstart.db"));
+        let count: sqlx::Result<u64> = runtime().block_on(async {
+            let mut connection = file.read_only(true).connect().await?;
+            let query = sqlx::query_scalar(AssertSqlSafe(format!("SELECT count(*) FROM {table}")));
+            let count = query.fetch_one(&mut connection).await;
+            connection.close().await?;
+            count
+        });
+        count.unwrap_or(0)
     }
 }
 
@@ -367,12 +387,13 @@ fn change(database: &Path, statement: &'static str) {
 #[cfg(unix)]
 #[test]
 fn workers_on_one_store_three_of_them_killed() {
-    three_workers_killed(&Folder::new("workers"), 12, &[]);
+    let folder = Folder::new("workers");
+    three_workers_killed(&folder, 12, &[], |table| folder.rows(table));
 }
 
 #[cfg(unix)]
 /// `times` must keep the workers busy until the last kill.
-fn three_workers_killed(folder: &Folder, times: u64, store: &[&str]) {
+fn three_workers_killed(folder: &Folder, times: u64, store: &[&str], rows: impl Fn(&str) -> u64) {
     let mut command =
         folder.quickstart(&["--times", &times.to_string(), "--workers", "3", "--json"]);
     let mut parent = command.args(store).stdout(Stdio::piped()).spawn().unwrap();
@@ -381,12 +402,12 @@ fn three_workers_killed(folder: &Folder, times: u64, store: &[&str]) {
         .map(|_| worker_of(&lines.next().unwrap().unwrap()))
         .collect();
     while !pids.is_empty() {
-        // sleep: the kill must come at a moment that nothing announces.
-        sleep(Duration::from_millis(100 + random() % 200));
+        // Only the workers run handlers, so new rows show that they are at work.
+        wait_for_new_rows(&mut parent, || rows("order_log"));
         let pid = pids.swap_remove(usize::try_from(random()).unwrap() % pids.len());
         assert!(
-            Command::new("kill")
-                .args(["-KILL", &pid])
+            Command::new("sh")
+                .args(["-c", &format!("kill -KILL {pid}")])
                 .status()
                 .unwrap()
                 .success(),
@@ -424,35 +445,58 @@ fn workers_that_live_stop_with_their_parent() {
 
 #[test]
 fn killed_again_and_again_it_goes_on_where_it_was() {
-    killed_again_and_again(&Folder::new("killed"), &[]);
+    let folder = Folder::new("killed");
+    killed_again_and_again(&folder, &["0", "2", "0", "1"], &[], |table| {
+        folder.rows(table)
+    });
 }
 
-fn killed_again_and_again(folder: &Folder, store: &[&str]) {
-    for workers in ["0", "2", "0", "1"] {
-        let mut command = folder.quickstart(&["--times", "8", "--workers", workers]);
+/// Kills one run for each entry of `workers` while it imports and handles events, then lets a last
+/// run finish. `rows` counts the rows of a table.
+fn killed_again_and_again(
+    folder: &Folder,
+    workers: &[&str],
+    store: &[&str],
+    rows: impl Fn(&str) -> u64,
+) {
+    for workers in workers {
+        // The import is far too long to finish before the kill.
+        let mut command = folder.quickstart(&["--times", "10000", "--workers", workers]);
         let mut run: Child = command
             .args(store)
-            .stdout(Stdio::piped())
+            .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        if workers == "1" {
-            // On a busy machine all kills before this one may have come before the first row.
-            let mut lines = BufReader::new(run.stdout.take().unwrap()).lines();
-            assert!(lines.any(|line| line.unwrap().contains("webhooks imported")));
-        } else {
-            // sleep: the kill must come at a moment that nothing announces.
-            sleep(Duration::from_millis(150 + random() % 300));
-        }
+        wait_for_new_rows(&mut run, || rows("webhooks"));
+        wait_for_new_rows(&mut run, || rows("order_log"));
         run.kill().unwrap();
         run.wait().unwrap();
     }
-    let report = folder.good(&[&["--times", "8"], store].concat());
-    assert_figures(&report, 8);
-    assert!(
-        report["imported"].as_u64().unwrap() < 8 * EVENTS,
-        "{report}"
-    );
+    let times = rows("webhooks") / EVENTS + 2;
+    let report = folder.good(&[&["--times", &times.to_string()], store].concat());
+    assert_figures(&report, times);
+    let imported = report["imported"].as_u64().unwrap();
+    assert!((1..times * EVENTS).contains(&imported), "{report}");
+}
+
+/// Waits until `rows` has grown by a small random number, while `run` is still running.
+fn wait_for_new_rows(run: &mut Child, rows: impl Fn() -> u64) {
+    let (wanted, began) = (rows() + 1 + random() % 10, Instant::now());
+    while rows() < wanted {
+        assert_eq!(run.try_wait().unwrap(), None, "the run ended by itself");
+        if began.elapsed() > Duration::from_secs(120) {
+            run.kill().unwrap();
+            panic!("the run makes no progress");
+        }
+        // sleep: the program does not report each row.
+        sleep(Duration::from_millis(10));
+    }
+}
+
+fn runtime() -> Runtime {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().build().unwrap()
 }
 
 /// A number that differs from run to run.

@@ -47,7 +47,7 @@ async fn every_order_goes_its_way_through_a_kill_and_a_stop() {
     pay_and_cancel(&shop, paid, cancelled).await;
     assert_eq!(shop.place(unpaid, ANN).await, StatusCode::CREATED);
     let hurried: Vec<Uuid> = (10..40).map(Uuid::from_u128).collect();
-    let mut shop = killed_among_requests(shop, &mut command, &hurried).await;
+    let mut shop = killed_among_requests(shop, &mut command, &database, &hurried).await;
     let refusal = shop.place(refused, "no address").await;
     assert_eq!(refusal, StatusCode::CREATED);
 
@@ -90,16 +90,29 @@ async fn pay_and_cancel(shop: &Process, paid: Uuid, cancelled: Uuid) {
 async fn killed_among_requests(
     mut shop: Process,
     command: &mut Command,
+    database: &Database,
     orders: &[Uuid],
 ) -> Process {
+    // An uncommitted order with the same id blocks one request inside its transaction.
+    let mut connection = PgConnection::connect(&database.url).await.unwrap();
+    let mut rival = connection.begin().await.unwrap();
+    let insert = sqlx::query("INSERT INTO orders (id, email, total) VALUES ($1, '', 1)");
+    insert.bind(orders[0]).execute(&mut *rival).await.unwrap();
     let requests = orders.iter().map(|&id| {
         let url = shop.url.clone();
         async move { place(&url, id, ANN).await }
     });
     let mut requests: JoinSet<_> = requests.collect();
     requests.join_next().await.unwrap().unwrap().unwrap();
+    let is_blocked = "SELECT true FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
+    until("a request is blocked", async || -> Option<bool> {
+        let query = sqlx::query_scalar(is_blocked);
+        query.fetch_optional(&mut *rival).await.unwrap()
+    })
+    .await;
     shop.child.kill().unwrap();
-    requests.join_all().await;
+    assert!(requests.join_all().await.iter().any(Result::is_err));
+    rival.rollback().await.unwrap();
     drop(shop);
     let shop = Process::start("shop", command).await;
     for &id in orders {

@@ -7,6 +7,7 @@ use relaybus_servers::{mongodb, postgres};
 use relaybus_stores::{PostgresStore, mongodb::MongoOptions};
 use serde_json::Value;
 
+use crate::blocker::Blocker;
 use crate::evening::{Evening, HOSTILE, SECRET, until};
 
 /// A `*` stands for any part of a line.
@@ -62,10 +63,12 @@ fn drill(evening: &Evening) {
     );
 }
 
-/// The program is killed as soon as its first step shows, while a worker runs what it has requeued.
-fn killed_requeue(evening: &Evening) {
+/// Kills the CLI between the first and the last step of a requeue, while a worker handles what has
+/// been requeued. `block` keeps the requeue from finishing until its result is dropped.
+fn killed_requeue<'a>(evening: &'a Evening, block: impl FnOnce() -> Blocker<'a>) {
     evening.bury_more(1_500);
     evening.services_are_back();
+    let blocker = block();
     let mut requeue = evening.command(env!("CARGO_BIN_EXE_relaybus"));
     let mut requeue = requeue
         .args(["dead", "requeue", "billing.invoice", "--yes"])
@@ -74,13 +77,20 @@ fn killed_requeue(evening: &Evening) {
     let record = || evening.runtime.block_on(evening.bus.admin().action(1));
     while record().is_err() && requeue.try_wait().unwrap().is_none() {}
     requeue.kill().unwrap();
-    requeue.wait().unwrap();
+    let status = requeue.wait().unwrap();
+    assert_eq!(status.code(), None, "the CLI ended before the kill");
+    drop(blocker);
     // The server may still be at a commit that was sent.
     until(|| match (record().unwrap().count, evening.dead()) {
         (count, dead) if count + dead == 1_620 => Ok(()),
         other => Err(format!("recorded and dead: {other:?}")),
     });
-    let printed = evening.sh(0, "relaybus actions continue 1 --yes; true");
+    let interrupted = record().unwrap();
+    assert!(
+        !interrupted.is_finished && (500..1_620).contains(&interrupted.count),
+        "{interrupted:?}"
+    );
+    let printed = evening.sh(0, "relaybus actions continue 1 --yes");
     assert!(printed.contains("1,620 requeued (action 1)"), "{printed}");
     until(|| {
         (evening.calls() >= 1_620)
@@ -92,11 +102,11 @@ fn killed_requeue(evening: &Evening) {
     assert_eq!(evening.calls(), 1_620);
 }
 
-const PLAYS: [fn(&Evening); 2] = [drill, killed_requeue];
-
 #[test]
 fn the_evening_is_mended_on_sqlite() {
-    PLAYS.iter().for_each(|play| play(&Evening::on_sqlite()));
+    drill(&Evening::on_sqlite());
+    let evening = Evening::on_sqlite();
+    killed_requeue(&evening, || Blocker::sqlite(&evening));
 }
 
 #[test]
@@ -147,30 +157,37 @@ fn own_part(address: &str) -> (String, Vec<(&'static str, String)>) {
 #[test]
 fn the_evening_is_mended_on_postgres() {
     let server = postgres::SERVICE.given_or_started().unwrap();
-    for play in PLAYS {
+    let open = || {
         let (name, variables) = own_part(server.address());
-        play(&Evening::on(variables, async |_| {
-            PostgresStore::builder(server.address())
-                .schema(name)
-                .build()
-                .unwrap()
-        }));
-    }
+        let evening = Evening::on(variables, async |_| {
+            let builder = PostgresStore::builder(server.address());
+            builder.schema(&name).build().unwrap()
+        });
+        (evening, name)
+    };
+    drill(&open().0);
+    let (evening, schema) = open();
+    killed_requeue(&evening, || {
+        Blocker::postgres(&evening, server.address(), &schema)
+    });
 }
 
 #[test]
 fn the_evening_is_mended_on_mongodb() {
     let server = mongodb::SERVICE.given_or_started().unwrap();
-    for play in PLAYS {
+    let open = || {
         let (name, variables) = own_part(server.address());
-        play(&Evening::on(variables, async |_| {
-            MongoOptions::new()
-                .database(name)
-                .connect(server.address())
-                .await
-                .unwrap()
-        }));
-    }
+        let evening = Evening::on(variables, async |_| {
+            let options = MongoOptions::new().database(&name);
+            options.connect(server.address()).await.unwrap()
+        });
+        (evening, name)
+    };
+    drill(&open().0);
+    let (evening, database) = open();
+    killed_requeue(&evening, || {
+        Blocker::mongodb(&evening, server.address(), &database)
+    });
 }
 
 #[test]

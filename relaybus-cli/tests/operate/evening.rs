@@ -1,12 +1,9 @@
 //! The evening of `docs/on-call.md`: a service has failed, a version has renamed a handler, and a key is stuck.
 
-use std::future::poll_fn;
 use std::path::Path;
-use std::pin::pin;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use relaybus::admin::{Action, Actor, DeadLetters, HandlerId, NeedKind};
@@ -17,6 +14,8 @@ use relaybus_servers::{Folder, programs, tools};
 use relaybus_stores::SqliteStore;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
+
+use crate::blocker::Blocker;
 
 pub(crate) const HOSTILE: &str =
     "--x'\"\\ $(touch pwned)`id` <img src=x onerror=alert(1)>\u{1b}[2J\u{9b}\r\n\u{202e}שלום&#";
@@ -156,29 +155,18 @@ impl Evening {
         self.runtime.block_on(self.bus.statistics()).unwrap().dead
     }
 
-    /// Begins to discard all dead letters, and is dropped behind its first step. The number of its action.
+    /// Starts to discard all dead letters on SQLite and makes the second step fail. Returns the
+    /// number of the unfinished action.
     pub(crate) fn interrupt_a_discard(&self) -> u64 {
         let (admin, actor) = (self.bus.admin(), Actor::new("maria"));
-        let latest = async || {
-            admin
-                .actions(None, 1)
-                .await
-                .unwrap()
-                .pop()
-                .map(|one| one.number)
-        };
+        let _blocker = Blocker::sqlite_trigger(self, "SELECT RAISE(ABORT, 'interrupted')");
         self.runtime.block_on(async {
             let selection = DeadLetters::of(HandlerId::from_static("billing.invoice"));
             let plan = admin.plan(Action::Discard { selection }).await.unwrap();
-            let (before, mut acting) = (latest().await, pin!(admin.act(plan, &actor, "on call")));
-            loop {
-                let mut polled =
-                    |context: &mut Context<'_>| Poll::Ready(acting.as_mut().poll(context));
-                assert!(poll_fn(&mut polled).await.is_pending());
-                if let Some(number) = latest().await.filter(|number| Some(*number) != before) {
-                    return number;
-                }
-            }
+            admin.act(plan, &actor, "on call").await.unwrap_err();
+            let action = admin.actions(None, 1).await.unwrap().remove(0);
+            assert_eq!((action.count, action.is_finished), (500, false));
+            action.number
         })
     }
 

@@ -7,7 +7,9 @@
     reason = "tests of real processes, in real time"
 )]
 
+mod blocker;
 mod browser;
 mod commands;
 mod evening;
+mod releases;
 mod terminal;

@@ -206,6 +206,10 @@ macro_rules! only_culprits_die {
         async fn a_limit_of_one_is_one_start() {
             let outcome = outcome(1, 1).await;
             assert!(
+                outcome.dead.contains(&("culprit-0".to_owned(), 1)),
+                "{outcome:?}"
+            );
+            assert!(
                 outcome.dead.iter().all(|(_, attempts)| *attempts == 1),
                 "{outcome:?}"
             );

@@ -131,7 +131,8 @@ fn harm<B: Base>(
     // A few times in a run.
     let mut restart = Instant::now() + settings.duration / 4;
     let (mut written, mut spare) = (0, settings.duration);
-    while Instant::now() < end {
+    // Faults are chosen at random, and a run that killed no worker would prove nothing.
+    while Instant::now() < end || fleet.counts.killed_workers == 0 {
         std::thread::sleep(LOOK);
         fleet.look(Duration::from_millis(rng.u64(10..600)))?;
         fleet.let_go_on(false);

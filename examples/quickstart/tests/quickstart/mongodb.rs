@@ -32,30 +32,29 @@ async fn the_default_run_and_a_check_that_reads_these_collections() {
 #[test]
 fn workers_on_one_database_three_of_them_killed() {
     let (folder, server) = (Folder::new("mongodb-workers"), server());
-    three_workers_killed(&folder, 3, &["--store", &server.url()]);
+    three_workers_killed(
+        &folder,
+        3,
+        &["--store", &server.url()],
+        row_counter(&server),
+    );
 }
 
-#[tokio::test]
-async fn killed_three_times_in_its_work_it_goes_on_where_it_was() {
+#[test]
+fn killed_three_times_in_its_work_it_goes_on_where_it_was() {
     let (folder, server) = (Folder::new("mongodb-killed"), server());
-    let arguments = ["--times", "2", "--store", &server.url()];
-    let client = ::mongodb::Client::with_uri_str(server.url()).await.unwrap();
-    let webhooks = client
-        .database("quickstart")
-        .collection::<Document>("webhooks");
-    for imported in [30, 60, 90] {
-        let mut run = folder
-            .quickstart(&arguments)
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
-        while webhooks.count_documents(doc! {}).await.unwrap() < imported {
-            assert_eq!(run.try_wait().unwrap(), None, "it ended by itself");
-            // sleep: the program does not tell of each line.
-            sleep(Duration::from_millis(10));
-        }
-        run.kill().unwrap();
-        run.wait().unwrap();
+    let store = ["--store", &server.url()];
+    killed_again_and_again(&folder, &["0"; 3], &store, row_counter(&server));
+}
+
+/// Returns a function that counts the documents of a collection.
+fn row_counter(server: &Mongodb) -> impl Fn(&str) -> u64 {
+    let runtime = Runtime::new().unwrap();
+    let client = runtime.block_on(::mongodb::Client::with_uri_str(server.url()));
+    let database = client.unwrap().database("quickstart");
+    move |name| {
+        let collection = database.collection::<Document>(name);
+        let count = collection.count_documents(doc! {});
+        runtime.block_on(async { count.await }).unwrap()
     }
-    assert_figures(&folder.good(&arguments), 2);
 }

@@ -1,8 +1,6 @@
 //! The same on a PostgreSQL server: that of `RELAYBUS_TEST_POSTGRES_URL`, in databases
 //! of the tests' own.
 
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
-
 use super::*;
 
 /// An empty database, dropped at the end.
@@ -20,6 +18,15 @@ impl Database {
         run(&server, format!("CREATE DATABASE {name}"));
         Self { name, url }
     }
+
+    /// Counts the rows of a table, which the program may not have created yet.
+    fn rows(&self, table: &str) -> u64 {
+        let find = format!("SELECT FROM pg_tables WHERE tablename = '{table}'");
+        match run(&self.url, find) {
+            0 => 0,
+            _ => run(&self.url, format!("SELECT FROM {table}")),
+        }
+    }
 }
 
 impl Drop for Database {
@@ -36,11 +43,7 @@ fn server() -> String {
 }
 
 fn run(url: &str, statement: String) -> u64 {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime.block_on(async {
+    runtime().block_on(async {
         let options: sqlx::postgres::PgConnectOptions = url.parse().unwrap();
         let mut connection = options.connect().await.unwrap();
         let done = sqlx::query(AssertSqlSafe(statement))
@@ -137,7 +140,9 @@ fn two_at_once_on_one_database_do_not_disturb_each_other() {
 #[test]
 fn workers_on_one_database_three_of_them_killed() {
     let (folder, database) = (Folder::new("pg-workers"), Database::new("workers"));
-    three_workers_killed(&folder, 12, &["--store", &database.url]);
+    three_workers_killed(&folder, 12, &["--store", &database.url], |table| {
+        database.rows(table)
+    });
 }
 
 #[test]
@@ -154,5 +159,8 @@ fn workers_that_live_stop_with_their_parent() {
 #[test]
 fn killed_again_and_again_it_goes_on_where_it_was() {
     let (folder, database) = (Folder::new("pg-killed"), Database::new("killed"));
-    killed_again_and_again(&folder, &["--store", &database.url]);
+    let store = ["--store", &database.url];
+    killed_again_and_again(&folder, &["0", "2", "0", "1"], &store, |table| {
+        database.rows(table)
+    });
 }
