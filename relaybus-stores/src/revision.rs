@@ -49,6 +49,22 @@ impl Marker {
     }
 }
 
+/// The value of a row of `meta`, in the SQL stores.
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(crate) fn setting(settings: &[(String, i64)], wanted: &str) -> Option<i64> {
+    let found = settings.iter().find(|(name, _)| name == wanted);
+    found.map(|(_, value)| *value)
+}
+
+/// The revision that each session has recorded in `meta`, by owner, in the SQL stores.
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(crate) fn of_sessions(settings: Vec<(String, i64)>) -> Vec<(String, i64)> {
+    let settings = settings.into_iter();
+    settings
+        .filter_map(|(name, value)| Some((name.strip_prefix("session:")?.to_owned(), value)))
+        .collect()
+}
+
 /// Rejects a finalization while a session of older code is alive.
 ///
 /// `recorded` reads the revision that each session has recorded, by owner. Releases up to 0.2.0 record none.

@@ -34,6 +34,11 @@ impl Mark {
         ))
     }
 
+    /// The mark that `.ci/run` puts on plain `cargo test`.
+    pub(crate) fn of_cargo_test() -> Self {
+        Self("cargo-test".to_owned())
+    }
+
     /// Marks a command before it is started.
     pub(crate) fn put_on(&self, command: &mut Command) {
         command.env(VARIABLE, &self.0);

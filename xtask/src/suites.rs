@@ -73,11 +73,7 @@ pub(crate) fn run(tally: &mut Tally) -> Outcome {
     postgres::install_pooler()?;
     let mut suites: Vec<Suite> = Vec::new();
     for name in remaining_targets(&workspace::metadata(&["--no-deps"])?) {
-        let mut suite = Suite::new(&name, &["--test", &name]);
-        if EXTENDED_BY_FEATURES.contains(&name.as_str()) {
-            skip_default_tests(&mut suite)?;
-        }
-        suites.push(suite);
+        suites.push(Suite::new(&name, &["--test", &name]));
     }
     let mut note = String::new();
     let newest = match newest::start() {
@@ -175,20 +171,6 @@ fn run_one(suite: &mut Suite, tally: &mut Tally) -> Outcome {
         started.elapsed().as_secs_f64()
     );
     outcome
-}
-
-/// Skips the tests of this suite that plain `cargo test` has already run.
-fn skip_default_tests(suite: &mut Suite) -> Result<(), Box<dyn Error>> {
-    let listing = workspace::cargo()
-        .args(["test", "--test", &suite.name, "--", "--list"])
-        .output()?;
-    suite.command.args(["--", "--exact"]);
-    for line in String::from_utf8(listing.stdout)?.lines() {
-        if let Some(name) = line.strip_suffix(": test") {
-            suite.command.args(["--skip", name]);
-        }
-    }
-    Ok(())
 }
 
 /// The names of the test targets that plain `cargo test` does not run completely, the slowest first.

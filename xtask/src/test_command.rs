@@ -7,6 +7,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::child::Finished;
+use crate::leftovers::Mark;
 use crate::steps::Steps;
 use crate::tally::Tally;
 use crate::{
@@ -43,7 +44,9 @@ pub(crate) fn run(extent: Extent) -> Outcome {
         steps.step("tidy", |_| tidy::run());
         steps.step("licences", |_| licences::run());
     }
-    if extent != Extent::Remaining {
+    if extent == Extent::Remaining {
+        steps.step("leftovers", |_| leftovers_of_cargo_test());
+    } else {
         steps.step("cargo test", |tally| {
             let ended = child::run(workspace::cargo().args(["test", "--no-fail-fast"]))?;
             counted(ended, tally)
@@ -61,6 +64,14 @@ pub(crate) fn run(extent: Extent) -> Outcome {
         steps.step("checks", |_| checks?.finish());
     }
     steps.finish()
+}
+
+fn leftovers_of_cargo_test() -> Outcome {
+    let left: Vec<String> = Mark::of_cargo_test().stop_all();
+    if left.is_empty() {
+        return Ok(String::new());
+    }
+    Err(format!("`cargo test` left processes behind: {}", left.join(", ")).into())
 }
 
 pub(crate) fn of_everything(verb: &str) -> Command {

@@ -60,6 +60,10 @@ pub(super) fn capped(admin: Admin, read_only: bool) -> Admin {
 }
 
 pub(super) async fn set_up(options: &Options, out: &Output) -> Result<(), Failure> {
+    #[cfg(feature = "postgres")]
+    if let Place::Postgres(builder) = place(options)? {
+        builder.build()?.complete_setup().await?;
+    }
     let store = open(options).await?;
     store.setup().await?;
     store.close().await?;
@@ -90,7 +94,9 @@ pub(super) fn upgrade_steps(options: &Options) -> Result<String> {
     let place: Place = place(options)?;
     #[cfg(feature = "postgres")]
     if let Place::Postgres(builder) = &place {
-        return Ok(builder.upgrade_steps()?.iter().map(step_script).collect());
+        let steps: String = builder.upgrade_steps()?.iter().map(step_script).collect();
+        // By default psql would continue after a failed step, and record the revision without it.
+        return Ok(format!("\\set ON_ERROR_STOP on\n\n{steps}"));
     }
     drop(place);
     Err(Error::configuration(

@@ -11,7 +11,7 @@ use mongodb::bson::{Bson, Document, doc};
 use relaybus::{Error, Result};
 
 use super::connection::server::PATIENCE;
-use super::error::{NO_COLLECTION, code_in, malformed};
+use super::error::{NO_COLLECTION, UNAUTHORIZED, code_in, malformed};
 use super::inner::Inner;
 use crate::revision::{MINIMUM_READER, REVISION};
 
@@ -37,7 +37,11 @@ impl Inner {
         }
         self.drop_indexes(outdated).await?;
         if marker.is_some_and(|marker| marker.revision < REVISION) {
-            self.raise_marker(MINIMUM_READER).await?;
+            match self.raise_marker(MINIMUM_READER).await {
+                // The collections are usable without the marker: see `schema_marker`.
+                Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {}
+                raised => raised?,
+            }
         }
         Ok(())
     }

@@ -99,6 +99,7 @@ pub use schema::{DEFAULT_SCHEMA, UpgradeStep};
 use connection::transaction::require_open;
 use inner::Inner;
 use options::Source;
+use upgrade::Goal;
 
 /// The PostgreSQL store. See the [module documentation](self) for its guarantees.
 ///
@@ -153,6 +154,21 @@ impl PostgresStore {
         self.inner.prepared()
     }
 
+    /// Creates or upgrades the tables like `setup`, but returns only when every index is built.
+    ///
+    /// `setup` lets a service start as soon as it can use the tables: it does not wait for another process's
+    /// index builds, and only logs a failed one. Call this method in a deployment step instead. `relaybus setup`
+    /// calls it.
+    ///
+    /// # Errors
+    /// The errors of `setup`, and the error of any upgrade step.
+    ///
+    /// # Cancel safety
+    /// The upgrade continues in the background if the future is dropped.
+    pub async fn complete_setup(&self) -> Result<()> {
+        self.located(self.inner.setup(Goal::Complete).await)
+    }
+
     /// Finalizes an upgrade: raises the tables' minimum reader, so that older releases can no longer start.
     ///
     /// This step is optional and rules out a rollback. It runs `setup` first. Processes that only publish
@@ -164,7 +180,7 @@ impl PostgresStore {
     /// # Cancel safety
     /// The upgrade is either finalized or not, and the call can be repeated.
     pub async fn finalize_upgrade(&self) -> Result<()> {
-        self.setup().await?;
+        self.complete_setup().await?;
         crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
         self.located(self.inner.raise_minimum_reader().await)
     }
@@ -248,7 +264,7 @@ impl EventStore for PostgresStore {
     }
 
     async fn setup(&self) -> Result<()> {
-        self.located(self.inner.setup().await)
+        self.located(self.inner.setup(Goal::Usable).await)
     }
 
     async fn verify(&self) -> Result<()> {

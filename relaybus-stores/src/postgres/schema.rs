@@ -161,7 +161,8 @@ impl Step {
             Self::Index { name, on, backfill } => {
                 let backfill = backfill.map(|backfill| format!("{};\n", backfill.at_once));
                 let backfill = backfill.unwrap_or_default();
-                format!("{backfill}CREATE INDEX IF NOT EXISTS {name} ON {on};\n")
+                let drop_invalid = drop_invalid_index(name);
+                format!("{backfill}{drop_invalid};\nCREATE INDEX IF NOT EXISTS {name} ON {on};\n")
             }
         }
     }
@@ -173,11 +174,7 @@ impl Step {
         match self {
             Self::Alter(sql) => vec![transactional(sql)],
             Self::Index { name, on, backfill } => {
-                // An interrupted concurrent build leaves an invalid index, which `IF NOT EXISTS` would accept.
-                let drop_invalid = transactional(&format!(
-                    "DO $$ BEGIN IF {} THEN DROP INDEX {{schema}}.{name}; END IF; END $$",
-                    index_exists(name, "NOT indisvalid")
-                ));
+                let drop_invalid = transactional(&drop_invalid_index(name));
                 let build = format!("CREATE INDEX CONCURRENTLY IF NOT EXISTS {name} ON {on}");
                 let backfill = backfill.map(|backfill| standalone(backfill.in_batches));
                 let rest = [drop_invalid, standalone(&build)];
@@ -196,6 +193,12 @@ impl Step {
             }
         }
     }
+}
+
+/// An interrupted concurrent build leaves an invalid index, which `IF NOT EXISTS` would accept.
+fn drop_invalid_index(name: &str) -> String {
+    let is_invalid = index_exists(name, "NOT indisvalid");
+    format!("DO $$ BEGIN IF {is_invalid} THEN DROP INDEX {{schema}}.{name}; END IF; END $$")
 }
 
 fn index_exists(name: &str, condition: &str) -> String {

@@ -15,7 +15,8 @@ use super::background::to_its_end;
 use super::error::store_error;
 use super::inner::Inner;
 use super::schema::{latest, required, schema_sql};
-use crate::revision::Marker;
+use super::upgrade::Goal;
+use crate::revision::{Marker, setting};
 
 /// The first key of the advisory lock under which tables are created.
 const SETUP_LOCK: i32 = 0x7262_7573;
@@ -23,13 +24,13 @@ const SETUP_LOCK: i32 = 0x7262_7573;
 const ENCODINGS: [&str; 2] = ["UTF8", "SQL_ASCII"];
 
 impl Inner {
-    pub(super) async fn setup(self: &Arc<Self>) -> Result<()> {
+    pub(super) async fn setup(self: &Arc<Self>, goal: Goal) -> Result<()> {
         let inner = Arc::clone(self);
         let ended = to_its_end(async move {
             if inner.marker().await?.is_none() || !inner.has_history().await? {
                 inner.create_missing_tables().await?;
             }
-            inner.upgrade().await
+            inner.upgrade(goal).await
         });
         let ended = ended.await;
         ended.ok_or_else(|| Error::store("the runtime shut down during `setup`", None))?
@@ -101,14 +102,10 @@ impl Inner {
             return Ok(None);
         }
         let settings = self.settings().await?;
-        let value = |wanted: &str| {
-            let found = settings.iter().find(|(name, _)| name == wanted);
-            found.map(|(_, value)| *value)
-        };
-        let Some(version) = value("version") else {
+        let Some(version) = setting(&settings, "version") else {
             return Ok(None);
         };
-        let marker = Marker::new(version, value("revision"));
+        let marker = Marker::new(version, setting(&settings, "revision"));
         marker.require_reader(latest(&self.builder.revisions), &self.tables())?;
         Ok(Some(marker))
     }

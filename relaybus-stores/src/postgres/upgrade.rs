@@ -19,7 +19,7 @@
 
 use std::time::Duration;
 
-use relaybus::{Error, Result};
+use relaybus::Result;
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Row, Transaction};
 
@@ -29,7 +29,7 @@ use super::inner::Inner;
 use super::schema::{Step, UpgradeStep, latest, numbered, required};
 use super::sql::BEGIN;
 use crate::background::{instant, passed_since, pause};
-use crate::revision::REVISION;
+use crate::revision::{REVISION, of_sessions};
 
 const UPGRADING: &str = "upgrade the tables";
 /// The first key of the upgrade lock. It differs from that of `setup`, for which older releases block.
@@ -40,12 +40,31 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// A lock timeout, a deadlock, a serialization failure, and a table that another session created first.
 const RETRYABLE: [&str; 4] = ["55P03", "40P01", "40001", "23505"];
-/// A missing privilege and a read-only server.
-const NOT_PERMITTED: [&str; 2] = ["42501", "25006"];
+
+/// When `setup` may return.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// As soon as this code can use the tables, if another process is upgrading them or an optional step fails.
+    Usable,
+    /// Only when every revision is applied.
+    Complete,
+}
 
 impl Inner {
-    /// Returns when the tables are current, or when they are usable and another process is upgrading them.
-    pub(super) async fn upgrade(&self) -> Result<()> {
+    pub(super) async fn upgrade(&self, goal: Goal) -> Result<()> {
+        match self.try_upgrade(goal).await {
+            Err(error) if goal == Goal::Usable && self.verify().await.is_ok() => {
+                tracing::warn!(
+                    error = %relaybus::observe::ErrorInfo::of(&error).message,
+                    "the tables are usable, but their upgrade is incomplete: run `relaybus setup` as their owner, on a direct connection"
+                );
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    async fn try_upgrade(&self, goal: Goal) -> Result<()> {
         let revisions = &self.builder.revisions;
         loop {
             if self.existing_marker().await?.revision >= latest(revisions) {
@@ -59,7 +78,7 @@ impl Inner {
                 let _ = lock.rollback().await;
                 return upgraded;
             }
-            if from >= required(revisions) {
+            if goal == Goal::Usable && from >= required(revisions) {
                 return Ok(());
             }
             pause(POLL_INTERVAL).await;
@@ -94,20 +113,8 @@ impl Inner {
         }
         for (revision, steps) in numbered(revisions).filter(|(number, _)| *number > from) {
             tracing::info!(revision, "upgrading the tables");
-            match self.apply_revision(&mut connection, revision, steps).await {
-                Ok(()) => {}
-                Err(error)
-                    if revision > required(revisions) && has_code(&error, &NOT_PERMITTED) =>
-                {
-                    tracing::warn!(
-                        revision,
-                        %error,
-                        "the tables are usable, but this connection may not finish their upgrade: run `relaybus setup` as their owner"
-                    );
-                    return Ok(());
-                }
-                Err(error) => return Err(failed(error)),
-            }
+            let applied = self.apply_revision(&mut connection, revision, steps);
+            applied.await.map_err(failed)?;
         }
         let _ = connection.close().await;
         self.name_errors().await
@@ -139,24 +146,16 @@ impl Inner {
             .bind("owner", owner)
             .bind("revision", REVISION);
         if let Err(error) = self.ask(RECORDING, &self.sql.record_session, binds).await {
-            tracing::debug!(%error, "the session's schema revision was not recorded");
+            tracing::warn!(%error, "`setup --finalize` will mistake this worker for one of an older release: check that its role can write to the `meta` table");
         }
     }
 
     /// The revision that each session has recorded, by owner.
     pub(super) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
-        let settings = self.settings().await?.into_iter();
-        Ok(settings
-            .filter_map(|(name, value)| Some((name.strip_prefix("session:")?.to_owned(), value)))
-            .collect())
+        self.settings().await.map(of_sessions)
     }
 
     pub(super) async fn raise_minimum_reader(&self) -> Result<()> {
-        if self.existing_marker().await?.revision < REVISION {
-            return Err(Error::configuration(
-                "the upgrade cannot be finalized before it is complete: wait for the process that is upgrading the tables, or run `relaybus setup` as their owner",
-            ));
-        }
         let binds = Binds::default().bind("revision", REVISION);
         let statement = &self.sql.raise_minimum_reader;
         self.ask("finalize the upgrade", statement, binds).await?;
@@ -172,7 +171,7 @@ async fn run_with_retries(
     let (began, mut backoff) = (instant(), POLL_INTERVAL);
     loop {
         match run(connection, statements).await {
-            Err(error) if has_code(&error, &RETRYABLE) && passed_since(began) < RETRY_TIMEOUT => {
+            Err(error) if is_retryable(&error) && passed_since(began) < RETRY_TIMEOUT => {
                 tracing::warn!(
                     %error,
                     "an upgrade step is blocked by another transaction and will be retried: look for long transactions in `pg_stat_activity`"
@@ -209,6 +208,6 @@ async fn is_true(connection: &mut PgConnection, text: String) -> sqlx::Result<bo
     rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get(0)
 }
 
-fn has_code(error: &sqlx::Error, codes: &[&str]) -> bool {
-    sqlstate(error).is_some_and(|code| codes.contains(&code.as_str()))
+fn is_retryable(error: &sqlx::Error) -> bool {
+    sqlstate(error).is_some_and(|code| RETRYABLE.contains(&code.as_str()))
 }

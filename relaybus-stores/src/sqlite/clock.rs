@@ -50,6 +50,8 @@ pub(crate) struct Seen {
     newest: Option<Timestamp>,
     /// Until when it looks at everything that is due later, in steady time.
     look_until: Option<Timestamp>,
+    /// When the clock last went back: the number of the newest event, and the time before the jump.
+    jump: (i64, Timestamp),
 }
 
 impl Seen {
@@ -59,28 +61,36 @@ impl Seen {
             has_swept: false,
             newest: None,
             look_until: None,
+            jump: (0, now),
         }
     }
 }
 
 impl Inner {
-    /// Brings forward what waits for a clock that was set back. `newest` is when the newest event
-    /// was stored; what is stored while the turn waits for a lock, since `began`, is later than its
+    /// Brings forward what waits for a clock that was set back. `newest` is the time and the number
+    /// of the newest event; what is stored while the turn waits for a lock, since `began`, is later than its
     /// time by any clock.
     pub(super) async fn follow_the_clock(
         &self,
         clock: &mut Seen,
         request: &TurnRequest<'_>,
-        newest: Option<Timestamp>,
+        newest: Option<(Timestamp, i64)>,
         began: Instant,
     ) -> Result<()> {
         let now = request.now;
         let soon = now.after(passed_since(began)).after(SMALL_STEP);
         let seen = *clock;
+        let (newest, newest_seq) = newest.unzip();
+        let jump = if seen.last > soon {
+            (newest_seq.unwrap_or(0), seen.last)
+        } else {
+            seen.jump
+        };
         *clock = Seen {
             last: now,
             has_swept: true,
             newest,
+            jump,
             ..seen
         };
         // The same event tells nothing new, however long it stays the newest.
@@ -95,6 +105,8 @@ impl Inner {
                     .with("now", from.as_micros())
                     .with("was_due", seen.last.as_micros())
                     .with("retries", went_back)
+                    .with("jump_seq", jump.0)
+                    .with("jump_time", jump.1.as_micros())
             };
             let late = self.read(&self.sql.fixed.late, binds(soon)).await?;
             let flag = |column: usize| {

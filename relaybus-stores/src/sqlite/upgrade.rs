@@ -16,7 +16,7 @@ use super::connection::call::{Call, Outcome, rows, run};
 use super::inner::Inner;
 use super::sql::Sql;
 use crate::background::{instant, passed_since, pause};
-use crate::revision::{Marker, REVISION};
+use crate::revision::{Marker, REVISION, of_sessions, setting};
 use crate::statements::Statement;
 
 const UPGRADING: &str = "upgrade the tables";
@@ -26,8 +26,8 @@ const UPGRADING: &str = "upgrade the tables";
 pub(super) async fn marker_of(connection: &mut SqliteConnection, sql: &Sql) -> Option<Marker> {
     let call = Call::new(&sql.setup.settings, Binds::default());
     let settings = numbers(&run(connection, call).await.ok()?);
-    let version = value(&settings, "schema_version")?;
-    Some(Marker::new(version, value(&settings, "revision")))
+    let version = setting(&settings, "schema_version")?;
+    Some(Marker::new(version, setting(&settings, "revision")))
 }
 
 /// The rows of `meta` whose value is a number.
@@ -38,11 +38,6 @@ fn numbers(outcomes: &[Outcome]) -> Vec<(String, i64)> {
         Some((row.try_get(0).ok()?, value.parse().ok()?))
     })
     .collect()
-}
-
-fn value(settings: &[(String, i64)], wanted: &str) -> Option<i64> {
-    let found = settings.iter().find(|(name, _)| name == wanted);
-    found.map(|(_, value)| *value)
 }
 
 /// The statements that tables of this revision need before this code can use them.
@@ -75,7 +70,7 @@ impl Inner {
 
     /// Fills the columns that an upgrade has added, unless that is already done.
     pub(super) async fn backfill(&self) -> Result<()> {
-        if value(&self.settings().await?, "backfill").is_none() {
+        if setting(&self.settings().await?, "backfill").is_none() {
             return Ok(());
         }
         self.backfill_moved().await?;
@@ -145,10 +140,7 @@ impl Inner {
 
     /// The revision that each session has recorded, by owner.
     pub(super) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
-        let settings = self.settings().await?.into_iter();
-        Ok(settings
-            .filter_map(|(name, value)| Some((name.strip_prefix("session:")?.to_owned(), value)))
-            .collect())
+        self.settings().await.map(of_sessions)
     }
 
     pub(super) async fn raise_minimum_reader(&self) -> Result<()> {

@@ -42,6 +42,11 @@ async fn a_user_without_privileges_on_the_marker_still_starts() {
     store.verify().await.unwrap();
     let error = store.finalize_upgrade().await.unwrap_err().to_string();
     assert!(error.contains("record the schema revision"), "{error}");
+
+    proxy.heal();
+    collection(&store, "relaybus_meta").drop().await.unwrap();
+    proxy.harm(|name, _| (name == "update").then_some(Fault::Held(13)));
+    store.setup().await.unwrap();
 }
 
 #[tokio::test]

@@ -57,7 +57,7 @@ async fn indexes(desk: &Desk) -> (i64, i64) {
 
 fn start_setup(desk: &Desk) -> JoinHandle<relaybus::Result<()>> {
     let store = desk.store.clone();
-    tokio::spawn(async move { store.setup().await })
+    tokio::spawn(async move { store.complete_setup().await })
 }
 
 async fn end(reader: PgConnection) {
@@ -113,8 +113,7 @@ async fn others_start_during_an_index_build_and_an_interrupted_build_is_repeated
     let claimed = worker.claim(1, at(0)).await;
     assert_eq!(worker.complete(&claimed[0], at(0)).await, Settled::Applied);
     worker.close(at(0)).await;
-    let error = other.finalize_upgrade().await.unwrap_err().to_string();
-    assert!(error.contains("before it is complete"), "{error}");
+    assert!(!setup.is_finished());
 
     desk.run(&format!(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
@@ -175,6 +174,18 @@ async fn the_listed_steps_replace_setup_and_can_be_repeated() {
     assert_eq!(new_tables, Vec::from_iter(&expected));
 }
 
+#[tokio::test]
+async fn the_single_script_also_replaces_an_invalid_index() {
+    let desk = Desk::new().await;
+    desk.run(
+        "UPDATE pg_index SET indisvalid = false WHERE indexrelid = '@deliveries_moved'::regclass",
+    )
+    .await;
+    assert_eq!(indexes(&desk).await, (8, 1));
+    desk.run(&desk.schema.builder().schema_sql().unwrap()).await;
+    assert_eq!(indexes(&desk).await, (9, 0));
+}
+
 /// Teams that run their own migrations upgrade the program without touching the tables.
 #[tokio::test]
 async fn tables_of_the_previous_release_need_no_privilege_beyond_reading_meta() {
@@ -191,6 +202,7 @@ async fn tables_of_the_previous_release_need_no_privilege_beyond_reading_meta() 
     let store = builder.schema(schema).build().unwrap();
     store.verify().await.unwrap();
     store.setup().await.unwrap();
+    store.complete_setup().await.unwrap_err();
     desk.publish("e", None, "h").await;
     let mut worker = Worker::new(&store, &["h"], at(0)).await;
     assert_eq!(worker.claim(1, at(0)).await.len(), 1);

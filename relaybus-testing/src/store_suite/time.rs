@@ -84,7 +84,9 @@ pub async fn a_retry_waits_for_no_clock<F: StoreFactory>(f: &F) {
 pub async fn a_key_continues_when_the_clock_goes_back_during_its_handler<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let drafts = ["e1", "e2", "e3", "e4"].map(|id| event(id).key("k"));
-    rig.append(drafts, at(3_600)).await;
+    rig.append(drafts, at(3_000)).await;
+    let delay_has_passed = event("e5").key("k").due(at(3_500));
+    rig.append([delay_has_passed], at(3_000)).await;
     let mut worker = rig.worker(&["h"], at(3_600)).await;
     let first = worker.claim_event("e1", at(3_600)).await;
     assert_eq!(worker.complete(&first, at(3_600)).await, Settled::Applied);
@@ -100,7 +102,7 @@ pub async fn a_key_continues_when_the_clock_goes_back_during_its_handler<F: Stor
     let slots = [HandlerSlots::new(handler("h"), 10)];
     let mut claimed: Vec<Claimed> = vec![second];
     let mut rest: Vec<Claimed> = Vec::new();
-    for _ in 0..3 * LOOKS {
+    for _ in 0..4 * LOOKS {
         let completed: Vec<Completed> = claimed
             .iter()
             .map(|one| Completed::new(one.lease.clone(), RunPart::Last))
@@ -111,7 +113,7 @@ pub async fn a_key_continues_when_the_clock_goes_back_during_its_handler<F: Stor
         claimed = runs.into_iter().flat_map(|run| run.deliveries).collect();
         rest.extend(claimed.iter().cloned());
     }
-    assert_eq!(ids(&rest), ["e3", "e4"]);
+    assert_eq!(ids(&rest), ["e3", "e4", "e5"]);
     rig.close().await;
 }
 

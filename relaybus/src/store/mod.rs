@@ -159,11 +159,11 @@ impl Capabilities {
     }
 
     /// The strictest isolation level that the store accepts, whether it declares that with
-    /// `strictest_isolation` or with the deprecated `isolation_levels`.
+    /// `strictest_isolation` or only with the deprecated `isolation_levels`.
     #[must_use]
     #[allow(deprecated, reason = "older stores set only the deprecated field")]
     pub const fn effective_isolation(&self) -> Option<IsolationLevel> {
-        if self.isolation_levels {
+        if self.isolation_levels && self.strictest_isolation.is_none() {
             Some(IsolationLevel::Serializable)
         } else {
             self.strictest_isolation

@@ -58,9 +58,9 @@ impl Inner {
             if look == 0 {
                 session.paused = Some(self.column(Paused::read(&seen))?);
                 let newest = seen.get(1).and_then(|outcome| outcome.rows.first());
-                let newest: Option<i64> =
-                    newest.map(|row| self.column(row.try_get(0))).transpose()?;
-                let newest = newest.map(Timestamp::from_micros);
+                let newest = newest.map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+                let newest: Option<(i64, i64)> = self.column(newest.transpose())?;
+                let newest = newest.map(|(stored, seq)| (Timestamp::from_micros(stored), seq));
                 self.follow_the_clock(&mut session.clock, request, newest, began)
                     .await?;
             }

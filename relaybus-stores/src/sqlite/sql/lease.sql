@@ -29,7 +29,7 @@ COMMIT;
 -- The other sessions, whether they have expired, and whether somebody is ending them; when the newest event was stored;
 -- and what is paused.
 SELECT id, owner, expires_at < :limit, expires_at < 0 FROM {sessions} WHERE id <> :session ORDER BY expires_at;
-SELECT created_at FROM {events} ORDER BY seq DESC LIMIT 1;
+SELECT created_at, seq FROM {events} ORDER BY seq DESC LIMIT 1;
 {>paused}
 
 -- name: fence_session
