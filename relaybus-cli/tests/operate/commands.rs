@@ -173,6 +173,38 @@ fn the_evening_is_mended_on_postgres() {
 }
 
 #[test]
+fn the_printed_upgrade_stops_at_a_failed_step_and_can_be_finalized() {
+    let server = postgres::SERVICE.given_or_started().unwrap();
+    let (schema, variables) = own_part(server.address());
+    let evening = Evening::on_sqlite();
+    let exports: Vec<String> = variables
+        .iter()
+        .map(|(name, value)| format!("export {name}={}", shell_word(value)))
+        .collect();
+    let exports = exports.join("; ");
+    let sh = |code: i32, line: &str| {
+        evening.sh(code, &format!("unset RELAYBUS_STORE; {exports}; {line}"))
+    };
+    let sql = |text: &str| {
+        let text = text.replace('@', &format!("{schema}.relaybus_"));
+        sh(0, &format!("psql -XqAt \"$DATABASE_URL\" -c \"{text}\""))
+    };
+    let version = || sql("SELECT value FROM @meta WHERE name = 'version'");
+    let upgrade = "relaybus setup --print-steps | psql -Xq \"$DATABASE_URL\"";
+    sh(0, "relaybus setup");
+    sql("UPDATE @meta SET value = 1 WHERE name = 'version'; ALTER TABLE @sessions RENAME TO away");
+    sh(3, upgrade);
+    assert_eq!(version(), "1\n");
+    sql(&format!(
+        "ALTER TABLE {schema}.away RENAME TO relaybus_sessions"
+    ));
+    sh(0, upgrade);
+    assert_eq!(version(), "3\n");
+    sh(0, "relaybus setup --finalize");
+    assert_eq!(version(), "4\n");
+}
+
+#[test]
 fn the_evening_is_mended_on_mongodb() {
     let server = mongodb::SERVICE.given_or_started().unwrap();
     let open = || {
