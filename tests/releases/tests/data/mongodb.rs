@@ -1,0 +1,81 @@
+//! MongoDB documents and indexes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use mongodb::Database;
+use mongodb::bson::{Document, doc};
+use relaybus::store::EventStore;
+use relaybus_servers::mongodb::SERVICE;
+use relaybus_stores::mongodb::{MongoOptions, MongoStore};
+
+use crate::{assert_same_schema, read, scenario};
+
+#[tokio::test]
+async fn data_of_0_2_0() {
+    check("0.2.0").await;
+}
+
+async fn check(release: &str) {
+    let server = SERVICE.given_or_started().unwrap();
+    let upgraded = empty(server.address(), release, "upgraded").await;
+    let fresh = empty(server.address(), release, "fresh").await;
+    for line in read(release, "mongodb.jsonl").lines() {
+        let command: Document = serde_json::from_str(line).unwrap();
+        let response = upgraded.db().run_command(command).await.unwrap();
+        assert!(!response.contains_key("writeErrors"), "{response}");
+    }
+
+    upgraded.setup().await.unwrap();
+    fresh.setup().await.unwrap();
+    assert_same_schema(&schema(upgraded.db()).await, &schema(fresh.db()).await);
+    assert_has_documents_of(upgraded.db(), fresh.db()).await;
+    // Stopping the bus shuts its client down, so the other client drops both databases.
+    let database = fresh.client().database(upgraded.db().name());
+    scenario::run(upgraded, release, "mongodb").await;
+    database.drop().await.unwrap();
+    fresh.db().drop().await.unwrap();
+}
+
+async fn empty(url: &str, release: &str, role: &str) -> MongoStore {
+    let name = format!("releases_{}_{release}_{role}", std::process::id());
+    let options = MongoOptions::new()
+        .database(name.replace('.', "_"))
+        .completion_history(true)
+        .takeover_margin(Duration::from_millis(500));
+    let store = options.connect(url).await.unwrap();
+    store.db().drop().await.unwrap();
+    store
+}
+
+async fn schema(database: &Database) -> BTreeSet<String> {
+    let mut lines = BTreeSet::new();
+    for name in database.list_collection_names().await.unwrap() {
+        let listed = database
+            .run_command(doc! { "listIndexes": &name })
+            .await
+            .unwrap();
+        let cursor = listed.get_document("cursor").unwrap();
+        for index in cursor.get_array("firstBatch").unwrap() {
+            lines.insert(format!("{name}: {index}"));
+        }
+    }
+    lines
+}
+
+/// Checks that the upgrade wrote the documents of a fresh setup, such as the version document.
+async fn assert_has_documents_of(upgraded: &Database, fresh: &Database) {
+    for name in fresh.list_collection_names().await.unwrap() {
+        let mut documents = fresh
+            .collection::<Document>(&name)
+            .find(doc! {})
+            .await
+            .unwrap();
+        while documents.advance().await.unwrap() {
+            let wanted = documents.deserialize_current().unwrap();
+            let collection = upgraded.collection::<Document>(&name);
+            let found = collection.count_documents(wanted.clone()).await.unwrap();
+            assert_eq!(found, 1, "`{name}` lacks {wanted}");
+        }
+    }
+}

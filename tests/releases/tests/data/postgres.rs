@@ -1,0 +1,68 @@
+//! PostgreSQL dumps.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use relaybus::store::EventStore;
+use relaybus_releases::PostgresDatabase;
+use relaybus_stores::PostgresStore;
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
+
+use crate::{assert_same_schema, read, scenario};
+
+const SCHEMA: &str = "
+    WITH own AS (SELECT * FROM pg_class WHERE relnamespace = 'public'::regnamespace)
+    SELECT format('%s kind %s options %s', relname, relkind, reloptions) FROM own
+    UNION ALL SELECT format('%s.%s %s not null %s default %s identity %s storage %s collation %s', relname, attname,
+        format_type(atttypid, atttypmod), attnotnull, pg_get_expr(adbin, adrelid), attidentity, attstorage, attcollation)
+      FROM own JOIN pg_attribute ON attrelid = own.oid LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
+      WHERE relkind = 'r' AND attnum > 0 AND NOT attisdropped
+    UNION ALL SELECT format('%s valid %s', pg_get_indexdef(indexrelid), indisvalid) FROM own JOIN pg_index ON indrelid = own.oid
+    UNION ALL SELECT format('%s %s', relname, pg_get_constraintdef(c.oid)) FROM own JOIN pg_constraint c ON conrelid = own.oid
+    UNION ALL SELECT pg_get_triggerdef(t.oid) FROM own JOIN pg_trigger t ON tgrelid = own.oid WHERE NOT tgisinternal
+    UNION ALL SELECT pg_get_functiondef(oid) FROM pg_proc WHERE pronamespace = 'public'::regnamespace
+    UNION ALL SELECT format('%s = %s', name, value) FROM relaybus_meta WHERE name IN ('version', 'revision')";
+
+#[tokio::test]
+async fn data_of_0_1_0() {
+    check("0.1.0").await;
+}
+
+#[tokio::test]
+async fn data_of_0_2_0() {
+    check("0.2.0").await;
+}
+
+async fn check(release: &str) {
+    let server = PostgresDatabase::server().unwrap();
+    let upgraded = PostgresDatabase::create(&server).await.unwrap();
+    let fresh = PostgresDatabase::create(&server).await.unwrap();
+    let mut connection = PgConnection::connect(&upgraded.url()).await.unwrap();
+    let dump = sqlx::raw_sql(AssertSqlSafe(read(release, "postgres.sql")));
+    connection.execute(dump).await.unwrap();
+    connection.close().await.unwrap();
+
+    let store = set_up(&upgraded).await;
+    assert_same_schema(&schema(&store).await, &schema(&set_up(&fresh).await).await);
+    scenario::run(store, release, "postgres").await;
+    upgraded.remove().await.unwrap();
+    fresh.remove().await.unwrap();
+}
+
+async fn set_up(database: &PostgresDatabase) -> PostgresStore {
+    let builder = PostgresStore::builder(database.url()).completion_history(true);
+    let store = builder
+        .takeover_margin(Duration::from_millis(500))
+        .build()
+        .unwrap();
+    store.setup().await.unwrap();
+    store
+}
+
+async fn schema(store: &PostgresStore) -> BTreeSet<String> {
+    let lines: Vec<String> = sqlx::query_scalar(SCHEMA)
+        .fetch_all(store.pool())
+        .await
+        .unwrap();
+    lines.into_iter().collect()
+}

@@ -1,0 +1,71 @@
+//! SQLite dumps.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use relaybus::store::EventStore;
+use relaybus_stores::SqliteStore;
+use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode};
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, SqliteConnection};
+
+use crate::{assert_same_schema, read, scenario};
+
+/// Tables are described by their columns, because `ALTER TABLE` leaves a different statement text.
+const SCHEMA: &str = r#"
+    SELECT format('table %s strict %d without rowid %d: %s %s not null %d default %s key %d',
+        t.name, t.strict, t.wr, c.name, c.type, c."notnull", c.dflt_value, c.pk)
+      FROM pragma_table_list t, pragma_table_info(t.name) c WHERE t.type = 'table' AND t.name LIKE 'relaybus%'
+    UNION ALL SELECT coalesce(sql, name) FROM sqlite_schema WHERE type <> 'table'
+    UNION ALL SELECT name || ' = ' || value FROM relaybus_meta WHERE name IN ('schema_version', 'revision')"#;
+
+#[tokio::test]
+async fn data_of_0_1_0() {
+    check("0.1.0").await;
+}
+
+#[tokio::test]
+async fn data_of_0_2_0() {
+    check("0.2.0").await;
+}
+
+async fn check(release: &str) {
+    let folder = tempfile::tempdir().unwrap();
+    let [upgraded, fresh] = ["upgraded.db", "fresh.db"].map(|name| folder.path().join(name));
+    let mut connection = connect(&upgraded).await;
+    let dump = sqlx::raw_sql(AssertSqlSafe(read(release, "sqlite.sql")));
+    connection.execute(dump).await.unwrap();
+    connection.close().await.unwrap();
+
+    let store = set_up(&upgraded).await;
+    set_up(&fresh).await;
+    assert_same_schema(&schema(&upgraded).await, &schema(&fresh).await);
+    scenario::run(store, release, "sqlite").await;
+}
+
+async fn connect(path: &Path) -> SqliteConnection {
+    let options = SqliteConnectOptions::new()
+        .filename(path)
+        .create_if_missing(true);
+    options
+        .journal_mode(SqliteJournalMode::Wal)
+        .connect()
+        .await
+        .unwrap()
+}
+
+async fn set_up(path: &Path) -> SqliteStore {
+    let builder = SqliteStore::builder(path).completion_history(true);
+    let store = builder.build().await.unwrap();
+    store.setup().await.unwrap();
+    store
+}
+
+async fn schema(path: &Path) -> BTreeSet<String> {
+    let mut connection = connect(path).await;
+    let lines: Vec<String> = sqlx::query_scalar(SCHEMA)
+        .fetch_all(&mut connection)
+        .await
+        .unwrap();
+    connection.close().await.unwrap();
+    lines.into_iter().collect()
+}
