@@ -1,0 +1,181 @@
+//! Builds the program of an archived release.
+//!
+//! Cargo would resolve features for the archive on its own and compile sqlx and the MongoDB driver
+//! a second time. This module therefore calls `rustc` on the archived crates and links the
+//! third-party libraries that this test was built with. It finds those through Cargo's fingerprint
+//! files, whose format is not stable: a toolchain update may require a change in [`Unit`].
+
+use std::collections::BTreeMap;
+use std::env::consts::{DLL_EXTENSION, DLL_PREFIX, EXE_EXTENSION};
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
+
+/// Compiled libraries by crate name.
+type Libraries = BTreeMap<String, PathBuf>;
+
+/// Returns the path of the program. An earlier build is reused while its inputs are unchanged.
+pub(crate) fn program(release: &str) -> PathBuf {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(release);
+    let test = Unit::this_test();
+    let core = test.dependency("relaybus");
+    let macros = core.dependency("relaybus_macros");
+    let host = third_party(&[&macros, &macros.dependency("relaybus_lint")]);
+    let target = third_party(&[&test, &core, &test.dependency("relaybus_stores")]);
+
+    let mut inputs = DefaultHasher::new();
+    (&host, &target, include_str!("compile.rs")).hash(&mut inputs);
+    for file in ["sources.tar.xz", "program.rs", "data/writer.rs"] {
+        fs::read(folder.join(file)).unwrap().hash(&mut inputs);
+    }
+    let inputs = inputs.finish().to_string();
+
+    let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("release-{release}"));
+    fs::create_dir_all(&out).unwrap();
+    let lock = File::create(out.join("lock")).unwrap();
+    lock.lock().unwrap();
+    let stamp = out.join("inputs");
+    if !fs::read_to_string(&stamp).is_ok_and(|built| built == inputs) {
+        fs::write(&stamp, "").unwrap();
+        let archive = folder.join("sources.tar.xz");
+        run(Command::new("tar")
+            .arg("-xf")
+            .arg(archive)
+            .current_dir(&out));
+        compile(&folder, &out, &test.profile.join("deps"), host, target);
+        fs::write(stamp, inputs).unwrap();
+    }
+    out.join("program").with_extension(EXE_EXTENSION)
+}
+
+fn compile(folder: &Path, out: &Path, deps: &Path, mut host: Libraries, mut target: Libraries) {
+    let rustc = |name: &str, kind: &str, source: &Path, libraries: &Libraries| {
+        let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or("rustc".into()));
+        rustc.args(["--edition=2024", "--cap-lints=allow"]);
+        rustc.args(["-Cembed-bitcode=no", "-Cdebug-assertions=off"]);
+        rustc.args([
+            "--crate-name",
+            name,
+            "--crate-type",
+            kind,
+            "--extern=proc_macro",
+        ]);
+        for feature in ["sqlite", "postgres", "mongodb"] {
+            rustc.arg(format!("--cfg=feature=\"{feature}\""));
+        }
+        for (name, path) in libraries {
+            rustc.arg(format!("--extern={name}={}", path.display()));
+        }
+        for folder in [out, deps] {
+            rustc.arg(format!("-Ldependency={}", folder.display()));
+        }
+        run(rustc.arg("--out-dir").arg(out).arg(source));
+    };
+    let library = |package: &str, kind: &str, libraries: &Libraries| {
+        let name = package.replace('-', "_");
+        rustc(
+            &name,
+            kind,
+            &out.join(package).join("src/lib.rs"),
+            libraries,
+        );
+        let path = library_file(out, &name).unwrap();
+        [(name, path)]
+    };
+    host.extend(library("relaybus-lint", "rlib", &host));
+    target.extend(library("relaybus-macros", "proc-macro", &host));
+    target.extend(library("relaybus", "rlib", &target));
+    target.extend(library("relaybus-stores", "rlib", &target));
+    rustc("program", "bin", &folder.join("program.rs"), &target);
+}
+
+fn run(command: &mut Command) {
+    let output = command.output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?} failed:\n{errors}");
+}
+
+fn library_file(folder: &Path, stem: &str) -> Option<PathBuf> {
+    let names = [
+        format!("lib{stem}.rlib"),
+        format!("{DLL_PREFIX}{stem}.{DLL_EXTENSION}"),
+    ];
+    names
+        .map(|name| folder.join(name))
+        .into_iter()
+        .find(|path| path.exists())
+}
+
+/// The direct dependencies of these units, without the current relaybus crates and build scripts.
+fn third_party(units: &[&Unit]) -> Libraries {
+    let mut libraries = Libraries::new();
+    for unit in units {
+        for name in unit.dependencies.keys() {
+            if !name.starts_with("relaybus") && name != "build_script_build" {
+                let stem = format!("{name}-{}", unit.dependency(name).hash);
+                let file = library_file(&unit.profile.join("deps"), &stem);
+                libraries.insert(name.clone(), file.expect(&stem));
+            }
+        }
+    }
+    libraries
+}
+
+/// A crate as Cargo compiled it, described in `.fingerprint/<package>-<hash>/<target>.json`.
+struct Unit {
+    /// The folder of the build profile, such as `target/debug`.
+    profile: PathBuf,
+    /// The suffix of the unit's file names.
+    hash: String,
+    /// The fingerprint of each direct dependency, by crate name.
+    dependencies: BTreeMap<String, u64>,
+}
+
+impl Unit {
+    fn this_test() -> Self {
+        let executable = std::env::current_exe().unwrap();
+        let stem = executable.file_stem().unwrap().to_str().unwrap();
+        let (name, hash) = stem.rsplit_once('-').unwrap();
+        let profile = executable.ancestors().nth(2).unwrap();
+        let folder = profile.join(format!(".fingerprint/{}-{hash}", env!("CARGO_PKG_NAME")));
+        Self::read(profile, &folder, &format!("test-integration-test-{name}"))
+    }
+
+    /// Among all builds of the crate `name`, finds the one that this unit was linked with.
+    fn dependency(&self, name: &str) -> Self {
+        let wanted = format!("{:016x}", self.dependencies[name].swap_bytes());
+        let target = format!("lib-{name}");
+        let folders = fs::read_dir(self.profile.join(".fingerprint")).unwrap();
+        let folder = folders
+            .map(|entry| entry.unwrap().path())
+            .find(|folder| fs::read_to_string(folder.join(&target)).is_ok_and(|own| own == wanted))
+            .unwrap_or_else(|| panic!("`{name}` was rebuilt after this test: run Cargo again"));
+        Self::read(&self.profile, &folder, &target)
+    }
+
+    fn read(profile: &Path, folder: &Path, target: &str) -> Self {
+        let file = folder.join(format!("{target}.json"));
+        let text = fs::read_to_string(&file)
+            .unwrap_or_else(|error| panic!("cannot read `{}`: {error}", file.display()));
+        let fingerprint: Value = serde_json::from_str(&text).unwrap();
+        // Each entry is `[package id, crate name, is public, fingerprint]`.
+        let entries = fingerprint["deps"].as_array().unwrap().iter();
+        let dependencies = entries
+            .map(|entry| {
+                (
+                    entry[1].as_str().unwrap().to_owned(),
+                    entry[3].as_u64().unwrap(),
+                )
+            })
+            .collect();
+        let (_, hash) = folder.to_str().unwrap().rsplit_once('-').unwrap();
+        Self {
+            profile: profile.to_owned(),
+            hash: hash.to_owned(),
+            dependencies,
+        }
+    }
+}

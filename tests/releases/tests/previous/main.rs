@@ -1,0 +1,274 @@
+//! The previous release beside the current code: an upgrade under traffic, a crash and restart of
+//! the old worker, and a rollback.
+//!
+//! Each handler publishes an `Applied` event in the transaction that completes its delivery. These
+//! events are a journal of what was committed, in the same form on every store.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "tests of real processes, in real time"
+)]
+
+mod compile;
+mod process;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex};
+use std::time::{Duration, Instant};
+
+use relaybus::store::EventStore;
+use relaybus::{DispatcherOptions, Envelope, Event, Handler, RelayBus};
+use relaybus_releases::PostgresDatabase;
+use relaybus_servers::mongodb::Mongodb;
+use relaybus_stores::mongodb::MongoOptions;
+use relaybus_stores::{PostgresStore, SqliteStore};
+use serde::{Deserialize, Serialize};
+
+use process::{PROGRAM, Process};
+
+const PREVIOUS: &str = "0.2.0";
+/// Enough ordering keys that two workers each get some, however they divide the lanes.
+const ACCOUNTS: u64 = 12;
+/// How many events a worker must handle before the test moves to its next phase.
+const EVENTS_PER_PHASE: u64 = 2 * ACCOUNTS;
+const TAKEOVER_MARGIN: Duration = Duration::from_millis(500);
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("account.changed.v1", key = account)]
+struct Changed {
+    account: String,
+    round: u64,
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("change.applied.v1", key = journal)]
+struct Applied {
+    journal: String,
+    round: u64,
+    worker: String,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn upgrade_and_rollback_on_sqlite() {
+    LazyLock::force(&PROGRAM);
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("bus.db");
+    let open = async || SqliteStore::open(&path).await.unwrap();
+    upgrade_and_roll_back(path.to_str().unwrap(), open).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn upgrade_and_rollback_on_postgres() {
+    let server = PostgresDatabase::server().unwrap();
+    LazyLock::force(&PROGRAM);
+    let database = PostgresDatabase::create(&server).await.unwrap();
+    let builder = PostgresStore::builder(database.url()).takeover_margin(TAKEOVER_MARGIN);
+    upgrade_and_roll_back(&database.url(), async || builder.build().unwrap()).await;
+    database.remove().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn upgrade_and_rollback_on_mongodb() {
+    // By default the server keeps the transaction of a killed process open for a minute.
+    let settings = ["--setParameter=transactionLifetimeLimitSeconds=5"];
+    let server = Mongodb::replica_set_with(1, &settings).unwrap();
+    LazyLock::force(&PROGRAM);
+    let url = server.url().replace("/?", "/releases?");
+    let options = MongoOptions::new().takeover_margin(TAKEOVER_MARGIN);
+    upgrade_and_roll_back(&url, async || options.connect(&url).await.unwrap()).await;
+}
+
+async fn upgrade_and_roll_back<S: EventStore + Clone>(url: &str, open: impl AsyncFnOnce() -> S) {
+    let mut traffic = Traffic {
+        old: Process::start(&["publish", url]),
+        new: None,
+        rounds: 0,
+    };
+    let mut old = Process::start(&["work", url, "old"]);
+    traffic.until_handled_by(&mut old).await;
+
+    let is_set_up = AtomicBool::new(false);
+    let upgrade = async {
+        let store = open().await;
+        store.setup().await.unwrap();
+        is_set_up.store(true, Ordering::SeqCst);
+        store
+    };
+    let publishing = traffic.until("the setup ends", || is_set_up.load(Ordering::SeqCst));
+    let (store, ()) = tokio::join!(upgrade, publishing);
+
+    // The old worker continues on the upgraded store, then shares it with a new worker.
+    traffic.new = Some(publisher::<Changed>(store.clone(), "apply"));
+    traffic.until_handled_by(&mut old).await;
+    let handled = Arc::new(AtomicU64::new(0));
+    let new = new_worker(store.clone(), &handled);
+    new.start().await.unwrap();
+    let has_worked = || handled.load(Ordering::SeqCst) >= EVENTS_PER_PHASE;
+    traffic
+        .until("the new worker handles events", has_worked)
+        .await;
+
+    // The old worker is killed after a handler has written its effect and before it commits.
+    // On SQLite that handler blocks the publishers, so the kill cannot wait for the end of a round.
+    let is_killed = AtomicBool::new(false);
+    let kill = async {
+        old.send("hang");
+        until("the old worker hangs", async || old.count("hanging") == 1).await;
+        drop(old);
+        is_killed.store(true, Ordering::SeqCst);
+    };
+    let publishing = traffic.until("the old worker is killed", || {
+        is_killed.load(Ordering::SeqCst)
+    });
+    tokio::join!(kill, publishing);
+    let mut old = Process::start(&["work", url, "restarted"]);
+    traffic.until_handled_by(&mut old).await;
+
+    // The rollback leaves events of the new publisher to old processes that start afterwards.
+    new.stop().await.unwrap();
+    old.stop().await;
+    traffic.publish_round().await;
+    traffic.new = None;
+    let replacement = Process::start(&["publish", url]);
+    std::mem::replace(&mut traffic.old, replacement)
+        .stop()
+        .await;
+    let mut old = Process::start(&["work", url, "rolled back"]);
+    traffic.until_handled_by(&mut old).await;
+    traffic.old.stop().await;
+    until("the old worker has handled the backlog", async || {
+        let backlog = store.backlog().await.unwrap();
+        backlog.iter().all(|left| left.handler.as_str() != "apply")
+    })
+    .await;
+    old.stop().await;
+
+    check_journal(store, traffic.rounds).await;
+}
+
+/// Checks that every event was applied exactly once and in key order, and that every worker took part.
+async fn check_journal(store: impl EventStore, rounds: u64) {
+    let journal: Arc<Mutex<Vec<Applied>>> = Arc::default();
+    let entries = Arc::clone(&journal);
+    let record = Handler::new("record", move |event: Envelope<Applied>, _| {
+        entries.lock().unwrap().push(event.payload);
+        async {}
+    });
+    let bus = RelayBus::builder(store).handler(record).build().unwrap();
+    bus.drain().await.unwrap();
+    let left = bus.statistics().await.unwrap();
+    assert_eq!((left.pending, left.processing, left.dead), (0, 0, 0));
+
+    let mut applied: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+    let mut workers: BTreeSet<String> = BTreeSet::new();
+    for entry in journal.lock().unwrap().drain(..) {
+        applied.entry(entry.journal).or_default().push(entry.round);
+        workers.insert(entry.worker);
+    }
+    let published: BTreeMap<String, Vec<u64>> = (0..ACCOUNTS)
+        .map(|account| (format!("journal of {account}"), (0..rounds).collect()))
+        .collect();
+    assert_eq!(applied, published);
+    assert_eq!(
+        Vec::from_iter(workers),
+        ["new", "old", "restarted", "rolled back"]
+    );
+}
+
+/// Publishes in rounds of one event per account. A rejected event fails the test.
+struct Traffic {
+    old: Process,
+    /// While this is set, the two releases take turns on each account.
+    new: Option<RelayBus>,
+    rounds: u64,
+}
+
+impl Traffic {
+    async fn until_handled_by(&mut self, worker: &mut Process) {
+        let wanted = worker.count("handled") + EVENTS_PER_PHASE;
+        let has_worked = || worker.count("handled") >= wanted;
+        self.until("the old worker handles events", has_worked)
+            .await;
+    }
+
+    /// Publishes until the condition holds, and one round at least.
+    async fn until(&mut self, what: &str, mut condition: impl FnMut() -> bool) {
+        until(what, async || {
+            self.publish_round().await;
+            condition()
+        })
+        .await;
+    }
+
+    async fn publish_round(&mut self) {
+        let round = self.rounds;
+        let mut published = self.old.count("published");
+        for account in 0..ACCOUNTS {
+            match &self.new {
+                Some(new) if (account + round).is_multiple_of(2) => {
+                    let account = account.to_string();
+                    new.publish_detached(Changed { account, round })
+                        .await
+                        .unwrap();
+                }
+                _ => {
+                    self.old.send(&format!("{account} {round}"));
+                    published += 1;
+                }
+            }
+        }
+        let is_stored = async || self.old.count("published") == published;
+        until("the old publisher has stored its events", is_stored).await;
+        self.rounds += 1;
+    }
+}
+
+fn new_worker(store: impl EventStore + Clone, handled: &Arc<AtomicU64>) -> RelayBus {
+    let (journal, handled) = (
+        publisher::<Applied>(store.clone(), "record"),
+        Arc::clone(handled),
+    );
+    let apply = Handler::transactional("apply", move |event: Envelope<Changed>, tx, _| {
+        let (journal, handled) = (journal.clone(), Arc::clone(&handled));
+        Box::pin(async move {
+            let applied = Applied {
+                journal: format!("journal of {}", event.payload.account),
+                round: event.payload.round,
+                worker: "new".to_owned(),
+            };
+            journal.publish(tx, applied).await?;
+            handled.fetch_add(1, Ordering::SeqCst);
+            Ok(())
+        })
+    });
+    let options = DispatcherOptions::default().concurrency(2);
+    let bus = RelayBus::builder(store)
+        .transaction_timeout("60s")
+        .dispatcher(options.lease("3s").poll_interval("50ms"))
+        .handler(apply);
+    bus.build().unwrap().any()
+}
+
+/// A bus that stores deliveries for `handler` and does not run them.
+fn publisher<E: Event>(store: impl EventStore, handler: &str) -> RelayBus {
+    let bus = RelayBus::builder(store)
+        .transaction_timeout("60s")
+        .dispatcher(DispatcherOptions::default().enabled(false))
+        .handler(Handler::new(handler, async |_: Envelope<E>, _| {}));
+    bus.build().unwrap().any()
+}
+
+async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let began = Instant::now();
+    while !condition().await {
+        assert!(
+            began.elapsed() < Duration::from_secs(120),
+            "timed out waiting until {what}"
+        );
+        // sleep: other processes work in real time. This also limits the rate of the traffic.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}

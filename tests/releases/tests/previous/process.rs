@@ -1,0 +1,65 @@
+//! A running program of the previous release, controlled through its standard input.
+
+use std::collections::HashMap;
+use std::io::{BufRead, BufReader, Write};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, LazyLock, Mutex};
+
+use crate::{PREVIOUS, compile, until};
+
+/// The tests share one build.
+pub(crate) static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| compile::program(PREVIOUS));
+
+/// The process is killed when this value is dropped.
+pub(crate) struct Process {
+    child: Child,
+    printed: Arc<Mutex<HashMap<String, u64>>>,
+}
+
+impl Process {
+    pub(crate) fn start(arguments: &[&str]) -> Self {
+        let mut child = Command::new(&*PROGRAM)
+            .args(arguments)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let printed: Arc<Mutex<HashMap<String, u64>>> = Arc::default();
+        let (counts, output) = (Arc::clone(&printed), child.stdout.take().unwrap());
+        std::thread::spawn(move || {
+            for line in BufReader::new(output).lines().map_while(Result::ok) {
+                *counts.lock().unwrap().entry(line).or_default() += 1;
+            }
+        });
+        Self { child, printed }
+    }
+
+    pub(crate) fn send(&mut self, line: &str) {
+        writeln!(self.child.stdin.as_mut().unwrap(), "{line}").unwrap();
+    }
+
+    /// Returns how often the process has printed `line`, and fails if the process has exited.
+    pub(crate) fn count(&mut self, line: &str) -> u64 {
+        let status = self.child.try_wait().unwrap();
+        assert_eq!(status, None, "release {PREVIOUS} exited with an error");
+        self.printed.lock().unwrap().get(line).copied().unwrap_or(0)
+    }
+
+    /// Requests a graceful shutdown and checks that it succeeds.
+    pub(crate) async fn stop(mut self) {
+        drop(self.child.stdin.take());
+        until("the process exits", async || {
+            self.child.try_wait().unwrap().is_some()
+        })
+        .await;
+        assert!(self.child.wait().unwrap().success());
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        drop(self.child.kill());
+        drop(self.child.wait());
+    }
+}
