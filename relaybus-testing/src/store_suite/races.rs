@@ -91,13 +91,7 @@ impl Board {
 }
 
 /// Runs everything of a run strictly in order; what is left to complete is its last element.
-async fn work_off<S: EventStore>(
-    worker: &mut Worker<S>,
-    board: &Board,
-    run: &Run,
-    number: usize,
-) -> Completed {
-    board.enter(run, number);
+async fn work_off<S: EventStore>(worker: &mut Worker<S>, board: &Board, run: &Run) -> Completed {
     let last = run.deliveries.len() - 1;
     for (n, claimed) in run.deliveries.iter().enumerate() {
         // Long enough for the others to be handed what they must not get.
@@ -145,6 +139,11 @@ async fn race<S: EventStore>(
             "{completed:?}"
         );
         finished.clear();
+        // A key is taken from its claim on. Together with the barrier, this finds a key that was
+        // claimed twice even if the two runs would not have overlapped.
+        for run in &runs {
+            board.enter(run, number);
+        }
         if !std::mem::replace(&mut met, true) {
             board.claimed.wait().await;
         }
@@ -152,7 +151,7 @@ async fn race<S: EventStore>(
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         for run in &runs {
-            finished.push(work_off(&mut worker, &board, run, number).await);
+            finished.push(work_off(&mut worker, &board, run).await);
         }
         let done = board.done.load(Ordering::SeqCst);
         if done > seen {

@@ -127,6 +127,7 @@ struct Heard {
     patience: Duration,
     state: Mutex<State>,
     stored: watch::Sender<usize>,
+    is_blocked: watch::Sender<bool>,
 }
 
 #[derive(Default)]
@@ -156,11 +157,19 @@ impl Listener {
             patience,
             state: Mutex::default(),
             stored: watch::Sender::new(0),
+            is_blocked: watch::Sender::new(false),
         }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap()
+    }
+
+    /// Acts as a slow store: no batch is stored until `work` has finished.
+    pub(super) async fn blocked_during(&self, work: impl Future<Output = ()>) {
+        self.0.is_blocked.send_replace(true);
+        work.await;
+        self.0.is_blocked.send_replace(false);
     }
 
     /// The next batches cannot be stored for the moment.
@@ -232,6 +241,8 @@ impl Receive for Listener {
         batch: Vec<Received>,
     ) -> BoxFuture<'a, Result<Vec<Result<ReceiveOutcome>>>> {
         Box::pin(async move {
+            let mut is_blocked = self.0.is_blocked.subscribe();
+            is_blocked.wait_for(|blocked| !blocked).await.unwrap();
             let mut state = self.state();
             if state.fails_always || state.failures.pop_front().is_some() {
                 state.failed += 1;

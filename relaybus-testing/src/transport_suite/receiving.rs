@@ -1,11 +1,13 @@
 //! Receiving: acknowledged is what was stored, and nothing else.
 
+use std::time::Duration;
+
 use relaybus::Envelope;
 use relaybus::codec::Message;
 use relaybus::transport::Transport;
 
 use super::TransportFactory;
-use super::kit::{Listener, connected, event, listen, listening, send_all, within};
+use super::kit::{connected, event, listening, send_all, within};
 
 fn events(count: usize) -> Vec<Envelope> {
     (0..count)
@@ -22,7 +24,11 @@ pub async fn messages_come_in_order<F: TransportFactory>(factory: &F) {
     let there = factory.destination("ordered").await;
     let (receiver, heard) = listening(factory, "ordered", std::slice::from_ref(&there)).await;
     let sender = connected(factory, "senders").await;
-    send_all(&sender, &there, &events(120)).await;
+    let events = events(120);
+    let (early, late) = events.split_at(60);
+    send_all(&sender, &there, early).await;
+    // A receiver that keeps up may get every message alone. A backlog forces larger batches.
+    heard.blocked_during(send_all(&sender, &there, late)).await;
     heard.until(120).await;
     assert_eq!(heard.ids(), ids(120));
     sender.close().await.unwrap();
@@ -116,18 +122,19 @@ pub async fn what_was_not_stored_comes_to_the_next_of_its_group<F: TransportFact
 pub async fn a_group_shares_its_messages<F: TransportFactory>(factory: &F) {
     const COUNT: usize = 60;
     let there = factory.destination("shared").await;
-    let both = Listener::new(factory.patience());
     let (one, first) = listening(factory, "shared", std::slice::from_ref(&there)).await;
-    let other = listen(factory, "shared", std::slice::from_ref(&there), &both).await;
+    let (other, second) = listening(factory, "shared", std::slice::from_ref(&there)).await;
     let sender = connected(factory, "senders").await;
     send_all(&sender, &there, &events(COUNT)).await;
-    let stored = || first.ids().len() + both.ids().len();
+    let stored = || first.ids().len() + second.ids().len();
     let is_all = within(factory.patience(), || stored() >= COUNT).await;
     assert!(is_all, "{} of {COUNT} events came", stored());
+    // If each member gets its own copy, the slower one needs time to show it.
+    let is_doubled = within(Duration::from_millis(100), || stored() >= 2 * COUNT).await;
+    assert!(!is_doubled, "each of them got everything");
     sender.close().await.unwrap();
     one.close().await.unwrap();
     other.close().await.unwrap();
-    assert!(stored() < 2 * COUNT, "each of them got everything");
 }
 
 /// Services do not take each other's messages away.

@@ -85,6 +85,18 @@ transport_contract! {
     factory = Memory::in_runs();
 }
 
+/// Runs a case on one thread with a paused clock, which advances only when every task is idle. The
+/// load of the machine can then neither hide a fault nor cause a timeout that passes for a catch.
+fn run_in_virtual_time(fault: Fault, case: impl AsyncFnOnce(&Mutants)) {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_time().start_paused(true).build().unwrap();
+    runtime.block_on(async {
+        let factory = Mutants::new(fault);
+        let limited = tokio::time::timeout(transport_suite::CASE_LIMIT, case(&factory));
+        limited.await.unwrap();
+    });
+}
+
 /// One test for each planted fault: `name: Fault => the case that catches it`.
 macro_rules! planted_faults {
     ($($name:ident: $fault:ident => $module:ident::$case:ident;)*) => {
@@ -92,11 +104,8 @@ macro_rules! planted_faults {
         fn $name() {
             const CASE: &str = concat!(stringify!($module), "::", stringify!($case));
             let case = transport_suite::$module::$case::<Mutants>;
-            transport_suite::run(CASE, Mutants::new(Fault::None), case);
-            let caught = std::thread::spawn(move || {
-                transport_suite::run(CASE, Mutants::new(Fault::$fault), case);
-            })
-            .join();
+            run_in_virtual_time(Fault::None, case);
+            let caught = std::thread::spawn(move || run_in_virtual_time(Fault::$fault, case)).join();
             assert!(caught.is_err(), "`{CASE}` passes with {:?} planted", Fault::$fault);
         })*
     };

@@ -97,12 +97,8 @@ impl TransportFactory for Mutants {
         self.memory.start_broker().await;
     }
 
-    /// What does not come because of the fault is not waited for.
     fn patience(&self) -> Duration {
-        match self.fault {
-            Fault::None => self.memory.patience(),
-            _ => Duration::from_millis(400),
-        }
+        self.memory.patience()
     }
 }
 
