@@ -13,12 +13,14 @@ mod features;
 mod fuzz;
 mod leftovers;
 mod licences;
+mod new_user;
 mod newest;
 mod packages;
 mod peers;
 mod quickstart;
 mod services;
 mod steps;
+mod suites;
 mod tally;
 mod test_command;
 mod tidy;
@@ -33,12 +35,15 @@ type Outcome = Result<String, Box<dyn std::error::Error>>;
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
-  test [--quick|--embedded]   everything a change must pass; --quick leaves out formatting, lints and docs, --embedded is
-                              the tests that need no server
+  test                        the full suite: `cargo test`, the tests on real servers, lints and docs
+  test --remaining            the full suite without `cargo test`, for use after it
+  test --quick                the full suite without formatting, lints and docs
+  test --embedded             only `cargo test`, which needs no server
   ci                          the same as test
   check                       lints, docs, each feature alone, packages and a short run of the fuzzer
   tidy                        house style: fails on what is never right, reports the rest
   fuzz <seconds>              the decoders under libFuzzer
+  new-user                    checks the README's program outside the workspace, with the newest dependencies
   licences                    licence and origin of every dependency
   packages [--build]          what a registry would get: the archives of all published packages
   services up|down|status     the servers that tests talk to: all, or those whose names follow
@@ -50,10 +55,12 @@ fn main() -> ExitCode {
     let outcome = match arguments.as_slice() {
         ["test" | "ci"] => test_command::run(test_command::Extent::Whole),
         ["test" | "ci", "--quick"] => test_command::run(test_command::Extent::Quick),
+        ["test", "--remaining"] => test_command::run(test_command::Extent::Remaining),
         ["test", "--embedded"] => test_command::run(test_command::Extent::Embedded),
         ["check"] => checks::run(),
         ["tidy"] => tidy::run(),
         ["fuzz", seconds] => fuzz::run(seconds),
+        ["new-user"] => new_user::run(),
         ["licences"] => licences::run(),
         ["packages", "--build"] => packages::build(),
         ["packages"] => packages::run(),
