@@ -127,7 +127,7 @@ impl Texts {
         let whole = text.and_then(|text| self.expand(&text.body, parts));
         debug_assert!(
             whole.is_some(),
-            "there is no text `{name}`, it includes one that there is not, or a part of it has no end"
+            "cannot build the SQL statement `{name}`: it is undefined, includes an undefined statement, or has an unclosed section"
         );
         let order = text.map_or(&[][..], |text| &text.order);
         let (text_name, whole) = (text.map_or("", |text| text.name), whole.unwrap_or_default());
@@ -460,7 +460,7 @@ SELECT 1
     }
 
     #[test]
-    #[should_panic(expected = "there is no text `clam`")]
+    #[should_panic(expected = "cannot build the SQL statement `clam`")]
     fn a_text_that_there_is_not_fails_the_first_test() {
         texts().statement("clam", &[]);
     }

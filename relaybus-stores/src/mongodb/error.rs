@@ -13,8 +13,8 @@ use relaybus::Error;
 
 /// Extracts the MongoDB driver's error, including its error labels, from a relaybus error.
 ///
-/// Return the result from the closure that you pass to the driver's `and_run`, so that the driver retries the
-/// transaction after a write conflict.
+/// Use it when you publish inside the closure of the driver's `and_run` or `and_run2` transaction helper: return the
+/// extracted error from the closure, so that the driver retries the transaction after a write conflict.
 ///
 /// An error that did not come from the driver is wrapped as a custom error. `get_custom::<relaybus::Error>()`
 /// retrieves it.

@@ -120,11 +120,13 @@ impl MongoStore {
         self.db().client()
     }
 
-    /// Finalizes an upgrade: raises the collections' minimum reader, so that older releases can no longer start.
-    /// Release 0.2.0 does not read that number on MongoDB, and can still start.
+    /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these collections. It does
+    /// so by raising the stored minimum schema version that a release must support. The exception is release 0.2.0,
+    /// which does not check that version on MongoDB and can still start.
     ///
-    /// This step is optional and rules out a rollback. It runs `setup` first. Processes that only publish
-    /// have no session and are not detected, so confirm that they are upgraded before you call it.
+    /// Finalizing is optional, and afterwards you cannot roll back to an older release. The call runs `setup` first,
+    /// and checks that no worker of an older release is running. It cannot detect processes that only publish, so
+    /// confirm yourself that they are upgraded.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` while a worker of an older release is running, and the errors of `setup`.
@@ -137,7 +139,7 @@ impl MongoStore {
         self.inner.raise_minimum_reader().await
     }
 
-    /// The database of the store's collections.
+    /// Returns the database that contains the store's collections.
     #[must_use]
     pub fn db(&self) -> &Database {
         &self.inner.server.db

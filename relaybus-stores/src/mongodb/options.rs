@@ -10,9 +10,9 @@ use relaybus::{Error, Result};
 
 /// The default prefix of the store's collection names.
 pub const DEFAULT_COLLECTION_PREFIX: &str = "relaybus_";
-/// The default number of events that a purge examines per batch.
+/// The default number of events that a purge (the deletion of events past their retention period) examines per batch.
 pub const DEFAULT_PURGE_BATCH: usize = 500;
-/// The default time between the expiry of a worker's lease and its takeover by another worker.
+/// The default time that other workers wait, after a worker's lease has expired, before they take over its deliveries.
 pub const DEFAULT_TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
 
 const MOST_PURGED: usize = 10_000;

@@ -153,10 +153,12 @@ impl PostgresStore {
         self.inner.prepared()
     }
 
-    /// Finalizes an upgrade: raises the tables' minimum reader, so that older releases can no longer start.
+    /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these tables. It does so
+    /// by raising the stored minimum schema version that a release must support.
     ///
-    /// This step is optional and rules out a rollback. It runs `setup` first. Processes that only publish
-    /// have no session and are not detected, so confirm that they are upgraded before you call it.
+    /// Finalizing is optional, and afterwards you cannot roll back to an older release. The call runs `setup` first,
+    /// and checks that no worker of an older release is running. It cannot detect processes that only publish, so
+    /// confirm yourself that they are upgraded.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` while a worker of an older release is running, and the errors of `setup`.
@@ -169,7 +171,7 @@ impl PostgresStore {
         self.located(self.inner.raise_minimum_reader().await)
     }
 
-    /// Every text the store sends, by name, for the test of their plans.
+    /// Returns the name and SQL of every statement that the store sends, so that tests can check their query plans.
     #[doc(hidden)]
     #[must_use]
     pub fn texts(&self) -> Vec<(String, String)> {

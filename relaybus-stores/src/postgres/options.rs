@@ -20,7 +20,8 @@ pub const DEFAULT_TABLE_PREFIX: &str = "relaybus_";
 pub const DEFAULT_CONNECTIONS: u32 = 16;
 /// The default maximum number of rows that a purge deletes per transaction.
 pub const DEFAULT_PURGE_BATCH: usize = 1_000;
-/// The default minimum time between the expiry of a session's lease and its takeover by another worker.
+/// The default minimum time that other workers wait, after a worker's lease has expired, before they take over its
+/// deliveries.
 pub const DEFAULT_TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
 /// Longest name in PostgreSQL, in bytes.
 const MAX_NAME: usize = 63;
@@ -149,18 +150,19 @@ impl PostgresStoreBuilder {
     /// your own pool.
     ///
     /// Transactional handlers may use about five eighths of the pool at once, so that connections remain for the
-    /// application. That is 10 of 16 connections, which matches a dispatcher's default concurrency, or 7 of 10.
-    /// `start` logs a warning if the configured concurrency allows more transactional handlers than that.
+    /// application. For example, they may use 7 connections in a pool of 10. In the default pool they may use 10, which
+    /// matches a dispatcher's default concurrency. `start` logs a warning if the configured concurrency allows more
+    /// transactional handlers than this limit.
     ///
-    /// In addition to the pool, the store opens up to four connections for its internal statements, one per
-    /// dispatcher, two for wake-ups, and two for publishing without a transaction.
+    /// In addition to the pool, the store opens these connections: up to four for its internal statements, one for each
+    /// dispatcher, two for notifications of new events, and two for publishing without a transaction.
     #[doc(alias = "pool size", alias = "connection pool")]
     pub fn max_connections(mut self, connections: u32) -> Self {
         self.connections = connections.max(1);
         self
     }
 
-    /// More versions behind this one, for the test of upgrades.
+    /// Appends one extra schema revision for each SQL statement in `steps`, so that tests can exercise upgrades.
     #[doc(hidden)]
     pub fn upgraded_by(mut self, steps: &'static [&'static str]) -> Self {
         self.revisions
@@ -168,7 +170,7 @@ impl PostgresStoreBuilder {
         self
     }
 
-    /// The SQL that creates the tables, for your own migration tool. Run it as one transaction.
+    /// Returns the SQL that creates the store's tables, for your own migration tool. Run it as one transaction.
     ///
     /// It also upgrades older tables, but blocks publishers and workers until it commits. For tables that
     /// are in use, run [`upgrade_steps`](Self::upgrade_steps) instead.
@@ -181,12 +183,13 @@ impl PostgresStoreBuilder {
         Ok(schema_sql(&self.names(), self.history, &self.revisions))
     }
 
-    /// The steps that upgrade existing tables while they are in use, for your own migration tool. `setup`
+    /// Returns the SQL steps that upgrade existing tables while they are in use, for your own migration tool. `setup`
     /// runs the same steps.
     ///
-    /// Run them in order, as the tables' owner. Every step can be repeated, and steps of revisions that the
-    /// tables already have can be skipped. A step waits at most 200 ms for a lock that would block publishers,
-    /// and then fails with SQLSTATE `55P03`. After any failure, start again at the revision's first step.
+    /// Run them in order, as the tables' owner. Each step belongs to a numbered schema revision. You can repeat any
+    /// step, and skip the steps of revisions that the tables already have. A step waits at most 200 ms for a lock that
+    /// would block publishers, and then fails with SQLSTATE `55P03`. After any failure, start again at the first step
+    /// of the revision that failed.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` when the schema or the prefix is not valid.

@@ -129,13 +129,13 @@ pub struct SqliteStore {
     inner: Arc<Inner>,
 }
 
-/// Calls that a store has sent to SQLite so far, for tests of what an operation costs.
+/// The number of calls that a store has sent to SQLite so far. Tests use it to check the cost of an operation.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Calls {
-    /// On the writer's connection.
+    /// The number of calls sent on the store's write connection.
     pub writes: u64,
-    /// On connections that read.
+    /// The number of calls sent on the store's read connections.
     pub reads: u64,
 }
 
@@ -192,10 +192,12 @@ impl SqliteStore {
             .map_err(|error| self.inner.error("open a connection", error))
     }
 
-    /// Finalizes an upgrade: raises the tables' minimum reader, so that older releases can no longer start.
+    /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these tables. It does so
+    /// by raising the stored minimum schema version that a release must support.
     ///
-    /// This step is optional and rules out a rollback. It runs `setup` first. Processes that only publish
-    /// have no session and are not detected, so confirm that they are upgraded before you call it.
+    /// Finalizing is optional, and afterwards you cannot roll back to an older release. The call runs `setup` first,
+    /// and checks that no worker of an older release is running. It cannot detect processes that only publish, so
+    /// confirm yourself that they are upgraded.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` while a worker of an older release is running, and the errors of `setup`.
@@ -208,7 +210,7 @@ impl SqliteStore {
         self.inner.raise_minimum_reader().await
     }
 
-    /// What the store has sent to SQLite so far.
+    /// Returns how many calls the store has sent to SQLite so far. For tests only.
     #[doc(hidden)]
     #[must_use]
     pub fn calls(&self) -> Calls {
@@ -219,7 +221,7 @@ impl SqliteStore {
         }
     }
 
-    /// Every text the store sends, by name, for the test of their plans.
+    /// Returns the name and SQL of every statement that the store sends, so that tests can check their query plans.
     #[doc(hidden)]
     #[must_use]
     pub fn texts(&self) -> Vec<(String, String)> {
@@ -229,14 +231,14 @@ impl SqliteStore {
             .collect()
     }
 
-    /// The connections of operators' questions and of their steps, for the test of what they cost.
+    /// Returns the connection pools for admin queries and for admin changes, so that tests can measure their cost.
     #[doc(hidden)]
     #[must_use]
     pub fn operators_pools(&self) -> [&sqlx::SqlitePool; 2] {
         [&self.inner.operators, &self.inner.transactions]
     }
 
-    /// A setting of the connection that the store writes through, for tests.
+    /// Returns the value of the pragma `name` on the store's write connection. For tests only.
     #[doc(hidden)]
     pub async fn writer_pragma(&self, name: &'static str) -> Result<i64> {
         let texts = Texts::new(&["-- name: pragma\nPRAGMA {setting};"], Vec::new(), |_| {

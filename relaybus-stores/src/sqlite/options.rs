@@ -89,7 +89,8 @@ impl SqliteStoreBuilder {
         self
     }
 
-    /// Bytes of the write-ahead log past which it is shrunk, so that a test need not write so much.
+    /// Sets the size in bytes above which the store shrinks the write-ahead log. Tests lower it to trigger shrinking
+    /// with little data.
     #[doc(hidden)]
     pub fn log_limit(mut self, bytes: u64) -> Self {
         self.log_limit = bytes;

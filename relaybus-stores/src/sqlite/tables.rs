@@ -98,14 +98,14 @@ pub(super) fn compare(
             None if missing == Missing::Allowed => {}
             None => {
                 return Err(Error::configuration(format!(
-                    "`{file}` has no {} `{name}`: call `setup` first, or leave it to `start`",
+                    "`{file}` has no {} `{name}`: call `setup` first, or let `start` do it",
                     ours.kind
                 )));
             }
             Some(theirs) if theirs == ours => {}
             Some(theirs) => {
                 return Err(Error::configuration(format!(
-                    "`{file}` has a {} `{name}` that is not of this store (it is `{}`, expected the {} `{}`): rename it, or give the store another `table_prefix`",
+                    "`{file}` has a {} `{name}` that does not belong to this store (it is defined as `{}`, but the store expected the {} `{}`): rename it, or give the store another `table_prefix`",
                     theirs.kind, theirs.is, ours.kind, ours.is
                 )));
             }

@@ -128,7 +128,7 @@ async fn tables_of_the_application_under_our_names_are_refused_with_what_was_fou
     for text in others {
         let message = refused_with(text).await;
         assert!(
-            message.contains("is not of this store") && message.contains("kind"),
+            message.contains("does not belong to this store") && message.contains("kind"),
             "{text}: {message}"
         );
         assert!(
@@ -188,7 +188,7 @@ async fn every_table_index_and_trigger_must_be_there_and_ours() {
         .expect_err("it has a column more")
         .to_string();
     assert!(
-        error.contains("`relaybus_events` that is not of this store"),
+        error.contains("`relaybus_events` that does not belong to this store"),
         "{error}"
     );
     connection.close().await.unwrap();

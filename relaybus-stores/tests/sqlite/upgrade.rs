@@ -143,7 +143,7 @@ async fn additions_are_accepted_only_under_a_newer_revision_and_left_untouched()
         DROP INDEX relaybus_dead_at; CREATE INDEX relaybus_dead_at ON relaybus_dead (died_at, seq)";
     execute(&path, additions.to_owned()).await;
     let error = store.verify().await.unwrap_err().to_string();
-    assert!(error.contains("not of this store"), "{error}");
+    assert!(error.contains("does not belong to this store"), "{error}");
 
     let newer = "UPDATE relaybus_meta SET value = '10' WHERE name = 'revision'";
     execute(&path, newer.to_owned()).await;

@@ -137,7 +137,9 @@ impl Subscription {
             let (error, wait) = (error?, backoff.next_wait());
             tracing::error!(transport = options.name, %error, ?wait, "the Kafka consumer failed and will be replaced with a new one");
             if error.rdkafka_error_code() == Some(Code::NotImplemented) {
-                tracing::error!("records compressed by zstd need the feature `zstd` of `rdkafka`");
+                tracing::error!(
+                    "cannot read zstd-compressed records: enable the Cargo feature `zstd` of `rdkafka`"
+                );
             }
             self.stop.run_until_cancelled(pause(wait)).await?;
             consumer = self.insist(|| async { self.join() }).await?;

@@ -19,7 +19,8 @@ use super::message::{Record, message_of};
 use super::producer::{Producer, answer_of};
 use crate::shared::invalid::Invalid;
 
-/// The policy for a record that cannot be decoded as an event, or whose event the inbox rejects permanently.
+/// What the consumer does with a Kafka record that cannot be decoded as an event, or whose event the inbox rejects
+/// permanently: copy the record to a dead-letter topic, pass it to a callback, or skip it.
 ///
 /// If the copy to the dead-letter topic or the callback fails, it is retried until it succeeds, and the record's
 /// partition is blocked meanwhile. Invalid records from different partitions are processed concurrently. A crash or
@@ -38,7 +39,8 @@ enum Policy {
 
 type Callback = dyn Fn(InvalidMessage) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync;
 
-/// A record that can never be stored in the inbox, together with the reason.
+/// A received Kafka record that cannot be decoded as an event or is permanently rejected by the store, together with
+/// the reason.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct InvalidMessage {
@@ -51,8 +53,8 @@ pub struct InvalidMessage {
 }
 
 impl OnInvalid {
-    /// Copies the record to the dead-letter topic `<topic>.dead`, and adds headers with the reason and the record's
-    /// origin.
+    /// Copies each invalid record to the dead-letter topic `<topic>.dead`, and adds headers with the reason and the
+    /// record's origin.
     #[must_use]
     pub fn dead_letter() -> Self {
         Self::dead_letter_by(|topic| format!("{topic}.dead"))
@@ -64,13 +66,13 @@ impl OnInvalid {
         Self::dead_letter_by(move |_| topic.clone())
     }
 
-    /// Copies the record to the dead-letter topic that `name` returns for its source topic. `name` is called once
-    /// per topic, at startup.
+    /// Copies each invalid record to the dead-letter topic that `name` returns for its source topic. `name` is called
+    /// once per topic, at startup.
     pub fn dead_letter_by(name: impl Fn(&str) -> String + Send + Sync + 'static) -> Self {
         Self(Policy::Copy(Arc::new(name)))
     }
 
-    /// Passes the record to `callback`, and discards it once the callback returns `Ok`.
+    /// Passes each invalid record to `callback`, and discards it once the callback returns `Ok`.
     pub fn call<F>(callback: impl Fn(InvalidMessage) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<(), BoxError>> + Send + 'static,
@@ -80,7 +82,7 @@ impl OnInvalid {
         })))
     }
 
-    /// Discards the record and logs a warning.
+    /// Discards each invalid record and logs a warning.
     #[must_use]
     pub fn skip() -> Self {
         Self(Policy::Skip)

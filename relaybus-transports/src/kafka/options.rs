@@ -102,7 +102,8 @@ impl KafkaOptions {
         self
     }
 
-    /// Sets the policy for records that can never be stored in the inbox. Defaults to [`OnInvalid::dead_letter`].
+    /// Sets what happens to a received record that cannot be decoded as an event, or that the store rejects
+    /// permanently. Defaults to [`OnInvalid::dead_letter`].
     pub fn on_invalid(mut self, policy: OnInvalid) -> Self {
         self.on_invalid = policy;
         self
@@ -123,8 +124,8 @@ impl KafkaOptions {
 
     /// Sets how long a send waits for the broker's acknowledgement. Defaults to 25 s.
     ///
-    /// The default is shorter than a route's timeout, so that a send fails with the transport's error, which names
-    /// the cause, rather than with a generic timeout.
+    /// The default is shorter than the timeout that the bus applies to each send on a route, so that a send fails with
+    /// the transport's error, which names the cause, rather than with a generic timeout.
     pub fn publish_timeout(mut self, timeout: Duration) -> Self {
         self.publish_timeout = timeout;
         self
@@ -143,8 +144,8 @@ impl KafkaOptions {
         self
     }
 
-    /// Sets the initial and maximum backoff for retrying a batch that could not be stored, or an invalid record
-    /// whose [`OnInvalid`] policy failed. Defaults to 200 ms and 5 s.
+    /// Sets the initial and maximum backoff for retrying a batch that could not be stored, or for retrying the
+    /// [`OnInvalid`] action (such as the copy to a dead-letter topic) on an invalid record. Defaults to 200 ms and 5 s.
     pub fn store_backoff(mut self, initial: Duration, max: Duration) -> Self {
         self.store_backoff = Backoff::new(initial, max);
         self
@@ -224,9 +225,9 @@ impl KafkaOptions {
     /// `enable.idempotence=true`. The transport never flushes, purges or replaces this producer, so it sends events
     /// with the same key one at a time to keep their order.
     ///
-    /// The transport also cannot isolate a record in its own batch to confirm that the broker rejects that
-    /// particular record. A record that the broker reports as invalid is therefore retried, and blocks its key,
-    /// unless the route has an attempt limit.
+    /// When the broker rejects a batch as invalid, the transport cannot tell which record caused it, because it cannot
+    /// make your producer resend one record alone. It therefore retries the event instead of dead-lettering it. Later
+    /// events with the same key wait, indefinitely unless the route has an attempt limit.
     pub fn producer<C: ClientContext + 'static>(mut self, producer: FutureProducer<C>) -> Self {
         self.producer = Some(Arc::new(Producer::lent(producer)));
         self

@@ -40,8 +40,9 @@ impl KafkaTransport {
         Self::builder("").producer(producer)
     }
 
-    /// Returns whether records are currently reaching the inbox: the cluster is reachable, the consumer has joined
-    /// its group, and no batch is blocked. The result stays `true` during a cooperative rebalance.
+    /// Returns whether records are currently reaching the inbox: the cluster is reachable, the consumer has joined its
+    /// group, and no received batch is stuck waiting to be stored. The result stays `true` during a cooperative
+    /// rebalance.
     #[must_use]
     pub fn is_consuming(&self) -> bool {
         let is_running = |status: &watch::Receiver<Status>| {

@@ -210,8 +210,8 @@ impl RabbitMqOptions {
 
     /// Sets how long a send waits for its publisher confirms. Defaults to 25 s.
     ///
-    /// The default is shorter than a route's timeout, so that a send fails with the transport's error, which names
-    /// the cause, rather than with a generic timeout.
+    /// The default is shorter than the timeout that the bus applies to each send on a route, so that a send fails with
+    /// the transport's error, which names the cause, rather than with a generic timeout.
     pub fn publish_timeout(mut self, timeout: Duration) -> Self {
         self.publish_timeout = timeout;
         self

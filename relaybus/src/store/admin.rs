@@ -203,7 +203,7 @@ pub struct DeliveryRecord {
     pub stored_at: Timestamp,
     /// When the delivery completed or was dead-lettered.
     pub ended_at: Option<Timestamp>,
-    /// The fencing token of the current claim, if the delivery is processing.
+    /// The fencing token that identifies the current attempt, if a worker is processing the delivery.
     pub token: Option<String>,
     /// The error of the last failed attempt, as JSON text.
     pub last_error: Option<String>,
@@ -386,7 +386,7 @@ pub struct Purged {
     pub events: u64,
     /// The number of dead letters deleted.
     pub dead: u64,
-    /// The number of completion records deleted.
+    /// The number of entries deleted from the history of completed deliveries.
     pub records: u64,
     /// Whether more rows remain to be deleted. If so, call `purge` again.
     pub more: bool,

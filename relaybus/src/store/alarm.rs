@@ -13,18 +13,22 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-/// How long a dispatcher keeps running handlers after its [`LeaseAlarm`] rings.
+/// How long a dispatcher keeps running handlers after the store has warned it, through its [`LeaseAlarm`], that other
+/// workers may take over its deliveries.
 ///
 /// Once this time has passed, the dispatcher cancels the handlers that are still running, and starts no new ones
 /// until it has renewed its lease.
 ///
-/// A store that rings alarms must wait longer than this before it gives the session's deliveries to other workers.
+/// A store that sends such warnings must wait longer than this before it gives the dispatcher's deliveries to other
+/// workers.
 pub const ALARM_TIME: Duration = Duration::from_secs(1);
 
-/// A signal with which a store warns a dispatcher that its session may be taken over before the lease expires.
+/// A signal with which a store warns a dispatcher that other workers may take over its deliveries before its lease
+/// expires.
 ///
-/// The dispatcher passes the alarm in its [`SessionRequest`](super::SessionRequest). The store rings it, for
-/// example, when it loses the connection that holds its liveness lock.
+/// The dispatcher passes the alarm in its [`SessionRequest`](super::SessionRequest). The store rings it, for example,
+/// when it loses the connection that holds its liveness lock (the database lock that shows other workers that this
+/// process is alive).
 #[derive(Clone, Debug, Default)]
 pub struct LeaseAlarm(Arc<Alarm>);
 
@@ -38,15 +42,17 @@ struct Alarm {
 }
 
 impl LeaseAlarm {
-    /// Signals that other workers may consider the session dead from now on, until the session renews its lease.
+    /// Warns the dispatcher that other workers may consider it dead and take over its deliveries. The warning applies
+    /// until the dispatcher renews its lease.
     pub fn ring(&self) {
         self.0.rings.fetch_add(1, Ordering::SeqCst);
         self.0.changed.notify_one();
     }
 
-    /// Withdraws the alarm, because no other worker can take over the session early after all.
+    /// Withdraws the warning that [`ring`](Self::ring) gave. Call this once other workers can no longer take over the
+    /// dispatcher's deliveries before its lease expires.
     ///
-    /// The dispatcher relies on its lease again, unless [`ALARM_TIME`] has already passed.
+    /// The dispatcher then lets its handlers continue, unless [`ALARM_TIME`] has already passed since the warning.
     pub fn calm(&self) {
         self.0.calmed.store(self.rings(), Ordering::SeqCst);
         self.0.changed.notify_one();

@@ -18,7 +18,8 @@ use super::{
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 
-/// The handle [`Family`] of the type-erased [`AnyStore`]. Its only handle type is [`AnyTransaction`].
+/// The marker type that determines which transaction types the type-erased [`AnyStore`] can write through (its
+/// [`Family`]). The only such type is [`AnyTransaction`].
 #[derive(Debug)]
 pub enum AnyFamily {}
 
@@ -130,7 +131,7 @@ impl StoreTransaction for AnyTransaction {
     }
 }
 
-/// A type-erased session, which can wrap the session of any store.
+/// A type-erased session (a dispatcher's registration in a store), which can wrap the session type of any store.
 pub struct AnySession(Box<dyn Any + Send>);
 
 impl fmt::Debug for AnySession {

@@ -24,7 +24,8 @@ pub struct AppendBatch {
 }
 
 impl AppendBatch {
-    /// Creates a batch that is stored with `now` as its time, not with the store's clock.
+    /// Creates a batch of events to store. The store records `now` as the time of storing, instead of reading its own
+    /// clock.
     #[must_use]
     pub fn new(events: Vec<NewEvent>, now: Timestamp) -> Self {
         Self {

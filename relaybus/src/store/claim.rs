@@ -13,8 +13,8 @@ use crate::envelope::{Envelope, RawPayload};
 use crate::handler_id::HandlerId;
 use crate::observe::AttemptInfo;
 
-/// The request for one dispatch cycle (a turn), in which a session completes deliveries, renews its lease and
-/// claims more deliveries.
+/// The request for one dispatch cycle (a turn), in which a dispatcher marks successful deliveries as completed, renews
+/// its lease and claims more deliveries.
 #[doc(alias = "dispatch cycle")]
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -26,17 +26,17 @@ pub struct TurnRequest<'a> {
     pub steady: Timestamp,
     /// The deliveries to complete, because their handlers succeeded.
     pub completed: &'a [Completed],
-    /// Leases that have already ended outside this session's own statements: the delivery was completed in its
-    /// handler's transaction, or was found to no longer exist. The store stops tracking these leases and writes
-    /// nothing for them.
+    /// The leases of claimed deliveries that need no further write, because the delivery was already completed in its
+    /// handler's transaction or no longer exists. The store only stops tracking these leases.
     pub finished: &'a [Lease],
     /// If set, renews the session's lease until this monotonic time.
     pub renew: Option<Timestamp>,
-    /// Whether this turn also sweeps: it checks for expired sessions, and for due deliveries that ordinary claims
-    /// may have skipped. The dispatcher sets this once per poll interval.
+    /// Whether this dispatch cycle also runs the store's periodic checks (a sweep). They look for workers whose leases
+    /// have expired, and for due deliveries that the store's ordinary search may have skipped. The dispatcher sets this
+    /// once per poll interval.
     pub sweep: bool,
-    /// The owner names of other sessions whose dispatchers are known to be alive. This turn does not take over
-    /// these sessions merely because their leases have expired.
+    /// The session names of other dispatchers that the caller knows to be alive. In this dispatch cycle, the store does
+    /// not take over their deliveries merely because their leases have expired.
     pub living: &'a [String],
     /// The deliveries to claim, or `None` to claim nothing.
     pub claim: Option<ClaimRequest<'a>>,
@@ -58,14 +58,14 @@ impl<'a> TurnRequest<'a> {
         }
     }
 
-    /// Adds a claim to the request.
+    /// Makes this dispatch cycle also claim due deliveries for the dispatcher, within the limits in `claim`.
     #[must_use]
     pub fn claiming(mut self, claim: ClaimRequest<'a>) -> Self {
         self.claim = Some(claim);
         self
     }
 
-    /// Sets the deliveries that the request completes.
+    /// Sets the deliveries whose handlers succeeded, which the store marks as completed in this dispatch cycle.
     #[must_use]
     pub fn completing(mut self, completed: &'a [Completed]) -> Self {
         self.completed = completed;
@@ -73,25 +73,33 @@ impl<'a> TurnRequest<'a> {
     }
 }
 
-/// The limits of a claim: at most `limit` runs, and only for the listed handlers.
+/// Specifies how many due deliveries a dispatcher wants to claim, and for which handlers.
+///
+/// Deliveries are claimed in groups called runs. A [`Run`] holds consecutive deliveries with the same handler and
+/// ordering key.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct ClaimRequest<'a> {
-    /// The handlers that have free concurrency slots, with the number of free slots of each.
+    /// The handlers to claim deliveries for, each with the number of additional tasks that its concurrency limit
+    /// allows.
     pub handlers: &'a [HandlerSlots],
-    /// The maximum number of runs to claim.
+    /// The maximum number of runs to claim across all handlers. A run is a group of consecutive deliveries with the
+    /// same handler and ordering key, which one task processes in order.
     pub limit: usize,
-    /// The maximum number of deliveries in one run.
+    /// The maximum number of consecutive deliveries with the same handler and ordering key to claim as one group (a
+    /// [`Run`]).
     pub run_length: usize,
     /// A soft limit on the total size of the claimed payloads and headers, in bytes.
     ///
-    /// The delivery that reaches the limit is still claimed, whatever its size, and ends the claim. An event that
-    /// is larger than the limit can therefore still run. A store need not count events smaller than 4 KiB.
+    /// The delivery that reaches the limit is still claimed, whatever its size, and the store claims nothing after it.
+    /// An event that is larger than the limit can therefore still run. A store need not count events smaller than 4
+    /// KiB.
     pub bytes: usize,
 }
 
 impl<'a> ClaimRequest<'a> {
-    /// Creates a claim for at most `limit` runs of at most `run_length` deliveries each, without a size limit.
+    /// Creates a request to claim at most `limit` groups of deliveries (runs), with no limit on their size in bytes.
+    /// Each group holds at most `run_length` consecutive deliveries with the same handler and ordering key.
     #[must_use]
     pub fn new(handlers: &'a [HandlerSlots], limit: usize, run_length: usize) -> Self {
         Self {
@@ -102,7 +110,8 @@ impl<'a> ClaimRequest<'a> {
         }
     }
 
-    /// Sets the size limit: the claim ends with the delivery that brings its total size to `bytes` or more.
+    /// Sets a soft size limit: the store stops claiming deliveries once their payloads and headers total `bytes` or
+    /// more.
     #[must_use]
     pub fn bytes(mut self, bytes: usize) -> Self {
         self.bytes = bytes;
@@ -110,59 +119,67 @@ impl<'a> ClaimRequest<'a> {
     }
 }
 
-/// A handler and the number of runs that may be claimed for it.
+/// A handler and its free capacity: how many more groups of deliveries the dispatcher can process for it concurrently.
+/// Each group is a [`Run`] and occupies one task.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct HandlerSlots {
     /// The handler.
     pub handler: HandlerId,
-    /// The maximum number of runs to claim for this handler.
+    /// The maximum number of runs to claim for this handler. A run is a group of consecutive deliveries with the same
+    /// ordering key, which one task processes in order.
     pub limit: usize,
 }
 
 impl HandlerSlots {
-    /// Creates an entry that allows `limit` runs for `handler`.
+    /// Allows the store to claim up to `limit` runs (groups of consecutive deliveries with the same ordering key) for
+    /// `handler`.
     #[must_use]
     pub fn new(handler: HandlerId, limit: usize) -> Self {
         Self { handler, limit }
     }
 }
 
-/// The result of one dispatch cycle (a turn).
+/// The result of one dispatch cycle (a turn), in which a dispatcher marks successful deliveries as completed, renews
+/// its lease and claims more deliveries.
 #[doc(alias = "dispatch cycle")]
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Turn {
-    /// One result for each entry of [`TurnRequest::completed`], in the same order.
+    /// For each delivery in [`TurnRequest::completed`], whether the store applied its completion. The results are in
+    /// the order of the request.
     pub completed: Vec<Settled>,
-    /// The runs that were claimed.
+    /// The newly claimed deliveries, in groups (runs) that share a handler and an ordering key.
     pub runs: Vec<Run>,
-    /// Whether more deliveries may be due. This is the case if the claim reached its run limit or size limit, or if
-    /// the store ended its scan early.
+    /// Whether more deliveries may be due. This is the case if the store reached the requested limit on the number or
+    /// size of claimed deliveries, or if the store ended its scan early.
     pub more: bool,
-    /// Whether the session holds the maximum number of deliveries that the store allows per session, while more may
-    /// be due. The dispatcher should claim again once a delivery has finished. If this is set, `more` need not be.
+    /// Whether the store stopped claiming because this dispatcher already holds as many deliveries as the store allows.
+    /// More deliveries may be due even if `more` is `false`, so the dispatcher should claim again once a delivery has
+    /// finished.
     pub full: bool,
-    /// The number of distinct lanes (groups of deliveries) that the claim touched, for stores that lease whole
-    /// lanes.
+    /// The number of hash partitions (lanes) that the store touched while claiming deliveries, if the store assigns
+    /// whole partitions to workers. The bus only reports this number to observers.
     pub lanes: usize,
-    /// The number of sessions of dead workers that this turn took over.
+    /// The number of dead dispatchers whose claimed deliveries the store recovered in this dispatch cycle.
     pub taken_over: usize,
-    /// If set, the dispatcher should check the other sessions again after this delay, instead of waiting for the
-    /// next sweep.
+    /// If set, the dispatcher should check for dead workers again after this delay, instead of waiting for its next
+    /// periodic check.
     pub look_again: Option<Duration>,
-    /// The time on the store's own clock during this turn, if the store has a clock and read it.
+    /// The time on the store's own clock during this dispatch cycle, if the store has a clock and read it.
     pub store_time: Option<Timestamp>,
-    /// The paused handlers and keys, or `None` if this turn did not read them. A turn that sweeps always reads
-    /// them.
+    /// The paused handlers and keys, or `None` if the store did not read them in this dispatch cycle. The store always
+    /// reads them when [`TurnRequest::sweep`] is set.
     ///
-    /// The list covers at least the session's own handlers. The store claims no paused deliveries, and the
-    /// dispatcher does not continue paused runs that it has already claimed.
+    /// The list covers at least the dispatcher's own handlers. The store claims no paused deliveries, and the
+    /// dispatcher does not continue with the next delivery of a paused key, even if it has already claimed that
+    /// delivery.
     pub paused: Option<Vec<PauseTarget>>,
 }
 
 impl Turn {
-    /// Creates a result. The remaining fields are zero, `false` or `None`.
+    /// Creates the result of a dispatch cycle from the results of its completions and the newly claimed deliveries. The
+    /// remaining fields are zero, `false` or `None`.
     #[must_use]
     pub fn new(completed: Vec<Settled>, runs: Vec<Run>, more: bool) -> Self {
         Self {
@@ -182,16 +199,17 @@ impl Turn {
 /// A sequence of consecutive due deliveries with the same handler and key, which one task runs strictly in order. A
 /// delivery without a key forms a run of its own.
 ///
-/// The claim itself only permits the first delivery to start. By default, each later delivery starts once the
-/// completion of the previous one is durable. With `order = "replay"` it may start earlier.
+/// Only the first delivery may start as soon as the run is claimed. By default, each later delivery starts once the
+/// completion of the previous one is durable. If the handler has the option `order = "replay"`, a delivery may start
+/// before that.
 #[derive(Clone, Debug)]
 pub struct Run {
-    /// The deliveries; never empty.
+    /// The claimed deliveries, in the order in which they must be handled. The list is never empty.
     pub deliveries: SmallVec<[Claimed; 1]>,
 }
 
 impl Run {
-    /// Creates a run that contains one delivery.
+    /// Creates a run (a group of deliveries that one task processes in order) that contains only this delivery.
     #[must_use]
     pub fn single(claimed: Claimed) -> Self {
         Self {
@@ -204,7 +222,7 @@ impl Run {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Claimed {
-    /// The lease of this claim.
+    /// The lease that gives the worker the exclusive right to process this delivery.
     pub lease: Lease,
     /// The event.
     pub event: Arc<Envelope<RawPayload>>,
@@ -241,8 +259,8 @@ impl Claimed {
             .saturating_add(self.event.headers.as_json().len())
     }
 
-    /// Whether the delivery may have run before: an earlier claim of it ended
-    /// without completing it.
+    /// Returns whether the handler may have seen this delivery before, because a worker claimed it earlier and did not
+    /// complete it.
     #[must_use]
     pub fn redelivered(&self) -> bool {
         self.lease.token.claims > 0

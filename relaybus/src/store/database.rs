@@ -35,7 +35,7 @@ impl Database {
         &self.0
     }
 
-    /// Whether the caller runs inside a transaction of this database: in the closure of a
+    /// Returns whether the calling code runs inside a transaction on this database: in a closure passed to
     /// `bus.transaction`, or in a transactional handler.
     #[must_use]
     pub fn is_around(&self) -> bool {

@@ -11,29 +11,35 @@ use crate::clock::Timestamp;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 
-/// The parameters with which a dispatcher opens a session.
+/// The parameters with which a dispatcher registers itself in the store. The registration is called a session, and the
+/// dispatcher claims deliveries under it.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SessionRequest {
-    /// A newly generated random name for the session. The store records it, and operators see it.
+    /// A newly generated random name that identifies the dispatcher's session (its registration in the store). The
+    /// store records the name, and operators see it.
     pub owner: String,
     /// All handlers that the dispatcher can run.
     pub handlers: Vec<HandlerId>,
-    /// How long the session stays valid without a renewal.
+    /// How long the dispatcher's session stays valid without a renewal. After that, other workers may take over the
+    /// deliveries that it has claimed.
     pub lease: Duration,
     /// The wall-clock time at which the session is opened.
     pub now: Timestamp,
-    /// The alarm that the store rings when other workers may consider the session dead before its lease expires.
+    /// The signal with which the store warns the dispatcher that other workers may consider it dead, and take over its
+    /// deliveries, before its lease expires.
     pub alarm: LeaseAlarm,
     /// The monotonic time at which the session is opened. See [`TurnRequest::steady`](super::TurnRequest::steady).
     pub steady: Timestamp,
     /// The retry delay for deliveries that this session takes over from a crashed worker. By default there is no
     /// delay.
     pub after_crash: AfterCrash,
-    /// The number of other sessions that this process opens for the same handlers. Defaults to 0.
+    /// The number of other dispatchers in this process that run the same handlers, each with its own session. Defaults
+    /// to 0.
     ///
-    /// A store that partitions work in advance reserves a share for those sessions, even before they are open. This
-    /// is only a hint: if they never open, the store must still let their share run.
+    /// Some stores divide each handler's deliveries among the dispatchers. Such a store uses this number to leave a
+    /// fair part of the deliveries for dispatchers that have not started yet. The number is only a hint: if those
+    /// dispatchers never start, the store must still let the running ones claim all deliveries.
     pub siblings: usize,
 }
 
@@ -77,14 +83,17 @@ pub struct AfterCrash(Option<Arc<Delay>>);
 type Delay = dyn Fn(&HandlerId, u32) -> Duration + Send + Sync;
 
 impl AfterCrash {
-    /// Creates a policy from a function that computes the delay. The function receives the handler and the number
-    /// of attempts counted so far, which is at least two.
+    /// Uses the function `delay` to compute how long a delivery waits for its retry after its worker has crashed.
+    ///
+    /// The function receives the handler's id and the number of attempts so far, including the one that crashed. It is
+    /// not called after a crash on the first attempt, because that delivery is retried immediately.
     pub fn new(delay: impl Fn(&HandlerId, u32) -> Duration + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(delay)))
     }
 
-    /// Returns the new due time of a delivery that is taken over at `now`, or `None` if its due time stays
-    /// unchanged. `attempts` is the number of counted attempts, including the one that crashed.
+    /// Returns when to retry a delivery that is taken over from a crashed worker at `now`, or `None` if the retry is
+    /// not delayed and the delivery keeps its due time. `attempts` is the number of counted attempts, including the one
+    /// that crashed.
     #[must_use]
     pub fn due_at(&self, handler: &HandlerId, attempts: u32, now: Timestamp) -> Option<Timestamp> {
         let delay = self.0.as_ref().filter(|_| attempts > 1)?;
@@ -100,8 +109,8 @@ impl fmt::Debug for AfterCrash {
     }
 }
 
-/// A claim on one delivery. It contains the fencing token and everything that a store needs to find the delivery's
-/// row again.
+/// A worker's exclusive right to process one delivery. It contains the fencing token, with which the store rejects
+/// writes from a worker that has lost this right, and everything that a store needs to find the delivery's row again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Lease {
@@ -116,7 +125,7 @@ pub struct Lease {
     pub position: i64,
     /// The stored due time of the delivery. SQL stores use it to locate the row.
     pub due_at: Timestamp,
-    /// The fencing token of this claim.
+    /// The fencing token. The store rejects a write to the delivery if this token is no longer the current one.
     pub token: LeaseToken,
 }
 
@@ -148,14 +157,18 @@ impl Lease {
     }
 }
 
-/// The fencing token of a claim, printed as `<lane>:<epoch>:<claims>`.
+/// The fencing token that a worker receives when it claims a delivery. The store checks it on every write to that
+/// delivery, and so rejects a worker that no longer owns the delivery. It is printed as `<lane>:<epoch>:<claims>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LeaseToken {
-    /// The lane of the delivery: [`lane_of`] its ordering key, or of its event id if it has no key.
+    /// The hash partition (lane) that the delivery belongs to. [`lane_of`] computes it from the ordering key, or from
+    /// the event id if the delivery has no key.
     pub lane: u8,
-    /// Identifies the session that claimed the delivery, or that session's period of ownership.
+    /// A number that the store assigns to the session (the dispatcher's registration) that claimed the delivery, or to
+    /// that session's period of ownership. It distinguishes the tokens of different owners.
     pub epoch: i64,
-    /// The number of earlier claims of this delivery that have ended. It increases with every claim.
+    /// How many times workers have claimed this delivery before. The number increases with every claim, so the token of
+    /// an earlier attempt never matches the current one.
     pub claims: i64,
 }
 
@@ -177,7 +190,7 @@ pub enum LeaseState {
     Lost,
 }
 
-/// The number of lanes. A lane is a hash partition of the deliveries; see [`lane_of`].
+/// The number of hash partitions (lanes) into which deliveries are divided by ordering key. See [`lane_of`].
 pub const LANES: usize = 256;
 
 /// Returns the 64-bit FNV-1a hash of `text`. The algorithm never changes, so stores can persist the result.

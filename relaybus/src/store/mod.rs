@@ -124,8 +124,8 @@ pub struct Capabilities {
     pub completion_history: bool,
     /// Several write transactions can be open at the same time.
     pub concurrent_writers: bool,
-    /// [`EventStore::watch`] also reports commits of transactions that the application manages itself, in any
-    /// process.
+    /// Whether the store wakes dispatchers, through [`EventStore::watch`], even when events are committed in a
+    /// transaction that the application manages itself, in any process.
     pub reports_commits: bool,
     /// The strictest isolation level that [`EventStore::begin`] accepts. It also accepts all weaker levels.
     pub strictest_isolation: Option<IsolationLevel>,
@@ -142,7 +142,7 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// Returns a value with no features enabled. Set the fields for the features that the store supports.
+    /// Returns capabilities with no features enabled. Set the fields for the features that the store supports.
     #[must_use]
     #[allow(deprecated, reason = "every field needs a value")]
     pub const fn none() -> Self {
@@ -175,7 +175,7 @@ impl Capabilities {
 /// cheap and must not block.
 pub type WakeUp = Arc<dyn Fn() + Send + Sync>;
 
-/// A guard that keeps a watch active. Dropping it unregisters the [`WakeUp`] callback.
+/// A guard that keeps a [`WakeUp`] callback registered with a store. Dropping the guard unregisters the callback.
 pub type WatchGuard = Box<dyn Any + Send + Sync>;
 
 /// A storage backend for events and deliveries. See the [module documentation](self) for the contract.
@@ -188,12 +188,12 @@ pub type WatchGuard = Box<dyn Any + Send + Sync>;
 /// to repeat.
 #[doc(alias = "outbox", alias = "storage backend")]
 pub trait EventStore: Send + Sync + 'static {
-    /// The family of transaction handles this store writes through.
+    /// The marker type that determines which connection and transaction types this store can write through.
     type Family: Family;
     /// The transaction type that [`EventStore::begin`] returns. It has no lifetime parameter, so that closures that
     /// use it can be spawned.
     type Transaction: HandleOf<Self::Family> + StoreTransaction;
-    /// The store's state for one dispatcher's session. See the [module documentation](self).
+    /// The state that the store keeps for one registered dispatcher (a session). See the [module documentation](self).
     type Session: Send + 'static;
 
     /// A short name for messages and spans, such as `sqlite`.
@@ -202,12 +202,12 @@ pub trait EventStore: Send + Sync + 'static {
     /// Returns the optional features that this store supports.
     fn capabilities(&self) -> Capabilities;
 
-    /// Returns the handle types that a transactional handler may take as a parameter. The bus checks its handlers
-    /// against this list at startup.
+    /// Returns the connection and transaction types that a transactional handler may take as a parameter. The bus
+    /// checks its handlers against this list at startup.
     fn handles(&self) -> &'static [TypeRef];
 
-    /// Returns the database that the store writes to. The bus rejects a handle that is known to belong to a
-    /// different database.
+    /// Returns the database that the store writes to. The bus rejects a connection or transaction that is known to
+    /// belong to a different database.
     ///
     /// The default returns `None`, which disables this check.
     fn database(&self) -> Option<&Database> {
@@ -267,7 +267,7 @@ pub trait EventStore: Send + Sync + 'static {
         batch: &'a AppendBatch,
     ) -> impl Future<Output = Result<Appended>> + Send + 'a;
 
-    /// Opens a session for a dispatcher.
+    /// Registers a dispatcher in the store, and returns the session under which it claims deliveries.
     ///
     /// Some stores can declare a session dead before its lease expires, and may do so wrongly. Such a store must
     /// ring the request's [`LeaseAlarm`] whenever the session is at risk of this.
@@ -276,8 +276,8 @@ pub trait EventStore: Send + Sync + 'static {
         request: &'a SessionRequest,
     ) -> impl Future<Output = Result<Self::Session>> + Send + 'a;
 
-    /// Runs one dispatch cycle: completes deliveries, renews the lease, takes over dead sessions, and then claims
-    /// due deliveries.
+    /// Runs one dispatch cycle: completes deliveries, renews the lease, takes over the deliveries of dead workers, and
+    /// then claims due deliveries.
     ///
     /// After an `Err`, the outcome of the call is unknown. The caller resends its completions, and the store
     /// returns [`Settled::Gone`] for those that were already applied. Deliveries that the failed call claimed never
@@ -321,7 +321,7 @@ pub trait EventStore: Send + Sync + 'static {
         lease: &'a Lease,
     ) -> impl Future<Output = Result<LeaseState>> + Send + 'a;
 
-    /// Closes a session and releases all its claimed deliveries, without counting an attempt.
+    /// Unregisters a dispatcher and returns all its claimed deliveries to the queue, without counting an attempt.
     fn close_session(
         &self,
         session: Self::Session,
@@ -385,8 +385,8 @@ pub trait EventStore: Send + Sync + 'static {
     }
 
     /// Registers `wake` to be called whenever deliveries may have become due, including through commits in other
-    /// processes if the store can detect them. Each call triggers a claim, so call `wake` once for a commit that
-    /// stored due deliveries, and not for other commits.
+    /// processes if the store can detect them. Each call makes the dispatcher query the store for deliveries, so call
+    /// `wake` once for a commit that stored due deliveries, and not for other commits.
     ///
     /// Returns `None` if the store cannot report commits. The bus then checks for deliveries after each of its own
     /// commits, and finds all others by polling.

@@ -7,44 +7,47 @@ use crate::clock::Timestamp;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Completed {
-    /// The lease under which the handler ran.
+    /// The lease that the worker held on the delivery while the handler ran.
     pub lease: Lease,
-    /// Whether the session continues with the next delivery of the same run.
+    /// Whether the worker continues with the next delivery of the same ordering key, which it claimed together with
+    /// this one.
     pub part: RunPart,
 }
 
 impl Completed {
-    /// Creates a completion for `lease`.
+    /// Creates a request to mark the delivery that `lease` identifies as successfully handled.
     #[must_use]
     pub fn new(lease: Lease, part: RunPart) -> Self {
         Self { lease, part }
     }
 }
 
-/// Whether a completed delivery ends its run.
+/// Whether a completed delivery is the last of its run. A run is a group of consecutive deliveries with the same
+/// handler and ordering key that are claimed together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunPart {
-    /// The run ends with this delivery. Any session may claim the next delivery with the same key.
+    /// The worker stops after this delivery. Any worker may claim the next delivery with the same key.
     Last,
-    /// The session continues with the next delivery of the run, which it has already claimed.
+    /// The worker continues with the next delivery of the same ordering key, which it has already claimed.
     Continues,
 }
 
-/// The outcome of a claim that did not complete its delivery.
+/// A request to retry, dead-letter or release a delivery that a worker claimed but did not complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settlement {
     /// The lease under which the delivery was claimed.
     pub lease: Lease,
-    /// What happens to the delivery.
+    /// Whether the delivery is retried, dead-lettered or returned to the queue.
     pub verdict: Verdict,
-    /// The leases of the remaining deliveries in the same run, which never started. The store releases them
-    /// unchanged, counts no attempt, and invalidates their tokens.
+    /// The leases of later deliveries with the same ordering key that were claimed together with this one and never
+    /// started. The store returns them to the queue unchanged, counts no attempt, and invalidates their leases.
     pub rest: Vec<Lease>,
 }
 
 impl Settlement {
-    /// Creates a settlement with no remaining deliveries in `rest`.
+    /// Creates a request to retry, dead-letter or release one claimed delivery, as `verdict` specifies. `rest` is
+    /// empty, so no other deliveries are released with it.
     #[must_use]
     pub fn new(lease: Lease, verdict: Verdict) -> Self {
         Self {
@@ -55,7 +58,8 @@ impl Settlement {
     }
 }
 
-/// What happens to a delivery that did not complete.
+/// What the store does with a claimed delivery that did not complete: schedule a retry, dead-letter it, or return it to
+/// the queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The attempt failed, and the delivery is retried at `due_at`. The attempt counts toward the attempt limit.
@@ -86,7 +90,8 @@ pub enum Verdict {
     Release,
 }
 
-/// The result of a write that is guarded by a lease's fencing token.
+/// The result of recording a delivery's outcome. The store applies the write only if the worker's lease on the delivery
+/// is still valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settled {
     /// The write was applied.

@@ -40,8 +40,9 @@ pub struct TransactionOptions {
     /// can.
     #[doc(alias = "timeout")]
     pub budget: Option<Duration>,
-    /// Whether this is a handler's transaction, in which a delivery will be completed. A store may then add a check
-    /// that the handler has not ended the transaction itself.
+    /// Whether the transaction is opened for a transactional handler, in which case the bus also marks the delivery as
+    /// completed in it. A store may then check that the handler has not committed or rolled back the transaction
+    /// itself.
     pub completes: bool,
 }
 

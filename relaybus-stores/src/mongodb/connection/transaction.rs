@@ -37,8 +37,8 @@ use crate::mongodb::wakeups::Wakeups;
 /// How long a caller waits for a rollback. Nothing of the transaction is kept in any case.
 const ROLLBACK_WAIT: Duration = Duration::from_secs(2);
 
-/// The handle family of the MongoDB store: a marker type for the types that you can publish through, which are the
-/// driver's `ClientSession` and [`MongoTransaction`].
+/// A marker type that tells the compiler which types you can publish through with the MongoDB store: the driver's
+/// `ClientSession` and [`MongoTransaction`].
 #[derive(Debug)]
 pub enum MongoDb {}
 

@@ -18,7 +18,8 @@ use crate::mongodb::claim::paused::Paused;
 use crate::mongodb::claim::search::Search;
 use crate::mongodb::documents::{BUCKETS, bucket_of, id_of};
 
-/// A dispatcher's session with a [`MongoStore`](crate::MongoStore).
+/// The registration of one dispatcher in a [`MongoStore`](crate::MongoStore), under which the dispatcher claims
+/// deliveries. The bus opens and closes sessions itself.
 #[derive(Debug)]
 pub struct MongoSession {
     pub(crate) owner: String,

@@ -56,7 +56,7 @@ impl Inner {
                 }
                 Err(error) if !is_conflict(&error) => {
                     // The turn goes on: its own deliveries and its lease do not depend on this.
-                    tracing::warn!(session = dead.owner, %error, "could not take over the deliveries of a dead worker: the next sweep will try again");
+                    tracing::warn!(session = dead.owner, %error, "could not take over the deliveries of a dead worker: will try again");
                     break;
                 }
                 Ok(false) | Err(_) => {}

@@ -18,8 +18,8 @@ use crate::postgres::append::own_locks::Holder;
 use crate::postgres::error::store_error;
 use crate::statements::Statement;
 
-/// The handle family of the PostgreSQL store: a marker type for the connection and transaction types that you can
-/// publish through.
+/// A marker type that tells the compiler which connection and transaction types you can publish through with the
+/// PostgreSQL store.
 #[derive(Debug)]
 pub enum PostgreSql {}
 
@@ -53,7 +53,8 @@ pub(crate) struct Marks {
 }
 
 impl<'c> PgHandle<'c> {
-    /// Creates a handle for a PostgreSQL client other than sqlx.
+    /// Wraps a PostgreSQL client other than sqlx, so that the store can run its statements in that client's
+    /// transaction.
     pub fn client(client: &'c mut dyn PgClient) -> Self {
         Self(Kind::Foreign(client))
     }

@@ -44,7 +44,8 @@ pub(crate) struct Held {
     pub(crate) stored_at: Timestamp,
 }
 
-/// A dispatcher's session with a [`PostgresStore`](crate::PostgresStore).
+/// The registration of one dispatcher in a [`PostgresStore`](crate::PostgresStore), under which the dispatcher claims
+/// deliveries. The bus opens and closes sessions itself.
 #[derive(Debug)]
 pub struct PostgresSession {
     pub(crate) owner: String,

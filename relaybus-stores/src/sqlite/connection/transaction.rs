@@ -41,8 +41,8 @@ const BEGIN: &str = "BEGIN IMMEDIATE";
 /// transaction is still this one (`complete_in` in `settle.sql`). It makes large transactions a tenth to a fifth slower, so others
 /// do without: their commit tells.
 const BEGIN_WATCHED: &str = "BEGIN IMMEDIATE; SAVEPOINT relaybus_transaction";
-/// The handle family of the SQLite store: a marker type for the sqlx connection and transaction types that you can
-/// publish through.
+/// A marker type that tells the compiler which sqlx connection and transaction types you can publish through with the
+/// SQLite store.
 #[derive(Debug)]
 pub enum Sqlite {}
 

@@ -9,7 +9,8 @@ use crate::sqlite::claim::paused::Paused;
 use crate::sqlite::clock::Seen;
 use crate::sqlite::inner::Inner;
 
-/// A dispatcher's session with a [`SqliteStore`](crate::SqliteStore).
+/// The registration of one dispatcher in a [`SqliteStore`](crate::SqliteStore), under which the dispatcher claims
+/// deliveries. The bus opens and closes sessions itself.
 #[derive(Debug)]
 pub struct SqliteSession {
     pub(crate) id: i64,

@@ -4,10 +4,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of entries that a bounded count reads.
+/// The maximum number of entries that a store reads when an admin query asks for a count that need not be exact. The
+/// limit keeps the query fast on a large backlog.
 pub const COUNTED: u64 = 10_000;
 
-/// How precisely a store should count.
+/// How precisely a store counts deliveries for an admin query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Counting {
     /// Counts exactly up to [`COUNTED`] entries. For larger numbers, the store returns an estimate or a lower
@@ -21,7 +22,7 @@ pub enum Counting {
 }
 
 impl Counting {
-    /// Returns the maximum number of entries that a store reads for one count.
+    /// Returns the maximum number of entries that a store reads when it counts deliveries with this precision.
     #[must_use]
     pub fn limit(self) -> u64 {
         match self {

@@ -22,7 +22,8 @@ pub struct Delivery {
     pub event_type: EventType,
     /// The key that orders the delivery, or `None` if the event has no key or was stored as unordered.
     pub key: Option<OrderingKey>,
-    /// The status of the delivery. In a claimed run, the deliveries after the first may be reported as pending.
+    /// The status of the delivery. When a worker has claimed several deliveries with the same key together, those after
+    /// the first may still be reported as pending.
     pub status: DeliveryStatus,
     /// The number of attempts that have counted toward the attempt limit so far.
     pub attempts: u32,
@@ -32,20 +33,20 @@ pub struct Delivery {
     pub stored_at: Timestamp,
     /// When the delivery was dead-lettered, if it is a dead letter.
     pub died_at: Option<Timestamp>,
-    /// The owner name of the session that has claimed the delivery, if any.
+    /// The session name of the dispatcher that has claimed the delivery, or `None` if the delivery is not claimed.
     pub session: Option<String>,
     /// The error of the last failed attempt.
     pub error: Option<ErrorInfo>,
-    /// The error group of the last failure, if the delivery is a dead letter.
+    /// The fingerprint of the last error, by which similar dead letters are grouped. It is only set for a dead letter.
     pub error_id: Option<ErrorId>,
-    /// The failure history, oldest first: the first failure and the nine most recent ones. Each
-    /// [`Verdict`](crate::store::Verdict) that carries an error adds one entry. A requeue keeps the history.
+    /// The failure history, oldest first: the first failure and the nine most recent ones. An entry is added whenever a
+    /// worker records an outcome with an error (see [`Verdict`](crate::store::Verdict)). A requeue keeps the history.
     pub failures: Vec<Failure>,
     /// The store's internal sequence number for the delivery or its event.
     #[serde(skip)]
     pub position: i64,
-    /// The number of claims of this delivery that have ended. It increases with every change, so it serves as a
-    /// version number.
+    /// The delivery's version number, which lets an admin action detect a concurrent change. It increases whenever a
+    /// worker's claim on the delivery ends or an admin action changes the delivery.
     #[serde(skip)]
     pub claims: i64,
 }
@@ -95,8 +96,8 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Encodes an entry of the failure history for storage, from the error of a verdict. The result is a JSON array
-    /// of the time and the truncated message, in at most 256 bytes of printable ASCII.
+    /// Encodes an entry of the failure history for storage, from the time of a failed attempt and its error as JSON
+    /// text. The result is a JSON array of the time and the truncated message, in at most 256 bytes of printable ASCII.
     #[must_use]
     pub fn line(at: Timestamp, error: &str) -> String {
         let message = ErrorInfo::from_json(error).map(|error| error.message);

@@ -20,7 +20,8 @@ const PATTERN_LENGTH: usize = 160;
 pub struct ErrorId(pub i32);
 
 impl ErrorId {
-    /// Computes the fingerprint of `error`, which is the error text of a [`Verdict`](crate::store::Verdict).
+    /// Computes the fingerprint of `error`, by which similar dead letters are grouped. `error` is the JSON text of a
+    /// failure, as a [`Verdict`](crate::store::Verdict) carries it.
     ///
     /// The fingerprint is a hash of the handler, the error's name, and the error message with numbers, ids, quoted
     /// text, URLs and addresses removed.

@@ -92,8 +92,8 @@ pub trait AdminStore: Send + Sync {
     fn events<'a>(&'a self, search: EventSearch<'a>, limit: usize)
     -> Answer<'a, Page<StoredEvent>>;
 
-    /// Returns the sessions that have been neither closed nor taken over. `steady` is the current monotonic time,
-    /// for stores that use it to measure leases.
+    /// Returns the sessions (dispatcher registrations) that have been neither closed nor taken over by another worker.
+    /// `steady` is the current monotonic time, for stores that use it to measure leases.
     fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>>;
 
     /// Returns all active pauses.
@@ -106,7 +106,8 @@ pub trait AdminStore: Send + Sync {
     /// Returns up to `limit` audit log entries whose number is below `before`, newest first.
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>>;
 
-    /// Writes `reports` in one statement. The write need not be durable, and does not wake workers.
+    /// Saves workers' status and metrics reports in one statement. The write need not be durable, and does not wake
+    /// workers.
     fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()>;
 
     /// Returns up to `limit` reports of the given kind whose time is in `range`, newest first. The range may extend

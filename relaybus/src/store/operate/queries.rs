@@ -29,7 +29,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Creates a queue with all counts at zero. Set the fields on the returned value.
+    /// Creates the delivery counts for `handler`, all at zero. Set the fields on the returned value.
     #[must_use]
     pub fn new(handler: HandlerId) -> Self {
         Self {
@@ -61,7 +61,8 @@ pub enum Listing {
     DeadInOrder(DeadRange),
 }
 
-/// A selection of dead letters that is contiguous in a store's index.
+/// Selects one handler's dead letters by the time at which they were dead-lettered, and optionally by error group. A
+/// store can read such a selection with one index range scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadRange {
     /// The handler whose dead letters are selected.
@@ -114,7 +115,7 @@ pub enum EventSearch<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Session {
-    /// The unique name of the session.
+    /// The unique name under which the dispatcher registered this session in the store.
     pub owner: String,
     /// The handlers that the session's dispatcher can run.
     pub handlers: Vec<HandlerId>,

@@ -3,7 +3,7 @@
 
 use crate::clock::Timestamp;
 
-/// The subject of a [`Report`]. Stores persist the numeric value of the variant.
+/// The kind of status or metrics data that a [`Report`] contains. Stores persist the numeric value of the variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ReportKind {
@@ -26,17 +26,18 @@ pub enum ReportKind {
 /// A status or metrics record that a worker saves in the store. The combination of kind, time and name is unique.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// The subject of the report.
+    /// The kind of status or metrics data that the report contains.
     pub kind: ReportKind,
-    /// The time of the report. Its meaning depends on `kind`.
+    /// The time that the report refers to. Its meaning depends on `kind`: for example, in the status report of a
+    /// running worker it is when the worker started.
     pub at: Timestamp,
-    /// A short ASCII name, which may be empty.
+    /// A short ASCII name that distinguishes reports with the same kind and time. It may be empty.
     pub name: String,
     /// The content, as JSON that contains only ASCII characters.
     pub body: String,
 }
 
-/// What to do when a report with the same kind, time and name already exists.
+/// What a store does when it saves a status or metrics report and already has one with the same kind, time and name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
     /// Replace the existing report with the new one.

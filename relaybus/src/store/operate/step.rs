@@ -14,7 +14,7 @@ use crate::store::admin::{DeliveryId, PurgeRequest};
 /// of affected rows to the record's count, increments its step count and replaces its body.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// The id of the action: 32 hexadecimal digits.
+    /// The id of the admin action that this step belongs to: 32 hexadecimal digits.
     pub plan: String,
     /// The number of steps of this action that have already been applied.
     pub steps_before: u32,
@@ -23,15 +23,15 @@ pub struct Step {
     pub body: String,
     /// The change to apply.
     pub change: Change,
-    /// Whether this step finishes the action. The record stays unfinished if the change reports that it has more
-    /// work to do.
+    /// Whether this is the last step of the admin action. Even then, the audit log entry is not marked as finished if
+    /// the change has work left, as when a purge reaches its row limit.
     pub is_last: bool,
     /// The current time.
     pub now: Timestamp,
 }
 
-/// The change that a [`Step`] applies. Each [`Delivery`] in it must be a value that the same store returned from a
-/// query.
+/// The change that a [`Step`] applies. A step is one transaction of an admin action. Each [`Delivery`] in the change
+/// must be a value that the same store returned from a query.
 #[derive(Clone, Debug)]
 pub enum Change {
     /// Makes dead letters pending again and resets their attempt counts. Each delivery becomes due at the time
@@ -75,8 +75,8 @@ pub enum Change {
         limit: usize,
     },
     /// Takes over the session with this owner name as if its lease had expired. The session can no longer claim
-    /// deliveries or renew its lease. By the next sweep at the latest, its in-flight attempts are counted and its
-    /// deliveries become available to other workers.
+    /// deliveries or renew its lease. By the next periodic check for dead workers at the latest, its in-flight attempts
+    /// are counted and its deliveries become available to other workers.
     EndSession(String),
     /// Runs one call of [`purge`](crate::store::EventStore::purge). The deleted events and dead letters count as
     /// the affected rows, and the change has more work to do if the purge reports so. The first step starts at the
@@ -90,11 +90,12 @@ pub enum Change {
 pub struct Record {
     /// The number of the entry. Numbers start at 1 and increase over time, possibly with gaps.
     pub number: u64,
-    /// The [`Step::body`] of the most recent step.
+    /// The content of the audit log entry as JSON: the actor, the action, the reason and the progress. It is the
+    /// [`Step::body`] of the action's most recent transaction.
     pub body: String,
-    /// The number of steps that have been applied.
+    /// The number of steps (transactions) of the admin action that have been applied.
     pub steps: u32,
-    /// The total number of rows that the steps affected.
+    /// The total number of rows that the admin action has affected so far.
     pub count: u64,
     /// Whether the action has finished.
     pub is_finished: bool,
