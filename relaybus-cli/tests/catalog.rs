@@ -206,7 +206,7 @@ fn a_breaking_change_fails_and_is_written_only_when_accepted() {
     let refused = schemas.run(&["update"]);
     assert_eq!(refused.code, Some(1));
     assert!(
-        refused.stdout.contains(BREAKING) && refused.stdout.contains("not written; `--accept`"),
+        refused.stdout.contains(BREAKING) && refused.stdout.contains("written: pass `--accept`"),
         "{}",
         refused.stdout
     );

@@ -46,9 +46,9 @@ pub struct Telemetry {
 }
 
 impl Telemetry {
-    /// Uses the **current** global meter and tracer providers, and W3C Trace Context propagation. Set the global
-    /// providers before you call this: without a provider nothing is recorded, and a provider that is set later is
-    /// ignored.
+    /// Creates a `Telemetry` that uses the **current** global meter and tracer providers, and W3C Trace Context
+    /// propagation. Set the global providers before you call this: without a provider nothing is recorded, and a
+    /// provider that is set later is ignored.
     pub fn global() -> Self {
         Self {
             meter: global::meter_with_scope(scope()),

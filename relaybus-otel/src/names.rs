@@ -50,7 +50,8 @@ pub const METRICS: &[Metric] = &[
     FAILURES,
 ];
 
-/// The duration of each publish, claim, send and receive operation.
+/// The duration of each messaging operation: publishing to the outbox, claiming due deliveries from the store,
+/// sending to a broker and receiving from a broker.
 pub const OPERATION_DURATION: Metric = Metric {
     name: "messaging.client.operation.duration",
     kind: Kind::Histogram,
@@ -93,7 +94,7 @@ pub const CONSUMED: Metric = Metric {
         ERROR_TYPE,
     ],
 };
-/// The duration of each attempt of a local handler.
+/// The duration of each attempt to handle an event in one of your handlers. Sends to a broker are not included.
 pub const PROCESS_DURATION: Metric = Metric {
     name: "messaging.process.duration",
     kind: Kind::Histogram,
@@ -124,7 +125,7 @@ pub const PUBLISHED: Metric = Metric {
     description: "Number of events passed to publish calls",
     attributes: &[SYSTEM, DESTINATION, ERROR_TYPE],
 };
-/// The number of deliveries returned by each claim.
+/// The number of deliveries returned by each claim (a store call in which a worker reserves due deliveries).
 pub const CLAIM_DELIVERIES: Metric = Metric {
     name: "relaybus.claim.deliveries",
     kind: Kind::Histogram,
@@ -132,7 +133,8 @@ pub const CLAIM_DELIVERIES: Metric = Metric {
     description: "Number of deliveries returned by each claim",
     attributes: &[SYSTEM, OPERATION_NAME, OPERATION_TYPE],
 };
-/// The number of lanes in each claim.
+/// The number of lanes (hash partitions of a handler's queue) that a worker touched each time it claimed deliveries
+/// from the store.
 pub const CLAIM_LANES: Metric = Metric {
     name: "relaybus.claim.lanes",
     kind: Kind::Histogram,
@@ -164,7 +166,8 @@ pub const DEAD_LETTERED: Metric = Metric {
     description: "Deliveries moved to the dead-letter queue",
     attributes: &[SYSTEM, DESTINATION, HANDLER, ERROR_TYPE],
 };
-/// The number of deliveries whose lease was lost while they were running.
+/// The number of deliveries that were still running when their worker lost its lease (its time-limited right to
+/// process them). These deliveries run again.
 pub const LEASE_LOST: Metric = Metric {
     name: "relaybus.lease.lost",
     kind: Kind::Counter,
@@ -204,7 +207,8 @@ pub const HANDLER_OLDEST_AGE: Metric = Metric {
     description: "How long the oldest due delivery of a handler has waited",
     attributes: &[HANDLER],
 };
-/// The number of errors that the bus caught in its own work, such as a failed claim or lease renewal.
+/// The number of errors that the bus caught in its own work, such as a failed store call to fetch deliveries or to
+/// record their results.
 pub const FAILURES: Metric = Metric {
     name: "relaybus.failures",
     kind: Kind::Counter,
@@ -231,25 +235,32 @@ pub const ATTRIBUTES: &[&str] = &[
     ATTEMPT,
 ];
 
-/// The messaging system: `relaybus` for operations on the outbox, and otherwise the transport's system, such as `kafka`
-/// or `rabbitmq`.
+/// The attribute that names the messaging system. It is `relaybus` for operations on the outbox, and otherwise the
+/// kind of broker, such as `kafka` or `rabbitmq`.
 pub const SYSTEM: &str = "messaging.system";
-/// The topic or routing key for sends and receives, and the event type for other operations.
+/// The attribute that names the destination: the topic or routing key when sending to or receiving from a broker, and
+/// the event type for other operations.
 pub const DESTINATION: &str = "messaging.destination.name";
-/// The operation: `publish`, `claim`, `send`, `receive` or `process`.
+/// The attribute that names the operation: `publish`, `claim` (reserving due deliveries in the store), `send`,
+/// `receive` or `process`.
 pub const OPERATION_NAME: &str = "messaging.operation.name";
-/// The OpenTelemetry operation type: `create` for a publish, `receive` for a claim, and otherwise the operation's name.
+/// The attribute for OpenTelemetry's standard operation type. It is `create` for publishing to the outbox and
+/// `receive` for claiming deliveries from the store. Other operations use their own name.
 pub const OPERATION_TYPE: &str = "messaging.operation.type";
-/// The handler id. For a route, the id is `relaybus.transport:<transport>:<destination>`.
+/// The attribute that holds the handler id. For a route, which forwards events to a broker, the id is
+/// `relaybus.transport:<transport>:<destination>`.
 pub const HANDLER: &str = "messaging.consumer.group.name";
 /// Whether the delivery is for a local `handler` or for a `route` to a broker.
 pub const DELIVERY_KIND: &str = "relaybus.delivery.kind";
 /// The result of receiving an event: `accepted`, `duplicate`, `ignored`, `invalid` (the event can never be stored) or
 /// `error`.
 pub const RECEIVE_OUTCOME: &str = "relaybus.receive.outcome";
-/// The stage in which the bus caught the error, such as `claim`, `complete`, `settle`, `extend-lease` or `backlog`.
+/// The attribute that says what the bus was doing when it caught an error, such as `claim` (reserving deliveries),
+/// `complete` (recording a success), `settle` (recording any other outcome), `extend-lease` (the worker's heartbeat)
+/// or `backlog` (reading queue statistics).
 pub const FAILURE_STAGE: &str = "relaybus.failure.stage";
-/// The error's code, or its name if it has no code. A handler's own error has the name `Error`. Set only on failures.
+/// The attribute that classifies a failure. It holds the error's code, or its name if it has no code; an error from
+/// your handler's own code is named `Error`. It is set only when the operation failed.
 pub const ERROR_TYPE: &str = "error.type";
 /// The event type. Set only on spans.
 pub const EVENT_TYPE: &str = "relaybus.event.type";

@@ -100,14 +100,14 @@ impl fmt::Debug for Access {
     }
 }
 
-/// Header authentication that does not have a trusted proxy yet. Any client could send the header, so you must
-/// call [`HeaderAccess::only_from`] to get an [`Access`].
+/// An incomplete authentication method that takes the user name from a request header. Any client could send that
+/// header, so you must name your trusted reverse proxy with [`HeaderAccess::only_from`] to get a usable [`Access`].
 #[derive(Clone, Debug)]
 pub struct HeaderAccess(String);
 
 impl HeaderAccess {
-    /// Trusts the header only on connections from the address `proxy`. Serve your router with
-    /// `into_make_service_with_connect_info::<SocketAddr>()`. Otherwise the peer address is unknown, and every
+    /// Trusts the header that carries the user name only on connections from the address `proxy`. Serve your router
+    /// with `into_make_service_with_connect_info::<SocketAddr>()`. Otherwise the peer address is unknown, and every
     /// request is rejected.
     #[must_use]
     pub fn only_from(self, proxy: IpAddr) -> Access {

@@ -24,8 +24,8 @@ pub struct Dashboard<A = ()> {
 }
 
 impl Dashboard {
-    /// Creates a dashboard for the store of `admin`. The access level and redacted fields of `admin` apply to
-    /// all users.
+    /// Creates a dashboard that inspects and changes a store through `admin`. No user gets a higher access level than
+    /// `admin` has, and the fields that `admin` redacts are redacted for all users.
     pub fn new(admin: Admin) -> Self {
         let environment = std::env::var("RELAYBUS_ENV").ok();
         let settings = Settings {

@@ -21,7 +21,7 @@ use arguments::DeadCommand;
 use output::Output;
 
 const MISPLACED_SELECTION: &str =
-    "a handler or `--limit` before the subcommand would be ignored: put the selection after it";
+    "a handler or `--limit` before the subcommand would be ignored: put it after the subcommand";
 
 pub(crate) fn run(command: Command, options: &Options) -> Result<Outcome, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread()

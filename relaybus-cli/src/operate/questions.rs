@@ -303,7 +303,7 @@ pub(super) async fn save(
     if !out.is_json && !out.is_closed.get() {
         let saved = saved.get();
         eprintln!(
-            "{saved} saved. To discard them, run this on the same store and check that its plan shows the same count:"
+            "{saved} saved from the dead-letter queue. To discard these dead letters, run this command on the same store, and check that it shows the same count before you confirm:"
         );
         eprintln!("  {}", Action::Discard { selection }.command());
     }

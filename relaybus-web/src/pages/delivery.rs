@@ -170,7 +170,7 @@ fn facts(request: &AuthorizedRequest, found: &Explanation, event: &EventView) ->
 
 pub(super) fn policy(policy: &HandlerPolicy) -> Markup {
     html! {
-        dt { "Order" } dd { @if policy.replays { "in order, but recent events may run again after a crash" } @else { "strict, one event per key at a time" } }
+        dt { "Order" } dd { @if policy.replays { "in order per key, but recently handled events may run again after a crash" } @else { "strict, one event per key at a time" } }
         dt { "Effect" } dd { @if policy.is_transactional { "exactly once (transactional)" } @else { "at least once" } }
         dt { "Retries" }
         dd {

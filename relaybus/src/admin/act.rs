@@ -29,8 +29,8 @@ const NOTHING: Change = Change::Discard(Vec::new());
 impl Admin {
     /// Executes a plan and records the actor and the reason in the audit log.
     ///
-    /// The rows are changed in transactions of up to 500, and each transaction also updates the audit log entry.
-    /// A delivery that a worker has changed in the meantime is left unchanged.
+    /// The action changes up to 500 rows per transaction, and each transaction also updates the audit log entry. A
+    /// delivery that a worker has changed in the meantime is left unchanged.
     ///
     /// # Errors
     /// Returns `RELAYBUS_FORBIDDEN` if this `Admin` or the actor has an access level below [`Level::Act`], and
@@ -45,7 +45,7 @@ impl Admin {
         self.admit(actor)?;
         if plan.id.len() != 32 || !plan.id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(Error::configuration(
-                "the plan has an invalid id, so it was modified: plan the action again",
+                "the plan has an invalid id: create a new plan with `Admin::plan` and submit it unchanged",
             ));
         }
         let now = self.now().await?;
@@ -69,7 +69,8 @@ impl Admin {
         self.walk(progress, None).await
     }
 
-    /// Finishes an interrupted action. If the action is already finished, returns its record unchanged.
+    /// Finishes an admin action that was interrupted partway, for example by a crash. `number` identifies the action
+    /// in the audit log. If the action is already finished, returns its record unchanged.
     ///
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if no action has this number, and otherwise the same errors as
@@ -88,7 +89,7 @@ impl Admin {
         self.walk(progress, Some(record)).await
     }
 
-    /// Stops an unfinished action, whether it was interrupted or is still running. The changes that it has
+    /// Stops an unfinished admin action, whether it was interrupted or is still running. The changes that it has
     /// already made are kept. If the action is already finished, returns its record unchanged.
     ///
     /// # Errors

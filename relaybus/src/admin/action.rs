@@ -30,7 +30,7 @@ pub enum Action {
         selection: DeadLetters,
         /// If set, only this many of the earliest dead letters are requeued.
         first: Option<u64>,
-        /// If set, the due times are spread evenly over this duration.
+        /// If set, the requeued deliveries become due at even intervals over this duration, instead of all at once.
         #[serde(default, with = "seconds::optional")]
         spread: Option<Duration>,
     },
@@ -68,7 +68,8 @@ pub enum Action {
         /// The new handler id.
         to: HandlerId,
     },
-    /// Ends a worker's session as if the worker had died, so that its deliveries are retried.
+    /// Ends a worker's session (its registration in the store, which owns the deliveries that it is processing) as if
+    /// the worker had died, so that its deliveries are retried.
     EndSession {
         /// The session's id, as in [`Session::owner`](super::Session::owner).
         session: String,
@@ -106,7 +107,8 @@ impl Action {
         self
     }
 
-    /// Spreads a requeue evenly over the duration `over`. Has no effect on other actions.
+    /// Makes the requeued dead letters due at even intervals over the duration `over`, instead of all at once. Has no
+    /// effect on other actions.
     #[must_use]
     pub fn spread(mut self, over: Duration) -> Self {
         if let Self::Requeue { spread, .. } = &mut self {
@@ -219,7 +221,7 @@ impl Command {
 pub struct DeadLetters {
     /// The handler whose dead letters are selected.
     pub handler: HandlerId,
-    /// Selects only this error group.
+    /// Selects only the dead letters in this error group (dead letters whose errors have the same fingerprint).
     pub error: Option<ErrorId>,
     /// Selects only the dead letter of this event.
     pub event: Option<EventId>,
@@ -230,8 +232,8 @@ pub struct DeadLetters {
     /// Selects only deliveries that were dead-lettered at or after this time.
     pub since: Option<Timestamp>,
     /// Selects only deliveries that were dead-lettered at or before this time. Set it to the time at which the
-    /// operator viewed the list, so that newer dead letters are not included. Planning caps it at the time of
-    /// the plan.
+    /// operator viewed the list, so that newer dead letters are not included. [`Admin::plan`](super::Admin::plan)
+    /// replaces a missing or future value with the current time.
     pub until: Option<Timestamp>,
 }
 
@@ -259,7 +261,7 @@ impl DeadLetters {
         }
     }
 
-    /// Narrows the selection to one error group.
+    /// Narrows the selection to one error group (dead letters whose errors have the same fingerprint).
     #[must_use]
     pub fn error(mut self, error: ErrorId) -> Self {
         self.error = Some(error);

@@ -27,8 +27,8 @@ pub(super) const EVENTS_AT_ONCE: usize = 100;
 
 /// A filter for [`Admin::deliveries`]. A field that is `None` matches every delivery.
 ///
-/// The results are grouped by handler. Within a handler, unfinished deliveries are sorted by due time, or in the
-/// order of their key if `key` is set. Dead letters are sorted by error group, newest first.
+/// The results are grouped by handler. Within a handler, unfinished deliveries are sorted by due time, or in
+/// processing order if the filter names an ordering key. Dead letters are sorted by error group, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deliveries {
@@ -40,7 +40,7 @@ pub struct Deliveries {
     pub event_type: Option<EventType>,
     /// Lists only deliveries with this status. By default, pending and processing deliveries are listed.
     pub status: Option<DeliveryStatus>,
-    /// Lists only the dead letters in this error group.
+    /// Lists only the dead letters in this error group (dead letters whose errors have the same fingerprint).
     pub error: Option<ErrorId>,
     /// Lists only deliveries that were stored (for dead letters: dead-lettered) at or after this time.
     pub since: Option<Timestamp>,
@@ -83,7 +83,8 @@ impl Deliveries {
     }
 }
 
-/// A stored event, redacted for the caller's access level.
+/// A stored event as shown to an operator. Sensitive fields are redacted, and the payload and headers are omitted if
+/// the caller's access level does not allow reading them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -106,7 +107,7 @@ pub struct EventView {
     pub causation_id: Option<String>,
     /// The id of the distributed trace in which the event was published.
     pub trace_id: Option<String>,
-    /// All handlers that the event was stored for.
+    /// All handlers for which a delivery of this event was created, whether or not they have handled it yet.
     pub handlers: Vec<HandlerId>,
     /// The event's headers. Empty at an access level below [`Level::Read`].
     pub headers: BTreeMap<String, String>,

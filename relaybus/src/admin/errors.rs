@@ -31,7 +31,8 @@ const SOON: Duration = Duration::from_secs(600);
 pub struct ErrorKind {
     /// The handler that the dead letters belong to.
     pub handler: HandlerId,
-    /// The group's id, which is the fingerprint of the error.
+    /// The error group's id: a fingerprint that is the same for errors that differ only in variable parts, such as
+    /// numbers and ids.
     pub id: ErrorId,
     /// The error message, with its variable parts replaced by `<number>`, `<id>`, `<text>`, `<url>` and
     /// `<address>`.
@@ -44,29 +45,30 @@ pub struct ErrorKind {
     pub last_at: Timestamp,
     /// The newest dead letter in the group.
     pub newest: Delivery,
-    /// Up to three dead letters that precede `newest`, newest first.
+    /// Up to three more examples from this error group: the dead letters just before the newest one, newest first.
     pub earlier: Vec<Delivery>,
-    /// The service version that started in the ten minutes before `first_at`, if any. That deployment may have
-    /// caused the error.
+    /// The version of your service that was deployed in the ten minutes before this error group's first dead letter,
+    /// if any. That deployment may have caused the error.
     pub after_version: Option<VersionMark>,
 }
 
-/// A page of error groups.
+/// A page of error groups. Each group holds the dead letters of one handler that failed with the same kind of error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ErrorKinds {
-    /// The requested groups, largest first.
+    /// The error groups on this page, starting with the group that has the most dead letters.
     pub kinds: Vec<ErrorKind>,
     /// The total number of error groups, counted up to 1,000.
     pub total: Count,
 }
 
 impl Admin {
-    /// Summarizes the dead-letter queue by error group, for one handler or for all handlers.
+    /// Summarizes the dead-letter queue, for one handler or for all handlers, by grouping the dead letters that
+    /// failed with the same kind of error.
     ///
-    /// `places` selects a range of the list of groups, such as `0..20`. The list starts with the groups that
-    /// have 20 or more dead letters, most recent first. Smaller groups follow by size, and the list ends after
-    /// 1,000 groups. The groups in the returned range are sorted by size.
+    /// `places` selects a page by position: `0..20` returns the first 20 groups, and at most 1,000 groups can be
+    /// reached. Groups with 20 or more dead letters are assigned to pages first, most recent first, and smaller
+    /// groups follow by size. Each returned page is then sorted by size.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.

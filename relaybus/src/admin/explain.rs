@@ -34,18 +34,19 @@ pub struct Explanation {
     pub read_at: Timestamp,
     /// The reason for the delivery's current state.
     pub why: Why,
-    /// The reason as text, from [`Why::sentence`].
+    /// A sentence for operators that explains the delivery's current state, from [`Why::sentence`].
     pub sentence: String,
-    /// The suggested actions, from [`Why::remedies`].
+    /// The admin actions that an operator can take for this delivery, from [`Why::remedies`].
     pub remedies: Vec<Action>,
-    /// The delivery, if it is pending, processing or dead.
+    /// The delivery, if it is pending, being processed or dead-lettered. `None` if it has completed or does not
+    /// exist.
     pub delivery: Option<Delivery>,
     /// The number of deliveries with the same ordering key that are waiting behind this one.
     pub behind: Count,
     /// The delivery's event, if it is still stored.
     pub event: Option<EventView>,
-    /// The event's other deliveries that are pending, processing or dead. The deliveries to any other handlers
-    /// of the event are done.
+    /// The deliveries of the same event to other handlers, if they are pending, being processed or dead-lettered.
+    /// Completed deliveries are not listed.
     pub others: Vec<Delivery>,
     /// The handler's options, if a worker has reported them.
     pub policy: Option<HandlerPolicy>,

@@ -22,24 +22,26 @@ const BY_MINUTES: Duration = Duration::from_secs(6 * 3_600);
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Figures {
-    /// The interval between points: one minute for spans of up to six hours, and one hour for longer spans.
+    /// The interval between points: one minute if the time series covers up to six hours, and one hour if it covers
+    /// more.
     #[serde(with = "seconds")]
     pub step: Duration,
-    /// One point per step, oldest first. The last point covers the step that is still in progress.
+    /// The data points of the time series, one per minute or hour, oldest first. The last point covers the interval
+    /// that is still in progress.
     pub points: Vec<Point>,
-    /// The service versions that started during the span, oldest first.
+    /// The versions of your services that were deployed during the period of this time series, oldest first.
     pub versions: Vec<VersionMark>,
 }
 
-/// The metrics for one step of a [`Figures`] time series.
+/// The metrics for one interval (a minute or an hour) of a [`Figures`] time series.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Point {
-    /// The start of the step.
+    /// The start of the time interval that this data point covers.
     pub at: Timestamp,
     /// The combined metrics of all handlers.
     pub total: Figure,
-    /// The metrics of each handler that had any activity or backlog during the step.
+    /// The metrics of each handler that had any activity or backlog during this data point's time interval.
     pub handlers: BTreeMap<HandlerId, Figure>,
 }
 
@@ -65,8 +67,8 @@ impl Figures {
 }
 
 impl Admin {
-    /// Returns the built-in metrics for the last `span`, which is capped at 90 days. Workers report every ten
-    /// seconds, so the metrics can lag by that much.
+    /// Returns a time series of handler metrics, such as throughput and failures, for the period `span` up to now.
+    /// The period is capped at 90 days. Workers report every ten seconds, so the metrics can lag by that much.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.

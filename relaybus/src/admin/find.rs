@@ -28,15 +28,16 @@ const SHORTEST_PREFIX: usize = 8;
 pub struct Found {
     /// The handlers whose id contains the search text.
     pub handlers: Vec<HandlerId>,
-    /// The first unfinished deliveries whose ordering key equals the search text.
+    /// The unfinished deliveries whose ordering key equals the search text. If there are many, only the first few are
+    /// included.
     pub deliveries: Vec<Delivery>,
     /// The events whose id equals or starts with the search text. If there are none, the events whose ordering
     /// key, type, trace id, correlation id or causation id equals the text, or whose payload or headers contain
     /// it.
     pub events: Vec<EventView>,
-    /// The number of events that were scanned.
+    /// The number of events that the search scanned for the text.
     pub searched: u64,
-    /// When the oldest scanned event was stored.
+    /// How far back the search went: the time at which the oldest event that it scanned was stored.
     pub searched_back_to: Option<Timestamp>,
     /// The cursor for continuing the search, or `None` if there is nothing left to scan.
     pub next: Option<String>,

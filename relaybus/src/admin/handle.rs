@@ -53,7 +53,7 @@ impl Admin {
         self
     }
 
-    /// Restricts this handle to the access level `level`. The default is [`Level::Act`]. Once lowered, the level
+    /// Restricts this `Admin` to the access level `level`. The default is [`Level::Act`]. Once lowered, the level
     /// cannot be raised again.
     #[must_use]
     pub fn at_most(mut self, level: Level) -> Self {
@@ -82,14 +82,15 @@ impl Admin {
         self
     }
 
-    /// Counts queues exactly, which can be slow on a large backlog. By default, counting stops at 10,000.
+    /// Makes this `Admin` count waiting deliveries and dead letters exactly, which can be slow on a large backlog. By
+    /// default, counting stops at 10,000.
     #[must_use]
     pub fn count_exactly(mut self) -> Self {
         self.counting = Counting::Exact;
         self
     }
 
-    /// Returns this handle's access level.
+    /// Returns the access level of this `Admin`, which limits the data that it shows and whether it can run actions.
     #[must_use]
     pub fn level(&self) -> Level {
         self.level
@@ -106,8 +107,8 @@ impl Admin {
         self.store.verify().await
     }
 
-    /// Returns the current time on the clock that determines when deliveries are due: the store's server time if
-    /// it has one, and otherwise this handle's clock.
+    /// Returns the current time on the clock that determines when deliveries are due: the store's server time if it
+    /// has one, and otherwise the clock of this `Admin`.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.

@@ -34,19 +34,20 @@ pub struct HandlerView {
     pub policy: Option<HandlerPolicy>,
     /// The ids of the live workers that run this handler.
     pub workers: Vec<String>,
-    /// The number of concurrency slots that the handler was using at the workers' last reports.
+    /// How many of this handler's deliveries were being processed concurrently, summed over the latest status report
+    /// of each worker.
     pub running: u64,
-    /// The maximum number of concurrency slots that the handler can use, summed over its workers.
+    /// The handler's concurrency limit (how many deliveries it can process at once), summed over its workers.
     pub slots: u64,
     /// The number of deliveries handled in the last minute.
     pub per_minute: u64,
     /// The handler's metrics for the last five minutes.
     pub recent: Figure,
-    /// The pauses that apply to the whole handler or to one of its ordering keys.
+    /// The pauses that operators have set on the whole handler or on one of its ordering keys.
     pub pauses: Vec<Pause>,
-    /// Up to ten blocked keys, with the most waiting deliveries first. A key is included only if deliveries are
-    /// waiting behind its first one, and that one has failed more than twice or is next due at least a minute
-    /// after it was stored.
+    /// Up to ten ordering keys whose deliveries are waiting behind a failing delivery, longest queue first. Brief
+    /// failures are left out: the failing delivery must have failed more than twice, or its retry must be due at
+    /// least a minute after the delivery was stored.
     pub held_keys: Vec<HeldKey>,
 }
 

@@ -25,13 +25,14 @@ pub struct HeldKey {
     pub key: OrderingKey,
     /// The failing delivery that blocks the key. Its id includes the handler.
     pub first: Delivery,
-    /// The number of deliveries waiting behind `first`.
+    /// The number of later deliveries with this ordering key that are waiting for the failing delivery.
     pub behind: Count,
 }
 
 impl Admin {
-    /// Returns a page of blocked keys, for one handler or for all handlers. Each page is sorted with the most
-    /// waiting deliveries first. `after` is the [`Page::next`] of the previous page.
+    /// Returns a page of blocked ordering keys (keys whose later deliveries must wait for a failed delivery to be
+    /// retried), for one handler or for all handlers. Each page is sorted with the most waiting deliveries first.
+    /// `after` is the [`Page::next`] of the previous page.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.
@@ -82,7 +83,7 @@ impl Admin {
         Ok(items)
     }
 
-    /// Returns all active pauses, sorted by handler and key.
+    /// Returns the handlers and ordering keys that an operator has paused, sorted by handler and key.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.

@@ -32,16 +32,16 @@ pub struct Need {
     pub kind: NeedKind,
     /// The affected handler, if the problem concerns one.
     pub handler: Option<HandlerId>,
-    /// A delivery to pass to [`Admin::explain`] for more detail.
+    /// The delivery that causes the problem, if there is one. Pass it to [`Admin::explain`] for more detail.
     pub delivery: Option<DeliveryId>,
     /// A one-line summary, such as `billing.invoice has 4,812 dead letters`.
     pub headline: String,
-    /// Further details, in full sentences.
+    /// A description of the problem for an operator, in full sentences.
     pub detail: String,
     /// An action that may fix the problem.
     pub remedy: Option<Action>,
-    /// The CLI command to run next. It either applies `remedy` or, if the problem should be investigated first,
-    /// shows more detail.
+    /// The CLI command that the operator should run next. It either applies the suggested fix or, if the problem
+    /// should be investigated first, shows more detail.
     pub command: String,
 }
 
@@ -270,7 +270,7 @@ fn failing(view: &HandlerView, now: Timestamp) -> Need {
 fn behind(view: &HandlerView, now: Timestamp) -> Need {
     let handler = &view.queue.handler;
     let detail = format!(
-        "{} The handler completes {} per minute and is using {} of {} slots.",
+        "{} The handler completes {} deliveries per minute and is running {} at once, out of a concurrency limit of {}.",
         waiting(&view.queue, now),
         number(view.per_minute),
         view.running,
@@ -340,7 +340,7 @@ fn overdue(worker: &Worker, now: Timestamp) -> Option<Need> {
         rough_span(ran)
     );
     let detail = format!(
-        "The attempt occupies a slot on worker {} and blocks its ordering key. Set a timeout if the handler can hang.",
+        "The attempt counts toward the concurrency limit of worker {} and blocks its ordering key. Set a timeout if the handler can hang.",
         worker.id
     );
     (ran >= LONG * MINUTE)

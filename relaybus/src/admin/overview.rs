@@ -64,18 +64,18 @@ pub struct Totals {
     pub dead: Count,
     /// When the oldest waiting delivery became due.
     pub oldest_due_at: Option<Timestamp>,
-    /// The number of concurrency slots that handlers were using at the workers' last reports. Routes have
-    /// separate slots, which are not included.
+    /// How many deliveries the handlers were processing concurrently, summed over the latest status report of each
+    /// worker. Sends to brokers are not included.
     pub running: u64,
-    /// The total number of concurrency slots for handlers on all live workers.
+    /// How many deliveries the handlers can process at once, summed over all live workers.
     pub slots: u64,
     /// The number of live workers.
     pub workers: usize,
 }
 
 impl Admin {
-    /// Returns the overall status of the store, its handlers and its workers. Each handler with a problem adds a
-    /// few queries, each of which reads a bounded number of rows.
+    /// Returns the overall status of the store, its handlers and its workers. For each handler that has a problem,
+    /// this method runs a few extra queries, each of which reads a bounded number of rows.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.
@@ -124,8 +124,8 @@ impl Admin {
         })
     }
 
-    /// Works like [`Admin::errors`], but reuses the error groups that were read for `overview` instead of
-    /// querying for them again.
+    /// Summarizes the dead-letter queue by kind of error, like [`Admin::errors`], but reuses the error groups that
+    /// were already read for `overview` instead of querying for them again.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.

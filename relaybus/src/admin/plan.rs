@@ -23,7 +23,7 @@ use crate::task::Chance;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Plan {
-    /// A random id, which makes executing the plan idempotent.
+    /// A random id that identifies this plan, so that submitting the plan twice executes its action only once.
     pub id: String,
     /// When the plan was created.
     pub at: Timestamp,
@@ -64,9 +64,9 @@ impl Admin {
     /// exactly, which can be slow if it is large.
     ///
     /// # Errors
-    /// Returns `RELAYBUS_CONFIGURATION` if the action is unsafe or invalid: a spread of more than 30 days, a
-    /// purge without an age, or a hand-over to the same handler or from a handler that a session still runs.
-    /// Returns the store's error if a query fails.
+    /// Returns `RELAYBUS_CONFIGURATION` if the action is unsafe or invalid: a requeue that is spread over more than
+    /// 30 days, a purge without a minimum age, or a reassignment of deliveries to the same handler or from a handler
+    /// that a worker still runs. Returns the store's error if a query fails.
     ///
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.
@@ -242,10 +242,10 @@ impl Admin {
                     .filter_map(|worker| Some(worker.report_of(handler)?.running))
                     .sum();
                 plan.notes.push(
-                    "no new attempts start after one poll interval; published events are still stored".into(),
+                    "workers stop starting attempts within one poll interval; new events are still stored, and wait until you resume".into(),
                 );
                 plan.notes.push(format!(
-                    "running attempts finish ({running} for {handler} at the last worker report)"
+                    "attempts that are already running will be allowed to finish (workers last reported {running} running for {handler})"
                 ));
                 self.warn_of_standstill(plan, handler).await?;
             }
@@ -272,13 +272,13 @@ impl Admin {
             counted(count, "delivery", "deliveries")
         );
         plan.notes.push(
-            "includes dead letters and deliveries that arrive meanwhile; events with the same key keep their order".into(),
+            "the hand-over also moves dead letters, and deliveries that arrive while it runs; events with the same key keep their order".into(),
         );
         plan.notes.push(format!(
-            "a delivery is deleted if {to} has already received its event"
+            "a delivery is deleted instead of moved if {to} has already received the same event"
         ));
         plan.warnings.push(format!(
-            "{to} may already have run later events with the same keys, and the deliveries get new idempotency keys"
+            "{to} may already have run later events with the same ordering keys, and the moved deliveries get new idempotency keys"
         ));
         self.warn_of_losses(plan, from, to).await?;
         self.warn_of_pauses(plan, from, to).await?;
@@ -288,12 +288,12 @@ impl Admin {
     async fn plan_end(&self, plan: &mut Plan, owner: &str) -> Result {
         plan.summary = format!("The session {owner}");
         plan.notes
-            .push("its running deliveries are retried, and the interrupted attempts count toward the attempt limit".into());
+            .push("the deliveries that this worker session is processing will be retried, and the interrupted attempts count toward the attempt limit".into());
         let workers = self.workers().await?;
         match workers.iter().flat_map(|worker| &worker.sessions).find(|one| one.owner == owner) {
             None => plan.has_nothing_to_do("No such session exists: pass a session id, not a worker id"),
             Some(session) if session.expires_at > plan.at => plan.warnings.push(
-                "The lease has not expired: until the worker notices, a running attempt may overlap with its retry".into(),
+                "The lease has not expired, so the worker may be alive: until it notices that its session has ended, a delivery may run on two workers at once".into(),
             ),
             Some(_) => {}
         }
@@ -343,6 +343,6 @@ fn plan_purge(plan: &mut Plan, completed: Option<Duration>, dead: Option<Duratio
             .join(" and ")
     );
     plan.warnings.push(
-        "Deletion is permanent, and a duplicate of a deleted event will be handled again".into(),
+        "Deletion is permanent, and deleted events are no longer deduplicated: if the same event arrives again, it will be handled again".into(),
     );
 }

@@ -20,7 +20,8 @@ pub struct ActionRecord {
     pub number: u64,
     /// When the action started.
     pub at: Timestamp,
-    /// When the action's most recent transaction ran.
+    /// When the action last made progress. A large action runs as a series of transactions, and each one updates this
+    /// time.
     pub updated_at: Timestamp,
     /// The name of the actor who started the action.
     pub actor: String,
@@ -34,17 +35,19 @@ pub struct ActionRecord {
     pub count: u64,
     /// Whether the action has finished. If it has not, [`Admin::continue_action`] finishes it.
     pub is_finished: bool,
-    /// How many of the deliveries that the plan would delete may not have been deleted yet. This is 0 once the
-    /// action has finished.
+    /// An estimate of how many deliveries the action will still delete permanently if it is continued. This is 0 once
+    /// the action has finished.
     pub left_to_delete: u64,
     /// The result as text, such as `4,812 requeued, the last is due at 14:41:12`.
     pub outcome: String,
-    /// For a requeue, the first ten deliveries that it selected. [`Admin::trial`] reports their results.
+    /// If the action requeued dead letters, the first ten of them. [`Admin::trial`] reports whether they have
+    /// succeeded since.
     pub tried: Vec<DeliveryId>,
 }
 
 impl ActionRecord {
-    /// Returns the number that the operator must type to continue the action, by the same rule as
+    /// Returns the number that the operator must type as confirmation before continuing an interrupted action, if the
+    /// action may still delete more than 100 deliveries. Returns `None` if a plain yes is enough. See also
     /// [`Plan::number_to_type`](super::Plan::number_to_type).
     #[must_use]
     pub fn number_to_type(&self) -> Option<u64> {
@@ -52,20 +55,21 @@ impl ActionRecord {
     }
 }
 
-/// The results so far of the first deliveries of a requeue, as counts by outcome. Use them to check a fix before
-/// you requeue the remaining dead letters.
+/// The outcomes so far of the first dead letters (up to ten) that an admin action requeued. Use these counts to check
+/// a fix before you requeue the remaining dead letters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Trial {
-    /// Deliveries that were handled successfully.
+    /// The number of requeued deliveries that were handled successfully.
     pub handled: u64,
-    /// Deliveries that no longer exist, and were either handled or removed by a later action.
+    /// The number of requeued deliveries whose outcome is unknown. They are no longer in the store, either because
+    /// they were handled or because a later admin action removed them.
     pub gone: u64,
-    /// Deliveries whose first new attempt has not finished yet.
+    /// The number of requeued deliveries that have not finished an attempt since they were requeued.
     pub waiting: u64,
-    /// Deliveries that failed again and will be retried.
+    /// The number of requeued deliveries that failed again and will be retried.
     pub failing: u64,
-    /// Deliveries that were dead-lettered again.
+    /// The number of requeued deliveries that were dead-lettered again.
     pub dead: u64,
 }
 
@@ -152,7 +156,9 @@ impl Progress {
             Action::Requeue { .. } => format!("{count} requeued"),
             Action::Discard { .. } => format!("{count} discarded"),
             Action::HandOver { ref to, .. } if self.deletes > 0 => {
-                format!("{count} handed over, or deleted if {to} already had the event")
+                format!(
+                    "{count} handed over to {to}, or deleted where it had already received the event"
+                )
             }
             Action::HandOver { .. } => format!("{count} handed over"),
             Action::Purge { .. } => format!("{count} purged"),
@@ -227,7 +233,8 @@ impl Admin {
             })
     }
 
-    /// Returns the results so far of the first ten deliveries that a requeue selected.
+    /// Reports on the first ten dead letters that `action` requeued: how many have succeeded, have failed again or
+    /// are still waiting.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.

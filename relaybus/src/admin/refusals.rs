@@ -20,7 +20,7 @@ impl Admin {
                 ..
             } if *spread > MAX_SPREAD => {
                 format!(
-                    "a spread of `{}` is too long: choose 30 days or less",
+                    "cannot spread a requeue over `{}`, which is too long: choose 30 days or less",
                     span(*spread)
                 )
             }

@@ -61,7 +61,7 @@ impl Admin {
         }
         if overtaking > 0 {
             plan.warnings.push(format!(
-                "{} of them would run ahead of an older dead letter with the same key: requeue the whole key instead",
+                "{} of them would run ahead of an older dead letter with the same ordering key: to keep the order, requeue all dead letters of that key",
                 number(overtaking)
             ));
         } else if selected < count && !left_dead.is_empty() {

@@ -17,7 +17,7 @@ use crate::store::operate::{Count, Delivery, Pause};
 pub enum Why {
     /// The event is not in the store.
     Unknown,
-    /// The event exists, but it was not stored for this handler.
+    /// The event exists, but no delivery of it was created for this handler.
     NotAddressed,
     /// The delivery no longer exists. It was handled, unless an admin action removed it or it was a dead letter
     /// that retention deleted. Retention leaves no entry in the audit log.
@@ -36,20 +36,22 @@ pub enum Why {
     Running {
         /// The worker's id.
         worker: String,
-        /// The id of the session that holds the claim.
+        /// The id of the session (the worker's registration in the store) that owns the delivery.
         session: String,
         /// The number of the current attempt, starting at 1.
         attempt: u32,
-        /// When the attempt started. This is known only after the attempt has run for the duration of a lease.
+        /// When the attempt started. Workers report this only for attempts that have run for at least the configured
+        /// lease duration.
         since: Option<Timestamp>,
-        /// When the lease expires. A time in the past means that the worker has died or stopped renewing it.
+        /// When the worker's lease (its time-limited right to process the delivery) expires. A time in the past means
+        /// that the worker has died or stopped renewing it.
         lease_until: Timestamp,
     },
     /// The delivery is waiting behind another delivery with the same ordering key.
     Behind {
-        /// The delivery at the head of the key.
+        /// The earliest unfinished delivery with this ordering key, which blocks the later ones.
         first: Box<Delivery>,
-        /// The reason for the state of `first`.
+        /// Why the blocking delivery has not finished yet.
         because: Box<Why>,
         /// The number of deliveries ahead of this one, including `first`.
         ahead: Count,
@@ -72,14 +74,14 @@ pub enum Why {
         /// A handler with a similar id, which may be the same handler after a rename.
         similar: Option<HandlerId>,
     },
-    /// At their last reports, none of the workers had a free concurrency slot for the handler.
+    /// Every worker that runs the handler was at its concurrency limit, according to its latest status report.
     Busy {
-        /// The maximum number of slots that the handler can use, summed over its workers.
+        /// How many deliveries the handler can process at once, summed over its workers.
         slots: u64,
         /// The number of the handler's deliveries that are due before this one, counted up to 200.
         ahead: Count,
     },
-    /// The delivery is ready, and a worker with a free slot will claim it.
+    /// The delivery is ready, and a worker with spare capacity will pick it up.
     Next {
         /// Whether the delivery has already been due for more than two poll intervals.
         is_late: bool,
@@ -87,7 +89,7 @@ pub enum Why {
 }
 
 impl Why {
-    /// Describes the reason in one sentence, without a final full stop.
+    /// Explains in one sentence why the delivery is in its current state, without a final full stop.
     #[must_use]
     pub fn sentence(&self, now: Timestamp) -> String {
         match self {
@@ -154,7 +156,7 @@ impl Why {
             Self::Busy { slots, ahead } => {
                 let ahead = counted(*ahead, "delivery is", "deliveries are");
                 format!(
-                    "All of the handler's slots are in use ({slots}); {ahead} due before this one"
+                    "The handler cannot start more attempts, because all of its concurrency slots are in use ({slots}); {ahead} due before this one"
                 )
             }
             Self::Next { is_late: false } => NEXT.into(),
@@ -213,7 +215,7 @@ fn handled_or_removed(actions: &[ActionRecord]) -> String {
         .map(|action| action.number.to_string())
         .collect();
     let numbers = numbers.join(" or ");
-    format!("The delivery was either handled or removed by action {numbers}")
+    format!("The delivery was either handled or removed by admin action {numbers}")
 }
 
 fn paused(pause: &Pause, now: Timestamp) -> String {

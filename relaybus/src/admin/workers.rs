@@ -20,11 +20,11 @@ const SIMILAR: f64 = 0.4;
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Worker {
-    /// The worker's id. The ids of its sessions start with this id.
+    /// The worker's id. It is also the prefix of the ids of the worker's sessions (its registrations in the store).
     pub id: String,
     /// Whether the worker is alive.
     pub state: WorkerState,
-    /// The worker's sessions.
+    /// The worker's sessions: its registrations in the store, which own the deliveries that the worker is processing.
     pub sessions: Vec<Session>,
     /// The worker's latest status report. A live worker reports every ten seconds. `None` if the worker has not
     /// reported, for example because its reports are disabled.
@@ -35,7 +35,7 @@ pub struct Worker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum WorkerState {
-    /// The worker has a session with an unexpired lease.
+    /// The worker is sending heartbeats: its lease in the store has not expired.
     Alive,
     /// The worker has no unexpired lease and did not report a shutdown. It has probably crashed or lost its
     /// connection.

@@ -7,14 +7,14 @@ use crate::handler_id::HandlerId;
 use crate::store::DeliveryId;
 use crate::transport::ROUTE_PREFIX;
 
-/// Identifies the attempt that an observer report describes.
+/// Identifies one attempt to handle an event. The bus passes it to observer hooks as part of their reports.
 ///
 /// The attempt's tracing span and log lines carry the same information in the fields `handler`, `event_type`,
 /// `event_id`, `key`, `attempt` and `correlation_id`.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct AttemptInfo<'a> {
-    /// The id of the handler or route.
+    /// The id of the handler, or of the route that sends the event to a broker.
     pub handler: &'a HandlerId,
     /// The event, including its id, type, ordering key, correlation id and headers.
     pub event: &'a Envelope<RawPayload>,

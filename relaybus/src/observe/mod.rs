@@ -27,27 +27,27 @@ pub use reports::{
 pub struct Interest(u16);
 
 impl Interest {
-    /// No hook.
+    /// Selects none of the observer's hooks.
     pub const NONE: Self = Self(0);
-    /// [`Observer::publish_finished`].
+    /// Subscribes to [`Observer::publish_finished`].
     pub const PUBLISH: Self = Self(1);
-    /// [`Observer::claim_finished`].
+    /// Subscribes to [`Observer::claim_finished`].
     pub const CLAIM: Self = Self(1 << 1);
-    /// [`Observer::handler_started`], [`Observer::handler_overdue`] and
+    /// Subscribes to [`Observer::handler_started`], [`Observer::handler_overdue`] and
     /// [`Observer::handler_finished`].
     pub const HANDLER: Self = Self(1 << 2);
-    /// [`Observer::transport_sent`].
+    /// Subscribes to [`Observer::transport_sent`].
     pub const SEND: Self = Self(1 << 3);
-    /// [`Observer::receive_finished`] and [`Observer::invalid_message`].
+    /// Subscribes to [`Observer::receive_finished`] and [`Observer::invalid_message`].
     pub const RECEIVE: Self = Self(1 << 4);
-    /// [`Observer::backlog`].
+    /// Subscribes to [`Observer::backlog`].
     pub const BACKLOG: Self = Self(1 << 5);
-    /// [`Observer::delivery_completed`], [`Observer::retry_scheduled`], [`Observer::delivery_dead`]
+    /// Subscribes to [`Observer::delivery_completed`], [`Observer::retry_scheduled`], [`Observer::delivery_dead`]
     /// and [`Observer::lease_lost`].
     pub const DELIVERY: Self = Self(1 << 6);
-    /// [`Observer::failure`].
+    /// Subscribes to [`Observer::failure`].
     pub const FAILURE: Self = Self(1 << 7);
-    /// Every hook.
+    /// Selects all of the observer's hooks.
     pub const ALL: Self = Self(u16::MAX);
 
     const fn overlaps(self, other: Self) -> bool {
@@ -67,15 +67,15 @@ impl std::ops::BitOr for Interest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Stage {
-    /// Opening a session or claiming deliveries.
+    /// Registering the worker in the store, or claiming (reserving) due deliveries.
     Claim,
     /// Running a handler.
     Dispatch,
     /// Marking deliveries as completed.
     Complete,
-    /// Scheduling a retry, dead-lettering a delivery or releasing it.
+    /// Scheduling a retry, dead-lettering a delivery or returning it to the queue.
     Settle,
-    /// Renewing the session's lease.
+    /// Renewing the lease that keeps the worker's deliveries reserved for it (the heartbeat).
     Renew,
     /// Deleting expired events and dead letters.
     Purge,
@@ -90,7 +90,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// The stage's name in logs and metrics.
+    /// Returns the name that identifies this operation in logs and metrics, such as `claim`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

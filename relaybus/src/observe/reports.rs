@@ -25,21 +25,22 @@ pub struct PublishFinished<'a> {
     pub error: Option<&'a Error>,
 }
 
-/// The result of a store call that claims deliveries, passed to
+/// The result of a store call that claims (reserves) due deliveries for this worker, passed to
 /// [`Observer::claim_finished`](super::Observer::claim_finished).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ClaimFinished<'a> {
-    /// The maximum number of runs that the dispatcher requested. A run is a single delivery, or consecutive deliveries
-    /// with the same ordering key.
+    /// How much work the worker asked the store for, counted in runs. A run is a single delivery, or several
+    /// consecutive deliveries with the same ordering key that are fetched together.
     pub requested: usize,
-    /// The number of deliveries that were claimed.
+    /// The number of deliveries that the store reserved for this worker.
     pub claimed: usize,
-    /// The number of lanes (partitions of a handler's queue) that the claim touched, for stores that lease whole lanes.
+    /// The number of lanes (partitions of a handler's queue) that this store call touched. It applies only to stores
+    /// that assign whole partitions to workers.
     pub lanes: usize,
     /// How long the store call took.
     pub duration: Duration,
-    /// The error, if the claim failed.
+    /// The error, if the store call to reserve deliveries failed.
     pub error: Option<&'a Error>,
 }
 
@@ -53,7 +54,7 @@ pub struct HandlerStarted<'a> {
     pub latency: Duration,
     /// Time since the event was stored.
     pub stored_latency: Duration,
-    /// The handler or route.
+    /// The id of the handler, or of the route that sends the event to a broker.
     #[deprecated(since = "0.3.0", note = "use `attempt.handler`")]
     pub handler: &'a HandlerId,
     /// The type of the event.
@@ -62,17 +63,17 @@ pub struct HandlerStarted<'a> {
     /// The id of the event.
     #[deprecated(since = "0.3.0", note = "use `attempt.event.id`")]
     pub event_id: &'a EventId,
-    /// Whether the attempt belongs to a route.
+    /// Whether the attempt belongs to a route, which sends the event to a broker, rather than to a handler.
     #[deprecated(since = "0.3.0", note = "use `attempt.is_route()`")]
     pub route: bool,
 }
 
-/// A handler or route that is still running after one lease duration. It is reported again each time its running time
-/// doubles.
+/// A report of a slow attempt: a handler or route that has been running for longer than the bus's configured lease
+/// duration. It is reported again each time its running time doubles.
 ///
-/// The handler keeps its concurrency slot, and later events with the same ordering key are blocked. If it is stuck in
-/// an `await`, a handler `timeout` ends it. If it blocks its thread, the bus cannot interrupt it, so move blocking work
-/// into `tokio::task::spawn_blocking`.
+/// The attempt still counts toward the concurrency limit, and later events with the same ordering key are blocked. If
+/// it is stuck in an `await`, a handler `timeout` ends it. If it blocks its thread, the bus cannot interrupt it, so
+/// move blocking work into `tokio::task::spawn_blocking`.
 ///
 /// The bus runs on the same tokio runtime as its handlers. On a single-threaded runtime (`flavor = "current_thread"`),
 /// a blocking handler also stalls the bus, its health checks and this report until the handler returns. Another process
@@ -99,7 +100,7 @@ pub struct HandlerFinished<'a> {
     pub duration: Duration,
     /// The error, if the attempt failed.
     pub error: Option<&'a Error>,
-    /// The handler or route.
+    /// The id of the handler, or of the route that sends the event to a broker.
     #[deprecated(since = "0.3.0", note = "use `attempt.handler`")]
     pub handler: &'a HandlerId,
     /// The type of the event.
@@ -108,7 +109,7 @@ pub struct HandlerFinished<'a> {
     /// The id of the event.
     #[deprecated(since = "0.3.0", note = "use `attempt.event.id`")]
     pub event_id: &'a EventId,
-    /// Whether the attempt belongs to a route.
+    /// Whether the attempt belongs to a route, which sends the event to a broker, rather than to a handler.
     #[deprecated(since = "0.3.0", note = "use `attempt.is_route()`")]
     pub route: bool,
 }
@@ -191,10 +192,10 @@ pub struct BacklogRead<'a> {
     pub statistics: &'a Statistics,
     /// How long the oldest due delivery has waited.
     pub oldest_age: Duration,
-    /// The queue of each handler that has deliveries. One worker counts the queues on behalf of all workers, so these
-    /// counts may be older than `statistics`.
+    /// The delivery counts of each handler that has deliveries. One worker computes these counts and shares them with
+    /// the others, so they may be older than the totals in this report.
     pub queues: &'a [Queue],
-    /// When `queues` was counted.
+    /// When the per-handler delivery counts in this report were computed.
     pub queues_read_at: Timestamp,
 }
 
@@ -229,12 +230,12 @@ pub struct DeliveryDead<'a> {
     pub error: &'a ErrorInfo,
 }
 
-/// A delivery whose lease was lost while its handler was running. The delivery will run again, possibly on another
-/// worker.
+/// A report that the worker lost its lease (its time-limited right to process a delivery) while the handler was
+/// running. The delivery will run again, possibly on another worker.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct LeaseLost<'a> {
-    /// The attempt whose result was discarded.
+    /// The attempt that was running when the worker lost its lease on the delivery. Its result is discarded.
     pub attempt: AttemptInfo<'a>,
 }
 

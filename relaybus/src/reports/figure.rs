@@ -28,7 +28,8 @@ pub struct Figure {
     pub failed: u64,
     /// The number of deliveries that were dead-lettered.
     pub dead: u64,
-    /// The number of dead-lettered deliveries per error group, for the first 20 groups.
+    /// The number of dead-lettered deliveries per error group (errors with the same fingerprint). Only the first 20
+    /// groups are tracked.
     pub dead_by_error: BTreeMap<ErrorId, u64>,
     /// The queue wait times, from when a delivery became due until its attempt started.
     pub wait: Histogram,

@@ -36,16 +36,17 @@ pub struct WorkerReport {
     pub seen_at: Timestamp,
     /// Whether this is the final report, written during a graceful shutdown.
     pub has_stopped: bool,
-    /// The number of concurrency slots for handlers. Routes have separate slots.
+    /// How many deliveries the worker's handlers can process at once. Sends to brokers have a separate limit.
     pub slots: u64,
-    /// The number of those slots that were in use.
+    /// How many deliveries the worker's handlers were processing concurrently when it wrote this report.
     pub running: u64,
-    /// How often the worker polls the store when it receives no notification.
+    /// How often the worker polls the store for due deliveries when it is not notified of new ones.
     #[serde(with = "seconds")]
     pub poll_interval: Duration,
     /// The status of each of the worker's handlers and routes.
     pub handlers: BTreeMap<HandlerId, HandlerReport>,
-    /// Up to ten attempts that have been running for at least the duration of a lease, longest first.
+    /// Up to ten slow attempts (those that have been running for at least the bus's configured lease duration),
+    /// longest first.
     pub long_runs: Vec<LongRun>,
 }
 
@@ -63,11 +64,12 @@ impl WorkerReport {
 pub struct HandlerReport {
     /// The handler's event types and options.
     pub policy: HandlerPolicy,
-    /// The maximum number of concurrency slots that the handler can use.
+    /// How many deliveries the handler can process at once on this worker.
     pub slots: u64,
-    /// The number of slots that the handler was using.
+    /// How many deliveries the handler was processing concurrently when the worker wrote its report.
     pub running: u64,
-    /// The number of further slots that were available to the handler, given what the other handlers were using.
+    /// How many more deliveries the handler could have started when the worker wrote its report. The worker's
+    /// handlers share one concurrency limit, so this also depends on the other handlers.
     pub free: u64,
 }
 
@@ -76,14 +78,14 @@ pub struct HandlerReport {
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct HandlerPolicy {
-    /// The event types that the handler accepts, including their former names.
+    /// The event types that the handler accepts, including the former names of event types that were renamed.
     pub events: Vec<EventType>,
     /// Whether this is a route, which sends events to a broker.
     pub is_route: bool,
     /// Whether the handler runs inside the transaction that completes its delivery.
     pub is_transactional: bool,
-    /// Whether the next delivery with the same key may start before the previous completion is durable. If so,
-    /// several events with that key may run again after a crash.
+    /// Whether the handler may start the next event of an ordering key before the store has durably recorded the
+    /// previous event as handled. If so, several events with that key may be handled again after a crash.
     pub replays: bool,
     /// The attempt limit, or `None` if attempts are unlimited.
     pub attempts: Option<u32>,
@@ -98,7 +100,7 @@ pub struct HandlerPolicy {
     pub timeout: Option<Duration>,
 }
 
-/// An attempt that has been running for at least the duration of a lease.
+/// A slow attempt: one that has been running for at least the bus's configured lease duration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LongRun {

@@ -241,7 +241,7 @@ fn update(which: &Which, accept: bool) -> Result<Outcome, Failure> {
     }
     show::print(&refused, refused.len());
     println!(
-        "not written; `--accept` writes these snapshots: use it once nothing relies on the old schema"
+        "snapshots with breaking changes were not written: pass `--accept` to write them once nothing relies on the old schema"
     );
     Ok(Outcome::Found)
 }

@@ -34,7 +34,7 @@ async fn remedies_lead_a_delivery_to_its_end() {
     .await;
     says(
         &shop.explain("search.reindex#e").await.sentence,
-        "by action 3",
+        "by admin action 3",
     );
     remedy(
         &shop,
