@@ -5,13 +5,14 @@ use syn::{Attribute, LitStr};
 
 use crate::tokens::{group, is_punct};
 
-/// The name of the attribute.
+/// The name of the attribute that exempts code from the lint against external calls inside a transaction.
 pub const ALLOW: &str = "allow_external_call";
 
 /// An `#[allow_external_call]` attribute found in the source.
 #[derive(Debug)]
 pub struct Allowed {
-    /// The stated reason. `None` if the reason is missing, which is an error.
+    /// The reason that the attribute gives for allowing the external call. `None` if the attribute gives no reason,
+    /// which is an error.
     pub reason: Option<String>,
     /// The attribute's tokens.
     pub tokens: TokenStream,

@@ -16,7 +16,8 @@ pub struct Event {
     pub full: Option<String>,
     /// The tokens that a diagnostic should point at.
     pub tokens: TokenStream,
-    /// The index in the scan's `regions` of the transaction that contains the call, if any.
+    /// The transaction that contains the call, as an index into `Scan::regions`. `None` if the call is outside any
+    /// transaction.
     pub region: Option<usize>,
 }
 

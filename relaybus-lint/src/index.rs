@@ -45,7 +45,7 @@ pub(crate) struct Module {
 pub struct Outline {
     /// The path of the function's module, starting with `crate`.
     pub module: Path,
-    /// For a method, the type or trait that it belongs to, as written in the enclosing block.
+    /// If the function is a method, the path of its type or trait, as written in the enclosing `impl` or `trait` block.
     pub this: Option<Path>,
     signature: String,
 }
@@ -55,7 +55,7 @@ pub struct Outline {
 pub struct Function {
     /// The path of the function's module, starting with `crate`.
     pub module: Path,
-    /// For a method, the type or trait that it belongs to, as written in the enclosing block.
+    /// If the function is a method, the path of its type or trait, as written in the enclosing `impl` or `trait` block.
     pub this: Option<Path>,
     /// The function's attributes.
     pub attrs: Vec<Attribute>,

@@ -105,7 +105,8 @@ const SERVICES: &[Service] = &[
 /// Clients that `tonic` generates: `greeter_client::GreeterClient`.
 static GENERATED: Service = service("tonic", RPC, &[], &[]);
 
-/// Returns the service that the function at the full path `path` calls, if it is a known one.
+/// Looks up a function by its full path. Returns the matching entry if the function is known to call an external
+/// service.
 #[must_use]
 pub fn service_of<S: AsRef<str>>(path: &[S]) -> Option<&'static Service> {
     if generated_client(path).is_some_and(|at| at + 1 < path.len()) {
@@ -125,7 +126,7 @@ pub fn service_of<S: AsRef<str>>(path: &[S]) -> Option<&'static Service> {
     (!is_harmless && is_function).then_some(service)
 }
 
-/// Returns the service that methods of the type at the full path `path` call, if the type is a known client.
+/// Looks up a type by its full path. Returns the matching entry if the type is a known client of an external service.
 #[must_use]
 pub fn client_of<S: AsRef<str>>(path: &[S]) -> Option<&'static Service> {
     if generated_client(path).is_some_and(|at| at + 1 == path.len()) {

@@ -104,8 +104,8 @@ pub fn derive_event(input: TokenStream) -> TokenStream {
 ///   "5m")`: overrides individual settings of the bus's retry policy. `attempts = "infinite"` retries forever.
 /// - `timeout = "30s"`: the timeout for each attempt. `timeout = false` disables it. Defaults to the bus's handler
 ///   timeout.
-/// - `concurrency = 4`: the maximum number of concurrent runs of this handler in this process. Defaults to the bus's
-///   concurrency.
+/// - `concurrency = 4`: the maximum number of deliveries that this handler processes at once in this process.
+///   Defaults to the bus's concurrency.
 /// - `transactional`: runs the handler in a database transaction, and marks the delivery as completed in that same
 ///   transaction.
 /// - `order = "strict"` (the default) or `"replay"`: with `"strict"`, the next event with the same ordering key waits

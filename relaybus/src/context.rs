@@ -98,16 +98,16 @@ impl HandlerContext {
         self.max_attempts.is_some_and(|max| self.attempt >= max)
     }
 
-    /// Whether the handler may already have run for this delivery, because an earlier claim ended without completing
-    /// it.
+    /// Whether the handler may already have run for this delivery, because a worker took the delivery earlier and did
+    /// not complete it.
     #[must_use]
     pub fn redelivered(&self) -> bool {
         self.lease.token.claims > 0
     }
 
-    /// The fencing token of this claim. Its last field, `claims`, increases each time the delivery is claimed. An
-    /// external system that remembers the highest value it has seen can therefore reject requests from an older
-    /// attempt.
+    /// The fencing token of this attempt. Its `claims` field increases each time a worker takes the delivery from the
+    /// store to run it. An external system that remembers the highest value it has seen can therefore reject requests
+    /// from an older attempt.
     #[must_use]
     pub fn fencing_token(&self) -> LeaseToken {
         self.lease.token
@@ -150,7 +150,8 @@ impl HandlerContext {
         self.states.state()
     }
 
-    /// Returns a token that is cancelled when the handler times out, its lease is lost, or the bus shuts down.
+    /// Returns a token that is cancelled when the handler times out, the bus shuts down, or this worker loses its lease
+    /// (its exclusive right to process the delivery).
     ///
     /// The bus drops the handler's future at that point, so most handlers do not need the token. Pass it to tasks that
     /// the handler spawns, or check it in a handler that blocks its thread.

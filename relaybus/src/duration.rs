@@ -42,7 +42,7 @@ fn parse(text: &str) -> Option<Duration> {
 /// A value that duration options accept: a [`Duration`], or a string such as `"250ms"`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a duration",
-    label = "write text with a unit, such as `\"30s\"`, or a `std::time::Duration`"
+    label = "expected a string with a unit, such as `\"30s\"`, or a `std::time::Duration`"
 )]
 pub trait IntoDuration {
     /// Converts the value to a [`Duration`].

@@ -54,7 +54,8 @@ impl ErrorInfo {
     }
 
     /// Serializes the summary to the JSON format that stores use. Non-ASCII characters are escaped, so that a database
-    /// with any encoding accepts the text. Otherwise a rejected write would be retried forever.
+    /// with any encoding accepts the text. If the database rejected the text, the worker would retry that write
+    /// forever.
     #[must_use]
     pub fn to_json(&self) -> String {
         crate::text::ascii_json(self)

@@ -24,9 +24,9 @@ use crate::error::{Error, Result};
 pub struct RetryPolicy {
     /// The maximum number of attempts, including the first. `None` retries forever.
     ///
-    /// Lower this limit only while few deliveries are waiting for a retry. A waiting delivery that has used exactly as
-    /// many attempts as the new limit looks as if it had crashed its workers. It therefore gets one last attempt,
-    /// during which nothing else runs in its process.
+    /// Lower this limit only while few deliveries are waiting for a retry. If a waiting delivery has already used
+    /// exactly as many attempts as the new limit, the bus mistakes it for a poison message (an event that crashes its
+    /// worker). The bus then pauses all other handlers in the process while that delivery gets one last attempt.
     #[doc(alias("max_attempts", "max_retries"))]
     pub attempts: Option<u32>,
     /// The upper bound of the delay before the second attempt.

@@ -32,8 +32,8 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// Scans a function body. If the whole body runs in a transaction, `whole` holds the tokens that make it
-    /// transactional, such as the attribute.
+    /// Finds the calls and transactions in a function body. If the whole body runs in a transaction, pass the tokens
+    /// that declare this, such as the `#[transaction]` attribute, as `whole`.
     #[must_use]
     pub fn of(
         body: TokenStream,

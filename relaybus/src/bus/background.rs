@@ -71,7 +71,7 @@ impl Reporting {
         let mut reporter = self.reporter.lock().await;
         // A panic must not keep the store from being closed.
         if let Ok(Err(error)) = AssertUnwindSafe(reporter.stop()).catch_unwind().await {
-            tracing::debug!(%error, "the worker's last report failed");
+            tracing::debug!(%error, "could not write the worker's final metrics report to the store during shutdown");
         }
     }
 }

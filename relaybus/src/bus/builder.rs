@@ -189,7 +189,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
     }
 
     /// Registers every handler that is declared with `#[consumer]` or `#[consumers]` in any crate linked into the
-    /// binary, and declares the modules that they belong to.
+    /// binary, and every `relaybus::module!` that those handlers belong to.
     ///
     /// Rust does not link a dependency that the code never refers to, so its handlers are not found. Add
     /// `use the_crate as _;` for such a crate. `relaybus_testing::linked_handlers!` generates a test that checks this.
@@ -212,8 +212,9 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// Excludes handlers that are linked into the binary but belong to another process or bus. Pass handler ids. A
     /// trailing `*` matches a prefix, so `billing.*` excludes every id that starts with `billing.`.
     ///
-    /// This also silences a warning. `start` warns about each handler that is linked but not registered while its event
-    /// type has other handlers, because events published through this bus get no delivery for that handler.
+    /// Excluding a handler also silences the startup warning about it. `start` logs that warning when a handler is
+    /// linked but not registered, although other handlers of its event type are. Such a handler would miss the events
+    /// that are published through this bus.
     #[doc(alias = "exclude")]
     pub fn leave_out(mut self, handlers: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.options
@@ -234,9 +235,9 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self.handler(handler)
     }
 
-    /// Registers each method of a catalog's handler trait as a handler, with the id `<prefix>.on_<event>`. It also
-    /// provides `handlers` as shared state. There can be one instance per type, and all of the type's handlers share
-    /// it.
+    /// Registers a handler for each event of the catalog `C` (an enum of events). `handlers` implements the trait that
+    /// `#[catalog]` generates, and each of its methods becomes a handler with the id `<prefix>.on_<event>`. The bus
+    /// keeps `handlers` as shared state, so it accepts only one instance of the type `T`.
     pub fn catalog_handlers<C, T>(self, handlers: Arc<T>, options: CatalogOptions) -> Self
     where
         C: HandledBy<T>,
@@ -257,7 +258,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
     }
 
     /// Like [`RelayBusBuilder::catalog_handlers`], but for the catalog's transactional handler trait. Each method
-    /// receives a handle of type `H` to a store transaction, which also completes the delivery.
+    /// receives a database transaction as `&mut H`. The bus marks the delivery as completed in that same transaction.
     pub fn catalog_handlers_in_transaction<C, T, H>(
         self,
         handlers: Arc<T>,
@@ -292,8 +293,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Declares this service's role for a catalog, such as producing or consuming its events. `start` checks that the
-    /// required handlers and routes are registered. Call this once per role.
+    /// Declares that this service produces or consumes the events of a catalog (an enum of events). `start` checks that
+    /// the required handlers and routes are registered. Call this once for each such declaration.
     ///
     /// ```
     /// # use relaybus::{catalog, catalog::consume, Event, MemoryStore, RelayBus};
@@ -312,7 +313,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Registers the handlers of a module and declares its contract, which `start` checks.
+    /// Registers the handlers of a module that was declared with `relaybus::module!`. `start` then checks that each
+    /// event that the module consumes has a handler, and that each event that it produces has a route.
     pub fn module<M: Module<Handles: LentBy<S::Family>>>(mut self) -> Self {
         self.given.extend(M::CONTRACT.entries().map(Given::entry));
         self.declarations.add_module(M::CONTRACT);

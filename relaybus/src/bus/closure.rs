@@ -76,8 +76,8 @@ impl Handler {
         Self::new(id, handler)
     }
 
-    /// Creates a transactional handler with the given `id`. `handler` runs in a store transaction that also completes
-    /// the delivery, so its writes and the completion commit together.
+    /// Creates a transactional handler with the given `id`. `handler` runs in a database transaction in which the bus
+    /// also marks the delivery as completed, so both commit together or not at all.
     ///
     /// ```
     /// # use relaybus::{AnyTransaction, Envelope, Event, HandlerContext, Handler};
@@ -161,7 +161,8 @@ impl Handler {
         self
     }
 
-    /// Sets when the next delivery with the same ordering key may start. Defaults to [`Order::Strict`].
+    /// Sets how this handler orders events that have the same ordering key: when it may start on the next one. Defaults
+    /// to [`Order::Strict`].
     #[must_use]
     pub fn order(mut self, order: Order) -> Self {
         self.given.options.order = order;

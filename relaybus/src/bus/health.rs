@@ -56,7 +56,8 @@ pub struct Health {
     pub error: Option<ErrorInfo>,
 }
 
-/// A handler that has been running for longer than the lease duration.
+/// A handler that may be stuck, because it has been processing one event for longer than the dispatcher's lease
+/// duration (30 seconds by default).
 #[derive(Clone, Debug, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -180,9 +181,9 @@ impl<S: EventStore> RelayBus<S> {
     /// The liveness check: whether this process can still do its work. Use it for a probe that restarts the process on
     /// failure.
     ///
-    /// Returns false only if the dispatcher has ended permanently, which needs a restart. A database outage does not
-    /// fail the check: restarting the process would not help, and the bus resumes automatically when the database is
-    /// back.
+    /// Returns false only if the dispatcher (the background task that runs handlers) has ended permanently. A database
+    /// outage does not fail the check: restarting the process would not help, and the bus resumes automatically when
+    /// the database is back.
     #[doc(alias("liveness", "livez"))]
     #[must_use]
     pub fn is_alive(&self) -> bool {

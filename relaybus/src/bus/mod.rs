@@ -118,7 +118,8 @@ impl<S: EventStore> RelayBus<S> {
         }
     }
 
-    /// Returns a view of this bus that can publish only the events of the catalog `C`.
+    /// Returns a wrapper around this bus that can publish only the events of the catalog `C`. Publishing any other
+    /// event through it is a compile error.
     #[must_use]
     pub fn for_catalog<C: Catalog>(&self) -> CatalogView<C, S> {
         CatalogView::new(self.clone())
@@ -246,8 +247,8 @@ impl<S: EventStore> RelayBus<S> {
         self.engine.dispatchers.wake();
     }
 
-    /// Claims one batch of due deliveries, runs it to completion, and returns the number of attempts that finished. Use
-    /// it in tests and in processes that have the dispatcher disabled.
+    /// Fetches one batch of due deliveries from the store, runs their handlers to completion, and returns the number of
+    /// attempts that finished. Use it in tests and in processes that have background dispatching disabled.
     ///
     /// # Errors
     /// Returns the store's error, or `RELAYBUS_LIFECYCLE` if the bus is stopping or has stopped.

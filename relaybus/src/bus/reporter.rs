@@ -264,7 +264,7 @@ pub(super) async fn current_reading(engine: &Engine) -> Result<Reading> {
     if last.is_kept_up(at) {
         if last.has_failed {
             let message = format!(
-                "the worker `{}` could not count the queues: see that worker's log for the cause",
+                "the worker `{}` could not count the queued deliveries: see that worker's log for the cause",
                 last.worker
             );
             return Err(Error::store(message, None));

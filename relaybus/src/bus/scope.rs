@@ -40,18 +40,18 @@ use crate::store::{AnyTransaction, EventStore, IsolationLevel, Lends, StoreTrans
 /// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is neither a bus nor a transaction handle `&mut {H}`",
-    label = "give `&bus` to open a transaction, or `&mut *tx` to join one",
-    note = "a function with `#[transaction]` opens a transaction when it is given the bus by reference, and joins the one whose handle it is given"
+    label = "pass `&bus` to open a transaction, or `&mut *tx` to join one",
+    note = "a `#[transaction]` function opens a new transaction if you pass a reference to the bus, and runs in your transaction if you pass that instead"
 )]
 pub trait TransactionScope<H>: Sized + Send {
-    /// Where the work runs.
+    /// Returns whether to open a new transaction or to join the caller's.
     #[doc(hidden)]
     fn scope<'s>(self) -> Scope<'s, H>
     where
         Self: 's;
 }
 
-/// Where the work of a function with `#[transaction]` runs.
+/// Where the body of a `#[transaction]` function runs: in a new transaction, or in the caller's.
 #[doc(hidden)]
 pub struct Scope<'s, H>(Where<'s, H>);
 
@@ -81,7 +81,7 @@ impl<H: Send> TransactionScope<H> for &mut H {
     }
 }
 
-/// What `#[transaction]` makes of a body that runs once.
+/// Runs the body of a `#[transaction]` function once, in a new transaction or in the caller's. Used by generated code.
 #[doc(hidden)]
 pub fn run_transaction<'s, H, T, E, F>(
     scope: impl TransactionScope<H> + 's,
@@ -96,7 +96,8 @@ where
     run(scope.scope(), None, work)
 }
 
-/// What `#[transaction]` makes of a body that runs once, at a level.
+/// Runs the body of a `#[transaction]` function once, in a transaction with the isolation level `level`. Used by
+/// generated code.
 #[doc(hidden)]
 pub fn run_transaction_at<'s, H, T, E, F>(
     scope: impl TransactionScope<H> + 's,
@@ -135,8 +136,8 @@ where
     })
 }
 
-/// What `#[transaction]` makes of a body that is run again after a serialization failure.
-/// `attempts` is at least 1.
+/// Runs the body of a `#[transaction]` function, and retries it after a serialization failure, up to `attempts` times
+/// in total (at least 1). A body that joins its caller's transaction is not retried. Used by generated code.
 #[doc(hidden)]
 pub fn rerun_transaction<'s, H, T, E, F>(
     scope: impl TransactionScope<H> + 's,
@@ -169,7 +170,7 @@ where
     })
 }
 
-/// Runs the work in the caller's transaction, which is the one that is rerun.
+/// Runs `work` once in the caller's transaction. Only the function that opened the transaction can retry it.
 async fn join<H, T, E, F>(handle: &mut H, level: Option<IsolationLevel>, work: F) -> Result<T, E>
 where
     E: From<Error>,

@@ -29,7 +29,8 @@ pub struct StopResult {
     /// The number of deliveries that were still in flight when the timeout expired. Another process retries them once
     /// their lease has expired, and the interrupted attempt counts toward the attempt limit.
     ///
-    /// Deliveries that were released in time are not included. They are due again immediately and lose no attempt.
+    /// The count excludes unfinished deliveries that the bus returned to the store before the timeout. Those can run
+    /// again immediately, and their interrupted attempt is not counted.
     pub abandoned_deliveries: usize,
     /// How long the shutdown took.
     pub duration: Duration,

@@ -362,9 +362,9 @@ impl<S: EventStore> BusTransaction<S> {
 /// }
 /// ```
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot tell a serialization failure from other errors",
-    label = "a transaction with this error cannot be run again",
-    note = "implement `relaybus::bus::IsSerializationFailure` for `{Self}`, and answer for the database's errors in it too"
+    message = "the error type `{Self}` does not implement `IsSerializationFailure`",
+    label = "needed to decide whether to retry the transaction after a serialization failure",
+    note = "implement `relaybus::bus::IsSerializationFailure` for `{Self}`, and make it recognize serialization failures in any database errors that it wraps"
 )]
 pub trait IsSerializationFailure {
     /// Whether the database aborted the transaction with a serialization failure, so that retrying the whole

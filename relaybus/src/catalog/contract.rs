@@ -33,7 +33,7 @@ pub struct Contract {
 inventory::collect!(Contract);
 
 impl Contract {
-    /// Creates a contract. Used by generated code.
+    /// Creates the contract that a `module!` declares. Used by generated code.
     #[must_use]
     pub const fn new(
         name: &'static str,
@@ -57,7 +57,7 @@ impl Contract {
     }
 }
 
-/// The events of a catalog that a contract is about: all of them, or the variants it names.
+/// One entry in the `consumes` or `produces` list of a `module!`: a whole catalog, or selected events from it.
 #[derive(Clone, Copy, Debug)]
 pub struct ContractPart {
     pub(crate) catalog: &'static str,
@@ -66,7 +66,7 @@ pub struct ContractPart {
 }
 
 impl ContractPart {
-    /// All events of `C`. For generated code.
+    /// Selects all events of the catalog `C`. Used by generated code.
     #[must_use]
     pub const fn all<C: Catalog>() -> Self {
         Self {
@@ -76,7 +76,7 @@ impl ContractPart {
         }
     }
 
-    /// The events of `C` of these variants. For generated code.
+    /// Selects the events of the catalog `C` whose enum variants are named in `variants`. Used by generated code.
     #[must_use]
     pub const fn only<C: Catalog>(variants: &'static [&'static str]) -> Self {
         Self {
@@ -97,23 +97,23 @@ impl ContractPart {
         false
     }
 
-    /// The events that it is about.
+    /// Returns the selected events.
     pub(crate) fn events(&self) -> impl Iterator<Item = &'static EventMeta> {
         let part = *self;
         self.events.iter().filter(move |event| part.has(event))
     }
 }
 
-/// Length of the longest message, about twenty gaps.
+/// The maximum length of the compile error, which is enough to list about twenty events without a handler.
 const MESSAGE: usize = 8192;
 /// What is left of it when no more gaps are listed.
 const RESERVED: usize = 1024;
 
-/// Checks that the handlers cover what a module consumes of a catalog, at compile time; the message
-/// is the compiler's.
+/// Checks that a module has a handler for each event that it consumes from a catalog. This runs at compile time, so a
+/// panic becomes a compile error.
 ///
 /// # Panics
-/// When an event has no handler.
+/// Panics if an event has no handler.
 #[track_caller]
 #[allow(
     clippy::panic,
@@ -159,11 +159,11 @@ const fn gap(gaps: Text<MESSAGE>, catalog: &str, event: &EventMeta) -> Text<MESS
         .with("(..)` and list it under `handlers`")
 }
 
-/// Checks that a handler of a module handles only what the module consumes, at compile time; the
-/// message is the compiler's.
+/// Checks that a module's handler takes only events that the module lists under `consumes`. This runs at compile time,
+/// so a panic becomes a compile error.
 ///
 /// # Panics
-/// When it handles another event.
+/// Panics if the handler takes any other event.
 #[track_caller]
 #[allow(
     clippy::panic,

@@ -38,17 +38,17 @@ pub enum Directly {}
 #[derive(Debug)]
 pub struct InTransaction<H>(PhantomData<fn() -> H>);
 
-/// How one event of a catalog is handled.
+/// Describes one method of a catalog's handler trait: the event that it handles, and how the bus calls it.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct CatalogEntry {
-    /// The method: the end of its handler id.
+    /// The method's name, such as `on_order_placed`. It is also the last part of the handler id.
     pub method: &'static str,
     /// The event.
     pub events: &'static [HashedType],
-    /// What the method needs.
+    /// The shared state and transaction type that the bus must supply to call the method.
     pub needs: &'static [Needs],
-    /// Whether it runs in a transaction that also completes its delivery.
+    /// Whether the method runs in a database transaction in which the bus also marks the delivery as completed.
     pub transactional: bool,
     /// Decodes the event.
     pub decode: DecodeFn,
@@ -70,7 +70,7 @@ impl<T: 'static, E: crate::Event, H: 'static> Parameters<T, E, H> {
 }
 
 impl CatalogEntry {
-    /// The entry of a method of `T`. For generated code.
+    /// Describes the method of `T` that handles the event `E` without a transaction. Used by generated code.
     #[must_use]
     pub const fn of<C, E: MemberOf<C>, T: 'static>(method: &'static str, call: CallFn) -> Self {
         Self {
@@ -83,7 +83,8 @@ impl CatalogEntry {
         }
     }
 
-    /// The entry of a method of `T` that takes the transaction handle `H`. For generated code.
+    /// Describes the method of `T` that handles the event `E` in a transaction, which it takes as `&mut H`. Used by
+    /// generated code.
     #[must_use]
     pub const fn transactional<C, E: MemberOf<C>, T: 'static, H: 'static>(
         method: &'static str,
@@ -97,10 +98,10 @@ impl CatalogEntry {
     }
 }
 
-/// The arguments of a method of a handler trait, for generated code.
+/// Extracts the arguments for calling a method of a catalog's handler trait on `T`. Used by generated code.
 ///
 /// # Errors
-/// `RELAYBUS_CONFIGURATION` when no `T` was provided.
+/// Returns `RELAYBUS_CONFIGURATION` if the bus was given no instance of `T`.
 pub fn arguments<'p, T, E>(
     parts: &mut Parts<'p>,
 ) -> Result<(&'p T, &'p Envelope<E>, &'p HandlerContext)>
@@ -116,10 +117,12 @@ where
 /// The arguments of a transactional method.
 type ArgumentsIn<'p, T, E, H> = (&'p T, &'p Envelope<E>, &'p mut H, &'p HandlerContext);
 
-/// The arguments of a method of a transactional handler trait, for generated code.
+/// Extracts the arguments, including the transaction, for calling a method of a catalog's transactional handler trait
+/// on `T`. Used by generated code.
 ///
 /// # Errors
-/// `RELAYBUS_CONFIGURATION` when no `T` was provided or the store lends no `H`.
+/// Returns `RELAYBUS_CONFIGURATION` if the bus was given no instance of `T`, or if the store cannot provide its
+/// transaction as an `H`.
 pub fn arguments_in<'p, T, E, H>(parts: &mut Parts<'p>) -> Result<ArgumentsIn<'p, T, E, H>>
 where
     T: Send + Sync + 'static,
@@ -134,7 +137,7 @@ where
 /// Longest handler id, in bytes.
 const MAX_ID: usize = 255;
 
-/// A handler id that a constant is made of: `<prefix>.<method>`.
+/// A handler id of the form `<prefix>.<method>`, built at compile time.
 pub struct CatalogId(Text<MAX_ID>);
 
 impl std::fmt::Debug for CatalogId {
@@ -154,10 +157,10 @@ impl CatalogId {
     }
 }
 
-/// The ids of the handlers of a catalog, for generated code.
+/// Builds the handler id `<prefix>.<method>` for each event of a catalog. Used by generated code.
 ///
 /// # Panics
-/// When one is longer than 255 bytes.
+/// Panics if an id is longer than 255 bytes.
 #[must_use]
 #[track_caller]
 pub const fn ids<const N: usize>(prefix: &str, events: &[EventMeta]) -> [CatalogId; N] {
@@ -170,7 +173,8 @@ pub const fn ids<const N: usize>(prefix: &str, events: &[EventMeta]) -> [Catalog
     ids
 }
 
-/// The entries of the handlers of a catalog, for generated code.
+/// Builds the descriptions that the bus needs to register a catalog's handler methods, one per event. Used by generated
+/// code.
 #[must_use]
 pub const fn entries<const N: usize>(
     ids: &'static [CatalogId; N],

@@ -52,8 +52,8 @@ impl CatalogOptions {
         self.set(|options| options.timeout = Some(SetTimeout::Never))
     }
 
-    /// Sets the maximum number of concurrent runs of each handler in this process. Defaults to the dispatcher's
-    /// concurrency.
+    /// Limits how many deliveries each of the catalog's handlers processes at the same time in this process. Defaults
+    /// to the dispatcher's concurrency.
     pub fn concurrency(self, concurrency: usize) -> Self {
         self.set(|options| options.concurrency = Some(concurrency))
     }

@@ -25,17 +25,19 @@ pub trait SubsetOf<C> {
 
 /// A list of events that contains `E`. `I` is the position of `E` in the list, and is inferred by the compiler.
 #[diagnostic::on_unimplemented(
-    message = "`{E}` is not in this view, which publishes only `{Self}`",
+    message = "`{E}` cannot be published through this view of the bus, which is restricted to `{Self}`",
     label = "not in `{Self}`",
     note = "add it to the view's `.only::<(..)>()`, or publish it with `bus.publish(..)`"
 )]
 pub trait Includes<E, I> {}
 
-/// The place of an event in a list that is itself a catalog.
+/// A marker for the `I` parameter of [`Includes`]: the list that contains the event is a catalog enum rather than a
+/// tuple. The compiler infers it.
 #[derive(Debug)]
 pub enum ByCatalog {}
 
-/// The place of an event in a tuple.
+/// A marker for the `I` parameter of [`Includes`]: the event is at index `N` of a tuple of event types. The compiler
+/// infers it.
 #[derive(Debug)]
 pub enum At<const N: usize> {}
 

@@ -6,7 +6,8 @@ use crate::event::{EventType, HashedType, same};
 use crate::store::TypeRef;
 
 impl HashedType {
-    /// The type of `E`, which is an event of the catalog `C`. For generated code.
+    /// Returns the hashed type name of the event `E`, and makes the compiler check that `E` is in the catalog `C`. Used
+    /// by generated code.
     #[must_use]
     pub const fn member<C, E: MemberOf<C>>() -> Self {
         Self::of::<E>()

@@ -26,24 +26,25 @@ use crate::event::HashedType;
 ///     consume::<OrderEvents>().only::<(OrderShipped,)>().into(),
 /// ];
 /// ```
-#[must_use = "a role has no effect until you pass it to the bus builder"]
+#[must_use = "this catalog declaration has no effect until you pass it to the bus builder"]
 pub struct Role<C, K> {
     selected: Option<&'static [HashedType]>,
     marker: PhantomData<fn() -> (C, K)>,
 }
 
-/// Marks a role created by [`consume`].
+/// The marker type of a [`Role`] created by [`consume`]: the service must have a handler for each event of the catalog.
 #[derive(Debug)]
 pub enum Consume {}
-/// Marks a role created by [`produce`].
+/// The marker type of a [`Role`] created by [`produce`]: the service must route each event of the catalog to a broker.
 #[derive(Debug)]
 pub enum Produce {}
-/// Marks a role created by [`catalog`].
+/// The marker type of a [`Role`] created by [`catalog`]: the service must have a handler or a route for each event of
+/// the catalog.
 #[derive(Debug)]
 pub enum Either {}
 
 mod sealed {
-    /// A kind of role, as a value.
+    /// What a `Role` requires for each event of its catalog: a local handler, a route, or either one.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum Needed {
         Handler,
@@ -57,7 +58,8 @@ mod sealed {
 }
 pub(super) use sealed::Needed;
 
-/// The kinds of roles: [`Consume`], [`Produce`] and [`Either`].
+/// Implemented by the marker types that say how a service uses a catalog's events: [`Consume`], [`Produce`] and
+/// [`Either`].
 pub trait RoleKind: sealed::Kind {}
 
 macro_rules! kind {
@@ -95,8 +97,8 @@ impl<C, K> Role<C, K> {
         }
     }
 
-    /// Restricts the role to a subset of the catalog's events. `L` is a tuple of event types, or a catalog declared
-    /// with `#[catalog(of = C)]`.
+    /// Declares that the service consumes or produces only the events in `L`, rather than the whole catalog. `L` is a
+    /// tuple of event types, or a catalog declared with `#[catalog(of = C)]`.
     pub fn only<L: SubsetOf<C>>(self) -> Self {
         Self {
             selected: Some(L::TYPES),

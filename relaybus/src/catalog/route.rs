@@ -47,8 +47,8 @@ impl<C: Catalog> std::fmt::Debug for CatalogRoute<C> {
 }
 
 impl Route {
-    /// Routes every event of a `produce` role to the transport named `transport`. This is equivalent to declaring one
-    /// route per event.
+    /// Routes the catalog events that this service produces, as selected by `produce::<C>()`, to the transport named
+    /// `transport`. This is equivalent to declaring one route per event.
     ///
     /// ```
     /// # use relaybus::{catalog, catalog::produce, Event, Route};
@@ -92,7 +92,8 @@ impl<C: Catalog> CatalogRoute<C> {
         self
     }
 
-    /// Sends events of type `E` under the wire name `name`. This overrides a `#[wire("..")]` name in the catalog.
+    /// Makes broker messages for the event `E` carry `name` (the wire name) instead of its event type. This overrides a
+    /// `#[wire("..")]` name in the catalog.
     pub fn wire_type<E: MemberOf<C>>(mut self, name: impl Into<String>) -> Self {
         self.wire.push((HashedType::of::<E>(), name.into()));
         self
@@ -267,7 +268,7 @@ fn names_of(transport: &str, routes: &[&Route]) -> Result<Vec<WireType>> {
             && other != event
         {
             clashes.push(format!(
-                "  - {other} and {event} would both travel as `{name}`"
+                "  - {other} and {event} would both be sent under the name `{name}`"
             ));
         }
     }

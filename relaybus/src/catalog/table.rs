@@ -7,15 +7,16 @@ use super::contract::ContractPart;
 use crate::event::HashedType;
 use crate::registry::Entry;
 
-/// A hash table with open addressing, at most half full. For generated code.
+/// A hash table of event type names, which generated code builds at compile time to check catalogs and modules. It uses
+/// open addressing and is at most half full.
 #[derive(Clone, Copy, Debug)]
 pub struct TypeTable<const SLOTS: usize> {
     /// A name, and the number it was first inserted with.
     slots: [Option<(HashedType, usize)>; SLOTS],
 }
 
-/// The events of a catalog by the names of their variants, and by their types, earlier names of
-/// these included. For generated code.
+/// A compile-time index of a catalog's events, by variant name and by current or former event type. Generated code uses
+/// it to detect duplicate names.
 #[derive(Clone, Copy, Debug)]
 pub struct CatalogTable<const SLOTS: usize> {
     variants: TypeTable<SLOTS>,
@@ -23,7 +24,7 @@ pub struct CatalogTable<const SLOTS: usize> {
 }
 
 impl<const SLOTS: usize> CatalogTable<SLOTS> {
-    /// The table of `C`. `SLOTS` is [`catalog_slots`] of it.
+    /// Builds the index for the catalog `C`. Compute the capacity `SLOTS` with [`catalog_slots`].
     #[must_use]
     pub const fn of<C: Catalog>() -> Self {
         let (mut variants, mut types) = (TypeTable::EMPTY, TypeTable::EMPTY);
@@ -46,7 +47,7 @@ impl<const SLOTS: usize> CatalogTable<SLOTS> {
         Self { variants, types }
     }
 
-    /// The place of a variant, and that of the first one with its type.
+    /// Returns the index of a variant, and the index of the first variant with the same event type.
     pub(super) const fn places<C: Catalog>(&self, name: &'static str) -> Option<(usize, usize)> {
         let Some(place) = self.variants.find(&HashedType::named(name)) else {
             return None;
@@ -57,8 +58,8 @@ impl<const SLOTS: usize> CatalogTable<SLOTS> {
         }
     }
 
-    /// An earlier name of the event at `place` that another event has or had, and the
-    /// place of that one.
+    /// Finds a former name of the event at index `place` that another event also has or had. Returns the name and the
+    /// other event's index.
     pub(super) const fn former_clash<C: Catalog>(
         &self,
         place: usize,
@@ -83,7 +84,8 @@ impl<const SLOTS: usize> TypeTable<SLOTS> {
         slots: [None; SLOTS],
     };
 
-    /// The event types that handlers handle. `SLOTS` is [`handled_slots`] of them.
+    /// Builds a hash table of the event types that `handlers` accept. Compute the capacity `SLOTS` with
+    /// [`handled_slots`].
     #[must_use]
     pub const fn handled(handlers: &[&[Entry]]) -> Self {
         let mut table = Self::EMPTY;
@@ -104,7 +106,8 @@ impl<const SLOTS: usize> TypeTable<SLOTS> {
         table
     }
 
-    /// The event types that a contract consumes. `SLOTS` is [`consumed_slots`] of them.
+    /// Builds a hash table of the event types that a module consumes. Compute the capacity `SLOTS` with
+    /// [`consumed_slots`].
     #[must_use]
     pub const fn consumed(parts: &[ContractPart]) -> Self {
         let mut table = Self::EMPTY;
@@ -129,7 +132,7 @@ impl<const SLOTS: usize> TypeTable<SLOTS> {
         }
     }
 
-    /// Whether the type is in the table.
+    /// Whether the table contains the event type `event`.
     #[must_use]
     pub const fn has(&self, event: &HashedType) -> bool {
         self.find(event).is_some()
@@ -159,7 +162,7 @@ impl<const SLOTS: usize> TypeTable<SLOTS> {
     }
 }
 
-/// How many slots the events of a catalog need. For generated code.
+/// Returns the hash table capacity that is needed to index the events of the catalog `C`. Used by generated code.
 #[must_use]
 pub const fn catalog_slots<C: Catalog>() -> usize {
     let (mut count, mut i) = (C::EVENTS.len(), 0);
@@ -170,7 +173,7 @@ pub const fn catalog_slots<C: Catalog>() -> usize {
     slots(count)
 }
 
-/// How many slots the types of handlers need. For generated code.
+/// Returns the hash table capacity that is needed for the event types that `handlers` accept. Used by generated code.
 #[must_use]
 pub const fn handled_slots(handlers: &[&[Entry]]) -> usize {
     let (mut count, mut i) = (0, 0);
@@ -185,7 +188,7 @@ pub const fn handled_slots(handlers: &[&[Entry]]) -> usize {
     slots(count)
 }
 
-/// How many slots the types that a contract consumes need. For generated code.
+/// Returns the hash table capacity that is needed for the event types that a module consumes. Used by generated code.
 #[must_use]
 pub const fn consumed_slots(parts: &[ContractPart]) -> usize {
     let (mut count, mut i) = (0, 0);
@@ -196,7 +199,7 @@ pub const fn consumed_slots(parts: &[ContractPart]) -> usize {
     slots(count)
 }
 
-/// At least one stays empty, where a search ends.
+/// At least one slot stays empty, so that every search terminates.
 const fn slots(count: usize) -> usize {
     (count * 2 + 1).next_power_of_two()
 }

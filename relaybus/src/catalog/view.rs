@@ -91,7 +91,7 @@ const fn distinct(types: &[HashedType]) {
         while j < i {
             assert!(
                 !types[i].is(&types[j]),
-                "a view lists an event twice: keep one"
+                "the list of events in `.only::<..>()` contains an event twice: keep one"
             );
             j += 1;
         }

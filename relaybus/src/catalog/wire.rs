@@ -4,7 +4,8 @@ use super::Catalog;
 use crate::event::EventType;
 use crate::transport::WireType;
 
-/// Returns the wire names that a catalog declares with `#[wire("..")]`.
+/// Returns the wire names that a catalog declares with `#[wire("..")]`. A wire name replaces the event type in broker
+/// messages.
 ///
 /// Routes pass these names to the codec automatically. A service that only consumes the catalog has no routes, so it
 /// must pass the result of this function to its codec.

@@ -53,8 +53,9 @@ impl PlainJson {
         }
     }
 
-    /// Sets the extractor for the event id. Defaults to [`Message::broker_id`]. Prefer an id that the producer assigns:
-    /// an event that is sent twice can get two different broker ids, and is then not deduplicated.
+    /// Sets the function that reads the event id from a received message. Defaults to [`Message::broker_id`]. Prefer an
+    /// id that the producer assigns: an event that is sent twice can get two different broker ids, and is then not
+    /// deduplicated.
     #[must_use]
     pub fn id(
         mut self,
@@ -64,7 +65,7 @@ impl PlainJson {
         self
     }
 
-    /// Sets the extractor for the ordering key. Defaults to the Kafka record key.
+    /// Sets the function that reads the ordering key from a received message. Defaults to the Kafka record key.
     #[must_use]
     pub fn key(
         mut self,
@@ -74,8 +75,8 @@ impl PlainJson {
         self
     }
 
-    /// Sets the extractor for the event's source. Defaults to the AMQP `app_id` property if it is set, and otherwise to
-    /// the topic or routing key.
+    /// Sets the function that reads the event's source (the name of the publishing service) from a received message.
+    /// Defaults to the AMQP `app_id` property if it is set, and otherwise to the topic or routing key.
     #[must_use]
     pub fn source(
         mut self,
@@ -85,7 +86,7 @@ impl PlainJson {
         self
     }
 
-    /// Sets the extractor for the time at which the event occurred. Defaults to the message timestamp.
+    /// Sets the function that reads the time of the event from a received message. Defaults to the message timestamp.
     #[must_use]
     pub fn occurred_at(
         mut self,
@@ -96,7 +97,7 @@ impl PlainJson {
     }
 }
 
-/// Returns an extractor that reads the message header `name`.
+/// Returns a function for [`PlainJson`] that reads the message header `name`.
 pub fn from_header(
     name: impl Into<String>,
 ) -> impl Fn(&Message<'_>) -> Option<String> + Send + Sync + 'static {
@@ -104,7 +105,8 @@ pub fn from_header(
     move |message| message.header(&name).map(str::to_owned)
 }
 
-/// Returns an extractor that reads a field of the JSON body by its dot-separated path, such as `order.reference`.
+/// Returns a function for [`PlainJson`] that reads a field of the JSON body by its dot-separated path, such as
+/// `order.reference`.
 ///
 /// A value that is neither a string nor `null` is returned as its JSON text, so a 64-bit integer id keeps all of its
 /// digits.
@@ -122,7 +124,8 @@ pub fn from_field(
     }
 }
 
-/// Returns an extractor that yields `value` for every message.
+/// Returns a function for [`PlainJson`] that ignores the message and always returns `value`, for example when all
+/// messages have the same event type.
 pub fn fixed(
     value: impl Into<String>,
 ) -> impl Fn(&Message<'_>) -> Option<String> + Send + Sync + 'static {

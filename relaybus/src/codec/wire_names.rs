@@ -28,7 +28,7 @@ impl WireNames {
             let other = self.by_name.insert(name.clone(), event_type.clone());
             if let Some(other) = other.filter(|other| other != event_type) {
                 clashes.push(format!(
-                    "  - {other} and {event_type} would both travel as `{name}`"
+                    "  - {other} and {event_type} would both be sent under the name `{name}`"
                 ));
             }
         }

@@ -90,7 +90,7 @@ pub struct HandlerInfo {
     pub event_type: EventType,
     /// Whether this is a route, which sends events to a broker.
     pub route: bool,
-    /// Whether the handler runs in a transaction that also completes its delivery.
+    /// Whether the handler runs in a database transaction in which the bus also marks the delivery as completed.
     pub transactional: bool,
     /// The effective retry policy.
     pub retry: RetryPolicy,

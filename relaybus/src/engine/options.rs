@@ -108,8 +108,9 @@ impl DispatcherOptions {
         self
     }
 
-    /// Sets the maximum number of runs that one store call claims. A run is a single delivery, or consecutive
-    /// deliveries with the same ordering key. Defaults to `concurrency`, which is also the upper limit.
+    /// Limits how much work the dispatcher claims (reserves for this worker) in one call to the store. The limit counts
+    /// runs: a run is a single delivery, or consecutive deliveries with the same ordering key. Defaults to
+    /// `concurrency`, which is also the upper limit.
     #[must_use]
     pub fn batch_size(mut self, batch_size: usize) -> Self {
         self.batch_size = Some(batch_size);
@@ -124,8 +125,9 @@ impl DispatcherOptions {
         self
     }
 
-    /// Sets how long this worker's lease on its claimed deliveries lasts. The worker renews the lease each time a third
-    /// of it has passed. If the lease expires, other workers can take over the deliveries. Defaults to 30 seconds.
+    /// Sets the duration of the lease, which reserves the deliveries that this worker is processing so that no other
+    /// worker runs them. The worker renews the lease each time a third of it has passed. If the lease expires, other
+    /// workers can take over the deliveries. Defaults to 30 seconds.
     #[doc(alias("visibility timeout", "heartbeat"))]
     #[must_use]
     pub fn lease(mut self, lease: impl IntoDuration) -> Self {
@@ -134,8 +136,8 @@ impl DispatcherOptions {
     }
 
     /// Sets the maximum duration of a graceful shutdown with [`RelayBus::stop`](crate::RelayBus::stop). Handlers that
-    /// are still running after four fifths of this time are cancelled, and their deliveries are released. Defaults to
-    /// 30 seconds.
+    /// are still running after four fifths of this time are cancelled, and their deliveries are returned to the store
+    /// to run again. Defaults to 30 seconds.
     #[doc(alias("graceful shutdown", "grace period"))]
     #[must_use]
     pub fn shutdown_timeout(mut self, timeout: impl IntoDuration) -> Self {
@@ -158,15 +160,16 @@ impl DispatcherOptions {
         self
     }
 
-    /// Sets the maximum number of consecutive deliveries with the same ordering key that a worker claims together. With
-    /// 1, each delivery is claimed separately. Defaults to 20.
+    /// Sets the maximum number of consecutive deliveries with the same ordering key that a worker fetches from the
+    /// store together (a run). With 1, each delivery is fetched separately. Defaults to 20.
     #[must_use]
     pub fn run_length(mut self, length: usize) -> Self {
         self.run_length = length;
         self
     }
 
-    /// Sets the number of store sessions that this bus uses to claim and complete deliveries. Defaults to 1.
+    /// Sets the number of sessions that this bus opens with the store. Each session independently fetches due
+    /// deliveries and records their outcomes. Defaults to 1.
     ///
     /// A session sends its statements one at a time, so it uses at most one core of the database server. Add sessions
     /// when that limits throughput. SQLite has a single writer and does not benefit.
@@ -187,20 +190,21 @@ impl DispatcherOptions {
         self
     }
 
-    /// Sets the maximum number of consecutive events with the same ordering key that a route claims together. If the
-    /// transport [supports it](crate::transport::Transport::takes_runs), they are sent in one request. With 1, each
-    /// event is sent only after the store has recorded the previous one as completed. Defaults to 90.
+    /// Sets the maximum number of consecutive events with the same ordering key that a route fetches from the store
+    /// together to send to its broker. If the transport [supports it](crate::transport::Transport::takes_runs), they
+    /// are sent in one request. With 1, each event is sent only after the store has recorded the previous one as
+    /// completed. Defaults to 90.
     #[must_use]
     pub fn send_run_length(mut self, length: usize) -> Self {
         self.send_run_length = length;
         self
     }
 
-    /// Limits the total size of the payloads and headers of claimed, unfinished events. Defaults to 32 MiB. The routes
-    /// of each transport have a separate limit of the same size.
+    /// Limits the total size of the payloads and headers of the events that this worker has fetched from the store but
+    /// not yet finished. Defaults to 32 MiB. The routes of each transport have a separate limit of the same size.
     ///
-    /// The dispatcher stops claiming when it reaches the limit, so a claim exceeds it by at most one event. As an
-    /// exception, a handler with nothing in flight can still claim one event, so that one handler's large events cannot
+    /// The dispatcher stops fetching when it reaches the limit, so a fetch exceeds it by at most one event. As an
+    /// exception, a handler with nothing in flight can still fetch one event, so that one handler's large events cannot
     /// starve the others.
     #[doc(alias("backpressure", "memory limit"))]
     #[must_use]

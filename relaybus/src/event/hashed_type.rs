@@ -2,9 +2,10 @@
 
 use super::{Event, EventType};
 
-/// An event type name with a precomputed hash, for compile-time contract checks.
+/// An event type name with a precomputed hash, for the compile-time checks that match a module's events with its
+/// handlers.
 ///
-/// The checks compare hashes before names to keep compilation fast: a contract with 500 events and 1,000 handlers needs
+/// The checks compare hashes before names to keep compilation fast: a module with 500 events and 1,000 handlers needs
 /// half a million comparisons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -47,7 +47,7 @@ impl OrderingKey {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be an ordering key",
     label = "not usable as a key",
-    note = "a key is a string, a UUID, an integer or an `Option` of one; implement `KeyValue` for a type of your own"
+    note = "an ordering key must be a string, a UUID, an integer or an `Option` of one of these; to use your own type, implement `KeyValue` for it"
 )]
 pub trait KeyValue {
     /// Returns the key as text, or `None` if the event is unordered.

@@ -51,7 +51,7 @@ use crate::error::BoxError;
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event",
     label = "not an event",
-    note = "derive it: `#[derive(relaybus::Event, serde::Serialize, serde::Deserialize)] #[event(\"order.placed.v1\")]`"
+    note = "to make the type an event, add `#[derive(relaybus::Event, serde::Serialize, serde::Deserialize)] #[event(\"order.placed.v1\")]`"
 )]
 pub trait Event: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The event type's name, which is stored and sent with each event. It has 1 to 255 characters from

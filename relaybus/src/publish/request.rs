@@ -47,9 +47,9 @@ pub struct PublishReceipt {
 }
 
 impl PublishReceipt {
-    /// Whether the event was a duplicate, because an event with this id was already stored. In that case the publish
-    /// only added deliveries for handlers that had never had one for this event. Only an id that the caller supplied
-    /// can be a duplicate.
+    /// Whether the event was a duplicate, because an event with this id was already stored. In that case the event is
+    /// not stored again, and is delivered only to handlers for which it was never queued before. Only an id that the
+    /// caller supplied can be a duplicate.
     ///
     /// If the connection was lost during the publish, the earlier copy may have been stored by this same call.
     #[doc(alias = "is_duplicate")]

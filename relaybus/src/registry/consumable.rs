@@ -13,8 +13,8 @@ use crate::event::{Event, HashedType, type_name_of};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event",
     label = "not an event",
-    note = "derive it: `#[derive(relaybus::Event, serde::Serialize, serde::Deserialize)] #[event(\"order.placed.v1\")]`",
-    note = "a consumer of several events names an enum of them with `#[relaybus::catalog]`"
+    note = "to make the type an event, add `#[derive(relaybus::Event, serde::Serialize, serde::Deserialize)] #[event(\"order.placed.v1\")]`",
+    note = "to handle several event types in one consumer, put them in an enum with `#[relaybus::catalog]` and use that enum as the consumer's event"
 )]
 pub trait Consumable: Any + Send + Sync + Sized {
     /// The event type's name, or the catalog's name.

@@ -28,11 +28,12 @@ pub struct Entry {
     pub id: &'static str,
     /// The name of the handler's event type, or of its catalog.
     pub event: &'static str,
-    /// The event types that the handler accepts. A catalog consumer has several.
+    /// The event types that the handler accepts. There are several if the handler takes a whole catalog (an enum of
+    /// events).
     pub events: &'static [HashedType],
-    /// The dependencies of the handler's arguments.
+    /// What the bus must supply for the handler's arguments, such as shared state or a transaction.
     pub needs: &'static [Needs],
-    /// Whether the handler runs in a transaction that also completes its delivery.
+    /// Whether the handler runs in a database transaction in which the bus also marks the delivery as completed.
     pub transactional: bool,
     /// The handler's own settings.
     pub options: ConsumerOptions,
@@ -102,9 +103,9 @@ pub trait Consumer: 'static {
     type Event: Consumable;
     /// The handler's id.
     const ID: &'static str;
-    /// The dependencies of the handler's arguments.
+    /// What the bus must supply for the handler's arguments, such as shared state or a transaction.
     const NEEDS: &'static [Needs];
-    /// Whether the handler runs in a transaction that also completes its delivery.
+    /// Whether the handler runs in a database transaction in which the bus also marks the delivery as completed.
     const TRANSACTIONAL: bool;
     /// The handler's own settings.
     const OPTIONS: ConsumerOptions;
@@ -130,8 +131,8 @@ pub trait Consumers: 'static {
     const ENTRIES: &'static [Entry];
 }
 
-/// Implemented for a list of handle types, written as nested pairs, if stores of the family `F` provide all of them. It
-/// lets the compiler check that transactional handlers match the store.
+/// Lets the compiler check that the store provides the transaction types that handlers take as arguments. `Self` lists
+/// those types as nested pairs, such as `(A, (B, ()))`, and `F` identifies the kind of store, such as PostgreSQL.
 pub trait LentBy<F> {}
 impl<F: Family> LentBy<F> for () {}
 impl<F: Lends<H>, H, L: LentBy<F>> LentBy<F> for (H, L) {}
@@ -140,8 +141,8 @@ impl<F: Lends<H>, H, L: LentBy<F>> LentBy<F> for (H, L) {}
 ///
 /// # Panics
 /// Panics if two arguments take the event, two arguments take a transaction handle, or a handler without
-/// `transactional` takes a handle. Also panics if the default id is longer than 255 bytes or contains a `#`, which a
-/// path with a raw identifier does.
+/// `transactional` takes a handle. Also panics if the default id is longer than 255 bytes or contains a `#`. The
+/// default id is the function's path, so a raw identifier such as `r#type` puts a `#` in it.
 #[track_caller]
 pub const fn check<C: Consumer>() {
     check_arguments(C::NEEDS, C::TRANSACTIONAL);
@@ -156,13 +157,13 @@ pub const fn check<C: Consumer>() {
 const fn check_default_id(id: &[u8]) {
     assert!(
         id.len() <= 255,
-        "the default id of this consumer, its path, is longer than 255 bytes: give it one with `id`"
+        "this consumer's id defaults to its Rust path, which is longer than 255 bytes: set a shorter id with the `id` argument"
     );
     let mut i = 0;
     while i < id.len() {
         assert!(
             id[i] != b'#',
-            "the default id of this consumer, its path, has a `#`: give it one with `id`"
+            "this consumer's id defaults to its Rust path, which contains a `#`: set an id without `#` with the `id` argument"
         );
         i += 1;
     }
@@ -187,7 +188,7 @@ pub struct ConsumerOptions {
     pub timeout: Option<SetTimeout>,
     /// The maximum number of deliveries that the handler processes at the same time in this process.
     pub concurrency: Option<usize>,
-    /// When the next delivery with the same ordering key may start.
+    /// How the handler orders events that have the same ordering key: when it may start on the next one.
     pub order: Order,
 }
 
@@ -200,7 +201,7 @@ impl ConsumerOptions {
         order: Order::Strict,
     };
 
-    /// Creates the settings. Used by generated code.
+    /// Creates a handler's settings from the arguments of its `#[consumer]` attribute. Used by generated code.
     #[must_use]
     pub const fn new(
         retry: RetryOverrides,

@@ -60,7 +60,8 @@ impl<'p> Parts<'p> {
             .ok_or_else(|| missing_state(std::any::type_name::<T>()))
     }
 
-    /// Takes the transaction handle of type `H`. Only one argument of a handler can take it.
+    /// Returns the database transaction that the handler runs in, as the transaction or connection type `H`. Only one
+    /// argument of a handler can take the transaction.
     ///
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if the handler is not transactional, or if the store provides no handle of type
@@ -96,7 +97,8 @@ impl fmt::Debug for Parts<'_> {
     }
 }
 
-/// The dependency of a handler argument. The bus checks that it is available when the bus is built.
+/// What the bus must supply for one argument of a handler, such as shared state or a transaction. Building the bus
+/// fails if that is not available.
 #[derive(Clone, Copy, Debug)]
 pub enum Needs {
     /// The argument has no dependency.
@@ -118,8 +120,8 @@ pub enum Part {}
 /// Marker for the `Kind` parameter of [`FromDelivery`]: an argument that is the event's payload.
 #[derive(Debug)]
 pub enum Payload {}
-/// Marker for the `Kind` parameter of [`FromDelivery`]: an argument that is a transaction handle of the store family
-/// `F`.
+/// Marker for the `Kind` parameter of [`FromDelivery`]: an argument that is a database transaction or connection. `F`
+/// identifies the kind of store, such as PostgreSQL.
 #[derive(Debug)]
 pub struct Handle<F>(PhantomData<F>);
 
@@ -139,9 +141,9 @@ pub struct Handle<F>(PhantomData<F>);
 /// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be an argument of a consumer of `{E}`",
-    label = "not something a delivery of `{E}` can give",
-    note = "take the event (`{E}`, `Envelope<{E}>` or a reference to one), `&HandlerContext`, `State<T>`, `CancellationToken` or, in a `transactional` consumer, `&mut` the store's handle",
-    note = "a dependency of your own is `State<T>`; for anything else implement `FromDelivery` for it"
+    label = "the bus cannot supply this argument when it delivers `{E}`",
+    note = "a consumer can take the event (`{E}`, `Envelope<{E}>` or a reference to one), `&HandlerContext`, `State<T>`, `CancellationToken` or, in a `transactional` consumer, a `&mut` reference to the store's transaction or connection",
+    note = "take your own dependencies as `State<T>`; to accept any other type, implement `FromDelivery` for it"
 )]
 pub trait FromDelivery<'p, E, Kind = Part>: Sized {
     /// The argument's dependency, which the bus checks when it is built. Defaults to [`Needs::Nothing`].
@@ -257,7 +259,7 @@ pub(super) const fn check_arguments(needs: &[Needs], transactional: bool) {
     }
     assert!(
         events <= 1,
-        "this consumer takes its event twice: keep one argument of it"
+        "this consumer takes its event twice: remove one of the two arguments"
     );
     assert!(
         handles <= 1,
@@ -265,6 +267,6 @@ pub(super) const fn check_arguments(needs: &[Needs], transactional: bool) {
     );
     assert!(
         handles == 0 || transactional,
-        "add `transactional` to the attribute, as in `#[consumer(OrderPlaced, transactional)]`: this consumer takes `&mut` a connection or transaction, and has one only then"
+        "only a transactional consumer can take a `&mut` connection or transaction: add `transactional` to the attribute, as in `#[consumer(OrderPlaced, transactional)]`"
     );
 }

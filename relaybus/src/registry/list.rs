@@ -6,8 +6,9 @@ use std::marker::PhantomData;
 use super::entry::{Consumers, Entry, LentBy};
 use crate::store::Family;
 
-/// A list of handlers that are all compatible with stores of the family `F`. The [`handlers!`](crate::handlers) macro
-/// builds it.
+/// A list of handlers to register with a bus. `F` identifies the kind of store, such as PostgreSQL, so that the
+/// compiler can check that the store provides the transaction types that the handlers take. The
+/// [`handlers!`](crate::handlers) macro builds the list.
 pub struct HandlerList<F> {
     entries: Vec<Entry>,
     family: PhantomData<fn() -> F>,

@@ -9,8 +9,8 @@ use crate::error::{BoxError, Error, Result};
 /// A type that a handler can return: `()`, or `Result<(), E>` with any error type.
 #[diagnostic::on_unimplemented(
     message = "a consumer cannot return `{Self}`",
-    label = "a consumer returns `()` or `Result<(), E>`",
-    note = "`E` is any error: a type of your own, `relaybus::Error`, `anyhow::Error`, a boxed error or a text"
+    label = "a consumer must return `()` or `Result<(), E>`",
+    note = "the `E` in `Result<(), E>` can be your own error type, `relaybus::Error`, `anyhow::Error`, a boxed error or a string"
 )]
 pub trait HandlerOutput {
     /// Converts the handler's return value to the result of the attempt.
@@ -34,9 +34,9 @@ impl<E: HandlerError> HandlerOutput for std::result::Result<(), E> {
 
 /// An error type that a handler can return. It is implemented for every type that converts into a [`BoxError`].
 #[diagnostic::on_unimplemented(
-    message = "a consumer cannot fail with `{Self}`",
-    label = "not an error of a consumer",
-    note = "the error of a consumer implements `std::error::Error`, `Send` and `Sync`, or it is a text, a boxed error or an `anyhow::Error`"
+    message = "a consumer cannot use `{Self}` as its error type",
+    label = "unsupported error type",
+    note = "a consumer's error type must implement `std::error::Error`, `Send` and `Sync`, or be a string, a boxed error or an `anyhow::Error`"
 )]
 pub trait HandlerError {
     /// Converts the error into a [`BoxError`].

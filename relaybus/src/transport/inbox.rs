@@ -64,7 +64,8 @@ pub enum ReceiveOutcome {
 }
 
 impl Inbox {
-    /// Creates an inbox that passes the events of the transport named `transport` to `receiver`.
+    /// Creates the inbox for the transport named `transport`. The inbox passes each event that the transport receives
+    /// from its broker to `receiver`, which stores it.
     #[must_use]
     pub fn new(receiver: Arc<dyn Receive>, transport: &str) -> Self {
         Self {

@@ -88,7 +88,8 @@ impl Route {
         self
     }
 
-    /// Returns the handler id under which this route's deliveries are stored.
+    /// Returns the handler id under which this route's deliveries are stored. The bus treats a route as a handler that
+    /// sends events to a broker.
     ///
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if the transport name and destination do not form a valid handler id.

@@ -11,6 +11,6 @@ pub struct WireType {
     pub name: String,
 }
 
-/// A function that applies the wire names that a transport has validated. The bus calls it once, after the rest of its
-/// configuration has passed validation.
+/// A callback that makes a transport start using the wire names (the names of event types in broker messages) that it
+/// has validated. The bus calls it once, after the rest of its configuration has passed validation.
 pub type ApplyWireTypes = Box<dyn FnOnce() + Send>;

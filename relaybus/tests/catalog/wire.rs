@@ -96,15 +96,15 @@ fn names_do_not_clash() {
         (two_names, "order.placed.v1 has two wire names, `A` and `B`"),
         (
             one_name,
-            "order.placed.v1 and order.shipped.v1 would both travel as `Order Shipped`",
+            "order.placed.v1 and order.shipped.v1 would both be sent under the name `Order Shipped`",
         ),
         (
             of_a_type,
-            "order.placed.v1 and order.cancelled.v1 would both travel as `order.cancelled.v1`",
+            "order.placed.v1 and order.cancelled.v1 would both be sent under the name `order.cancelled.v1`",
         ),
         (
             of_a_plain_route,
-            "order.placed.v1 and user.registered.v1 would both travel as `user.registered.v1`",
+            "order.placed.v1 and user.registered.v1 would both be sent under the name `user.registered.v1`",
         ),
     ] {
         assert_eq!(

@@ -117,7 +117,8 @@ impl AsyncApi {
         self
     }
 
-    /// Documents that the service sends the role's events to `destination`.
+    /// Documents that the service sends a catalog's events, as selected by `produce::<C>()`, to the topic or exchange
+    /// `destination`.
     pub fn sends<C: DescribedCatalog>(
         mut self,
         role: Role<C, Produce>,
@@ -137,7 +138,8 @@ impl AsyncApi {
         self
     }
 
-    /// Documents that the service receives the role's events from `destination`.
+    /// Documents that the service receives a catalog's events, as selected by `consume::<C>()`, from the topic or queue
+    /// `destination`.
     pub fn receives<C: DescribedCatalog>(
         mut self,
         role: Role<C, Consume>,
@@ -305,12 +307,12 @@ impl MessageHeaders {
         );
         properties.insert(
             named("id"),
-            json!({ "type": "string", "description": "the same whenever the event is sent again" }),
+            json!({ "type": "string", "description": "the event's id, which stays the same if the event is sent again" }),
         );
         properties.insert(named("type"), json!({ "type": "string", "const": wire }));
         properties.insert(
             named("source"),
-            json!({ "type": "string", "description": "the service that published it" }),
+            json!({ "type": "string", "description": "the service that published the event" }),
         );
         properties.insert(
             named("time"),

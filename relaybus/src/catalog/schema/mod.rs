@@ -99,9 +99,9 @@ impl EventSchema {
 
 /// A catalog whose events have JSON schemas. Implement it with `#[catalog(schema)]`.
 #[diagnostic::on_unimplemented(
-    message = "the catalog `{Self}` does not describe its events",
+    message = "the catalog `{Self}` has no JSON schemas for its events",
     label = "has no JSON schemas",
-    note = "write `#[catalog(schema)]` on it, and derive `schemars::JsonSchema` for its events"
+    note = "add `#[catalog(schema)]` to the catalog's enum, and derive `schemars::JsonSchema` for its events"
 )]
 pub trait DescribedCatalog: Catalog {
     /// The schemas of the catalog's events, in the order of [`Catalog::EVENTS`].

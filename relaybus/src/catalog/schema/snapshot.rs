@@ -40,7 +40,8 @@ pub struct CatalogSnapshot {
 pub struct EventSnapshot {
     /// The name of the enum variant.
     pub name: String,
-    /// The event's wire name. Equals the event type unless the catalog declares another name.
+    /// The name that identifies the event in broker messages (its wire name). Equals the event type unless the catalog
+    /// declares another name.
     pub wire: String,
     /// Previous names of the event type.
     pub formerly: Vec<String>,

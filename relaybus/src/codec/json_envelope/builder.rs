@@ -124,18 +124,20 @@ impl JsonEnvelopeBuilder {
         self
     }
 
-    /// Maps the ordering key. Defaults to the record key on Kafka. RabbitMQ has no default.
+    /// Sets where in the message the event's ordering key is stored. Defaults to the record key on Kafka. On RabbitMQ,
+    /// messages carry no ordering key unless you set this.
     pub fn key(self, location: Location) -> Self {
         self.at(Part::Key, location)
     }
 
-    /// Maps the event's source. Defaults to the topic on Kafka, and to the `app_id` property on RabbitMQ.
+    /// Sets where in the message the event's source (the name of the publishing service) is stored. Defaults to the
+    /// topic on Kafka, and to the `app_id` property on RabbitMQ.
     pub fn source(self, location: Location) -> Self {
         self.at(Part::Source, location)
     }
 
-    /// Maps the time at which the event occurred. Defaults to the message timestamp, which has a resolution of one
-    /// second on RabbitMQ.
+    /// Sets where in the message the time of the event is stored. Defaults to the message timestamp, which has a
+    /// resolution of one second on RabbitMQ.
     pub fn occurred_at(self, location: Location) -> Self {
         self.at(Part::OccurredAt, location)
     }
@@ -146,12 +148,12 @@ impl JsonEnvelopeBuilder {
         self
     }
 
-    /// Maps the correlation id.
+    /// Sets where in the message the event's correlation id is stored.
     pub fn correlation_id(self, location: Location) -> Self {
         self.at(Part::CorrelationId, location)
     }
 
-    /// Maps the causation id.
+    /// Sets where in the message the causation id (the id of the event or command that caused this event) is stored.
     pub fn causation_id(self, location: Location) -> Self {
         self.at(Part::CausationId, location)
     }
@@ -219,9 +221,9 @@ impl JsonEnvelopeBuilder {
         self
     }
 
-    /// Sets the wire names that messages carry instead of these event types. Other event types are sent unchanged. A
-    /// service that only consumes a catalog can get the catalog's names from
-    /// [`catalog::wire_types`](crate::catalog::wire_types).
+    /// Renames event types in broker messages. Each entry of `names` gives an event type and the name that messages
+    /// carry instead (its wire name). Other event types are sent unchanged. A service that only consumes a catalog can
+    /// get the catalog's names from [`catalog::wire_types`](crate::catalog::wire_types).
     pub fn wire_types(mut self, names: impl IntoIterator<Item = WireType>) -> Self {
         self.names.extend(names);
         self

@@ -62,13 +62,13 @@ pub struct JsonEnvelope {
 }
 
 impl JsonEnvelope {
-    /// Starts a mapping whose event type is at `location`.
+    /// Starts building a codec for a format that stores the event type at `location` in each message.
     pub fn typed_by(location: Location) -> NeedsId {
         NeedsId::new(TypeFrom::There, Some(location))
     }
 
-    /// Starts a mapping for a format that has no event type field, because every message has the type `event_type`.
-    /// Encoding an event of any other type fails.
+    /// Starts building a codec for a format that has no event type field, because every message has the type
+    /// `event_type`. Encoding an event of any other type fails.
     pub fn fixed_type(event_type: EventType) -> NeedsId {
         NeedsId::new(TypeFrom::Fixed(event_type), None)
     }

@@ -76,7 +76,7 @@ pub struct Change {
     pub event: String,
     /// A sentence that describes the change.
     pub what: String,
-    /// Each affected audience, with a description of the effect.
+    /// Each group of consumers or publishers that the change affects, with a description of the effect on that group.
     pub affects: Vec<(Audience, String)>,
 }
 
