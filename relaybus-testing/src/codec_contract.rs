@@ -56,7 +56,7 @@ pub struct CodecContractError {
 }
 
 impl CodecContractError {
-    /// Returns one line of text for each difference.
+    /// Returns one line of text for each difference between the codec's output and the test case.
     #[must_use]
     pub fn mismatches(&self) -> &[String] {
         &self.mismatches
@@ -118,7 +118,7 @@ impl<'m> CodecCase<'m> {
 }
 
 impl<C: Codec> CodecContract<C> {
-    /// Creates a contract for `codec` that compares messages byte by byte.
+    /// Creates a checker that compares the messages that `codec` encodes with captured messages, byte by byte.
     pub fn new(codec: C) -> Self {
         Self {
             codec,
@@ -128,7 +128,8 @@ impl<C: Codec> CodecContract<C> {
         }
     }
 
-    /// Compares bodies and payloads as JSON values, ignoring whitespace and field order.
+    /// Compares message bodies and event payloads as JSON values instead of byte by byte, ignoring whitespace and field
+    /// order.
     #[must_use]
     pub fn as_json(mut self) -> Self {
         self.compares_json = true;

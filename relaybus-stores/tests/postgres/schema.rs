@@ -96,7 +96,10 @@ async fn a_wrong_address_says_what_is_wrong_with_it() {
         .build()
         .unwrap();
     let error = absent.setup().await.expect_err("nobody listens there");
-    assert!(error.to_string().contains("the server is unreachable"), "{error}");
+    assert!(
+        error.to_string().contains("the server is unreachable"),
+        "{error}"
+    );
     assert!(
         error
             .to_string()

@@ -33,7 +33,7 @@ struct State {
 pub struct Met {
     /// The store operation that was called.
     pub op: Op,
-    /// The call's number among the calls of that operation, starting at 1.
+    /// The position of the call among all calls of the same store operation, starting at 1.
     pub call: u64,
     /// The injected fault.
     pub fault: Fault,
@@ -63,14 +63,15 @@ impl Faults {
         self.lock().next.push((op, fault));
     }
 
-    /// Replaces the fault plan. The call counters are not reset.
+    /// Replaces the plan that decides which store calls fail. Calls are still numbered from the creation of the store
+    /// wrapper, not from the start of the new plan.
     pub fn replace_plan(&self, plan: FaultPlan) {
         self.lock().plan = plan;
     }
 
-    /// Simulates a process crash. All in-flight and future calls hang, open transactions are rolled back, and sessions
-    /// are abandoned without being closed. Changes that the inner store has already made remain. To simulate a restart,
-    /// wrap the inner store in a new `FaultyStore`.
+    /// Simulates a process crash. All in-flight and future store calls hang, open transactions are rolled back, and
+    /// workers' sessions with the store are abandoned without being closed. Changes that the inner store has already
+    /// made remain. To simulate a restart, wrap the inner store in a new `FaultyStore`.
     pub fn crash(&self) {
         self.0.crashed.send_replace(true);
     }

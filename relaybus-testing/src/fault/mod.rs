@@ -38,9 +38,9 @@ use relaybus::{Result, clock::Timestamp, store::EventStore};
 /// A store wrapper that injects faults according to a [`FaultPlan`]. Clones are cheap, and share the inner store and
 /// the fault state.
 ///
-/// If the response to a `turn` call (one dispatch cycle) is lost, that call may have claimed deliveries that the
-/// dispatcher does not know about. A real store recovers them by tracking requests and responses in its session. This
-/// wrapper does the same: it releases those deliveries before the session's next `turn` or `settle` call.
+/// If the response to a `turn` call (one dispatch cycle) is lost, that call may have claimed deliveries that the worker
+/// does not know about. A real store detects the lost response and recovers those deliveries. This wrapper does the
+/// same: it returns them to the queue before the worker's next `turn` or `settle` call.
 #[doc(alias("chaos", "fault_injection"))]
 #[derive(Debug)]
 pub struct FaultyStore<S> {
@@ -57,7 +57,7 @@ impl<S> Clone for FaultyStore<S> {
     }
 }
 
-/// A session of a [`FaultyStore`].
+/// A worker's session (its registration with the store), opened through a [`FaultyStore`].
 pub struct FaultySession<S: EventStore> {
     inner: S::Session,
     /// What was claimed by turns whose answers were lost.

@@ -6,47 +6,58 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Op {
-    /// [`EventStore::setup`](relaybus::store::EventStore::setup).
+    /// A call to [`EventStore::setup`](relaybus::store::EventStore::setup), which creates the store's schema.
     Setup,
-    /// [`EventStore::verify`](relaybus::store::EventStore::verify).
+    /// A call to [`EventStore::verify`](relaybus::store::EventStore::verify), which checks the store's schema.
     Verify,
-    /// [`EventStore::begin`](relaybus::store::EventStore::begin).
+    /// A call to [`EventStore::begin`](relaybus::store::EventStore::begin), which opens a transaction.
     Begin,
-    /// [`EventStore::append`](relaybus::store::EventStore::append), in a caller's transaction.
+    /// A call to [`EventStore::append`](relaybus::store::EventStore::append), which stores events in the caller's
+    /// transaction.
     Append,
-    /// [`EventStore::append_alone`](relaybus::store::EventStore::append_alone).
+    /// A call to [`EventStore::append_alone`](relaybus::store::EventStore::append_alone), which stores events in their
+    /// own transaction.
     AppendAlone,
-    /// [`EventStore::open_session`](relaybus::store::EventStore::open_session).
+    /// A call to [`EventStore::open_session`](relaybus::store::EventStore::open_session), which registers a worker with
+    /// the store.
     OpenSession,
-    /// [`EventStore::turn`](relaybus::store::EventStore::turn).
+    /// A call to [`EventStore::turn`](relaybus::store::EventStore::turn), which runs one dispatch cycle: it completes
+    /// deliveries, renews the worker's lease and claims new deliveries.
     Turn,
-    /// [`EventStore::settle`](relaybus::store::EventStore::settle).
+    /// A call to [`EventStore::settle`](relaybus::store::EventStore::settle), which reschedules, dead-letters or
+    /// releases claimed deliveries.
     Settle,
-    /// [`EventStore::complete_in`](relaybus::store::EventStore::complete_in).
+    /// A call to [`EventStore::complete_in`](relaybus::store::EventStore::complete_in), which completes a delivery
+    /// inside its handler's transaction.
     CompleteIn,
     /// The commit of a transaction that the store opened.
     Commit,
     /// The rollback of a transaction that the store opened.
     Rollback,
-    /// [`EventStore::inspect`](relaybus::store::EventStore::inspect).
+    /// A call to [`EventStore::inspect`](relaybus::store::EventStore::inspect), which reports whether a worker still
+    /// holds a delivery.
     Inspect,
-    /// [`EventStore::close_session`](relaybus::store::EventStore::close_session).
+    /// A call to [`EventStore::close_session`](relaybus::store::EventStore::close_session), which deregisters a worker
+    /// and releases its deliveries.
     CloseSession,
-    /// [`EventStore::list_deliveries`](relaybus::store::EventStore::list_deliveries).
+    /// A call to [`EventStore::list_deliveries`](relaybus::store::EventStore::list_deliveries).
     ListDeliveries,
-    /// [`EventStore::list_events`](relaybus::store::EventStore::list_events).
+    /// A call to [`EventStore::list_events`](relaybus::store::EventStore::list_events).
     ListEvents,
-    /// [`EventStore::requeue`](relaybus::store::EventStore::requeue).
+    /// A call to [`EventStore::requeue`](relaybus::store::EventStore::requeue), which makes dead letters pending again.
     Requeue,
-    /// [`EventStore::statistics`](relaybus::store::EventStore::statistics).
+    /// A call to [`EventStore::statistics`](relaybus::store::EventStore::statistics), which counts deliveries by
+    /// status.
     Statistics,
-    /// [`EventStore::backlog`](relaybus::store::EventStore::backlog).
+    /// A call to [`EventStore::backlog`](relaybus::store::EventStore::backlog), which lists the handlers that have
+    /// unfinished deliveries.
     Backlog,
-    /// [`EventStore::purge`](relaybus::store::EventStore::purge).
+    /// A call to [`EventStore::purge`](relaybus::store::EventStore::purge), which deletes data that is past its
+    /// retention period.
     Purge,
-    /// [`EventStore::watch`](relaybus::store::EventStore::watch).
+    /// A call to [`EventStore::watch`](relaybus::store::EventStore::watch), which subscribes to commit notifications.
     Watch,
-    /// [`EventStore::close`](relaybus::store::EventStore::close).
+    /// A call to [`EventStore::close`](relaybus::store::EventStore::close), which shuts the store down.
     Close,
 }
 
@@ -113,13 +124,14 @@ impl Op {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {
-    /// The call fails before the store does anything. A commit is rolled back and reports a definite failure.
+    /// The call fails before the store does anything. If the call is a commit, the transaction is rolled back and the
+    /// error says that the commit definitely failed.
     Fail,
-    /// The request never reaches the store, and the caller gets an error. A commit does not happen, and reports that
-    /// its outcome is unknown.
+    /// The request never reaches the store, and the caller gets an error. If the call is a commit, the transaction is
+    /// not committed, and the error says that the outcome is unknown.
     LoseRequest,
-    /// The store performs the operation, but the response is lost and the caller gets an error. A commit succeeds, but
-    /// reports that its outcome is unknown.
+    /// The store performs the operation, but the response is lost and the caller gets an error. If the call is a
+    /// commit, the transaction is committed, but the error says that the outcome is unknown.
     LoseAnswer,
     /// The request is delayed by this duration before it reaches the store.
     Delay(Duration),
@@ -176,8 +188,9 @@ impl FaultPlan {
         self
     }
 
-    /// Enables random faults, which are reproducible for the same `seed`. Set their probabilities with the methods
-    /// below; all of them default to zero.
+    /// Enables random faults, which are reproducible for the same `seed`. Set their probabilities with
+    /// [`fail`](Self::fail), [`lose_request`](Self::lose_request), [`lose_answer`](Self::lose_answer) and
+    /// [`delay`](Self::delay). All probabilities default to zero.
     #[must_use]
     pub fn seeded(mut self, seed: u64) -> Self {
         self.seed = Some(fastrand::Rng::with_seed(seed));
@@ -213,7 +226,8 @@ impl FaultPlan {
         self
     }
 
-    /// Excludes these operations from random faults. Scripted faults still apply to them.
+    /// Excludes these store operations from random faults. Faults that you schedule with [`FaultPlan::on`] still apply
+    /// to them.
     #[must_use]
     pub fn sparing(mut self, ops: &[Op]) -> Self {
         self.spared.extend_from_slice(ops);

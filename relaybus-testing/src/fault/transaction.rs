@@ -9,8 +9,8 @@ use relaybus::store::{CommitError, Database, Family, HandleOf, StoreTransaction}
 use super::control::{Faults, answer_lost, not_reached};
 use super::plan::{Fault, Op};
 
-/// A transaction opened by a [`FaultyStore`](super::FaultyStore). It provides the same transaction handles as the
-/// transaction that it wraps.
+/// A transaction opened by a [`FaultyStore`](super::FaultyStore), whose commit or rollback can be made to fail.
+/// Handlers access the database through it as they would through the transaction that it wraps.
 #[derive(Debug)]
 pub struct FaultyTransaction<T> {
     pub(super) inner: T,

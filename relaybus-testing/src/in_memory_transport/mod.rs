@@ -156,8 +156,8 @@ impl InMemoryTransport {
         }))
     }
 
-    /// Uses `codec` to encode and decode messages, with the Kafka binding. The default codec preserves every field of
-    /// an event, with timestamps in microseconds.
+    /// Uses `codec` to convert between events and messages, which are laid out as Kafka records. The default codec
+    /// preserves every field of an event, with timestamps in microseconds.
     #[must_use]
     pub fn with_codec(self, codec: impl Codec) -> Self {
         self.lock().codec = Arc::new(codec);
@@ -189,8 +189,8 @@ impl InMemoryTransport {
         here.map(|published| published.event.clone()).collect()
     }
 
-    /// Returns the wire name that a catalog or route declared for `event_type`, or the event type itself if there is
-    /// none.
+    /// Returns the name under which `event_type` is sent to the broker (its wire name). This is the name that a catalog
+    /// or route declared, or the event type itself if none was declared.
     #[must_use]
     pub fn wire_name(&self, event_type: &EventType) -> String {
         let state = self.lock();

@@ -23,7 +23,7 @@ pub use super::{
     },
 };
 
-/// Statistics count the deliveries by status.
+/// Checks that the store's statistics count the deliveries by status.
 pub async fn statistics_count_by_status<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let empty = rig.statistics(at(0)).await;
@@ -53,8 +53,8 @@ pub async fn statistics_count_by_status<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// `oldest_due_at` is the due time of the delivery that has waited longest. Deliveries that are not due yet do not
-/// count as waiting.
+/// Checks that `oldest_due_at` in the store's statistics is the due time of the delivery that has waited longest.
+/// Deliveries that are not due yet do not count as waiting.
 pub async fn statistics_tell_how_long_work_waits<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -87,8 +87,9 @@ pub async fn statistics_tell_how_long_work_waits<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Listing returns every stored event exactly once across all pages, complete and ordered by id. This includes events
-/// that have no handlers, are already handled or are delayed. It excludes events that were rolled back.
+/// Checks that `list_events` returns every stored event exactly once across all pages, with all of its fields and
+/// ordered by id. This includes events that have no handlers, are already handled or are delayed. It excludes events
+/// that were rolled back.
 pub async fn events_are_listed_whoever_handles_them<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut whole = event("d").key("k").event_type("suite.other").due(at(900));
@@ -119,7 +120,8 @@ pub async fn events_are_listed_whoever_handles_them<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The backlog lists every handler that has unfinished deliveries, even if no running process has that handler.
+/// Checks that `backlog` lists every handler that has unfinished deliveries, even if no running process has registered
+/// that handler.
 pub async fn the_backlog_names_every_handler<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -165,7 +167,8 @@ pub async fn the_backlog_names_every_handler<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A list of deliveries can be filtered by status, handler, event type and ordering key, alone or in combination.
+/// Checks that a list of deliveries can be filtered by status, handler, event type and ordering key, alone or in
+/// combination.
 pub async fn lists_are_filtered<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -237,7 +240,7 @@ pub async fn lists_are_filtered<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Pagination neither skips nor repeats a delivery, however many handlers an event has.
+/// Checks that pagination neither skips nor repeats a delivery, however many handlers an event has.
 pub async fn pages_show_each_delivery_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -263,8 +266,8 @@ pub async fn pages_show_each_delivery_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A delivery that exists throughout a paginated listing appears exactly once, even while other deliveries are added
-/// and removed.
+/// Checks that a delivery that exists throughout a paginated listing appears exactly once, even while other deliveries
+/// are added and removed.
 pub async fn pages_survive_changes<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -308,7 +311,8 @@ pub async fn pages_survive_changes<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The record of a running delivery contains the fencing token of its lease.
+/// Checks that the list of deliveries shows a running delivery with its fencing token, the value that identifies the
+/// worker's current claim on it.
 pub async fn a_running_delivery_shows_its_token<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;

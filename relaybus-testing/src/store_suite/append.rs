@@ -5,7 +5,7 @@ use relaybus::store::{AppendOutcome, DeliveryQuery, Settled};
 use super::StoreFactory;
 use super::kit::{Rig, at, event, ids, sorted_ids};
 
-/// An appended event is delivered to its handler once.
+/// Checks that an appended event is delivered to its handler once.
 pub async fn an_event_is_delivered_to_its_handler<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let outcomes = rig.append([event("e1")], at(0)).await;
@@ -20,7 +20,8 @@ pub async fn an_event_is_delivered_to_its_handler<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Each handler of an event has its own delivery, and completing one delivery does not affect the others.
+/// Checks that each handler of an event has its own delivery, and that completing one delivery does not affect the
+/// others.
 pub async fn every_handler_gets_its_own_delivery<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").to(&["a", "b", "c"])], at(0)).await;
@@ -38,8 +39,8 @@ pub async fn every_handler_gets_its_own_delivery<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An append returns one outcome per event, in batch order, with the number of deliveries that were created for the
-/// event.
+/// Checks that an append returns one outcome per event, in batch order, with the number of deliveries that were created
+/// for the event.
 pub async fn outcomes_count_the_deliveries_created<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let drafts = [
@@ -63,7 +64,7 @@ pub async fn outcomes_count_the_deliveries_created<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event without handlers is still stored, so that a duplicate of it can be detected.
+/// Checks that an event without handlers is still stored, so that a duplicate of it can be detected.
 pub async fn an_event_without_handlers_is_stored<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     assert_eq!(
@@ -78,7 +79,7 @@ pub async fn an_event_without_handlers_is_stored<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Appending an empty batch succeeds and stores nothing.
+/// Checks that appending an empty batch succeeds and stores nothing.
 pub async fn an_empty_batch_is_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     assert!(rig.append([], at(0)).await.is_empty());
@@ -86,7 +87,7 @@ pub async fn an_empty_batch_is_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A delayed delivery can be claimed once it is due, and not earlier.
+/// Checks that a delayed delivery can be claimed once it is due, and not earlier.
 pub async fn a_delayed_delivery_waits_for_its_time<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -106,7 +107,7 @@ pub async fn a_delayed_delivery_waits_for_its_time<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Events in one batch that share an ordering key are handled in publish order, regardless of their ids.
+/// Checks that events in one batch that share an ordering key are handled in publish order, regardless of their ids.
 pub async fn a_batch_keeps_the_order_of_publication<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let names = ["m", "z", "a", "10", "9", "b", "Z", "0"];
@@ -117,7 +118,7 @@ pub async fn a_batch_keeps_the_order_of_publication<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A batch of thousands of events is stored completely.
+/// Checks that a batch of thousands of events is stored completely.
 pub async fn a_large_batch_is_stored_completely<F: StoreFactory>(f: &F) {
     const EVENTS: usize = 3_000;
     let rig = Rig::open(f).await;
@@ -142,7 +143,8 @@ pub async fn a_large_batch_is_stored_completely<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Events that are marked as having a newly generated id are stored and deduplicated like any other event.
+/// Checks that an event whose id is marked as newly generated, and so cannot be in the store yet, is stored like any
+/// other event, and that a later duplicate of it is detected.
 pub async fn fresh_ids_are_stored_like_others<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(

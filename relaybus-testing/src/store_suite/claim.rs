@@ -1,4 +1,5 @@
-//! Contract tests for claiming: which deliveries a `turn` call (one dispatch cycle) returns, and which it skips.
+//! Contract tests for claiming, which reserves due deliveries for one worker. They cover which deliveries a `turn` call
+//! (one dispatch cycle) returns, and which it skips.
 
 use relaybus::store::{
     ClaimRequest, Completed, DeliveryStatus, RunPart, Settled, TurnRequest, lane_of,
@@ -7,7 +8,7 @@ use relaybus::store::{
 use super::StoreFactory;
 use super::kit::{LOOKS, Rig, Worker, at, event, ids, sorted_ids};
 
-/// A turn on an empty store returns no deliveries.
+/// Checks that a worker that polls an empty store receives no deliveries.
 pub async fn nothing_is_claimed_from_an_empty_store<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -21,7 +22,7 @@ pub async fn nothing_is_claimed_from_an_empty_store<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A turn returns no more runs than its limit.
+/// Checks that one `turn` call (a dispatch cycle) claims no more work than the limit in its request.
 pub async fn at_most_the_limit_is_claimed<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..20).map(|n| event(&format!("e{n:02}"))), at(0))
@@ -40,7 +41,8 @@ pub async fn at_most_the_limit_is_claimed<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A turn claims nothing if its limit is zero or if no handler has a free slot.
+/// Checks that a `turn` call (a dispatch cycle) claims nothing if its limit is zero, or if the request says that no
+/// handler has capacity for more work.
 pub async fn a_limit_of_zero_claims_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -55,7 +57,8 @@ pub async fn a_limit_of_zero_claims_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A turn never returns more runs for a handler than that handler has free slots.
+/// Checks that a `turn` call (a dispatch cycle) respects the separate limit that its request sets for each handler, and
+/// that repeated calls still claim every delivery.
 pub async fn slots_of_a_handler_bound_its_runs<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -80,7 +83,7 @@ pub async fn slots_of_a_handler_bound_its_runs<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A turn neither claims nor changes deliveries of handlers that the request does not list.
+/// Checks that a worker neither claims nor changes the deliveries of handlers that its request does not list.
 pub async fn only_handlers_asked_for_are_claimed<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -105,7 +108,7 @@ pub async fn only_handlers_asked_for_are_claimed<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A session cannot claim a delivery that it already holds.
+/// Checks that a worker cannot claim a delivery a second time while it still holds that delivery.
 pub async fn a_claimed_delivery_is_not_handed_out_again<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -120,8 +123,8 @@ pub async fn a_claimed_delivery_is_not_handed_out_again<F: StoreFactory>(f: &F) 
     rig.close().await;
 }
 
-/// A delivery that a live session holds cannot be claimed by another session, on the same store instance or on a
-/// different one.
+/// Checks that a delivery that a live worker has claimed cannot be claimed by another worker, on the same store
+/// instance or on a different one.
 pub async fn a_claimed_delivery_is_not_handed_to_another_worker<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append((0..8).map(|n| event(&format!("e{n}"))), at(0))
@@ -141,7 +144,8 @@ pub async fn a_claimed_delivery_is_not_handed_to_another_worker<F: StoreFactory>
     rig.close().await;
 }
 
-/// A turn that stops at its limit sets `more`. Once no deliveries are left, a turn no longer sets it.
+/// Checks that a `turn` call (a dispatch cycle) that stops at its limit sets `more` in its result, to tell the worker
+/// that further deliveries are due. Once no deliveries are left, `more` must be `false`.
 pub async fn more_is_said_while_more_is_due<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..5).map(|n| event(&format!("e{n}"))), at(0))
@@ -161,8 +165,9 @@ pub async fn more_is_said_while_more_is_due<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A claim stops after the delivery that reaches its byte limit, reports that more is due, and preserves the order
-/// within each key. An event that is larger than the byte limit can still be claimed.
+/// Checks that the store stops claiming deliveries once their total size reaches the request's byte limit. The store
+/// must then report that more deliveries are due, and preserve the order within each ordering key. An event that is
+/// larger than the byte limit can still be claimed.
 pub async fn a_claim_ends_with_its_bytes<F: StoreFactory>(f: &F) {
     const EVENTS: usize = 12;
     let large = format!("\"{}\"", "x".repeat(10_000));
@@ -227,9 +232,9 @@ pub async fn a_claim_ends_with_its_bytes<F: StoreFactory>(f: &F) {
     }
 }
 
-/// However many deliveries a session holds, a turn reports that more are due. It sets `more`, or `full` if the session
-/// cannot claim more until a delivery finishes. Deliveries that a turn completes free capacity for the claim in that
-/// same turn.
+/// Checks that a worker that holds many deliveries is still told that more are due. The result of `turn` (one dispatch
+/// cycle) must set `more`, or `full` if the worker cannot claim more until a delivery finishes. Deliveries that a
+/// `turn` call completes must free capacity for that same call.
 pub async fn a_full_session_does_not_look_like_an_empty_queue<F: StoreFactory>(f: &F) {
     const MANY: usize = 2_000;
     const STEP: usize = 100;
@@ -261,7 +266,8 @@ pub async fn a_full_session_does_not_look_like_an_empty_queue<F: StoreFactory>(f
     rig.close().await;
 }
 
-/// On its first claim, a delivery has an attempt count of zero and is not marked as redelivered.
+/// Checks that a delivery that is claimed for the first time has an attempt count of zero and is not marked as
+/// redelivered.
 pub async fn a_first_claim_has_no_attempts<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -277,8 +283,9 @@ pub async fn a_first_claim_has_no_attempts<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A fencing token contains the number of earlier claims of the delivery, and the lane of its ordering key (or of its
-/// event id, if it has no key).
+/// Checks two fields of the fencing token, which identifies one claim on a delivery. `claims` must be the number of
+/// earlier claims. `lane` must be the hash partition of the delivery's ordering key, or of its event id if it has no
+/// key.
 pub async fn the_token_names_lane_and_claims<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("order-1")], at(0))
@@ -306,8 +313,8 @@ pub async fn the_token_names_lane_and_claims<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Running deliveries do not count toward a turn's limit, so a worker that already holds that many can still claim
-/// more.
+/// Checks that the limit of a claim request applies only to newly claimed deliveries. A worker that already holds that
+/// many can still claim more, so slow handlers do not stop it from claiming.
 pub async fn running_deliveries_do_not_use_up_the_limit<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..30).map(|n| event(&format!("e{n:02}"))), at(0))
@@ -324,8 +331,8 @@ pub async fn running_deliveries_do_not_use_up_the_limit<F: StoreFactory>(f: &F) 
     rig.close().await;
 }
 
-/// One turn can both complete and claim deliveries. The next delivery of a key may be returned by the turn that
-/// completes the previous one, but never earlier.
+/// Checks that one `turn` call (a dispatch cycle) can both complete and claim deliveries. The call that completes a
+/// delivery may return the next delivery with the same ordering key, but no earlier call may.
 pub async fn one_turn_completes_and_claims<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -360,7 +367,8 @@ pub async fn one_turn_completes_and_claims<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A turn returns one result per completion, in request order, and checks the lease of each completion separately.
+/// Checks that a `turn` call (a dispatch cycle) that completes several deliveries returns one result for each, in
+/// request order. The store must check separately for each delivery that the worker still holds its lease.
 pub async fn completions_are_answered_in_their_order<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..40).map(|n| event(&format!("e{n:02}"))), at(0))
@@ -386,7 +394,7 @@ pub async fn completions_are_answered_in_their_order<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A worker that keeps calling `turn` eventually handles every delivery that no other worker holds.
+/// Checks that a worker that keeps polling the store eventually handles every delivery that no other worker holds.
 pub async fn a_claimer_that_keeps_on_drains_the_store<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let drafts = (0..300).map(|n| {
@@ -409,8 +417,8 @@ pub async fn a_claimer_that_keeps_on_drains_the_store<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Workers with different sets of handlers together handle every delivery, however they divide the handlers that they
-/// have in common.
+/// Checks that workers with different sets of handlers together handle every delivery, however they divide the handlers
+/// that they have in common.
 pub async fn workers_with_different_handlers_get_it_all<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;
@@ -450,8 +458,8 @@ pub async fn workers_with_different_handlers_get_it_all<F: StoreFactory>(f: &F) 
     rig.close().await;
 }
 
-/// A worker that joins later with a different set of handlers receives the deliveries that were already waiting for
-/// those handlers. Deliveries of a handler that both workers have are handled exactly once.
+/// Checks that a worker that joins later with a different set of handlers receives the deliveries that were already
+/// waiting for those handlers. Deliveries of a handler that both workers have are handled exactly once.
 pub async fn a_late_worker_with_other_handlers_gets_what_waits<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;

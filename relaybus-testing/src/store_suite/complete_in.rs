@@ -1,7 +1,8 @@
 //! Contract tests for `complete_in`, which completes a delivery inside its handler's transaction. The completion takes
-//! effect at commit, is fenced by the lease, and applies only once.
+//! effect at commit, requires that the worker still holds the delivery's lease, and applies only once.
 //!
-//! No test calls `turn` while a transaction is open, unless the store supports concurrent writers.
+//! No test calls `turn` (one dispatch cycle) while a transaction is open, unless the store supports concurrent writers.
+//! With other stores, the call would block until the transaction ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use super::kit::{
     Rig, Worker, after_the_lease, append_in, at, begin, buried, event, handler, ids, sorted_ids,
 };
 
-/// A delivery that is completed in its handler's transaction is removed when that transaction commits.
+/// Checks that a delivery that is completed in its handler's transaction is removed when that transaction commits.
 pub async fn complete_in_takes_effect_with_the_commit<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -56,7 +57,8 @@ pub async fn complete_in_takes_effect_with_the_commit<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// If the handler's transaction rolls back, the session still holds the delivery and can complete it later.
+/// Checks that a worker still holds its delivery after the handler's transaction rolls back, and can complete the
+/// delivery later.
 pub async fn a_rolled_back_complete_in_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -94,7 +96,8 @@ pub async fn a_rolled_back_complete_in_changes_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// If the lease was lost, `complete_in` reports that and changes nothing.
+/// Checks that `complete_in`, which completes a delivery inside a transaction, reports a lost lease and changes nothing
+/// if the worker no longer holds the delivery.
 pub async fn complete_in_is_fenced<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("taken"), event("released"), event("done")], at(0))
@@ -136,7 +139,7 @@ pub async fn complete_in_is_fenced<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// `complete_in` completes a delivery only once. A second transaction finds that the delivery is gone.
+/// Checks that `complete_in` completes a delivery only once. A second transaction finds that the delivery is gone.
 pub async fn complete_in_applies_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -157,7 +160,8 @@ pub async fn complete_in_applies_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The deliveries of a run can be completed one after another, each in its own transaction.
+/// Checks that consecutive deliveries of one ordering key that were claimed together (a run) can be completed one after
+/// another, each in its own transaction.
 pub async fn a_run_is_completed_by_transactions<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=4).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -189,8 +193,8 @@ pub async fn a_run_is_completed_by_transactions<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// If a worker crashes after its transaction completed one delivery of a run, the takeover counts an attempt only for
-/// the next delivery.
+/// Checks how attempts are counted when a worker claims several deliveries of one ordering key, completes the first in
+/// a transaction, and then crashes. Only the next delivery may have been running, so only its attempt count increases.
 pub async fn a_takeover_after_complete_in_charges_the_next_element<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -217,7 +221,8 @@ pub async fn a_takeover_after_complete_in_charges_the_next_element<F: StoreFacto
     rig.close().await;
 }
 
-/// When a takeover races with the commit of a handler's transaction, only one of them succeeds.
+/// Checks that a delivery cannot be both completed by its handler's transaction and taken over by another worker. When
+/// the commit races with the takeover, only one of them may succeed.
 pub async fn a_takeover_and_a_commit_exclude_each_other<F: StoreFactory>(f: &F) {
     for round in 0..5 {
         let rig = Rig::open(f).await;
@@ -262,7 +267,8 @@ pub async fn a_takeover_and_a_commit_exclude_each_other<F: StoreFactory>(f: &F) 
     }
 }
 
-/// `inspect` reports the state of a lease: held, gone or lost.
+/// Checks that `inspect` reports what happened to a claimed delivery: the worker still holds it (`Held`), it has
+/// completed (`Gone`), or the worker's lease on it has ended (`Lost`).
 pub async fn inspect_tells_what_became_of_a_lease<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let names = ["again", "dead", "done", "held", "released"];

@@ -52,7 +52,7 @@ pub(super) async fn polled<F: Future>(future: F, polls: usize) -> Option<F::Outp
     .await
 }
 
-/// A cancelled append stores either all of its events or none, and the next call succeeds.
+/// Checks that a cancelled append stores either all of its events or none, and the next call succeeds.
 pub async fn a_dropped_append_is_whole_or_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for polls in 0..POLLS {
@@ -80,7 +80,7 @@ pub async fn a_dropped_append_is_whole_or_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A transaction that is cancelled while it begins, appends or rolls back does not block other callers.
+/// Checks that a transaction that is cancelled while it begins, appends or rolls back does not block other callers.
 pub async fn a_dropped_transaction_holds_up_nobody<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let options = TransactionOptions::default();
@@ -112,8 +112,8 @@ pub async fn a_dropped_transaction_holds_up_nobody<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A cancelled commit is atomic: the delivery's completion and the handler's writes either both take effect or neither
-/// does. `inspect` reports which happened.
+/// Checks that a cancelled commit is atomic: the delivery's completion and the handler's writes either both take effect
+/// or neither does. `inspect` reports which happened.
 pub async fn a_dropped_commit_is_whole_or_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -159,7 +159,8 @@ pub async fn a_dropped_commit_is_whole_or_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Cancelling `complete_in` and dropping its transaction leaves the delivery unchanged.
+/// Checks that a delivery stays unchanged if the `complete_in` call that would complete it is cancelled and the call's
+/// transaction is dropped.
 pub async fn a_dropped_complete_in_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -191,8 +192,8 @@ pub async fn a_dropped_complete_in_changes_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Deliveries claimed by a cancelled turn are not lost. After the session closes normally, they can all be claimed
-/// again, with no attempt counted.
+/// Checks that no delivery is lost when a call that claims deliveries is cancelled. After the worker shuts down
+/// gracefully, all of them can be claimed again, with no attempt counted.
 pub async fn a_dropped_claim_loses_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for polls in 0..POLLS {
@@ -229,8 +230,8 @@ pub async fn a_dropped_claim_loses_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A session remains usable after one of its turns is cancelled. The deliveries that the turn claimed are either
-/// returned by a later turn or held until the session ends.
+/// Checks that a worker can continue after one of its `turn` calls (dispatch cycles) is cancelled. The store must
+/// either return that call's deliveries in a later call, or keep them reserved until the worker closes its session.
 pub async fn a_session_goes_on_after_a_dropped_turn<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -269,7 +270,7 @@ pub async fn a_session_goes_on_after_a_dropped_turn<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Retrying a completion after its turn was cancelled completes the delivery only once.
+/// Checks that a delivery is completed only once if the call that completes it is cancelled and then repeated.
 pub async fn a_dropped_completion_may_be_repeated<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -309,7 +310,8 @@ pub async fn a_dropped_completion_may_be_repeated<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Retrying a cancelled settlement counts only one attempt.
+/// Checks that a failed attempt is counted only once if the `settle` call that records the failure is cancelled and
+/// then repeated.
 pub async fn a_dropped_settlement_may_be_repeated<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -339,7 +341,8 @@ pub async fn a_dropped_settlement_may_be_repeated<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Cancelling the opening or closing of a session does not block other workers.
+/// Checks that cancelling a call that opens or closes a session (a worker's registration with the store) does not block
+/// other workers.
 pub async fn a_dropped_session_stops_nobody<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for polls in 0..POLLS {

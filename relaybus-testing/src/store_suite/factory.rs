@@ -16,8 +16,8 @@ pub trait StoreFactory: Send + Sync + 'static {
     /// Creates a new, empty store on which `setup` has already run.
     fn create(&self) -> impl Future<Output = Self::Store> + Send;
 
-    /// Opens another instance on the same data as `store`, with its own connections. This must also work after `store`
-    /// was closed.
+    /// Opens another store instance on the same data as `store`, with its own connections. This must also work after
+    /// `store` was closed.
     ///
     /// Return `None` if the store supports only one instance. Its `several_processes` capability must then be `false`.
     fn peer(&self, store: &Self::Store) -> impl Future<Output = Option<Self::Store>> + Send;

@@ -56,8 +56,8 @@ async fn round_trip<F: StoreFactory>(f: &F, drafts: Vec<Draft>) {
     rig.close().await;
 }
 
-/// A payload is preserved byte for byte, including key order, whitespace, number formatting, duplicate keys and
-/// escapes.
+/// Checks that a payload is preserved byte for byte, including key order, whitespace, number formatting, duplicate keys
+/// and escapes.
 pub async fn payloads_come_back_byte_for_byte<F: StoreFactory>(f: &F) {
     let texts = [
         r#"{"b":1,"a":2,"C":{"z":[],"y":{}}}"#,
@@ -89,7 +89,7 @@ pub async fn payloads_come_back_byte_for_byte<F: StoreFactory>(f: &F) {
     .await;
 }
 
-/// A one-megabyte payload is preserved byte for byte.
+/// Checks that a one-megabyte payload is preserved byte for byte.
 pub async fn a_large_payload_comes_back<F: StoreFactory>(f: &F) {
     let words: String = (0..100_000).map(|n| format!("wörd{n} ")).collect();
     let text = serde_json::Value::from(words).to_string();
@@ -104,7 +104,7 @@ pub async fn a_large_payload_comes_back<F: StoreFactory>(f: &F) {
     .await;
 }
 
-/// Headers are preserved byte for byte, even if an event has thousands of them.
+/// Checks that headers are preserved byte for byte, even if an event has thousands of them.
 pub async fn headers_come_back_byte_for_byte<F: StoreFactory>(f: &F) {
     let mut drafts: Vec<Draft> = (0..5).map(|n| event(&format!("e{n}"))).collect();
     drafts[1].envelope.headers = Headers::new([
@@ -121,8 +121,8 @@ pub async fn headers_come_back_byte_for_byte<F: StoreFactory>(f: &F) {
     round_trip(f, drafts).await;
 }
 
-/// Event ids can contain any text, including quotes and line breaks. They are preserved exactly and compared by their
-/// bytes.
+/// Checks that event ids can contain any text, including quotes and line breaks. They are preserved exactly and
+/// compared by their bytes.
 pub async fn ids_are_any_text<F: StoreFactory>(f: &F) {
     let long = "i".repeat(1_024);
     let almost = format!("{}j", "i".repeat(1_023));
@@ -154,8 +154,8 @@ pub async fn ids_are_any_text<F: StoreFactory>(f: &F) {
     round_trip(f, texts.iter().map(|text| event(text)).collect()).await;
 }
 
-/// Ordering keys can be any text of up to 64 KiB. They are compared by their bytes, without case folding, trimming or
-/// truncation.
+/// Checks that ordering keys can be any text of up to 64 KiB. They are compared by their bytes, without case folding,
+/// trimming or truncation.
 pub async fn keys_are_any_text<F: StoreFactory>(f: &F) {
     let long = "k".repeat(64 * 1024);
     let almost = format!("{}l", "k".repeat(64 * 1024 - 1));
@@ -209,7 +209,7 @@ pub async fn keys_are_any_text<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Handler ids can contain quotes, spaces and non-ASCII characters, and are compared by their bytes.
+/// Checks that handler ids can contain quotes, spaces and non-ASCII characters, and are compared by their bytes.
 pub async fn handler_ids_are_any_text<F: StoreFactory>(f: &F) {
     let long = "h".repeat(255);
     let names = [
@@ -244,7 +244,7 @@ pub async fn handler_ids_are_any_text<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// All envelope fields other than the payload are preserved too.
+/// Checks that the store returns an event's metadata (the envelope fields other than the payload) unchanged.
 pub async fn envelopes_come_back_whole<F: StoreFactory>(f: &F) {
     let mut full = event("full").key("order-1").event_type("A.b_c:d/e-f.v1");
     full.envelope.source = "svc 'ü' \"x\"".into();
@@ -259,7 +259,8 @@ pub async fn envelopes_come_back_whole<F: StoreFactory>(f: &F) {
     round_trip(f, vec![event("plain"), full, other, longest]).await;
 }
 
-/// NUL characters and lone surrogates, which some databases cannot store, are rejected before they reach the store.
+/// Checks that NUL characters and unpaired UTF-16 surrogates, which some databases cannot store, are rejected when an
+/// event is built, so they never reach the store.
 pub async fn nul_is_refused_before_the_store<F: StoreFactory>(f: &F) {
     for bad in [
         r#""\u0000""#,
@@ -288,7 +289,7 @@ pub async fn nul_is_refused_before_the_store<F: StoreFactory>(f: &F) {
     round_trip(f, vec![event("e1").payload(r#""\\u0000 \\ud800""#)]).await;
 }
 
-/// A delivery that is claimed again after a failure carries an identical event.
+/// Checks that a delivery that is claimed again after a failure carries an identical event.
 pub async fn a_redelivery_is_the_same_event<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut draft = event("e1").key("k").payload(r#"{"b":1.0,"a":[1e2]}"#);
@@ -385,7 +386,8 @@ impl Numbers {
     }
 }
 
-/// Every number that serde can serialize is preserved exactly, bit for bit.
+/// Checks that every kind of number that serde can serialize into a payload comes back from the store exactly, bit for
+/// bit.
 pub async fn numbers_come_back_equal<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut chance = fastrand::Rng::with_seed(1);

@@ -1,5 +1,5 @@
-//! Contract tests for the completion history. A store that declares a history must keep one, and any other store must
-//! report no completed deliveries.
+//! Contract tests for the completion history, an optional record of completed deliveries. A store whose capabilities
+//! include a history must keep one, and any other store must report no completed deliveries.
 
 use relaybus::store::{
     Completed, DeliveryQuery, DeliveryStatus, RunPart, Settled, StoreTransaction,
@@ -9,7 +9,7 @@ use relaybus::{event::EventType, store::EventStore};
 use super::StoreFactory;
 use super::kit::{Rig, again, at, begin, event, handler};
 
-/// A store counts and lists completed deliveries if, and only if, it keeps a completion history.
+/// Checks that a store counts and lists completed deliveries if, and only if, it keeps a completion history.
 pub async fn completed_deliveries_are_listed_with_a_history<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -53,7 +53,8 @@ pub async fn completed_deliveries_are_listed_with_a_history<F: StoreFactory>(f: 
     rig.close().await;
 }
 
-/// A history record contains the number of attempts that failed before the successful one.
+/// Checks that the history record of a completed delivery contains the number of attempts that failed before the
+/// successful one.
 pub async fn a_record_keeps_the_attempts<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -74,7 +75,7 @@ pub async fn a_record_keeps_the_attempts<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Completing a delivery twice leaves only one history record.
+/// Checks that completing a delivery twice leaves only one record in the history of completed deliveries.
 pub async fn a_repeated_completion_leaves_one_record<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -88,7 +89,8 @@ pub async fn a_repeated_completion_leaves_one_record<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The history record of a transactional handler is written in the handler's transaction.
+/// Checks that a delivery that is completed in its handler's transaction is added to the history of completed
+/// deliveries in that same transaction.
 pub async fn a_transaction_writes_its_record<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -115,7 +117,8 @@ pub async fn a_transaction_writes_its_record<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The completion history supports the same filters and pagination as other lists of deliveries.
+/// Checks that the history of completed deliveries supports the same filters and pagination as other lists of
+/// deliveries.
 pub async fn the_history_is_filtered<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(

@@ -12,7 +12,7 @@ use super::kit::{
     refused_in, sorted_ids,
 };
 
-/// Appending an event id again reports it as a duplicate and stores nothing.
+/// Checks that appending an event id again reports it as a duplicate and stores nothing.
 pub async fn an_id_is_stored_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -27,7 +27,7 @@ pub async fn an_id_is_stored_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A handler that has completed an event gets no new delivery when the event is appended again.
+/// Checks that a handler that has completed an event gets no new delivery when the event is appended again.
 pub async fn a_completed_handler_gets_nothing_again<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -41,8 +41,8 @@ pub async fn a_completed_handler_gets_nothing_again<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Appending an event again with additional handlers creates deliveries only for the new handlers, whether or not the
-/// existing deliveries have completed.
+/// Checks that appending an event again with additional handlers creates deliveries only for the new handlers, whether
+/// or not the existing deliveries have completed.
 pub async fn a_handler_added_later_gets_the_event<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").to(&["done", "open"])], at(0)).await;
@@ -70,7 +70,7 @@ pub async fn a_handler_added_later_gets_the_event<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event that was stored without handlers is delivered to handlers that a later append adds.
+/// Checks that an event that was stored without handlers is delivered to handlers that a later append adds.
 pub async fn handlers_may_come_after_an_event<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").to(&[])], at(0)).await;
@@ -83,7 +83,7 @@ pub async fn handlers_may_come_after_an_event<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Appending an event again does not duplicate a delivery that is running.
+/// Checks that appending an event again does not duplicate a delivery that is running.
 pub async fn a_running_delivery_is_not_doubled<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -99,7 +99,7 @@ pub async fn a_running_delivery_is_not_doubled<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A dead letter stays in the dead-letter queue when its event is appended again.
+/// Checks that a dead letter stays in the dead-letter queue when its event is appended again.
 pub async fn a_dead_delivery_is_not_revived<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -119,7 +119,7 @@ pub async fn a_dead_delivery_is_not_revived<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event id that appears twice in one batch is stored once.
+/// Checks that an event id that appears twice in one batch is stored once.
 pub async fn duplicates_within_a_batch_are_known<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let drafts = [
@@ -143,7 +143,7 @@ pub async fn duplicates_within_a_batch_are_known<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The first event stored under an id is kept. A later duplicate does not change it.
+/// Checks that the first event stored under an id is kept. A later duplicate does not change it.
 pub async fn the_first_copy_stays<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k").payload(r#"{"copy":1}"#)], at(0))
@@ -167,7 +167,7 @@ pub async fn the_first_copy_stays<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event id can be used again after the transaction that appended it rolls back.
+/// Checks that an event id can be used again after the transaction that appended it rolls back.
 pub async fn a_rolled_back_id_is_free<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").to(&["a"])], at(0)).await;
@@ -200,7 +200,7 @@ pub async fn a_rolled_back_id_is_free<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Concurrent appends of the same event id store the event once, and create one delivery per handler.
+/// Checks that concurrent appends of the same event id store the event once, and create one delivery per handler.
 pub async fn racing_appends_store_an_id_once<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let stores = [
@@ -248,8 +248,8 @@ fn other(id: &str) -> Draft {
     event(id).event_type("suite.other").to(&["other"])
 }
 
-/// An event that reuses a stored id with a different event type is rejected, whether the first event is pending,
-/// dead-lettered or completed. A handler therefore never receives the wrong event.
+/// Checks that an event that reuses a stored id with a different event type is rejected, whether the first event is
+/// pending, dead-lettered or completed. A handler therefore never receives the wrong event.
 pub async fn an_id_of_another_type_is_refused<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &**rig.store();
@@ -296,8 +296,8 @@ pub async fn an_id_of_another_type_is_refused<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event that was stored under a previous name of its type is recognized as a duplicate, and keeps its stored type
-/// name.
+/// Checks that an event is still recognized as a duplicate after its type has been renamed. The stored event keeps the
+/// old type name.
 pub async fn an_id_of_a_renamed_type_is_known<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -345,7 +345,8 @@ pub async fn an_id_of_a_renamed_type_is_known<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A rejected event leaves the transaction in which it was published unchanged and usable.
+/// Checks that a transaction stays unchanged and usable after the store rejects an event for reusing the id of an event
+/// of another type.
 pub async fn a_refused_event_leaves_its_transaction_usable<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &**rig.store();
@@ -371,8 +372,8 @@ pub async fn a_refused_event_leaves_its_transaction_usable<F: StoreFactory>(f: &
     rig.close().await;
 }
 
-/// If one event in a batch is rejected, nothing in the batch is stored and no handler is added to an existing event.
-/// This also applies when the conflict is between two events of the batch itself.
+/// Checks that a batch is rejected as a whole if one of its events reuses the id of an event of another type, whether
+/// that event is already stored or in the same batch. No event is stored, and no existing event gets a new delivery.
 pub async fn a_refused_batch_stores_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &**rig.store();
@@ -407,9 +408,8 @@ pub async fn a_refused_batch_stores_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// When concurrent transactions append two different event types under one id, those with one type succeed and the
-/// others are rejected. The rejection happens at the append, or at the commit if the store cannot detect the conflict
-/// earlier.
+/// Checks that only one event type wins when concurrent transactions append events of two different types under one id.
+/// The store must reject the other type at the append, or at the commit if it cannot detect the conflict earlier.
 pub async fn racing_types_of_an_id_exclude_each_other<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let stores = [

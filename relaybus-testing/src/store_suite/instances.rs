@@ -10,8 +10,8 @@ use tokio::sync::Notify;
 use super::StoreFactory;
 use super::kit::{Draft, Rig, append, append_in, at, begin, event, ids};
 
-/// `setup` is idempotent, even when it runs concurrently or while deliveries are in flight. `verify` succeeds
-/// afterwards.
+/// Checks that `setup`, which creates the store's schema, is idempotent, even when it runs concurrently or while
+/// deliveries are in flight. The schema check, `verify`, must succeed afterwards.
 pub async fn setup_is_idempotent<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append([event("e1").key("k")], at(0)).await;
@@ -37,7 +37,7 @@ pub async fn setup_is_idempotent<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A store can be closed twice, and force-closed after that.
+/// Checks that a store can be closed twice, and force-closed after that.
 pub async fn closing_twice_is_fine<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -48,7 +48,8 @@ pub async fn closing_twice_is_fine<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A store has a valid name and at least one transaction handle type, and reports the same capabilities on every call.
+/// Checks that a store's name consists of lowercase letters, digits and hyphens, and that its capabilities are the same
+/// on every call. The store must also declare at least one type through which handlers can access its transactions.
 pub async fn a_store_describes_itself<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let name = rig.store().name();
@@ -67,8 +68,8 @@ pub async fn a_store_describes_itself<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// If the store supports several instances, a second instance sees the data that the first one stored. Otherwise, the
-/// factory must not provide a second instance.
+/// Checks that a second store instance on the same database sees the data that the first one stored. If the store
+/// supports only one instance, the factory must not provide a second.
 pub async fn several_instances_share_their_data<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -87,7 +88,8 @@ pub async fn several_instances_share_their_data<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A durable store keeps its data after it is closed. A non-durable store starts empty.
+/// Checks that a store that declares itself durable still has its data after it is closed and reopened. A non-durable
+/// store must start empty.
 pub async fn a_durable_store_survives_its_instance<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -117,8 +119,9 @@ pub async fn a_durable_store_survives_its_instance<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A store that reports commits calls the watcher for every way of appending events, and releases the watcher when its
-/// guard is dropped. With any other store, polling finds all events.
+/// Checks that a store with the `reports_commits` capability calls the callback passed to `watch`, however an event is
+/// appended. The store must drop the callback when the guard that `watch` returned is dropped. With or without the
+/// capability, polling must find all events.
 pub async fn a_watch_reports_commits<F: StoreFactory>(f: &F) {
     const PATIENCE: Duration = Duration::from_secs(20);
     let mut rig = Rig::open(f).await;
@@ -165,8 +168,8 @@ pub async fn a_watch_reports_commits<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A commit that stores a due delivery wakes the watcher exactly once, and any other commit does not wake it. This
-/// matters because each wake-up triggers a claim.
+/// Checks that a commit that stores a due delivery calls the callback passed to `watch` exactly once, and that other
+/// commits do not call it. Each call makes a worker query the store, so extra calls waste work.
 pub async fn a_commit_wakes_once_or_not_at_all<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &**rig.store();

@@ -1,5 +1,6 @@
-//! Contract tests for leases: sessions that crash, the takeover of their deliveries, and sessions that only appear to
-//! be dead.
+//! Contract tests for leases. A worker holds its deliveries through a session (its registration with the store), which
+//! expires unless the worker renews its lease. The tests cover workers that crash, the takeover of their deliveries by
+//! other workers, and workers that only appear to be dead.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use super::kit::{
     LEASE, LOOKS, Rig, Worker, after_the_lease, again, at, event, handler, ids, sorted_ids,
 };
 
-/// When a crashed worker's lease expires, another worker can claim its delivery, and one attempt is counted.
+/// Checks that another worker can claim a crashed worker's delivery once the lease has expired. The crash counts as one
+/// attempt.
 pub async fn a_dead_workers_delivery_is_redelivered<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -51,7 +53,9 @@ pub async fn a_dead_workers_delivery_is_redelivered<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// If a process is frozen for longer than the lease, its sessions do not take each other over when it resumes.
+/// Checks that the store does not take over a session (a worker's registration) that the request lists as alive, even
+/// if its lease has expired. This keeps the workers of one process from taking each other's deliveries after the
+/// process was frozen.
 pub async fn a_session_that_is_known_to_live_is_not_taken_over<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let living = [format!("worker-{:032x}", fastrand::u128(..))];
@@ -70,7 +74,8 @@ pub async fn a_session_that_is_known_to_live_is_not_taken_over<F: StoreFactory>(
     rig.close().await;
 }
 
-/// A session that keeps renewing its lease is never taken over, however long a handler runs.
+/// Checks that a worker that keeps renewing its lease never loses its deliveries to another worker, however long a
+/// handler runs.
 pub async fn a_renewing_session_is_never_taken_over<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -94,8 +99,8 @@ pub async fn a_renewing_session_is_never_taken_over<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A worker whose session was taken over cannot claim, complete or settle deliveries, and does not affect other
-/// workers.
+/// Checks that a worker that was presumed dead and taken over by another worker can no longer claim deliveries or
+/// record their outcomes. Its calls must not affect other workers.
 pub async fn a_worker_that_lost_its_session_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -149,7 +154,8 @@ pub async fn a_worker_that_lost_its_session_changes_nothing<F: StoreFactory>(f: 
     rig.close().await;
 }
 
-/// A worker whose session was taken over can open a new session and continue.
+/// Checks that a worker that was presumed dead and taken over by another worker can register with the store again, by
+/// opening a new session, and continue.
 pub async fn a_lost_session_is_replaced_by_a_new_one<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -172,7 +178,7 @@ pub async fn a_lost_session_is_replaced_by_a_new_one<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A session whose lease has expired remains usable until another worker actually takes it over.
+/// Checks that a worker whose lease has expired can continue until another worker actually takes over its deliveries.
 pub async fn an_expired_session_that_nobody_took_goes_on<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -202,7 +208,8 @@ pub async fn an_expired_session_that_nobody_took_goes_on<F: StoreFactory>(f: &F)
     rig.close().await;
 }
 
-/// Each crash that a poison message causes counts as an attempt, so the delivery eventually reaches its attempt limit.
+/// Checks that each crash caused by a poison message (an event that crashes its worker) counts as an attempt, so the
+/// delivery eventually reaches its attempt limit.
 pub async fn a_poison_delivery_is_charged_every_time<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k"), event("e2").key("k")], at(0))
@@ -235,8 +242,9 @@ pub async fn a_poison_delivery_is_charged_every_time<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// From a delivery's second crashed attempt onward, the takeover delays it by the backoff of the session that takes
-/// over, and later deliveries with the same key wait too. Other deliveries keep their due time.
+/// Checks that a delivery is retried immediately after its worker's first crash, but only after a backoff delay if its
+/// worker crashes again. The worker that takes over the delivery determines the delay. Later deliveries with the same
+/// ordering key wait too, and other deliveries keep their due time.
 pub async fn a_second_crash_makes_a_delivery_wait<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let wait = |handler: &HandlerId, attempts| {
@@ -287,8 +295,8 @@ pub async fn a_second_crash_makes_a_delivery_wait<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A takeover counts an attempt for the deliveries that the crashed session may have been running, but not for those
-/// that it had already settled.
+/// Checks that a worker's crash counts as an attempt for the deliveries that it may have been running, but not for
+/// those that it had already completed, rescheduled or released.
 pub async fn a_takeover_charges_only_what_was_held<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let names = ["done", "failed", "released", "held", "untouched"];
@@ -338,8 +346,8 @@ pub async fn a_takeover_charges_only_what_was_held<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A takeover releases the crashed session's deliveries and counts their attempts, even if the worker that takes over
-/// does not have their handlers.
+/// Checks that a worker that takes over from a crashed worker releases all of the crashed worker's deliveries and
+/// counts their attempts, even for handlers that it cannot run itself.
 pub async fn a_takeover_frees_deliveries_of_unknown_handlers<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -366,8 +374,8 @@ pub async fn a_takeover_frees_deliveries_of_unknown_handlers<F: StoreFactory>(f:
     rig.close().await;
 }
 
-/// When several workers race to take over a crashed session, each of its deliveries is claimed once and has one attempt
-/// counted.
+/// Checks that each of a crashed worker's deliveries is claimed only once, and has only one attempt counted, when
+/// several workers race to take them over.
 pub async fn racing_heirs_charge_once<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append((0..12).map(|n| event(&format!("e{n:02}"))), at(0))
@@ -416,7 +424,8 @@ pub async fn racing_heirs_charge_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Closing a session ends its leases and immediately releases all of its deliveries, without counting an attempt.
+/// Checks that closing a worker's session (its registration with the store) immediately returns all of the worker's
+/// deliveries to the queue, without counting an attempt.
 pub async fn closing_a_session_hands_back_uncharged<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -458,7 +467,8 @@ pub async fn closing_a_session_hands_back_uncharged<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The leases of a closed session can no longer be used to complete deliveries.
+/// Checks that a worker can no longer complete the deliveries that it had claimed after it has closed its session (its
+/// registration with the store).
 pub async fn leases_of_a_closed_session_are_fenced<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -480,7 +490,8 @@ pub async fn leases_of_a_closed_session_are_fenced<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A session can be closed if it never claimed anything, or if all of its deliveries are done.
+/// Checks that a worker can close its session (its registration with the store) if it never claimed a delivery, or if
+/// it has finished all of them.
 pub async fn an_idle_session_closes<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.worker(&["h"], at(0)).await.close(at(0)).await;
@@ -492,7 +503,7 @@ pub async fn an_idle_session_closes<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A crashed session that held no deliveries does not block other workers.
+/// Checks that a worker that crashes while it holds no deliveries does not block other workers.
 pub async fn a_dead_session_without_work_is_forgotten<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for _ in 0..5 {
@@ -506,8 +517,8 @@ pub async fn a_dead_session_without_work_is_forgotten<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A turn without a sweep still claims due deliveries. Only the takeover of crashed sessions may be deferred to a
-/// sweep.
+/// Checks that a `turn` call (a dispatch cycle) claims due deliveries even if it does not request a sweep, the periodic
+/// check for crashed workers. Only taking over from crashed workers may wait for a sweep.
 pub async fn a_turn_without_a_sweep_claims<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;

@@ -11,7 +11,7 @@ use super::kit::{
     Rig, Worker, after_the_lease, again, at, begin, buried, event, handler, ids, sorted_ids,
 };
 
-/// Deliveries with the same ordering key are claimed one at a time.
+/// Checks that deliveries with the same ordering key are claimed one at a time.
 pub async fn one_delivery_of_a_key_at_a_time<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append((0..4).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -28,7 +28,8 @@ pub async fn one_delivery_of_a_key_at_a_time<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Deliveries with the same key run in the order in which they were stored, regardless of their ids and due times.
+/// Checks that deliveries with the same ordering key run in the order in which they were stored, regardless of their
+/// ids and due times.
 pub async fn the_order_is_that_of_storing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut names = Vec::new();
@@ -44,7 +45,8 @@ pub async fn the_order_is_that_of_storing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// While the first delivery of a key waits for a retry, it blocks the later deliveries of that key, but no others.
+/// Checks that a delivery that is waiting for a retry blocks later deliveries with the same ordering key, but no
+/// others.
 pub async fn a_retrying_head_blocks_its_key<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -72,7 +74,8 @@ pub async fn a_retrying_head_blocks_its_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// If the first delivery of a key is not due yet, it blocks later deliveries of that key even if they are due.
+/// Checks that, if the first delivery of an ordering key is not due yet, it blocks later deliveries of that key even if
+/// they are due.
 pub async fn a_delayed_head_blocks_its_key<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -87,7 +90,7 @@ pub async fn a_delayed_head_blocks_its_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Dead-lettering the first delivery of a key unblocks the later deliveries of that key.
+/// Checks that dead-lettering the first delivery of an ordering key unblocks the later deliveries of that key.
 pub async fn a_dead_head_releases_its_key<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -104,7 +107,8 @@ pub async fn a_dead_head_releases_its_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A delivery that is released stays first in the order of its key.
+/// Checks that a delivery that a worker returns to the queue unprocessed still runs before later deliveries with the
+/// same ordering key.
 pub async fn a_released_head_keeps_its_place<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -121,7 +125,8 @@ pub async fn a_released_head_keeps_its_place<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// After a crashed worker is taken over, the deliveries of its key continue in order.
+/// Checks that deliveries with the same ordering key stay in order when their worker crashes and another worker takes
+/// over.
 pub async fn a_takeover_keeps_the_order<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=4).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -141,7 +146,7 @@ pub async fn a_takeover_keeps_the_order<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A requeued dead letter runs before later deliveries of its key that have not started yet.
+/// Checks that a requeued dead letter runs before later deliveries of its ordering key that have not started yet.
 pub async fn a_requeued_head_goes_before_waiting_followers<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -160,8 +165,8 @@ pub async fn a_requeued_head_goes_before_waiting_followers<F: StoreFactory>(f: &
     rig.close().await;
 }
 
-/// A requeued dead letter waits while a later delivery of its key is running, so two deliveries of one key never run
-/// concurrently.
+/// Checks that a requeued dead letter waits while a later delivery of its ordering key is running, so two deliveries of
+/// one key never run concurrently.
 pub async fn a_requeued_head_waits_for_a_running_follower<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=4).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -183,8 +188,8 @@ pub async fn a_requeued_head_waits_for_a_running_follower<F: StoreFactory>(f: &F
     rig.close().await;
 }
 
-/// If a running delivery fails after an earlier delivery of its key was requeued, its retry waits for the requeued
-/// delivery.
+/// Checks that a retry does not overtake a requeued dead letter. If the dead letter is requeued while a later delivery
+/// with the same ordering key is running, and that delivery fails, the requeued one must run first.
 pub async fn a_failed_follower_waits_for_a_requeued_head<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -205,7 +210,7 @@ pub async fn a_failed_follower_waits_for_a_requeued_head<F: StoreFactory>(f: &F)
     rig.close().await;
 }
 
-/// Ordering is per handler: a key that is blocked for one handler is not blocked for another.
+/// Checks that ordering is per handler: an ordering key that is blocked for one handler is not blocked for another.
 pub async fn handlers_of_a_key_are_independent<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -230,7 +235,7 @@ pub async fn handlers_of_a_key_are_independent<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Different keys do not block each other, and deliveries without a key are never blocked.
+/// Checks that different ordering keys do not block each other, and deliveries without a key are never blocked.
 pub async fn keys_are_independent<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let drafts = (0..20).map(|n| event(&format!("head{n:02}")).key(&format!("k{n}")));
@@ -248,7 +253,8 @@ pub async fn keys_are_independent<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A handler that is added to an existing event receives that event before later events with the same key.
+/// Checks that a handler that is added to a stored event, by appending the event again, receives that event before
+/// later events with the same ordering key.
 pub async fn a_handler_added_later_gets_the_earlier_event_first<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -268,7 +274,8 @@ pub async fn a_handler_added_later_gets_the_earlier_event_first<F: StoreFactory>
     rig.close().await;
 }
 
-/// A delivery that is added to an earlier event waits while a later delivery with the same key is running.
+/// Checks that a delivery that is added to an older event, by appending the event again with a new handler, waits while
+/// that handler is running a later event with the same ordering key.
 pub async fn a_delivery_added_later_waits_for_a_running_one<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -289,7 +296,8 @@ pub async fn a_delivery_added_later_waits_for_a_running_one<F: StoreFactory>(f: 
     rig.close().await;
 }
 
-/// A key's order is preserved when its events are appended through different store instances.
+/// Checks that events with the same ordering key stay in order when they are appended through different store
+/// instances.
 pub async fn the_order_holds_across_instances<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;
@@ -305,7 +313,7 @@ pub async fn the_order_holds_across_instances<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// When several dead letters with the same key are requeued, they run in their original order.
+/// Checks that, when several dead letters with the same ordering key are requeued, they run in their original order.
 pub async fn requeued_deliveries_run_in_their_order<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=4).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -326,7 +334,8 @@ pub async fn requeued_deliveries_run_in_their_order<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An unordered event keeps its ordering key, but neither waits for nor blocks other events with that key.
+/// Checks that an event that is marked as unordered keeps its ordering key, but neither waits for nor blocks other
+/// events with that key.
 pub async fn an_event_outside_the_order_holds_nothing_up<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let later = || event("later").key("k").due(at(50)).unordered();
@@ -364,8 +373,8 @@ pub async fn an_event_outside_the_order_holds_nothing_up<F: StoreFactory>(f: &F)
     rig.close().await;
 }
 
-/// An unordered event stays unordered after a failure, after a requeue, and for a handler that is added later.
-/// Filtering by its key still finds it.
+/// Checks that an event that is marked as unordered stays exempt from ordering after a failure, after a requeue, and
+/// for a handler that is added later. Filtering by its ordering key must still find it.
 pub async fn an_event_outside_the_order_stays_outside<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(

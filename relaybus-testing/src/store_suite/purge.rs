@@ -1,9 +1,9 @@
-//! Contract tests for purging: a purge deletes data that is past its retention period, in bounded steps, and deletes
-//! nothing else.
+//! Contract tests for purging: a purge deletes data that is past its retention period, in batches of limited size, and
+//! deletes nothing else.
 //!
-//! If a delivery completed soon after its event was stored, a store may measure retention from the event instead. A
-//! store may also always keep its newest event. The tests therefore leave days between data that is kept and data that
-//! is purged, and always store one newer event.
+//! If a delivery completed soon after its event was stored, a store may measure retention from the time that it stored
+//! the event, rather than from the completion. A store may also always keep its newest event. The tests therefore leave
+//! days between data that is kept and data that is purged, and always store one newer event.
 
 use relaybus::store::{
     AppendOutcome, DeliveryQuery, DeliveryStatus, PurgeRequest, Purged, Settled,
@@ -57,7 +57,8 @@ async fn keep_one<F: StoreFactory>(rig: &Rig<'_, F>, now: Timestamp) {
     rig.append([event("youngest").to(&["nobody"])], now).await;
 }
 
-/// A purge deletes events whose deliveries all completed before the cutoff. Their ids can then be used again.
+/// Checks that a purge deletes events whose deliveries all completed before the retention cutoff. Their ids can then be
+/// used again.
 pub async fn completed_events_go<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -91,7 +92,8 @@ pub async fn completed_events_go<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A purge keeps events whose deliveries completed after the cutoff, so their ids are still deduplicated.
+/// Checks that a purge keeps events whose deliveries completed after the retention cutoff, so duplicates of those
+/// events are still detected.
 pub async fn recently_completed_events_stay<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], day(30))
@@ -105,8 +107,8 @@ pub async fn recently_completed_events_stay<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Retention is measured from the completion, so an event that waited for days is still kept for the full retention
-/// period.
+/// Checks that an event's retention period starts when its delivery completes, so an event that waited for days is
+/// still kept for the full period.
 pub async fn retention_counts_from_the_completion<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2")], day(0)).await;
@@ -130,7 +132,7 @@ pub async fn retention_counts_from_the_completion<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// For an event with several deliveries, retention is measured from the last completion.
+/// Checks that the retention period of an event with several deliveries starts when the last of them completes.
 pub async fn retention_counts_from_the_last_completion<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").to(&["fast", "slow"])], day(0))
@@ -156,7 +158,7 @@ pub async fn retention_counts_from_the_last_completion<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A purge keeps an event of any age if one of its deliveries is pending, waiting for a retry, running or
+/// Checks that a purge keeps an event of any age if one of its deliveries is pending, waiting for a retry, running or
 /// dead-lettered.
 pub async fn unfinished_events_stay<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
@@ -187,7 +189,8 @@ pub async fn unfinished_events_stay<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A purge of dead letters deletes those that are older than the cutoff, and keeps newer ones.
+/// Checks that a purge of dead letters deletes those that are older than the requested cutoff time, and keeps newer
+/// ones.
 pub async fn dead_deliveries_go_when_asked_for<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], day(0)).await;
@@ -211,7 +214,7 @@ pub async fn dead_deliveries_go_when_asked_for<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// When a purge deletes an event's last dead letter, the event is purged like a completed one.
+/// Checks that an event is purged like a completed event once a purge has deleted its last dead letter.
 pub async fn events_of_purged_dead_deliveries_go<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").to(&["h", "i"])], day(0))
@@ -235,7 +238,7 @@ pub async fn events_of_purged_dead_deliveries_go<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A purge deletes an event that never had a delivery once the event is older than the cutoff.
+/// Checks that a purge deletes an event that never had a delivery once the event is older than the retention cutoff.
 pub async fn events_without_deliveries_go<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("old").to(&[])], day(0)).await;
@@ -252,7 +255,8 @@ pub async fn events_without_deliveries_go<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A purge without a cutoff deletes nothing, and dead letters are deleted only on request.
+/// Checks that a purge deletes nothing if its request has no cutoff time, and that it keeps dead letters unless the
+/// request has a separate cutoff for them.
 pub async fn nothing_goes_unasked<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -283,7 +287,8 @@ pub async fn nothing_goes_unasked<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Each purge call deletes a batch of roughly its limit, and reports whether more remains.
+/// Checks that each `purge` call deletes roughly as many events as the limit in its request, and reports whether more
+/// remain.
 pub async fn a_purge_works_in_steps<F: StoreFactory>(f: &F) {
     const LIMIT: usize = 10;
     let rig = Rig::open(f).await;
@@ -317,7 +322,8 @@ pub async fn a_purge_works_in_steps<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A purge does not change the unfinished deliveries of a blocked key, or their order.
+/// Checks that a purge neither changes nor reorders deliveries that are waiting behind an earlier delivery with the
+/// same ordering key.
 pub async fn a_purge_leaves_waiting_keys_alone<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..6).map(|n| event(&format!("e{n}")).key("k")), day(0))
@@ -338,8 +344,8 @@ pub async fn a_purge_leaves_waiting_keys_alone<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A handler that is added to an event while the event is being purged gets its delivery, whichever operation runs
-/// first.
+/// Checks that no delivery is lost when an event is appended again with a new handler while a purge is deleting that
+/// event. The new handler must receive the event, whichever operation runs first.
 pub async fn a_purge_loses_no_added_handler<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;

@@ -10,7 +10,7 @@ fn delivery(handler_name: &str, event_id: &str) -> DeliveryId {
     DeliveryId::new(handler(handler_name), EventId::new(event_id).unwrap())
 }
 
-/// A requeue changes only dead letters, and returns a result for each requested delivery.
+/// Checks that a requeue changes only dead letters, and returns a result for each requested delivery.
 pub async fn only_dead_deliveries_are_requeued<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(["dead", "done", "held"].map(event), at(0)).await;
@@ -58,7 +58,7 @@ pub async fn only_dead_deliveries_are_requeued<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A requeued delivery is due immediately, and its attempt count is reset to zero.
+/// Checks that a requeued dead letter is due immediately, and that its attempt count is reset to zero.
 pub async fn a_requeued_delivery_starts_over<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -100,7 +100,7 @@ pub async fn a_requeued_delivery_starts_over<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Requeueing a delivery a second time has no effect.
+/// Checks that requeueing a delivery a second time has no effect.
 pub async fn requeueing_twice_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;

@@ -1,5 +1,6 @@
-//! Contract tests for runs. A run is a sequence of deliveries with the same handler and key that are claimed together.
-//! The tests cover their order, and what happens to the rest of a run when one delivery fails.
+//! Contract tests for runs. A run is a batch of consecutive deliveries with the same handler and ordering key, which a
+//! worker claims together and processes in order. The tests cover that order, and what happens to the rest of a run
+//! when one delivery fails.
 
 use relaybus::store::EventStore;
 use relaybus::store::{Completed, LeaseState, Requeued, RunPart, Settled, Settlement, Verdict};
@@ -11,7 +12,8 @@ fn of_key(names: &[&str]) -> Vec<Draft> {
     names.iter().map(|name| event(name).key("k")).collect()
 }
 
-/// A run contains the next due deliveries of its key, in order, up to the requested length.
+/// Checks that a worker can claim the next due deliveries of one ordering key as a batch (a run). The batch must be in
+/// order, and no longer than requested.
 pub async fn a_run_has_the_next_deliveries_of_its_key<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4", "e5"]), at(0))
@@ -33,7 +35,8 @@ pub async fn a_run_has_the_next_deliveries_of_its_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A run ends before the first delivery that is not due.
+/// Checks that a run (consecutive deliveries of one ordering key, claimed together) ends before the first delivery that
+/// is not due yet.
 pub async fn a_run_ends_where_nothing_is_due<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k"), event("e2").key("k")], at(0))
@@ -54,7 +57,8 @@ pub async fn a_run_ends_where_nothing_is_due<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A claim's limit counts runs rather than deliveries. A delivery without a key is a run of length one.
+/// Checks that the limit of a claim request counts runs (batches of deliveries with one ordering key) rather than
+/// single deliveries. A delivery without a key counts as one run.
 pub async fn the_limit_counts_runs<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -82,7 +86,8 @@ pub async fn the_limit_counts_runs<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A run contains deliveries of only one handler.
+/// Checks that a run (consecutive deliveries of one ordering key, claimed together) contains deliveries for only one
+/// handler.
 pub async fn runs_are_of_one_handler<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -103,7 +108,8 @@ pub async fn runs_are_of_one_handler<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Until a run ends, no other delivery of its key can be claimed, even between two deliveries of the run.
+/// Checks that no further delivery of an ordering key can be claimed while a worker is processing a batch (a run) of
+/// that key's deliveries, even between two deliveries of the batch.
 pub async fn a_run_keeps_its_key_until_it_ends<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4"]), at(0)).await;
@@ -129,7 +135,8 @@ pub async fn a_run_keeps_its_key_until_it_ends<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// All deliveries of a run can be completed in a single turn, in order.
+/// Checks that a worker can complete a whole run (consecutive deliveries of one ordering key, claimed together) in a
+/// single store call.
 pub async fn a_whole_run_may_complete_in_one_turn<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4"]), at(0)).await;
@@ -153,7 +160,8 @@ pub async fn a_whole_run_may_complete_in_one_turn<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Repeating the completion of a delivery after a lost response does not end its run.
+/// Checks that a worker keeps the rest of a run (consecutive deliveries of one ordering key, claimed together) if it
+/// completes one delivery twice, as it would after a lost response.
 pub async fn a_repeated_completion_keeps_the_run<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -183,8 +191,9 @@ pub async fn a_repeated_completion_keeps_the_run<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// When a delivery in a run fails, the remaining deliveries are released without counting an attempt, and wait for its
-/// retry.
+/// Checks what happens when one delivery fails in a run (consecutive deliveries of one ordering key, claimed together).
+/// The remaining deliveries must return to the queue without an attempt being counted, and wait for the failed
+/// delivery's retry.
 pub async fn a_failed_element_gives_back_the_rest<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4"]), at(0)).await;
@@ -210,7 +219,9 @@ pub async fn a_failed_element_gives_back_the_rest<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Settling a delivery in a run invalidates the fencing tokens of the run's remaining deliveries.
+/// Checks that a worker gives up the rest of a run (consecutive deliveries of one ordering key, claimed together) when
+/// it records that one delivery failed. The store must reject any later call that completes one of the run's deliveries
+/// under its old lease.
 pub async fn tokens_of_the_rest_end<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -238,7 +249,8 @@ pub async fn tokens_of_the_rest_end<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// When a delivery in a run is dead-lettered, the remaining deliveries can be claimed again immediately.
+/// Checks that the rest of a run (consecutive deliveries of one ordering key, claimed together) can be claimed again
+/// immediately after one of its deliveries is dead-lettered.
 pub async fn a_buried_element_lets_the_rest_go_on<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -256,7 +268,8 @@ pub async fn a_buried_element_lets_the_rest_go_on<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Releasing a run releases all of its deliveries, without counting an attempt.
+/// Checks that a worker can return a whole run (consecutive deliveries of one ordering key, claimed together) to the
+/// queue, without an attempt being counted for any delivery.
 pub async fn a_released_run_goes_back_uncharged<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -276,7 +289,8 @@ pub async fn a_released_run_goes_back_uncharged<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A settlement with an outdated lease does not release deliveries that have since been claimed again.
+/// Checks that a repeated request to release a run (consecutive deliveries of one ordering key, claimed together) has
+/// no effect if one of its deliveries has been claimed again in the meantime.
 pub async fn a_late_settlement_of_a_run_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -302,8 +316,9 @@ pub async fn a_late_settlement_of_a_run_changes_nothing<F: StoreFactory>(f: &F) 
     rig.close().await;
 }
 
-/// When a worker crashes during a run, an attempt is counted only for the delivery that may have been running, and not
-/// for the later ones.
+/// Checks how attempts are counted when a worker crashes partway through a run (consecutive deliveries of one ordering
+/// key, claimed together). The crash counts as an attempt only for the delivery that may have been running, and not for
+/// the later ones.
 pub async fn a_takeover_charges_only_the_head_of_a_run<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4"]), at(0)).await;
@@ -335,8 +350,8 @@ pub async fn a_takeover_charges_only_the_head_of_a_run<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A redelivery is claimed as a run of length one, so later deliveries of its key are not affected if it crashes the
-/// worker.
+/// Checks that a delivery that is being retried is claimed on its own, rather than in a batch with later deliveries of
+/// its ordering key. Those deliveries are then not affected if the retry crashes the worker.
 pub async fn a_redelivered_head_runs_alone<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -350,7 +365,8 @@ pub async fn a_redelivered_head_runs_alone<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A worker can end a run early. The remaining deliveries can then be claimed again, with no attempt counted.
+/// Checks that a worker can stop partway through a run (consecutive deliveries of one ordering key, claimed together).
+/// The remaining deliveries can then be claimed again, with no attempt counted.
 pub async fn a_run_may_end_early<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -368,7 +384,8 @@ pub async fn a_run_may_end_early<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Events that are stored while a run of their key is in progress are delivered after that run.
+/// Checks that an event that is stored while a worker is processing a batch (a run) of deliveries with the same
+/// ordering key is delivered after that batch.
 pub async fn events_stored_during_a_run_come_after_it<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2"]), at(0)).await;
@@ -388,7 +405,8 @@ pub async fn events_stored_during_a_run_come_after_it<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A dead letter that is requeued while a run of its key is in progress waits until that run ends.
+/// Checks that a dead letter that is requeued while a worker is processing a batch (a run) of deliveries with the same
+/// ordering key waits until that batch ends.
 pub async fn a_requeue_waits_for_a_run<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e0", "e1", "e2", "e3"]), at(0)).await;

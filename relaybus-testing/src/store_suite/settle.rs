@@ -1,5 +1,6 @@
-//! Contract tests for settling deliveries: completing, rescheduling, dead-lettering and releasing them. Each operation
-//! is fenced by the delivery's lease.
+//! Contract tests for recording the outcome of a claimed delivery, which the store API calls settling. A worker can
+//! complete the delivery, reschedule it, dead-letter it, or release it back to the queue. Each operation takes effect
+//! only while the worker holds the delivery's lease.
 
 use relaybus::store::{
     Completed, DeliveryQuery, DeliveryStatus, RunPart, Settled, Settlement, Verdict,
@@ -8,7 +9,8 @@ use relaybus::store::{
 use super::StoreFactory;
 use super::kit::{Rig, again, at, buried, event, failure, ids};
 
-/// A rescheduled delivery runs again when it is due. One attempt is counted, and the error is recorded.
+/// Checks that a delivery that is rescheduled after a failure runs again when it is due. One attempt is counted, and
+/// the error is recorded.
 pub async fn a_rescheduled_delivery_comes_back_when_due<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -39,7 +41,7 @@ pub async fn a_rescheduled_delivery_comes_back_when_due<F: StoreFactory>(f: &F) 
     rig.close().await;
 }
 
-/// A delivery that is rescheduled to a time in the past is due immediately.
+/// Checks that a delivery that is rescheduled to a time in the past is due immediately.
 pub async fn a_reschedule_into_the_past_is_due_at_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(100))
@@ -57,8 +59,9 @@ pub async fn a_reschedule_into_the_past_is_due_at_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A delivery that is postponed after a database error runs again when it is due. The error is recorded, but no attempt
-/// is counted. The old lease becomes invalid, and later deliveries of the key wait.
+/// Checks that a delivery that is postponed after a database error runs again when it is due. The error is recorded,
+/// but no attempt is counted. The worker's lease on the delivery ends, and later deliveries with the same ordering key
+/// wait.
 pub async fn a_postponed_delivery_costs_no_attempt<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k"), event("e2").key("k")], at(0))
@@ -99,7 +102,7 @@ pub async fn a_postponed_delivery_costs_no_attempt<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A dead-lettered delivery is kept together with its error, and is never claimed again.
+/// Checks that a dead-lettered delivery is kept together with its error, and is never claimed again.
 pub async fn a_buried_delivery_is_dead<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -118,7 +121,7 @@ pub async fn a_buried_delivery_is_dead<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A delivery that did not run can be dead-lettered without counting an attempt.
+/// Checks that a delivery that did not run can be dead-lettered without counting an attempt.
 pub async fn burying_may_charge_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -137,8 +140,8 @@ pub async fn burying_may_charge_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A released delivery returns to its previous state: its due time is unchanged, no attempt is counted and no error is
-/// recorded.
+/// Checks that a claimed delivery that a worker releases back to the queue returns to its previous state: its due time
+/// is unchanged, no attempt is counted and no error is recorded.
 pub async fn a_released_delivery_goes_back_as_it_was<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -169,7 +172,8 @@ pub async fn a_released_delivery_goes_back_as_it_was<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Releasing a delivery keeps the attempt count and the error from its earlier attempts.
+/// Checks that a claimed delivery that a worker releases back to the queue keeps the attempt count and the error from
+/// its earlier attempts.
 pub async fn a_release_keeps_earlier_attempts<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -192,7 +196,7 @@ pub async fn a_release_keeps_earlier_attempts<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A completed delivery is never claimed again, and no longer counts as pending.
+/// Checks that a completed delivery is never claimed again, and no longer counts as pending.
 pub async fn a_completed_delivery_is_gone<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -214,7 +218,8 @@ pub async fn a_completed_delivery_is_gone<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Completing a delivery a second time returns `Settled::Gone`.
+/// Checks that completing a delivery a second time returns `Settled::Gone`, which means that the delivery no longer
+/// exists.
 pub async fn completing_twice_answers_gone<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -238,7 +243,8 @@ pub async fn completing_twice_answers_gone<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A turn that is retried after a lost response returns `Settled::Gone` for its completions, and has no other effect.
+/// Checks that a worker can safely repeat a `turn` call (a dispatch cycle) after a lost response. The store must return
+/// `Settled::Gone` for deliveries that the first call completed, and the repeated call must have no other effect.
 pub async fn a_repeated_turn_answers_gone<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..6).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -266,7 +272,8 @@ pub async fn a_repeated_turn_answers_gone<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A settlement that is retried after a lost response changes nothing the second time.
+/// Checks that a `settle` call, which records the outcome of an attempt, changes nothing when it is repeated after a
+/// lost response.
 pub async fn settling_twice_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("again"), event("dead"), event("back")], at(0))
@@ -307,7 +314,8 @@ pub async fn settling_twice_changes_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A `settle` call returns one result per settlement, in request order.
+/// Checks that a `settle` call that records the outcomes of several deliveries returns one result for each, in request
+/// order.
 pub async fn settlements_are_answered_in_their_order<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..9).map(|n| event(&format!("e{n}"))), at(0))
@@ -336,7 +344,8 @@ pub async fn settlements_are_answered_in_their_order<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The lease of an earlier attempt cannot complete or settle a delivery, even within the same session.
+/// Checks that the lease from an earlier attempt cannot be used to record a delivery's outcome, even if the same worker
+/// has claimed the delivery again.
 pub async fn an_older_attempt_is_fenced<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -365,8 +374,8 @@ pub async fn an_older_attempt_is_fenced<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An attempt ends only once: a completion after a settlement changes nothing, and neither does a settlement after a
-/// completion.
+/// Checks that only the first outcome that is recorded for an attempt takes effect. A completion after a recorded
+/// failure changes nothing, and neither does a failure after a completion.
 pub async fn an_attempt_ends_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("again"), event("back"), event("done")], at(0))

@@ -14,7 +14,8 @@ const CROWD: usize = 400;
 /// the claim's limit.
 const PATIENCE: usize = CROWD / 5 + 2 * LOOKS;
 
-/// A long queue behind a delivery that is waiting for a retry does not starve deliveries with other keys.
+/// Checks that a long queue behind a delivery that is waiting for a retry does not starve deliveries with other
+/// ordering keys.
 pub async fn followers_of_a_blocked_head_hide_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -38,7 +39,7 @@ pub async fn followers_of_a_blocked_head_hide_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A long queue behind a running delivery does not starve deliveries with other keys.
+/// Checks that a long queue behind a running delivery does not starve deliveries with other ordering keys.
 pub async fn followers_of_a_running_head_hide_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -57,7 +58,7 @@ pub async fn followers_of_a_running_head_hide_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The backlog of a handler that has no free slots does not starve other handlers.
+/// Checks that the backlog of a handler that has no capacity for more work does not starve other handlers.
 pub async fn a_handler_without_slots_hides_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -76,7 +77,7 @@ pub async fn a_handler_without_slots_hides_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A handler with a large backlog does not delay the claims for another handler.
+/// Checks that a large backlog for one handler does not delay the claiming of another handler's deliveries.
 pub async fn a_busy_handler_leaves_room_for_others<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -109,7 +110,7 @@ pub async fn a_busy_handler_leaves_room_for_others<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Deliveries for handlers that no process has do not starve other deliveries.
+/// Checks that deliveries for handlers that no running process has registered do not starve other deliveries.
 pub async fn unknown_handlers_hide_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -123,7 +124,7 @@ pub async fn unknown_handlers_hide_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Deliveries that are not due yet do not starve deliveries that are due.
+/// Checks that deliveries that are not due yet do not starve deliveries that are due.
 pub async fn delayed_deliveries_hide_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -137,7 +138,7 @@ pub async fn delayed_deliveries_hide_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A retry that is due is claimed even while new deliveries keep arriving.
+/// Checks that a retry that is due is claimed even while new deliveries keep arriving.
 pub async fn a_retry_is_not_forgotten_under_load<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("old")], at(0)).await;
@@ -161,8 +162,8 @@ pub async fn a_retry_is_not_forgotten_under_load<F: StoreFactory>(f: &F) {
     panic!("a retry that was due at second 10 was never handed out under load");
 }
 
-/// A delivery is claimed even if it appears with a due time far in the past, as happens when a transaction commits
-/// late.
+/// Checks that a delivery is claimed even if it appears with a due time far in the past, as happens when a transaction
+/// commits late.
 pub async fn a_delivery_that_turns_up_late_is_found<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..50).map(|n| event(&format!("e{n:02}"))), at(5_000))

@@ -1,5 +1,5 @@
-//! Contract tests for clock jumps, both forward and backward: no delivery is lost or claimed twice, and leases stay
-//! fenced.
+//! Contract tests for clock jumps, both forward and backward: no delivery is lost or claimed twice, and a worker that
+//! has lost its lease on a delivery still cannot change that delivery.
 
 use relaybus::clock::Timestamp;
 use relaybus::store::{
@@ -13,8 +13,8 @@ use super::kit::{LEASE, LOOKS, Rig, after_the_lease, again, at, event, handler, 
 #[doc(hidden)]
 pub use self::a_clock_that_goes_back_holds_nothing_up as a_clock_that_goes_back_loses_nothing;
 
-/// When the clock jumps backward, due deliveries stay due and are claimed once. A delayed delivery waits until the
-/// clock reaches its due time.
+/// Checks that due deliveries stay due, and are claimed once, when the clock jumps backward. A delayed delivery waits
+/// until the clock reaches its due time.
 pub async fn a_clock_that_goes_back_holds_nothing_up<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(3_600)).await;
@@ -32,8 +32,8 @@ pub async fn a_clock_that_goes_back_holds_nothing_up<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A worker that starts after the clock jumped backward can immediately claim the deliveries that were due before the
-/// jump.
+/// Checks that a worker that starts after the clock jumped backward can immediately claim the deliveries that were due
+/// before the jump.
 pub async fn a_worker_that_comes_later_waits_for_no_clock<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -60,8 +60,8 @@ pub async fn a_worker_that_comes_later_waits_for_no_clock<F: StoreFactory>(f: &F
     rig.close().await;
 }
 
-/// When the clock jumps backward, a scheduled retry becomes due immediately instead of being delayed by the size of the
-/// jump.
+/// Checks that a scheduled retry becomes due immediately when the clock jumps backward, instead of being delayed by the
+/// size of the jump.
 pub async fn a_retry_waits_for_no_clock<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k"), event("e2").key("k")], at(3_000))
@@ -79,8 +79,9 @@ pub async fn a_retry_waits_for_no_clock<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// The clock goes back an hour while a key's second delivery is running, and the handler runs for another
-/// quarter of an hour. The rest of the key follows without waiting for the clock to catch up.
+/// Checks that an ordering key is not blocked when the clock jumps backward while one of its deliveries is running. The
+/// clock goes back an hour, and the handler finishes 15 minutes later. The key's remaining deliveries must then run
+/// without waiting for the clock to catch up.
 pub async fn a_key_continues_when_the_clock_goes_back_during_its_handler<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let drafts = ["e1", "e2", "e3", "e4"].map(|id| event(id).key("k"));
@@ -123,7 +124,8 @@ fn jumped(now: Timestamp, steady: Timestamp) -> TurnRequest<'static> {
     request
 }
 
-/// A worker whose wall clock jumps forward does not take over live sessions.
+/// Checks that a worker whose wall clock jumps forward does not mistake live workers for crashed ones and take over
+/// their deliveries.
 pub async fn a_clock_that_jumps_ahead_ends_no_lease<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -145,7 +147,8 @@ pub async fn a_clock_that_jumps_ahead_ends_no_lease<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A crashed worker is taken over once its lease duration has elapsed, even if the wall clock jumped backward.
+/// Checks that another worker can take over a crashed worker's deliveries once the lease duration has elapsed, even if
+/// the wall clock jumped backward.
 pub async fn a_clock_that_goes_back_stretches_no_lease<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(3_600)).await;
@@ -172,7 +175,8 @@ pub async fn a_clock_that_goes_back_stretches_no_lease<F: StoreFactory>(f: &F) {
     panic!("the lease of a dead worker never ends");
 }
 
-/// A backward clock jump does not end a lease: no other worker gets the delivery, and its holder can complete it.
+/// Checks that a worker keeps its lease on a delivery when the clock jumps backward: no other worker gets the delivery,
+/// and the first worker can complete it.
 pub async fn a_clock_that_goes_back_keeps_leases<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -195,7 +199,7 @@ pub async fn a_clock_that_goes_back_keeps_leases<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Renewing a lease after the clock jumped backward does not shorten the lease.
+/// Checks that renewing a lease after the clock jumped backward does not shorten the lease.
 pub async fn a_renewal_never_shortens_a_lease<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -211,7 +215,7 @@ pub async fn a_renewal_never_shortens_a_lease<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A worker whose clock jumps far forward can still complete the deliveries that it holds.
+/// Checks that a worker whose clock jumps far forward can still complete the deliveries that it holds.
 pub async fn a_clock_that_jumps_ahead_ends_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -233,7 +237,7 @@ pub async fn a_clock_that_jumps_ahead_ends_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A retry that is scheduled after the clock jumped backward is timed by the new clock value.
+/// Checks that a retry that is scheduled after the clock jumped backward becomes due according to the new clock time.
 pub async fn a_retry_follows_a_clock_that_went_back<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k"), event("e2").key("k")], at(0))
@@ -252,8 +256,8 @@ pub async fn a_retry_follows_a_clock_that_went_back<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event that is stored by a process with a lagging clock is still ordered after the events that were stored before
-/// it.
+/// Checks that an event that is stored by a process with a lagging clock is still delivered after earlier events with
+/// the same ordering key.
 pub async fn a_clock_that_is_behind_keeps_the_order<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("first").key("k")], at(100)).await;
@@ -267,7 +271,8 @@ pub async fn a_clock_that_is_behind_keeps_the_order<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// After a takeover, the old worker's fencing token is rejected regardless of the time on that worker's clock.
+/// Checks that the old lease on a delivery is rejected after another worker has taken over the delivery, whatever time
+/// the caller's clock shows.
 pub async fn a_fence_does_not_depend_on_clocks<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -291,7 +296,7 @@ pub async fn a_fence_does_not_depend_on_clocks<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Timestamps are stored with microsecond precision, from before the Unix epoch up to the year 9999.
+/// Checks that timestamps are stored with microsecond precision, from before the Unix epoch up to the year 9999.
 pub async fn times_are_kept_to_the_microsecond<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let times = [
@@ -332,7 +337,7 @@ pub async fn times_are_kept_to_the_microsecond<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Due times are exact to the microsecond: a delivery cannot be claimed even one microsecond early.
+/// Checks that due times are exact to the microsecond: a delivery cannot be claimed even one microsecond early.
 pub async fn due_means_due_to_the_microsecond<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let due = Timestamp::from_micros(at(10).as_micros() + 1);
@@ -343,8 +348,9 @@ pub async fn due_means_due_to_the_microsecond<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A frozen worker that resumes after a takeover, with an outdated time and without a sweep, does not affect the
-/// deliveries that the new owner holds.
+/// Checks that a worker that was frozen, and whose deliveries another worker took over, cannot disturb that worker when
+/// it resumes. It calls the store with an outdated time, and the other worker must still be able to complete its
+/// deliveries.
 pub async fn a_session_that_was_taken_over_brings_nothing_forward<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("a")], at(0)).await;

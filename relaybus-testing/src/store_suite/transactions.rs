@@ -1,7 +1,7 @@
 //! Contract tests for transactions: events that are appended in a transaction exist only if it commits.
 //!
-//! No test calls `turn` while a transaction is open, unless the store supports concurrent writers. With other stores,
-//! the call would block until the transaction ends.
+//! No test calls `turn` (one dispatch cycle) while a transaction is open, unless the store supports concurrent writers.
+//! With other stores, the call would block until the transaction ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub use super::complete_in::{
     complete_in_takes_effect_with_the_commit, inspect_tells_what_became_of_a_lease,
 };
 
-/// All events that a committed transaction appended are delivered.
+/// Checks that all events that a committed transaction appended are delivered.
 pub async fn a_committed_append_is_delivered<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut tx = begin(&**rig.store()).await;
@@ -55,7 +55,7 @@ pub async fn a_committed_append_is_delivered<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A rolled-back transaction leaves no events behind, and their ids can be used again.
+/// Checks that a rolled-back transaction leaves no events behind, and their ids can be used again.
 pub async fn a_rolled_back_append_leaves_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut tx = begin(&**rig.store()).await;
@@ -76,7 +76,7 @@ pub async fn a_rolled_back_append_leaves_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A transaction that is dropped is rolled back, and does not block other callers.
+/// Checks that a transaction that is dropped is rolled back, and does not block other callers.
 pub async fn a_dropped_transaction_leaves_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for _ in 0..10 {
@@ -97,7 +97,7 @@ pub async fn a_dropped_transaction_leaves_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Uncommitted events are invisible outside their transaction.
+/// Checks that uncommitted events are invisible outside their transaction.
 pub async fn an_uncommitted_append_is_invisible<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;
@@ -130,7 +130,8 @@ pub async fn an_uncommitted_append_is_invisible<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event whose transaction commits late is still delivered, even if newer events were handled in the meantime.
+/// Checks that an event whose transaction commits late is still delivered, even if newer events were handled in the
+/// meantime.
 pub async fn a_late_commit_is_found<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = Arc::clone(rig.store());
@@ -179,7 +180,7 @@ pub async fn a_late_commit_is_found<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Events with the same key from two concurrent transactions are handled in commit order.
+/// Checks that events with the same ordering key from two concurrent transactions are handled in commit order.
 pub async fn the_order_of_a_key_is_that_of_commits<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for round in 0..10_i64 {
@@ -216,7 +217,7 @@ pub async fn the_order_of_a_key_is_that_of_commits<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An event id that is appended twice in one transaction is reported as a duplicate the second time.
+/// Checks that an event id that is appended twice in one transaction is reported as a duplicate the second time.
 pub async fn a_transaction_knows_its_own_ids<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut tx = begin(&**rig.store()).await;
@@ -235,8 +236,8 @@ pub async fn a_transaction_knows_its_own_ids<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A store opens transactions at every isolation level that it supports, and returns an error for any other level
-/// instead of ignoring it.
+/// Checks that a store opens transactions at every isolation level that it supports, and returns an error for any other
+/// level instead of ignoring it.
 pub async fn isolation_levels_are_kept_or_refused<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let strictest = rig.store().capabilities().effective_isolation();
@@ -277,7 +278,8 @@ pub async fn isolation_levels_are_kept_or_refused<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A transaction provides every handle type that its store declares, and no unknown type.
+/// Checks that a handler can borrow a transaction as each of the types that its store lists in `handles`, such as the
+/// database driver's connection type. A request for an unrelated type must return `None`.
 pub async fn a_transaction_lends_what_it_has<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut tx = begin(&**rig.store()).await;

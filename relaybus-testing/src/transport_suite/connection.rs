@@ -5,14 +5,15 @@ use relaybus::transport::Transport;
 use super::TransportFactory;
 use super::kit::{connected, event, listening, send, send_all, within};
 
-/// A transport that only sends becomes ready before its first event. Otherwise the service would never pass its
-/// readiness check and never receive a request.
+/// Checks that a transport without subscriptions becomes ready before it sends its first event. Otherwise, a service
+/// that only publishes would never pass its readiness check, and so never receive a request.
 pub async fn a_transport_that_only_sends_gets_ready<F: TransportFactory>(factory: &F) {
     let transport = connected(factory, "senders").await;
     transport.close().await.unwrap();
 }
 
-/// Calling `connect` twice is harmless. The bus does this when it retries a start that failed for another reason.
+/// Checks that calling `connect` twice on a transport is harmless. The bus does this when it retries a start that
+/// failed for another reason.
 pub async fn connecting_twice_changes_nothing<F: TransportFactory>(factory: &F) {
     let there = factory.destination("twice").await;
     let (receiver, heard) = listening(factory, "twice", std::slice::from_ref(&there)).await;
@@ -25,7 +26,8 @@ pub async fn connecting_twice_changes_nothing<F: TransportFactory>(factory: &F) 
     receiver.close().await.unwrap();
 }
 
-/// A closed transport is not ready, and fails sends with a retryable error, so the events stay in the outbox.
+/// Checks that a closed transport is not ready, and fails sends with a retryable error, so the events stay in the
+/// outbox.
 pub async fn a_closed_transport_takes_nothing<F: TransportFactory>(factory: &F) {
     let there = factory.destination("closed").await;
     let transport = connected(factory, "senders").await;
@@ -38,7 +40,7 @@ pub async fn a_closed_transport_takes_nothing<F: TransportFactory>(factory: &F) 
     assert_eq!(confirmed, 0);
 }
 
-/// A transport can be closed twice, and force-closed after that.
+/// Checks that a transport can be closed twice, and force-closed after that.
 pub async fn closing_twice_is_fine<F: TransportFactory>(factory: &F) {
     let there = factory.destination("closing").await;
     let (transport, _) = listening(factory, "closing", std::slice::from_ref(&there)).await;

@@ -17,7 +17,8 @@ pub trait TransportFactory: Send + Sync + 'static {
     /// divide the incoming messages between them.
     fn create(&self, group: &str) -> impl Future<Output = Self::Transport> + Send;
 
-    /// Creates an empty destination for the exclusive use of this test, and returns its name, which starts with `name`.
+    /// Creates an empty destination, such as a topic, for the exclusive use of this test. Returns the destination's
+    /// full name, which starts with `name`.
     fn destination(&self, name: &str) -> impl Future<Output = String> + Send;
 
     /// Sends a raw message to `destination`, to simulate a producer that does not use relaybus.

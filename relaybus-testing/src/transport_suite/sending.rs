@@ -8,7 +8,7 @@ use relaybus::transport::Transport;
 use super::TransportFactory;
 use super::kit::{connected, event, listening, send, send_all, unsendable};
 
-/// Every field of an event arrives unchanged, with its timestamp accurate to the millisecond.
+/// Checks that every field of an event arrives unchanged, with its timestamp accurate to the millisecond.
 pub async fn an_event_arrives_whole<F: TransportFactory>(factory: &F) {
     let there = factory.destination("whole").await;
     let (receiver, heard) = listening(factory, "whole", std::slice::from_ref(&there)).await;
@@ -27,7 +27,7 @@ pub async fn an_event_arrives_whole<F: TransportFactory>(factory: &F) {
     receiver.close().await.unwrap();
 }
 
-/// A payload arrives byte for byte, including the exact digits of numbers and non-ASCII text.
+/// Checks that a payload arrives byte for byte, including the exact digits of numbers and non-ASCII text.
 pub async fn a_payload_arrives_byte_for_byte<F: TransportFactory>(factory: &F) {
     let there = factory.destination("payloads").await;
     let (receiver, heard) = listening(factory, "payloads", std::slice::from_ref(&there)).await;
@@ -59,7 +59,8 @@ pub async fn a_payload_arrives_byte_for_byte<F: TransportFactory>(factory: &F) {
     receiver.close().await.unwrap();
 }
 
-/// Events with the same key arrive in order, even while events with other keys are sent concurrently.
+/// Checks that events with the same ordering key arrive in order, even while events with other keys are sent
+/// concurrently.
 pub async fn events_of_a_key_arrive_in_order<F: TransportFactory>(factory: &F) {
     const KEYS: usize = 6;
     const EACH: usize = 40;
@@ -87,8 +88,8 @@ pub async fn events_of_a_key_arrive_in_order<F: TransportFactory>(factory: &F) {
     receiver.close().await.unwrap();
 }
 
-/// An event that can never be sent fails with a permanent error, so the bus dead-letters it instead of retrying
-/// forever.
+/// Checks that an event that can never be sent fails with a permanent error, so the bus dead-letters it instead of
+/// retrying forever.
 pub async fn what_can_never_be_sent_is_refused_for_good<F: TransportFactory>(factory: &F) {
     let there = factory.destination("refused").await;
     let sender = connected(factory, "senders").await;
@@ -99,7 +100,8 @@ pub async fn what_can_never_be_sent_is_refused_for_good<F: TransportFactory>(fac
     sender.close().await.unwrap();
 }
 
-/// When an event in a run is rejected, the later events of the run are not sent, so they cannot overtake it.
+/// Checks that a transport stops at the first rejected event in a batch of events with the same ordering key. The later
+/// events must not be sent, so that they cannot overtake the rejected one.
 pub async fn nothing_overtakes_an_event_that_failed<F: TransportFactory>(factory: &F) {
     let there = factory.destination("behind").await;
     let (receiver, heard) = listening(factory, "behind", std::slice::from_ref(&there)).await;
@@ -121,7 +123,7 @@ pub async fn nothing_overtakes_an_event_that_failed<F: TransportFactory>(factory
     receiver.close().await.unwrap();
 }
 
-/// When events are sent concurrently, the rejection of one event does not make the others fail.
+/// Checks that the rejection of one event does not cause other events that are sent concurrently to fail.
 pub async fn a_refused_event_takes_no_neighbour_along<F: TransportFactory>(factory: &F) {
     let there = factory.destination("neighbours").await;
     let (receiver, heard) = listening(factory, "neighbours", std::slice::from_ref(&there)).await;
@@ -149,8 +151,8 @@ pub async fn a_refused_event_takes_no_neighbour_along<F: TransportFactory>(facto
     receiver.close().await.unwrap();
 }
 
-/// During a broker outage, sends are neither confirmed nor failed permanently. Once the broker is back, every event
-/// arrives.
+/// Checks that a transport neither confirms a send nor fails it permanently during a broker outage. Once the broker is
+/// back, every event must arrive.
 pub async fn a_broker_that_is_away_loses_nothing<F: TransportFactory>(factory: &F) {
     let there = factory.destination("away").await;
     let (receiver, heard) = listening(factory, "away", std::slice::from_ref(&there)).await;

@@ -52,7 +52,7 @@ impl Draft {
         self
     }
 
-    /// Addresses the event to these handlers instead of `h`.
+    /// Addresses the event to these handlers instead of the default handler, `h`.
     #[must_use]
     pub fn to(mut self, handlers: &[&str]) -> Self {
         self.handlers = handlers.iter().map(|name| handler(name)).collect();
@@ -80,7 +80,7 @@ impl Draft {
         self
     }
 
-    /// Exempts the event from the ordering of its key.
+    /// Marks the event as unordered, so that it neither waits for nor blocks other events with the same ordering key.
     #[must_use]
     pub fn unordered(mut self) -> Self {
         self.is_unordered = true;
@@ -116,7 +116,7 @@ impl Draft {
     }
 }
 
-/// Builds a batch from the drafts, to be stored at the time `now`.
+/// Builds a batch of events from their builders, to be stored at the time `now`.
 #[must_use]
 pub fn batch(drafts: impl IntoIterator<Item = Draft>, now: Timestamp) -> AppendBatch {
     AppendBatch::new(

@@ -13,12 +13,13 @@ use std::time::Duration;
 use relaybus::store::{Claimed, Verdict};
 use relaybus::{clock::Timestamp, registry::HandlerId};
 
-/// The lease duration of the suite's sessions: how long a session stays alive without a renewal.
+/// The lease duration in the contract tests. A worker that does not renew its lease within this time may be treated as
+/// crashed.
 pub const LEASE: Duration = Duration::from_secs(30);
 
-/// The number of consecutive empty turns after which a worker concludes that there is no work. It allows for a store
-/// that needs separate turns to detect a crashed session, take it over and claim its deliveries, and that scans its
-/// backlog in chunks.
+/// The number of consecutive empty polls (`turn` calls) after which a test worker concludes that there is no work. One
+/// poll is not enough: a store may need separate calls to detect a crashed worker, take over from it and claim its
+/// deliveries, and may scan its backlog in chunks.
 pub const LOOKS: usize = 6;
 
 /// Returns the time `seconds` after the suite's fixed start time.
@@ -28,14 +29,14 @@ pub fn at(seconds: i64) -> Timestamp {
     Timestamp::from_micros(START + seconds * 1_000_000)
 }
 
-/// Returns a time at which every store considers a session expired if it was last renewed between seconds 0 and 60,
-/// whatever margin the store allows for clock skew.
+/// Returns a time at which every store considers a worker's lease expired, whatever margin the store allows for clock
+/// skew. This assumes that the lease was last renewed within 60 seconds of the suite's start time.
 #[must_use]
 pub fn after_the_lease() -> Timestamp {
     at(660)
 }
 
-/// Returns the handler id `name`.
+/// Converts `name` to a handler id.
 #[must_use]
 pub fn handler(name: &str) -> HandlerId {
     HandlerId::new(name).unwrap()
@@ -58,7 +59,7 @@ pub fn sorted_ids(claimed: &[Claimed]) -> Vec<&str> {
     ids
 }
 
-/// Returns the verdict for a failed attempt that is to be retried at `due_at`.
+/// Returns the outcome to record for a failed attempt whose delivery is to be retried at `due_at`.
 #[must_use]
 pub fn again(due_at: Timestamp) -> Verdict {
     Verdict::Reschedule {
@@ -67,7 +68,7 @@ pub fn again(due_at: Timestamp) -> Verdict {
     }
 }
 
-/// Returns the verdict that dead-letters a delivery and counts an attempt.
+/// Returns the outcome to record for a failed attempt whose delivery is to be dead-lettered. The attempt is counted.
 #[must_use]
 pub fn buried() -> Verdict {
     Verdict::Bury {
@@ -76,7 +77,7 @@ pub fn buried() -> Verdict {
     }
 }
 
-/// Returns the error that [`again`] and [`buried`] record, as JSON text.
+/// Returns the sample error, as JSON text, that the helpers [`again`] and [`buried`] record for a failed attempt.
 #[must_use]
 pub fn failure() -> String {
     r#"{"name":"Error","message":"it said \"no\" – für immer"}"#.to_owned()

@@ -59,7 +59,7 @@ impl<'f, F: StoreFactory> Rig<'f, F> {
         self.store.capabilities().completion_history
     }
 
-    /// Appends events in their own transaction. They are due at `now`, unless a draft sets another due time.
+    /// Appends events in their own transaction. Each event is due at `now`, unless its [`Draft`] sets another due time.
     pub async fn append(
         &self,
         drafts: impl IntoIterator<Item = Draft>,
@@ -68,7 +68,7 @@ impl<'f, F: StoreFactory> Rig<'f, F> {
         append(&*self.store, drafts, now).await
     }
 
-    /// Opens a worker session on the store for these handlers.
+    /// Starts a simulated worker that claims deliveries for these handlers from the store under test.
     pub async fn worker(&self, handlers: &[&str], now: Timestamp) -> Worker<F::Store> {
         Worker::open(&self.store, handlers, now).await
     }
@@ -147,7 +147,8 @@ pub async fn refused<S: EventStore>(
     expect_conflict(store.append_alone(&batch(drafts, now)).await);
 }
 
-/// Like [`refused`], but appends the events in `transaction`.
+/// Appends events in `transaction`, and asserts that the store rejects them because an id is already in use with
+/// another event type. See [`refused`] for the variant without a transaction.
 ///
 /// # Panics
 /// Panics if the store does not reject the events.

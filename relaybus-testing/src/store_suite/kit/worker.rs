@@ -1,4 +1,4 @@
-//! A simulated worker, which drives a store session as the dispatcher does.
+//! A simulated worker, which makes the same store calls as the bus's dispatcher.
 
 use std::sync::Arc;
 
@@ -10,8 +10,9 @@ use relaybus::{Result, clock::Timestamp, registry::HandlerId, store::EventStore}
 
 use super::{LEASE, LOOKS, handler, ids};
 
-/// A simulated worker. It owns a store session and calls `turn` (one dispatch cycle) as the dispatcher does, renewing
-/// its lease and sweeping for crashed sessions each time.
+/// A simulated worker for store tests. Like the bus's dispatcher, it opens a session with the store and then calls
+/// `turn` (one dispatch cycle) to claim and complete deliveries. Each time it claims, it also renews its lease and
+/// checks for crashed workers.
 pub struct Worker<S: EventStore> {
     store: Arc<S>,
     session: S::Session,
@@ -22,13 +23,13 @@ pub struct Worker<S: EventStore> {
 }
 
 impl<S: EventStore> Worker<S> {
-    /// Opens a session for these handlers.
+    /// Starts a simulated worker for these handlers, by opening a session with `store`.
     pub async fn open(store: &Arc<S>, handlers: &[&str], now: Timestamp) -> Self {
         Self::open_with(store, handlers, AfterCrash::default(), now).await
     }
 
-    /// Like [`Worker::open`], but `after_crash` sets the backoff for deliveries that this worker takes over from
-    /// crashed sessions.
+    /// Starts a simulated worker, like [`Worker::open`]. `after_crash` sets the retry delay for deliveries that this
+    /// worker takes over from crashed workers.
     pub async fn open_with(
         store: &Arc<S>,
         handlers: &[&str],
@@ -59,7 +60,8 @@ impl<S: EventStore> Worker<S> {
         &self.store
     }
 
-    /// Limits each turn to `limit` runs of the handler `handler_name`. Other handlers have no limit of their own.
+    /// Limits how much the worker claims for the handler `handler_name` in one call: at most `limit` runs (batches of
+    /// deliveries with one ordering key). By default, a handler has no limit of its own.
     #[must_use]
     pub fn slots(mut self, handler_name: &str, limit: usize) -> Self {
         for slot in &mut self.slots {
@@ -70,36 +72,39 @@ impl<S: EventStore> Worker<S> {
         self
     }
 
-    /// Sets the byte limit of each claim. A claim stops after the delivery that reaches this limit.
+    /// Limits the total size of the deliveries that the worker claims in one call. The store stops after the delivery
+    /// that reaches `bytes`.
     #[must_use]
     pub fn bytes(mut self, bytes: usize) -> Self {
         self.bytes = bytes;
         self
     }
 
-    /// Returns the number of crashed sessions that this worker has taken over.
+    /// Returns the number of crashed workers' sessions that this worker has taken over.
     #[must_use]
     pub fn taken_over(&self) -> usize {
         self.taken_over
     }
 
-    /// Reports in the next turn that this lease ended outside the session, for example in a handler's transaction.
+    /// Notes that the delivery with this lease ended without the worker's involvement, for example in a handler's
+    /// transaction. The worker reports this to the store in its next `turn` call (dispatch cycle).
     pub fn finish(&mut self, lease: &Lease) {
         self.finished.push(lease.clone());
     }
 
-    /// Sends `request` to the store unchanged.
+    /// Calls the store's `turn` method (one dispatch cycle) with `request`, unchanged.
     pub async fn send(&mut self, request: &TurnRequest<'_>) -> Result<Turn> {
         self.store.turn(&mut self.session, request).await
     }
 
-    /// Returns the session, for store calls that the worker has no method for.
+    /// Returns the worker's store session, so that a test can call store methods that the worker does not wrap.
     pub fn session(&mut self) -> &mut S::Session {
         &mut self.session
     }
 
-    /// Runs one turn, which renews the lease, sweeps, completes the deliveries in `completed`, and claims at most
-    /// `limit` runs of at most `run_length` deliveries each.
+    /// Runs one dispatch cycle. It renews the worker's lease, checks for crashed workers and completes the deliveries
+    /// in `completed`. It also claims at most `limit` runs (batches of deliveries with one ordering key), each with at
+    /// most `run_length` deliveries.
     pub async fn turn(
         &mut self,
         completed: &[Completed],
@@ -125,7 +130,8 @@ impl<S: EventStore> Worker<S> {
         Ok(turn)
     }
 
-    /// Runs turns until one claims something, or until [`LOOKS`] turns have found nothing.
+    /// Claims at most `limit` runs (batches of deliveries with one ordering key), each with at most `run_length`
+    /// deliveries. Polls the store until it returns some, or gives up after [`LOOKS`] empty polls.
     pub async fn claim_runs(
         &mut self,
         limit: usize,
@@ -144,8 +150,8 @@ impl<S: EventStore> Worker<S> {
         Vec::new()
     }
 
-    /// Claims single deliveries (runs of length one). Runs turns until one claims something, or until [`LOOKS`] turns
-    /// have found nothing.
+    /// Claims at most `limit` deliveries, and at most one per handler and ordering key. Polls the store until it
+    /// returns some, or gives up after [`LOOKS`] empty polls.
     pub async fn claim(&mut self, limit: usize, now: Timestamp) -> Vec<Claimed> {
         self.claim_runs(limit, 1, now)
             .await
@@ -154,7 +160,8 @@ impl<S: EventStore> Worker<S> {
             .collect()
     }
 
-    /// Claims exactly `wanted` deliveries, and fails the test if [`LOOKS`] consecutive turns find nothing before that.
+    /// Claims exactly `wanted` deliveries. Fails the test if the store returns nothing for [`LOOKS`] consecutive polls
+    /// before that number is reached.
     pub async fn claim_all(&mut self, wanted: usize, now: Timestamp) -> Vec<Claimed> {
         let mut claimed = Vec::new();
         while claimed.len() < wanted {
@@ -175,7 +182,8 @@ impl<S: EventStore> Worker<S> {
         claimed.remove(0)
     }
 
-    /// Claims one run of at most `run_length` deliveries, and asserts that it consists of the events `event_ids`.
+    /// Claims one batch (a run) of at most `run_length` deliveries with the same ordering key, and asserts that it
+    /// consists of the events `event_ids`.
     pub async fn claim_run(
         &mut self,
         run_length: usize,
@@ -189,7 +197,7 @@ impl<S: EventStore> Worker<S> {
         run
     }
 
-    /// Asserts that [`LOOKS`] consecutive turns claim nothing.
+    /// Asserts that the worker cannot claim any delivery, by polling the store [`LOOKS`] times.
     pub async fn expect_nothing(&mut self, now: Timestamp) {
         let found = self.claim_runs(100, 1, now).await;
         let found: Vec<Claimed> = found.into_iter().flat_map(|run| run.deliveries).collect();
@@ -200,18 +208,20 @@ impl<S: EventStore> Worker<S> {
         );
     }
 
-    /// Completes a delivery as the last one of its run.
+    /// Completes a claimed delivery. If it was claimed in a batch (a run) with later deliveries of its ordering key,
+    /// this also ends the batch.
     pub async fn complete(&mut self, claimed: &Claimed, now: Timestamp) -> Settled {
         self.complete_part(&claimed.lease, RunPart::Last, now).await
     }
 
-    /// Completes a delivery of a run. `part` says whether the run continues after it.
+    /// Completes one delivery of a run (consecutive deliveries of one ordering key, claimed together). `part` says
+    /// whether the worker continues with the rest of the run.
     pub async fn complete_part(&mut self, lease: &Lease, part: RunPart, now: Timestamp) -> Settled {
         self.complete_many(&[Completed::new(lease.clone(), part)], now)
             .await[0]
     }
 
-    /// Completes several deliveries in one turn, without claiming any.
+    /// Completes several deliveries in one store call, without claiming new ones.
     pub async fn complete_many(&mut self, completed: &[Completed], now: Timestamp) -> Vec<Settled> {
         let mut request = TurnRequest::new(now).completing(completed);
         request.renew = Some(now.after(LEASE));
@@ -234,13 +244,13 @@ impl<S: EventStore> Worker<S> {
         turn.completed
     }
 
-    /// Settles one delivery.
+    /// Records `verdict` as the outcome of one claimed delivery, for example to retry it later or to dead-letter it.
     pub async fn settle(&mut self, lease: &Lease, verdict: Verdict, now: Timestamp) -> Settled {
         self.settle_many(&[Settlement::new(lease.clone(), verdict)], now)
             .await[0]
     }
 
-    /// Settles deliveries in one call.
+    /// Records the outcomes of several claimed deliveries in one store call, and returns one result for each.
     pub async fn settle_many(
         &mut self,
         settlements: &[Settlement],
@@ -259,8 +269,8 @@ impl<S: EventStore> Worker<S> {
         answers
     }
 
-    /// Claims and completes deliveries until [`LOOKS`] consecutive turns find nothing. Returns the completed deliveries
-    /// in order.
+    /// Claims and completes deliveries until the store returns nothing for [`LOOKS`] consecutive polls. Returns the
+    /// completed deliveries in order.
     pub async fn drain(&mut self, now: Timestamp) -> Vec<Claimed> {
         let mut done: Vec<Claimed> = Vec::new();
         let mut finished: Vec<Completed> = Vec::new();
@@ -290,10 +300,10 @@ impl<S: EventStore> Worker<S> {
         done
     }
 
-    /// Simulates a crash of the worker's process: the session is abandoned without being closed.
+    /// Simulates a crash of the worker's process, by dropping the worker without closing its store session.
     pub fn crash(self) {}
 
-    /// Closes the session gracefully.
+    /// Shuts the worker down gracefully, by closing its store session.
     pub async fn close(self, now: Timestamp) {
         self.store
             .close_session(self.session, now)

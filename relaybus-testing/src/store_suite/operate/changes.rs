@@ -1,4 +1,4 @@
-//! Contract tests for admin actions that change deliveries and sessions.
+//! Contract tests for admin actions that change deliveries or end workers' sessions.
 
 use relaybus::store::DeliveryStatus::{Dead, Pending};
 use relaybus::store::operate::{Change, Delivery, Listing};
@@ -13,8 +13,8 @@ use crate::store_suite::kit::{
     LEASE, Rig, after_the_lease, again, at, buried, event, handler, ids, sorted_ids,
 };
 
-/// Dead letters are listed in the order of their key, regardless of when and why they failed. After a requeue, each one
-/// returns to its original position in the key, with the requested due time.
+/// Checks that dead letters with the same ordering key are listed in event order, regardless of when and why they
+/// failed. After a requeue, each one must return to its original position in that order, with the requested due time.
 pub async fn requeued_deliveries_keep_their_places<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -56,8 +56,8 @@ pub async fn requeued_deliveries_keep_their_places<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An operator can deliver an event to a handler that never had a delivery for it, but not to a handler whose delivery
-/// was discarded.
+/// Checks that an operator can deliver an event to a handler that never had a delivery for it, but not to a handler
+/// whose delivery was discarded.
 pub async fn an_event_remembers_what_was_discarded_and_delivered<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -96,8 +96,8 @@ pub async fn an_event_remembers_what_was_discarded_and_delivered<F: StoreFactory
     rig.close().await;
 }
 
-/// `Change::RunNow` makes a delivery due immediately. The delivery keeps its attempt count, and does not overtake
-/// earlier deliveries of its key.
+/// Checks that the admin action `Change::RunNow` makes a delivery due immediately. The delivery keeps its attempt
+/// count, and does not overtake earlier deliveries with the same ordering key.
 pub async fn what_runs_now_keeps_its_attempts_and_its_place<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -131,7 +131,8 @@ pub async fn what_runs_now_keeps_its_attempts_and_its_place<F: StoreFactory>(f: 
     rig.close().await;
 }
 
-/// `Change::GiveUp` moves a delivery to the dead-letter queue without counting an attempt, and unblocks its key.
+/// Checks that the admin action `Change::GiveUp` moves a delivery to the dead-letter queue without counting an attempt,
+/// and unblocks later deliveries with the same ordering key.
 pub async fn giving_up_frees_the_key<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -162,8 +163,8 @@ pub async fn giving_up_frees_the_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An admin action does not change a delivery that a session holds, that has changed since it was read, or whose status
-/// does not fit the action.
+/// Checks that an admin action skips a delivery that a worker has claimed, that has changed since the operator read it,
+/// or that has the wrong status for the action. For example, only a dead letter can be requeued.
 pub async fn what_a_worker_did_meanwhile_stands<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -208,8 +209,8 @@ pub async fn what_a_worker_did_meanwhile_stands<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Sessions are listed until they end. When an operator ends a session, its running deliveries have an attempt counted,
-/// as after a crash.
+/// Checks that a worker's session (its registration with the store) is listed until it ends. When an operator ends the
+/// session, an attempt is counted for the worker's running deliveries, as after a crash.
 pub async fn a_session_is_listed_until_it_is_ended<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -252,8 +253,8 @@ pub async fn a_session_is_listed_until_it_is_ended<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An admin purge continues in steps until it is finished, and records the number of events and dead letters that it
-/// deleted.
+/// Checks that a purge that an operator starts continues in batches until it is finished, and that the audit log
+/// records how many events and dead letters it deleted.
 pub async fn a_purge_is_recorded<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -282,7 +283,8 @@ pub async fn a_purge_is_recorded<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// An admin purge starts at the oldest event, so it finds events that an earlier purge had to skip.
+/// Checks that a purge that an operator starts scans from the oldest event. It therefore deletes events that an earlier
+/// purge skipped because they had not been handled yet.
 pub async fn an_operators_purge_begins_at_the_beginning<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

@@ -1,5 +1,5 @@
-//! Checks that `explain` agrees with what a claim actually returns, using random histories that are reproducible from a
-//! seed.
+//! Checks that `explain`, the admin query that says why a delivery is waiting, agrees with what a worker can actually
+//! claim. The test uses random sequences of operations that are reproducible from a seed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +23,9 @@ const ROUNDS: i64 = 24;
 /// Deliveries at which publishing waits: each is explained in every round.
 const ENOUGH: usize = 9;
 
-/// `explain` returns [`Why::Next`] for exactly those deliveries that start the runs which an idle worker claims next.
-/// `RELAYBUS_EXPLAIN_SEEDS` sets the number of random histories to test, and defaults to 2.
+/// Checks that the admin query `explain` reports a delivery as next in line ([`Why::Next`]) if, and only if, an idle
+/// worker can claim and start it now. The environment variable `RELAYBUS_EXPLAIN_SEEDS` sets the number of random
+/// scenarios to test, and defaults to 2.
 pub async fn next_is_what_a_free_worker_takes<F: StoreFactory>(f: &F) {
     let seeds = std::env::var("RELAYBUS_EXPLAIN_SEEDS").map_or(2, |text| text.parse().unwrap());
     let (mut taken, mut left) = (0, 0);

@@ -7,8 +7,8 @@ use super::desk::{all_dead, hand_over, key, keyed, names, only, sorted, step};
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, again, at, buried, event, handler, ids, sorted_ids};
 
-/// A hand-over reassigns deliveries without changing their state. Each event then lists the new handler instead of the
-/// old one, so the hand-over can be reversed.
+/// Checks that reassigning deliveries to another handler (a hand-over) does not change their state. Each event then
+/// lists the new handler instead of the old one, so the hand-over can be reversed.
 pub async fn deliveries_are_handed_over_as_they_are<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -75,8 +75,8 @@ pub async fn deliveries_are_handed_over_as_they_are<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A hand-over reassigns a key's deliveries oldest first, and merges them with the new handler's deliveries in event
-/// order.
+/// Checks that reassigning deliveries to another handler (a hand-over) preserves the order within each ordering key.
+/// The deliveries move oldest first, and are merged with the new handler's deliveries in event order.
 pub async fn a_hand_over_keeps_the_order_of_a_key<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -116,8 +116,8 @@ pub async fn a_hand_over_keeps_the_order_of_a_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A hand-over moves nothing while a session of the old handler exists. Once that session is ended, all deliveries
-/// move, even if no worker is running.
+/// Checks that no delivery is reassigned to another handler while a worker for the old handler still has a session with
+/// the store. Once an operator ends that session, all deliveries move, even if no worker is running.
 pub async fn a_hand_over_waits_for_a_session_and_takes_what_an_ended_one_held<F: StoreFactory>(
     f: &F,
 ) {
@@ -145,8 +145,8 @@ pub async fn a_hand_over_waits_for_a_session_and_takes_what_an_ended_one_held<F:
     rig.close().await;
 }
 
-/// A reassigned delivery does not start while the new handler is running a delivery with the same key, and the new
-/// handler never gets an event twice.
+/// Checks that a delivery that is reassigned to another handler does not start while that handler is running a delivery
+/// with the same ordering key. The new handler must also never get an event twice.
 pub async fn a_hand_over_leaves_what_runs_and_doubles_nothing<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

@@ -1,4 +1,4 @@
-//! Contract tests for admin lists of deliveries, and for the error groups of dead letters.
+//! Contract tests for the admin queries that list deliveries and that group dead letters by error.
 
 use relaybus::clock::Timestamp;
 use relaybus::store::DeliveryStatus::Dead;
@@ -8,7 +8,8 @@ use super::desk::{all_dead, dies_of, discard, give_up, key, keyed, kind, names, 
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, again, at, buried, event, handler};
 
-/// Unfinished deliveries can be listed by due time and by key. Failing deliveries that block a key have their own list.
+/// Checks three admin lists of a handler's unfinished deliveries: all of them by due time, those of one ordering key in
+/// event order, and those that have failed and block an ordering key.
 pub async fn the_unfinished_are_listed_in_their_orders<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -54,8 +55,8 @@ pub async fn the_unfinished_are_listed_in_their_orders<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Dead letters are grouped by handler and error fingerprint, and can be counted and listed by error group and time
-/// range.
+/// Checks that dead letters are grouped by handler and error fingerprint (a value that similar errors share), and can
+/// be counted and listed by group and time range.
 pub async fn dead_letters_are_grouped_by_their_kind<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -128,8 +129,8 @@ pub async fn dead_letters_are_grouped_by_their_kind<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Pagination returns each delivery once even if all timestamps are equal, and continues even if the last row of a page
-/// was deleted. An invalid cursor is rejected, and the list for an unknown handler is empty.
+/// Checks that pagination returns each delivery once even if all timestamps are equal, and continues even if the last
+/// row of a page was deleted. An invalid cursor is rejected, and the list for an unknown handler is empty.
 pub async fn a_page_goes_on_where_the_last_one_ended<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

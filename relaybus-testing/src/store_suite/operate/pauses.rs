@@ -1,4 +1,4 @@
-//! Contract tests for pausing handlers and keys, and for the effect of a pause on claims.
+//! Contract tests for pausing a handler or an ordering key, which stops workers from claiming its deliveries.
 
 use relaybus::store::operate::{Change, Pause};
 use relaybus::store::{ClaimRequest, Completed, HandlerSlots, RunPart, Settled, TurnRequest};
@@ -7,7 +7,8 @@ use super::desk::{give_up, keyed, pause, requeue, sorted, target};
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, at, buried, event, handler, ids, sorted_ids};
 
-/// The deliveries of a paused handler are neither claimed nor modified. Deliveries that are already running can finish.
+/// Checks that the deliveries of a paused handler are neither claimed nor modified. Deliveries that are already running
+/// can finish.
 pub async fn a_paused_handler_starts_nothing<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -65,8 +66,8 @@ pub async fn a_paused_handler_starts_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// No delivery of a paused key is claimed, even if a different delivery becomes the first of that key. The key does not
-/// starve other deliveries.
+/// Checks that no delivery with a paused ordering key is claimed, even after another delivery becomes the first in line
+/// for that key. The paused deliveries must not starve those with other keys.
 pub async fn a_paused_key_holds_up_nothing_else<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

@@ -14,8 +14,8 @@ use super::desk::{
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, again, at, buried, event, failure, handler, ids};
 
-/// The queue counts cover each handler that has unfinished deliveries or dead letters. A running delivery does not
-/// count as waiting.
+/// Checks that the admin query `queues` counts the waiting, delayed and dead-lettered deliveries of each handler that
+/// has unfinished deliveries or dead letters. A running delivery does not count as waiting.
 pub async fn queues_count_what_waits_is_later_and_is_dead<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -69,7 +69,8 @@ pub async fn queues_count_what_waits_is_later_and_is_dead<F: StoreFactory>(f: &F
     rig.close().await;
 }
 
-/// An event's deliveries can be found by the event id, whatever has happened to them since the event was stored.
+/// Checks that an event's deliveries can be found by the event id, whatever has happened to them since the event was
+/// stored.
 pub async fn a_delivery_is_located_wherever_it_is<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -143,8 +144,8 @@ pub async fn a_delivery_is_located_wherever_it_is<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Each verdict that has an error adds an entry to the delivery's failure history. The first entry and the last nine
-/// are kept, even after a requeue.
+/// Checks that each error that is recorded for a delivery is added to its failure history. The first entry and the last
+/// nine are kept, even after a requeue.
 pub async fn the_first_failure_and_the_last_nine_are_kept<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -189,8 +190,8 @@ pub async fn the_first_failure_and_the_last_nine_are_kept<F: StoreFactory>(f: &F
     rig.close().await;
 }
 
-/// A chain consists of the unfinished deliveries with one handler and key. A running delivery counts as the first of
-/// its chain, even if an earlier delivery was requeued.
+/// Checks that the admin query `chain` reports a delivery's position among the unfinished deliveries with the same
+/// handler and ordering key. A running delivery counts as first in line, even if an earlier delivery was requeued.
 pub async fn a_chain_tells_whose_turn_it_is<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -237,7 +238,7 @@ pub async fn a_chain_tells_whose_turn_it_is<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Events can be searched by id or by id prefix, and listed newest first.
+/// Checks that events can be searched by id or by id prefix, and listed newest first.
 pub async fn events_are_found_by_id_beginning_and_age<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -285,8 +286,8 @@ pub async fn events_are_found_by_id_beginning_and_age<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Every admin query and action accepts any text in handler ids, event ids, keys and errors, and compares these values
-/// by their bytes.
+/// Checks that every admin query and action accepts any text in handler ids, event ids, keys and errors, and compares
+/// these values by their bytes.
 pub async fn any_text_is_asked_for_and_acted_on<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

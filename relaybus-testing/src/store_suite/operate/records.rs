@@ -1,4 +1,4 @@
-//! Contract tests for the audit log of admin actions, and for the reports that workers store.
+//! Contract tests for the audit log of admin actions, and for the monitoring reports that workers write to the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,9 @@ use crate::store_suite::StoreFactory;
 use crate::store_suite::dropped::polled;
 use crate::store_suite::kit::{Rig, at, buried, event};
 
-/// A step of an admin action is applied only if it is the next step and the action is not finished, so repeating a step
-/// has no effect.
+/// Checks that each numbered step of an admin action, such as one batch of a bulk discard, is applied and recorded only
+/// once. The store must ignore a step that is repeated, that is out of sequence, or that follows the action's last
+/// step.
 pub async fn a_step_is_made_and_recorded_once<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -63,8 +64,8 @@ pub async fn a_step_is_made_and_recorded_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// When several callers submit the same step concurrently, only one of them changes rows. When different actions target
-/// the same rows, each row is changed and counted by only one of them.
+/// Checks that only one caller changes rows when several submit the same step (one batch of an admin action)
+/// concurrently. When different actions target the same rows, only one of them may change and count each row.
 pub async fn steps_at_once_change_each_row_once<F: StoreFactory>(f: &F) {
     let Some(mut rig) = Rig::operated(f).await else {
         return;
@@ -116,8 +117,8 @@ pub async fn steps_at_once_change_each_row_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A cancelled step updates either both the rows and the audit record, or neither, so the count is correct after a
-/// retry.
+/// Checks that cancelling a step (one batch of an admin action) is atomic. The store updates either both the affected
+/// rows and the audit log, or neither, so the logged row count is correct after a retry.
 pub async fn a_dropped_step_may_be_repeated<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -141,8 +142,8 @@ pub async fn a_dropped_step_may_be_repeated<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A store that reports commits wakes the workers when an admin action makes a delivery due. With any other store,
-/// polling finds the delivery.
+/// Checks that a store with the `reports_commits` capability wakes the workers when an admin action makes a delivery
+/// due. With any other store, polling must find the delivery.
 pub async fn a_step_wakes_workers<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -168,7 +169,8 @@ pub async fn a_step_wakes_workers<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// A report is identified by its kind, time and name. Time ranges include their start and exclude their end.
+/// Checks that the monitoring reports that workers write to the store are identified by their kind, time and name. A
+/// query for a time range must include its start and exclude its end.
 pub async fn reports_are_kept_by_kind_time_and_name<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
