@@ -166,8 +166,8 @@ async fn race<S: EventStore>(
     worker.close(at(1)).await;
 }
 
-/// With twelve workers on three instances and thirty keys, no key is in flight twice, every key stays in order, and no
-/// delivery is handled twice.
+/// Checks that twelve workers on three store instances can compete for the deliveries of thirty ordering keys. No two
+/// workers may hold the same key at once, every key must stay in order, and no delivery may be handled twice.
 pub async fn twelve_claimers_keep_thirty_keys_in_order<F: StoreFactory>(f: &F) {
     const RACERS: usize = 12;
     const KEYS: usize = 30;
@@ -207,8 +207,8 @@ pub async fn twelve_claimers_keep_thirty_keys_in_order<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// With concurrent publishers and workers, and some transactions that roll back, every committed event is handled once
-/// and in order.
+/// Checks that every committed event is handled once and in order while publishers and workers run concurrently and
+/// some transactions roll back.
 pub async fn publishers_and_claimers_race<F: StoreFactory>(f: &F) {
     const EACH: usize = 40;
     const RACERS: usize = 4;
@@ -269,7 +269,8 @@ fn drafts_of(publisher: usize, n: usize) -> [Draft; 2] {
     [keyed, event(&format!("u{publisher}-{n:02}"))]
 }
 
-/// An event that commits while the previous delivery of its key is being completed can still be claimed afterwards.
+/// Checks that an event can be claimed even if it was committed just as a worker was completing the previous delivery
+/// with the same ordering key.
 pub async fn a_follower_that_meets_a_completion_is_found<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;
@@ -294,8 +295,8 @@ pub async fn a_follower_that_meets_a_completion_is_found<F: StoreFactory>(f: &F)
     rig.close().await;
 }
 
-/// When workers constantly fail deliveries, release them and close their sessions, every delivery still completes
-/// exactly once.
+/// Checks that every delivery completes exactly once, even when workers constantly fail attempts, or shut down and
+/// restart while they hold deliveries.
 pub async fn restless_workers_lose_nothing<F: StoreFactory>(f: &F) {
     const EVENTS: usize = 60;
     let mut rig = Rig::open(f).await;
@@ -349,7 +350,8 @@ pub async fn restless_workers_lose_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Several instances can run `setup` and start claiming at the same time.
+/// Checks that several store instances can run `setup` (schema creation) and start claiming deliveries at the same
+/// time.
 pub async fn workers_that_start_together_all_work<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append((0..200).map(|n| event(&format!("e{n:03}"))), at(0))

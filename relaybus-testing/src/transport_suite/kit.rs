@@ -42,8 +42,9 @@ pub fn unsendable(id: &str, key: Option<&str>) -> Envelope {
     event
 }
 
-/// Sends events with the same key as the bus does: as one run if the transport accepts runs, and otherwise one at a
-/// time until the first failure. Returns the number of confirmed events, and the error of the first event that failed.
+/// Sends events that share an ordering key in the way that the bus would: as one batch if the transport supports that,
+/// and otherwise one at a time until the first failure. Returns the number of events that the broker confirmed, and the
+/// error of the first event that failed.
 pub async fn send(
     transport: &dyn Transport,
     destination: &str,
@@ -66,7 +67,7 @@ pub async fn send(
     (confirmed, Ok(()))
 }
 
-/// Sends all of the events.
+/// Sends `events` to `destination` in order, and waits for the broker to confirm them.
 ///
 /// # Panics
 /// Panics if the broker does not confirm every event.
@@ -77,7 +78,7 @@ pub async fn send_all(transport: &dyn Transport, destination: &str, events: &[En
     assert_eq!(confirmed, events.len());
 }
 
-/// Creates a transport, connects it and waits until it is ready.
+/// Checks that creates a transport, connects it and waits until it is ready.
 pub async fn connected<F: TransportFactory>(factory: &F, group: &str) -> F::Transport {
     let transport = factory.create(group).await;
     transport.connect().await.unwrap();
@@ -86,7 +87,8 @@ pub async fn connected<F: TransportFactory>(factory: &F, group: &str) -> F::Tran
     transport
 }
 
-/// Creates a transport that subscribes to `destinations`, and a listener that records the events it receives.
+/// Checks that creates a transport that subscribes to `destinations`, and a listener that records the events it
+/// receives.
 pub async fn listening<F: TransportFactory>(
     factory: &F,
     group: &str,
@@ -97,7 +99,7 @@ pub async fn listening<F: TransportFactory>(
     (transport, listener)
 }
 
-/// Creates a transport that subscribes to `destinations` and passes the events it receives to `listener`.
+/// Checks that creates a transport that subscribes to `destinations` and passes the events it receives to `listener`.
 pub async fn listen<F: TransportFactory>(
     factory: &F,
     group: &str,
@@ -173,17 +175,18 @@ impl Listener {
         self.0.is_blocked.send_replace(false);
     }
 
-    /// Makes the next `count` batches fail with a retryable error.
+    /// Makes the next `count` attempts to store a batch of received events fail with a retryable error.
     pub fn fail_next(&self, count: usize) {
         self.state().failures.extend(std::iter::repeat_n((), count));
     }
 
-    /// While `fails` is `true`, every batch fails with a retryable error.
+    /// Starts (`true`) or ends (`false`) a simulated store outage, during which every attempt to store received events
+    /// fails with a retryable error.
     pub fn fail_always(&self, fails: bool) {
         self.state().fails_always = fails;
     }
 
-    /// Waits until at least one batch has failed.
+    /// Waits until at least one attempt to store a batch of received events has failed.
     ///
     /// # Panics
     /// Panics on timeout.
@@ -197,7 +200,7 @@ impl Listener {
         self.state().refused.insert(id.to_owned());
     }
 
-    /// Returns the number of failures from `fail_next` that have not occurred yet.
+    /// Returns how many of the failures requested with [`Listener::fail_next`] have not occurred yet.
     #[must_use]
     pub fn failures_left(&self) -> usize {
         self.state().failures.len()

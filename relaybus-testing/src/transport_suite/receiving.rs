@@ -19,7 +19,8 @@ fn ids(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("e{number}")).collect()
 }
 
-/// Events with the same key are stored in the order in which they were sent.
+/// Checks that a transport passes received events with the same ordering key to the inbox in the order in which they
+/// were sent.
 pub async fn messages_come_in_order<F: TransportFactory>(factory: &F) {
     let there = factory.destination("ordered").await;
     let (receiver, heard) = listening(factory, "ordered", std::slice::from_ref(&there)).await;
@@ -35,7 +36,8 @@ pub async fn messages_come_in_order<F: TransportFactory>(factory: &F) {
     receiver.close().await.unwrap();
 }
 
-/// During a temporary store outage, a batch is retried and not dead-lettered.
+/// Checks that a transport retries a batch of received messages, instead of dead-lettering it, while the store is
+/// temporarily unavailable.
 pub async fn a_batch_that_cannot_be_stored_comes_again<F: TransportFactory>(factory: &F) {
     let there = factory.destination("again").await;
     let (receiver, heard) = listening(factory, "again", std::slice::from_ref(&there)).await;
@@ -50,7 +52,7 @@ pub async fn a_batch_that_cannot_be_stored_comes_again<F: TransportFactory>(fact
     receiver.close().await.unwrap();
 }
 
-/// Messages that arrive while a batch is waiting for the store are stored after that batch.
+/// Checks that messages that arrive while a transport is retrying an earlier batch are stored after that batch.
 pub async fn nothing_overtakes_a_batch_that_waits<F: TransportFactory>(factory: &F) {
     let there = factory.destination("waits").await;
     let (receiver, heard) = listening(factory, "waits", std::slice::from_ref(&there)).await;
@@ -67,7 +69,8 @@ pub async fn nothing_overtakes_a_batch_that_waits<F: TransportFactory>(factory: 
     receiver.close().await.unwrap();
 }
 
-/// An event that can never be stored is dead-lettered, and the events after it are still received.
+/// Checks that a transport dead-letters a received event that the inbox rejects permanently, and still receives the
+/// events after it.
 pub async fn what_can_never_be_stored_is_a_dead_letter<F: TransportFactory>(factory: &F) {
     let there = factory.destination("never").await;
     let (receiver, heard) = listening(factory, "never", std::slice::from_ref(&there)).await;
@@ -85,7 +88,8 @@ pub async fn what_can_never_be_stored_is_a_dead_letter<F: TransportFactory>(fact
     assert!(body.contains("e1"), "{body}");
 }
 
-/// A message that cannot be decoded is dead-lettered unchanged, and is reported to observers.
+/// Checks that a transport dead-letters a message unchanged if it cannot decode the message, and reports it to the
+/// inbox as invalid.
 pub async fn a_message_that_is_no_event_is_a_dead_letter<F: TransportFactory>(factory: &F) {
     let there = factory.destination("foreign").await;
     let (receiver, heard) = listening(factory, "foreign", std::slice::from_ref(&there)).await;
@@ -102,7 +106,8 @@ pub async fn a_message_that_is_no_event_is_a_dead_letter<F: TransportFactory>(fa
     assert_eq!(dead, [b"no event"]);
 }
 
-/// When a service stops, the messages that it could not store go to the next member of its consumer group.
+/// Checks that messages that a service received but could not store before it stopped go to the next member of its
+/// consumer group.
 pub async fn what_was_not_stored_comes_to_the_next_of_its_group<F: TransportFactory>(factory: &F) {
     let there = factory.destination("next").await;
     let (first, away) = listening(factory, "next", std::slice::from_ref(&there)).await;
@@ -118,7 +123,7 @@ pub async fn what_was_not_stored_comes_to_the_next_of_its_group<F: TransportFact
     second.close().await.unwrap();
 }
 
-/// Two members of a consumer group divide the messages between them, instead of each receiving all of them.
+/// Checks that two members of a consumer group divide the messages between them, instead of each receiving all of them.
 pub async fn a_group_shares_its_messages<F: TransportFactory>(factory: &F) {
     const COUNT: usize = 60;
     let there = factory.destination("shared").await;
@@ -137,7 +142,7 @@ pub async fn a_group_shares_its_messages<F: TransportFactory>(factory: &F) {
     other.close().await.unwrap();
 }
 
-/// Each consumer group receives every message.
+/// Checks that each consumer group receives every message.
 pub async fn each_group_gets_every_message<F: TransportFactory>(factory: &F) {
     let there = factory.destination("groups").await;
     let (one, first) = listening(factory, "billing", std::slice::from_ref(&there)).await;
@@ -151,7 +156,8 @@ pub async fn each_group_gets_every_message<F: TransportFactory>(factory: &F) {
     other.close().await.unwrap();
 }
 
-/// A subscription can cover several destinations, and each received event carries the destination that it came from.
+/// Checks that a subscription can cover several destinations, and each received event carries the destination that it
+/// came from.
 pub async fn a_subscription_may_have_several_destinations<F: TransportFactory>(factory: &F) {
     let (orders, refunds) = (
         factory.destination("orders").await,
