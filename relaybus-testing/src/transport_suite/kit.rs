@@ -78,7 +78,7 @@ pub async fn send_all(transport: &dyn Transport, destination: &str, events: &[En
     assert_eq!(confirmed, events.len());
 }
 
-/// Checks that creates a transport, connects it and waits until it is ready.
+/// Creates a transport, connects it and waits until it is ready.
 pub async fn connected<F: TransportFactory>(factory: &F, group: &str) -> F::Transport {
     let transport = factory.create(group).await;
     transport.connect().await.unwrap();
@@ -87,8 +87,7 @@ pub async fn connected<F: TransportFactory>(factory: &F, group: &str) -> F::Tran
     transport
 }
 
-/// Checks that creates a transport that subscribes to `destinations`, and a listener that records the events it
-/// receives.
+/// Creates a transport that subscribes to `destinations`, and a listener that records the events it receives.
 pub async fn listening<F: TransportFactory>(
     factory: &F,
     group: &str,
@@ -99,7 +98,7 @@ pub async fn listening<F: TransportFactory>(
     (transport, listener)
 }
 
-/// Checks that creates a transport that subscribes to `destinations` and passes the events it receives to `listener`.
+/// Creates a transport that subscribes to `destinations` and passes the events it receives to `listener`.
 pub async fn listen<F: TransportFactory>(
     factory: &F,
     group: &str,
