@@ -96,7 +96,7 @@ async fn a_wrong_address_says_what_is_wrong_with_it() {
         .build()
         .unwrap();
     let error = absent.setup().await.expect_err("nobody listens there");
-    assert!(error.to_string().contains("no server answers"), "{error}");
+    assert!(error.to_string().contains("the server is unreachable"), "{error}");
     assert!(
         error
             .to_string()
@@ -113,7 +113,7 @@ async fn a_wrong_address_says_what_is_wrong_with_it() {
         .setup()
         .await
         .expect_err("there is no such database");
-    assert!(error.to_string().contains("refuses the login"), "{error}");
+    assert!(error.to_string().contains("rejected the login"), "{error}");
     assert!(
         error
             .to_string()
