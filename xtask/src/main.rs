@@ -42,7 +42,7 @@ usage: cargo xtask <command>
   test --embedded             only `cargo test`, which needs no server
   ci                          the same as test
   check                       lints, docs, each feature alone, packages and a short run of the fuzzer
-  tidy                        house style: fails on what is never right, reports the rest
+  tidy                        checks the conventions that clippy cannot
   fuzz <seconds>              the decoders under libFuzzer
   new-user                    checks the README's program outside the workspace, with the newest dependencies
   licences                    licence and origin of every dependency

@@ -87,7 +87,7 @@ impl Inner {
         for (collection, wanted) in self.layout() {
             if let Some(index) = self.missing_indexes(collection, wanted).await?.first() {
                 return Err(Error::configuration(format!(
-                    "the collection `{collection}` lacks its index `{}`: call `setup` first, or leave it to `start`",
+                    "the collection `{collection}` lacks its index `{}`: call `setup` first, or start a bus, which calls it",
                     index.get_str("name").unwrap_or_default()
                 )));
             }

@@ -96,7 +96,7 @@ pub(super) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Resu
             return match missing {
                 Missing::Allowed => Ok(()),
                 Missing::Refused => Err(Error::configuration(format!(
-                    "{place} have version `{}`, and this program needs `{MINIMUM_READER}`: call `setup`, or leave it to `start`",
+                    "{place} have version `{}`, and this program needs `{MINIMUM_READER}`: call `setup`, or start a bus, which calls it",
                     marker.revision
                 ))),
             };
@@ -199,7 +199,7 @@ impl Inner {
     pub(super) async fn verify(&self) -> Result<()> {
         if options::identity(&self.path).is_none() {
             return Err(Error::configuration(format!(
-                "`{}` does not exist: call `setup` first, or leave it to `start`",
+                "`{}` does not exist: call `setup` first, or start a bus, which calls it",
                 self.path.display()
             )));
         }
