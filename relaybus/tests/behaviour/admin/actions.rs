@@ -123,7 +123,7 @@ async fn a_hand_over_that_deletes_dead_letters_asks_as_a_discard_does() {
     assert_eq!(plan.number_to_type(), Some(101));
     says(
         &shop.confirm(&plan).await.outcome,
-        "or deleted if new already had the event",
+        "or deleted where it had already received the event",
     );
 }
 
