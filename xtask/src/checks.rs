@@ -46,10 +46,16 @@ pub(crate) fn run() -> Outcome {
                 .env("RUSTDOCFLAGS", "-D warnings"),
         )
     });
+    // The feature checks often keep only one core busy, and the fuzzer has its own target folder.
+    let fuzzer = std::thread::spawn(|| fuzz::briefly().map_err(|error| error.to_string()));
     steps.step("features", |_| features::run(&config));
     steps.step("new user", |_| new_user::run());
     steps.step("packages", |_| packages::run());
-    steps.step("fuzz", |_| fuzz::briefly());
+    steps.step("fuzz", |_| {
+        Ok(fuzzer
+            .join()
+            .map_err(|_| "the fuzzer's thread panicked")??)
+    });
     steps.finish().map(|_| String::new())
 }
 

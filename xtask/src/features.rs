@@ -32,6 +32,7 @@ pub(crate) fn run(config: &str) -> Outcome {
             "--package",
             &choice.package,
             "--no-default-features",
+            "--no-deps",
         ]);
         if let Some(feature) = &choice.feature {
             command.args(["--features", feature]);

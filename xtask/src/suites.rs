@@ -22,13 +22,13 @@ use crate::{Outcome, child, newest, workspace};
 const WORKERS: usize = 2;
 /// The slowest suites start first, so that no worker is left with a long one at the end.
 const SLOWEST: [&str; 8] = [
-    "kafka",
     "mongodb",
     "postgres",
-    "rabbitmq",
-    "exchange",
     "postgres_pooler",
+    "exchange",
+    "kafka",
     "crash_mongodb",
+    "quickstart",
     "operate",
 ];
 /// Test targets of default members that have more tests when every feature is enabled.
@@ -214,7 +214,7 @@ mod tests {
         });
         assert_eq!(
             remaining_targets(&metadata),
-            ["postgres", "lint", "quickstart"]
+            ["postgres", "quickstart", "lint"]
         );
     }
 }

@@ -87,6 +87,7 @@ async fn pay_and_cancel(shop: &Process, paid: Uuid, cancelled: Uuid) {
 }
 
 /// The shop dies in the middle of requests and of handlers. Who got no answer asks again.
+#[relaybus::allow_external_call(reason = "the open transaction is meant to block a request")]
 async fn killed_among_requests(
     mut shop: Process,
     command: &mut Command,

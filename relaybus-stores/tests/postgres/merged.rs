@@ -402,6 +402,8 @@ async fn a_lost_answer_to_many_is_no_failure() {
     assert!(held.proxy.has_lost());
     assert!(answers.iter().all(Result::is_ok), "{answers:?}");
     assert_eq!(held.stored().await, (0..4).collect());
+    // The released publish may still be resending, and must not lose the next answer too.
+    held.holding.remove(0).await.unwrap().unwrap();
     // Many of one call, and one alone.
     for (number, count) in [(10, 1), (20, 5)] {
         held.proxy.lose_answer(1);
