@@ -69,7 +69,7 @@ impl Inner {
         let required = required(&self.builder.revisions);
         if found < required {
             return Err(Error::configuration(format!(
-                "{} have schema revision {found}, and this program needs {required}: call `setup`, or run the SQL of `upgrade_steps` or `schema_sql`",
+                "{} have schema revision {found}, and this program needs {required}: to upgrade the tables, call `setup`, or run the SQL of `upgrade_steps` or `schema_sql`",
                 self.tables()
             )));
         }
@@ -137,7 +137,7 @@ impl Inner {
         let encoding: String = row.try_get(1).map_err(failed)?;
         if !ENCODINGS.contains(&&*encoding) {
             return Err(Error::configuration(format!(
-                "the database has the encoding {encoding}, which cannot store every event's text: create one with the encoding UTF8"
+                "the database has the encoding {encoding}, which cannot store all Unicode text: create a database with the encoding UTF8"
             )));
         }
         row.try_get(0).map_err(failed)
@@ -192,7 +192,7 @@ impl Inner {
             "another layout"
         };
         Err(Error::configuration(format!(
-            "`{}.{}{table}` already exists with {whose} (columns {columns}): choose another `schema` or `table_prefix`, nothing was changed",
+            "the store cannot create its tables and nothing was changed, because the table `{}.{}{table}` already exists with {whose} (columns {columns}): choose another `schema` or `table_prefix`",
             names.schema, names.prefix
         )))
     }

@@ -79,13 +79,13 @@ pub(super) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Resu
     } = kind.map_err(failed)?;
     if encoding != "UTF-8" {
         return Err(Error::configuration(format!(
-            "`{}` keeps its text as {encoding}, which changes payloads that are not valid in it: use a file with UTF-8, SQLite's own choice",
+            "the database file `{}` has the text encoding {encoding}, which can corrupt payloads: use a file with UTF-8, SQLite's default encoding",
             path.display()
         )));
     }
     if id != 0 && id != APPLICATION_ID && found.is_empty() {
         return Err(Error::configuration(format!(
-            "`{}` belongs to another application (its SQLite application id is {id}): name a file of your own",
+            "`{}` belongs to another application (its SQLite application id is {id}): give the store the path of a different database file",
             path.display()
         )));
     }
@@ -96,7 +96,7 @@ pub(super) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Resu
             return match missing {
                 Missing::Allowed => Ok(()),
                 Missing::Refused => Err(Error::configuration(format!(
-                    "{place} have version `{}`, and this program needs `{MINIMUM_READER}`: call `setup`, or start a bus, which calls it",
+                    "{place} have version `{}`, and this program needs `{MINIMUM_READER}`: to upgrade the tables, call `setup`, or start a bus, which calls it",
                     marker.revision
                 ))),
             };

@@ -115,7 +115,7 @@ impl DeadLetters {
                 check_topic(&target)?;
                 if topics.contains(&target) {
                     return Err(Error::configuration(format!(
-                        "the subscription reads `{target}`, which is also the dead-letter topic of `{topic}`, so invalid records would loop: read it with a separate transport"
+                        "the subscription reads `{target}`, which is also the dead-letter topic of `{topic}`, so invalid records would loop: read the dead-letter topic with a separate transport"
                     )));
                 }
                 targets.insert(topic.clone(), target);

@@ -50,7 +50,7 @@ pub(super) fn rejected(routing_key: &str) -> Error {
 
 pub(super) fn unroutable(exchange: &str, routing_key: &str) -> Error {
     let message = format!(
-        "no queue is bound to `{routing_key}` at the exchange `{exchange}`: start its consumer, or set `allow_unroutable`"
+        "no queue is bound to `{routing_key}` at the exchange `{exchange}`: start the service that consumes these events so that it binds its queue, or set `allow_unroutable`"
     );
     for_now("RELAYBUS_RABBITMQ_UNROUTABLE_MESSAGE", message)
 }

@@ -146,7 +146,7 @@ impl Inner {
                 Some(holder) if holder == own.name => continue,
                 Some(holder) if holder.is_around() => {
                     return Err(Error::TransactionRequired {
-                        message: "this call would deadlock, because it runs inside a transaction that has published an event with the same key or id: publish through that transaction".to_owned(),
+                        message: "this publish call would deadlock, because it runs inside a transaction that has published an event with the same key or id: publish through that transaction".to_owned(),
                     });
                 }
                 _ if may_wait => within(

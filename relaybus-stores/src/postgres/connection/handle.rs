@@ -270,7 +270,7 @@ pub(crate) fn number(value: Option<&PgValue<'_>>) -> Result<i64> {
     match value {
         Some(PgValue::Int8(Some(number))) => Ok(*number),
         _ => Err(Error::store(
-            "a statement of the store did not return the expected number: check the client's implementation of `PgClient`",
+            "one of the store's SQL statements did not return the expected `bigint` value: check the client's implementation of `PgClient`",
             None,
         )),
     }

@@ -68,7 +68,7 @@ impl Inner {
     pub(crate) async fn refused(&self, session: &mut PostgresSession) -> Error {
         match self.sign(session, session.wants).await {
             Ok(()) => Error::store_retryable(
-                "the call was rejected, because the connection that held the session's liveness lock was lost: try again",
+                "the store rejected the call, because this worker lost the connection that held its liveness lock (which shows other workers that it is alive): try again",
                 "the session was suspended by another worker and has resumed",
             ),
             Err(error) => error,

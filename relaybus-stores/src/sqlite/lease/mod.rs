@@ -137,7 +137,7 @@ impl Inner {
             .await?;
         let Some(row) = first_row(&outcomes) else {
             return Err(Error::store(
-                "the database returned no number for the new session: run `setup` again",
+                "could not open a worker session, because the database returned no id for it: run `setup` again",
                 None,
             ));
         };
