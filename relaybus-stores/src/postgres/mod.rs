@@ -177,11 +177,13 @@ impl PostgresStore {
     /// confirm yourself that they are upgraded.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` while a worker of an older release is running, and the errors of `setup`.
+    /// `RELAYBUS_CONFIGURATION` if the store is not set up or a worker of an older release is running, and the errors of `setup`.
     ///
     /// # Cancel safety
     /// The upgrade is either finalized or not, and the call can be repeated.
     pub async fn finalize_upgrade(&self) -> Result<()> {
+        // A mistyped name must fail, not create and finalize an empty store.
+        self.verify().await?;
         self.complete_setup().await?;
         crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
         self.located(self.inner.raise_minimum_reader().await)

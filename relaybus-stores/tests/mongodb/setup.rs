@@ -117,6 +117,7 @@ async fn nobody_claims_without_the_index_that_keeps_sessions_apart() {
         .await
         .unwrap();
     says(&store.verify().await.unwrap_err(), "`app_outbox`");
+    says(&store.finalize_upgrade().await.unwrap_err(), "`app_outbox`");
     store.setup().await.unwrap();
     collection(&store, "app_sessions")
         .drop_index("own")

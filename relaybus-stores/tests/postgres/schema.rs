@@ -157,6 +157,7 @@ async fn a_store_that_is_not_set_up_says_so() {
     let store = schema.builder().build().unwrap();
     let error = store.verify().await.unwrap_err();
     assert!(error.to_string().contains("call `setup`"), "{error}");
+    store.finalize_upgrade().await.unwrap_err();
     let error = store.statistics(at(0)).await.unwrap_err();
     assert!(error.to_string().contains("call `setup`"), "{error}");
     store.close().await.unwrap();

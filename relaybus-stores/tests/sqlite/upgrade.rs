@@ -94,7 +94,12 @@ async fn looking_at_a_missing_file_leaves_nothing_behind() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(&folder.path().join("typo.db")).await;
     let asked = store.operate().unwrap().queues(Counting::Bounded, at(0));
-    for error in [store.verify().await.unwrap_err(), asked.await.unwrap_err()] {
+    let finalized = store.finalize_upgrade().await.unwrap_err();
+    for error in [
+        store.verify().await.unwrap_err(),
+        asked.await.unwrap_err(),
+        finalized,
+    ] {
         assert!(error.to_string().contains("does not exist"), "{error}");
     }
     store.close().await.unwrap();
