@@ -21,7 +21,7 @@ pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 pub enum Error {
     /// A user with view-only or read-only access tried to perform an admin action.
     #[error(
-        "`{actor}` is not allowed to perform admin actions: ask a user who has that access level"
+        "`{actor}` is not allowed to perform admin actions: ask a user who is allowed to perform them"
     )]
     Forbidden {
         /// The user's name.

@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 pub(crate) fn check_runtime() -> Result<()> {
     if tokio::runtime::Handle::try_current().is_err() {
         return Err(Error::lifecycle(
-            "a bus can only start and stop inside a tokio runtime: call it from `#[tokio::main]` or `Runtime::block_on`",
+            "a bus can only start and stop inside a tokio runtime: call `start` and `stop` from `#[tokio::main]` or `Runtime::block_on`",
         ));
     }
     // A runtime does not tell whether it has timers; making one without panics.

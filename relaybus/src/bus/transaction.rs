@@ -269,7 +269,9 @@ async fn open<S: EventStore>(
                         "the {name} store has no isolation level above `{level}`: use that level or a lower one"
                     )
                 }
-                None => format!("the {name} store has no isolation levels: use `transaction`"),
+                None => format!(
+                    "the {name} store has no isolation levels: use `transaction`, which does not request an isolation level"
+                ),
             },
         ));
     }

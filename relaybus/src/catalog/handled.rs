@@ -157,10 +157,15 @@ impl CatalogId {
     }
 }
 
-/// Builds the handler id `<prefix>.<method>` for each event of a catalog. Used by generated code.
+/// Returns one handler id for each of the first `N` entries of `events`. The code that `#[consumers]` generates calls
+/// this function at compile time, so you do not need to call it yourself.
+///
+/// A catalog is an enum that lists event types, and its handler trait has one method per event. The bus registers each
+/// method as a separate handler, identified by `prefix`, a dot and the method's name. For example, the prefix
+/// `shipping` and the method `on_order_placed` give the id `shipping.on_order_placed`.
 ///
 /// # Panics
-/// Panics if an id is longer than 255 bytes.
+/// Panics if an id is longer than 255 bytes. In generated code, this panic is a compile error.
 #[must_use]
 #[track_caller]
 pub const fn ids<const N: usize>(prefix: &str, events: &[EventMeta]) -> [CatalogId; N] {

@@ -178,7 +178,7 @@ fn check_needs(handler: &Given, around: &Surroundings<'_>) -> Vec<String> {
                 state.name()
             )),
             Needs::Handle(handle) if !around.handles.contains(handle) => faults.push(format!(
-                "handler `{}` takes `&mut {}`, which the {} store does not provide: take `&mut {}`",
+                "handler `{}` takes `&mut {}`, which the {} store does not provide: change the argument's type to `&mut {}`",
                 handler.id,
                 handle.name(),
                 around.store,
@@ -234,7 +234,7 @@ fn add_route(
     });
     if !matches!(&spec.kind, Kind::Route(known) if known.destination == route.destination) {
         return Err(Error::configuration(format!(
-            "two routes share the id `{id}` though they lead to different transports: rename a transport or a destination"
+            "two routes share the id `{id}` though they lead to different transports: rename a transport or a destination, because a route's id is built from those two names"
         )));
     }
     if spec.retry != retry || spec.timeout != Some(route.timeout) {

@@ -186,7 +186,7 @@ fn unrouted(engine: &Engine, event_type: &EventType) -> Result<()> {
                 .forgotten_handler_of(event_type)
                 .map_or_else(String::new, |handler| format!(" ({handler})"));
             Err(Error::configuration(format!(
-                "event `{event_type}` has no handler and no route{forgotten}: register one, or allow unrouted events"
+                "event `{event_type}` has no handler and no route{forgotten}: register one, or allow unrouted events with `.unrouted_events(..)` on the bus builder"
             )))
         }
     }

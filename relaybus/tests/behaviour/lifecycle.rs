@@ -127,7 +127,7 @@ fn a_start_without_a_runtime_or_its_timers_says_what_is_missing() {
     let bus = memory().handler(silent()).build().unwrap();
     let without =
         futures_util::future::FutureExt::now_or_never(bus.start()).expect("nothing to wait for");
-    let expected = "a bus can only start and stop inside a tokio runtime: call it from `#[tokio::main]` or `Runtime::block_on`";
+    let expected = "a bus can only start and stop inside a tokio runtime: call `start` and `stop` from `#[tokio::main]` or `Runtime::block_on`";
     assert_eq!(lifecycle_error(without), expected);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()

@@ -316,7 +316,7 @@ async fn an_event_nobody_handles_is_stored_with_one_warning_or_refused() {
     assert_eq!(error.code(), "RELAYBUS_CONFIGURATION");
     assert_eq!(
         error.to_string(),
-        "event `note.v1` has no handler and no route: register one, or allow unrouted events"
+        "event `note.v1` has no handler and no route: register one, or allow unrouted events with `.unrouted_events(..)` on the bus builder"
     );
     assert_eq!(store.calls().count(), 0);
 }

@@ -262,7 +262,7 @@ async fn other_failures_are_not_rerun_and_a_store_may_have_no_levels() {
         .unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the memory store has no isolation levels: use `transaction`"
+        "the memory store has no isolation levels: use `transaction`, which does not request an isolation level"
     );
 }
 
@@ -331,7 +331,7 @@ async fn its_future_can_be_spawned_whatever_the_error_type() {
     let refused = spawned.await.unwrap().unwrap_err();
     assert_eq!(
         refused.to_string(),
-        "the memory store has no isolation levels: use `transaction`"
+        "the memory store has no isolation levels: use `transaction`, which does not request an isolation level"
     );
     assert_eq!(stored(&bus).await, 1);
 }

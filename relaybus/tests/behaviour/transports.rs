@@ -268,7 +268,7 @@ async fn routes_that_make_no_sense_are_refused_together() {
                 Route::to("kafka", "eu:orders").event::<Placed>(),
                 Route::to("kafka:eu", "orders").event::<Shipped>(),
             ],
-            "two routes share the id `relaybus.transport:kafka:eu:orders` though they lead to different transports: rename a transport or a destination",
+            "two routes share the id `relaybus.transport:kafka:eu:orders` though they lead to different transports: rename a transport or a destination, because a route's id is built from those two names",
         ),
     ] {
         assert_eq!(refusal(with(routes)), format!("{one}{fault}"));

@@ -113,7 +113,7 @@ fn what_is_no_cloud_event_in_binary_mode_is_refused() {
         ),
         (
             with("ce_subject", "order-2").with_key("order-1"),
-            "the record key differs from the `ce_subject` header, which is `order-2`",
+            "the record key differs from the `ce_subject` header, which is `order-2`: both carry the event's ordering key, so the producer must set them to the same value",
         ),
         (tombstone, "the message has no body"),
         (record().with_body(&[0xFF]), "the message body is not UTF-8"),
@@ -168,7 +168,10 @@ fn documents_that_are_none_are_refused() {
     let start = "the message is not a CloudEvent: it has no attribute headers, and its body is not a JSON object";
     assert_eq!(read("[]"), start);
     assert_eq!(read("{"), start);
-    assert_eq!(read(r#"{"id":"1"}"#), "the CloudEvent has no `data`");
+    assert_eq!(
+        read(r#"{"id":"1"}"#),
+        "the CloudEvent has no `data` field, which must contain the event's JSON payload"
+    );
     assert_eq!(
         read(r#"{"specversion":"1.0","data_base64":"AA=="}"#),
         "the CloudEvent's payload is binary (`data_base64`), expected JSON"

@@ -166,11 +166,11 @@ fn fields_that_nobody_mapped_are_kept_in_the_payload() {
     for (body, reason) in [
         (
             r#"{"type":"a.v1","id":"1","data":5,"n":1}"#,
-            "the message has unmapped fields to preserve, but its payload is not a JSON object",
+            "the codec cannot copy the message's extra top-level fields into the payload, because the payload is not a JSON object: send an object as the payload, or remove `.other_fields(..)` from the codec",
         ),
         (
             r#"{"type":"a.v1","id":"1","data":{"wire":1}}"#,
-            "the message's payload already has the field `wire`, which is reserved for unmapped fields",
+            "the message's payload already has the field `wire`, so the codec cannot copy the message's extra top-level fields into a field of that name: pass a different field name to `.other_fields(..)`",
         ),
     ] {
         assert_eq!(refusal(&codec, &record(body)), reason);

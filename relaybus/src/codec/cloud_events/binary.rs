@@ -156,7 +156,7 @@ fn check_subject(message: &Message<'_>, attributes: &Attributes<'_>) -> Result<(
     match attributes.subject.as_deref() {
         Some(subject) if message.key.as_deref().unwrap_or_default() != subject.as_bytes() => {
             Err(Refusal::new(format!(
-                "the record key differs from the `ce_subject` header, which is `{subject}`"
+                "the record key differs from the `ce_subject` header, which is `{subject}`: both carry the event's ordering key, so the producer must set them to the same value"
             )))
         }
         _ => Ok(()),

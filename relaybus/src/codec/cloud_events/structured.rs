@@ -86,7 +86,8 @@ pub(super) fn decode(message: &Message<'_>) -> Result<Envelope, Refusal> {
             (_, Said::Nothing | Said::Other) => {}
         }
     }
-    let data = data.ok_or("the CloudEvent has no `data`")?;
+    let data = data
+        .ok_or("the CloudEvent has no `data` field, which must contain the event's JSON payload")?;
     attributes.into_event(message, data, headers(message))
 }
 

@@ -159,13 +159,13 @@ impl<'m> Found<'m> {
                 return Ok(Cow::Borrowed(payload));
             }
             return Err(
-                "the message has unmapped fields to preserve, but its payload is not a JSON object"
+                "the codec cannot copy the message's extra top-level fields into the payload, because the payload is not a JSON object: send an object as the payload, or remove `.other_fields(..)` from the codec"
                     .into(),
             );
         };
         if members.get(field).is_some() {
             return Err(Refusal::new(format!(
-                "the message's payload already has the field `{field}`, which is reserved for unmapped fields"
+                "the message's payload already has the field `{field}`, so the codec cannot copy the message's extra top-level fields into a field of that name: pass a different field name to `.other_fields(..)`"
             )));
         }
         let all = members.iter().chain([(field, others.as_str())]);
