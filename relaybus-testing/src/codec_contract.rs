@@ -160,14 +160,18 @@ impl<C: Codec> CodecContract<C> {
         if case.is_written {
             match self.codec.encode(&case.event, case.message.binding) {
                 Ok(written) => self.compare_messages(&written, &case.message, &mut mismatches),
-                Err(refusal) => mismatches.push(format!("the event cannot be written: {refusal}")),
+                Err(refusal) => {
+                    mismatches.push(format!("the codec could not encode the event: {refusal}"))
+                }
             }
         }
         if case.is_read {
             let expected = case.decoded.as_ref().unwrap_or(&case.event);
             match self.codec.decode(&case.message) {
                 Ok(read) => self.compare_events(&read, expected, &mut mismatches),
-                Err(refusal) => mismatches.push(format!("the message cannot be read: {refusal}")),
+                Err(refusal) => {
+                    mismatches.push(format!("the codec could not decode the message: {refusal}"))
+                }
             }
         }
         if mismatches.is_empty() {

@@ -199,7 +199,7 @@ fn confirm(
     match to_type {
         Some(count) if answer.replace(',', "") == count.to_string() => Ok(()),
         None if answer == "y" || answer == "yes" => Ok(()),
-        _ => Err("not confirmed: nothing was changed".into()),
+        _ => Err("the action was not confirmed: nothing was changed".into()),
     }
 }
 

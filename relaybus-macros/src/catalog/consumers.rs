@@ -131,7 +131,7 @@ fn check_block(model: &mut Model, diag: &mut Diagnostics) -> Option<Type> {
     for item in &mut block.items {
         if let ImplItem::Fn(method) = item {
             for attr in method.attrs.iter().filter(|attr| is_consumer(attr)) {
-                diag.over(attr, "every method of a catalog's handler trait is already a handler: remove this attribute");
+                diag.over(attr, "this attribute is not needed, because `#[consumers(..)]` already registers every method of a catalog's handler trait as a handler: remove the attribute");
             }
             method.attrs.retain(|attr| !is_consumer(attr));
         }

@@ -74,7 +74,7 @@ fn argument(ty: &Type, diag: &mut Diagnostics) {
     if let Some(at) = find_impl(ty) {
         diag.at(
             at,
-            "the bus supplies a consumer's arguments by their types: replace `impl` with a concrete type",
+            "a consumer's parameter cannot be `impl Trait`, because the bus uses the parameter's type to decide which value to pass: replace `impl` with a concrete type",
         );
     }
     if let Type::Reference(reference) = ungrouped(ty)
@@ -83,7 +83,7 @@ fn argument(ty: &Type, diag: &mut Diagnostics) {
     {
         diag.over(
             lifetime,
-            "a consumer's borrowed arguments live only for the duration of the call: remove `'static`",
+            "a consumer cannot take a `'static` reference, because its arguments are borrowed only for one call: remove `'static`",
         );
     }
 }

@@ -92,7 +92,7 @@ impl Retry {
         {
             diag.at(
                 max.span,
-                "`max_delay` is shorter than `initial_delay`: make it at least as long",
+                "`max_delay` is shorter than `initial_delay`: increase `max_delay` or decrease `initial_delay`",
             );
         }
         retry

@@ -45,7 +45,7 @@ fn former_types(model: &Model, diag: &mut Diagnostics) {
             diag.over(
                 former,
                 format!(
-                    "`{name}` is the current event type: list only previous names in `formerly`"
+                    "`{name}` is this event's current type, but `formerly` lists only its previous types: remove it from `formerly`"
                 ),
             );
         } else if model.formerly[..index]

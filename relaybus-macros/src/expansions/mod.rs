@@ -80,7 +80,7 @@ fn consumer() {
     let added = expansion.lines().count() - formatted(&function).lines().count();
     assert!(
         added <= CONSUMER_LINES,
-        "the expansion has {added} lines, at most {CONSUMER_LINES} are wanted"
+        "`#[consumer]` generates {added} lines of code, but the limit is {CONSUMER_LINES}: generate less code, or raise `CONSUMER_LINES`"
     );
 }
 

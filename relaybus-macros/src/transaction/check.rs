@@ -139,7 +139,7 @@ fn is_no_result(ty: &Type) -> bool {
 
 /// What would change with each run of a transaction that may run more than once.
 fn reruns(signature: &Signature, diag: &mut Diagnostics) {
-    let fix = "a transaction at this isolation level may be retried, so it must not modify anything but the database";
+    let fix = "a transaction at this isolation level may be retried, and a rollback does not undo changes made through this `&mut` parameter";
     let mut is_handle = true;
     for input in &signature.inputs {
         match input {

@@ -268,7 +268,7 @@ impl InMemoryTransport {
         let inboxes = self.inboxes_of(destination);
         if inboxes.is_empty() {
             let message = format!(
-                "nobody subscribed to `{destination}`: start a bus with a subscription to it first"
+                "no bus has subscribed to `{destination}` on this in-memory transport: start a bus with a subscription to it first"
             );
             return Err(Error::configuration(message));
         }

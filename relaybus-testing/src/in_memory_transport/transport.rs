@@ -105,11 +105,11 @@ impl Transport for InMemoryTransport {
     fn declare_wire_types(&self, names: &[WireType]) -> Result<ApplyWireTypes> {
         let state = self.lock();
         let refusal = match (&state.wire, state.was_used) {
-            (Some(_), _) => {
-                Some("already has the wire names of another bus: give each bus its own transport")
-            }
+            (Some(_), _) => Some(
+                "already has the wire names of another bus (the names of its events on the broker), so it cannot be shared: give each bus its own transport",
+            ),
             (None, true) => Some(
-                "was used before it was given wire names: register it with the bus before using it",
+                "was used before it was given wire names (the names of the events on the broker): register it with the bus before using it",
             ),
             (None, false) => None,
         };

@@ -171,7 +171,7 @@ impl Progress {
         if let Some(why) = &self.stopped {
             let split = match self.action {
                 Action::HandOver { .. } => {
-                    ", so deliveries with the same key may be split between the two handlers"
+                    ". Some deliveries of an ordering key may now belong to the old handler and others to the new handler"
                 }
                 _ => "",
             };

@@ -27,7 +27,7 @@ impl Admin {
             Action::Purge {
                 completed: None,
                 dead: None,
-            } => "this purge selects nothing: give a minimum age for completed events or for dead letters"
+            } => "this purge selects nothing, because it has no age limit: give a minimum age for completed events or for dead letters"
                 .to_owned(),
             Action::HandOver { from, to } if from == to => {
                 format!("cannot hand over deliveries from `{from}` to itself: name a different handler")

@@ -123,7 +123,7 @@ fn read(folder: &Path) -> Result<Vec<Described>, Failure> {
     for entry in fs::read_dir(folder)? {
         let text = fs::read_to_string(entry?.path())?;
         let described: Described = serde_json::from_str(&text).map_err(|error| {
-            format!("`relaybus-testing` and `cargo relaybus` have incompatible versions: {error}")
+            format!("`relaybus-testing` and `cargo relaybus` have incompatible versions ({error}): use the same release of both")
         })?;
         // A test that is built into two programs tells it twice.
         if !catalogs.contains(&described) {

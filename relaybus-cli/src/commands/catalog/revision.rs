@@ -9,7 +9,11 @@ use crate::outcome::Failure;
 /// The text of a file at a revision of git; nothing where the revision did not have it.
 pub(super) fn text_at(revision: &str, file: &Path) -> Result<Option<String>, Failure> {
     let (Some(folder), Some(name)) = (existing(file), file.file_name()) else {
-        return Err(format!("`{}` is not a file path", file.display()).into());
+        return Err(format!(
+            "the snapshot path `{}` is not a file path: give a path that ends in a file name",
+            file.display()
+        )
+        .into());
     };
     // The folder of the file may be gone or new: git knows it by its path from the
     // one that is there.
