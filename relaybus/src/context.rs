@@ -79,8 +79,9 @@ impl HandlerContext {
 
     /// The number of this attempt, starting at 1.
     ///
-    /// The number can exceed [`HandlerContext::max_attempts`] by one. When worker crashes have used up a delivery's
-    /// attempts, it gets one last attempt while nothing else runs in the process.
+    /// The number can exceed [`HandlerContext::max_attempts`] by one. This happens when worker crashes have used up a
+    /// delivery's attempts. The delivery then gets one extra attempt, with no other handler running in the process, to
+    /// find out whether it caused the crashes.
     #[must_use]
     pub fn attempt(&self) -> u32 {
         self.attempt
@@ -105,9 +106,9 @@ impl HandlerContext {
         self.lease.token.claims > 0
     }
 
-    /// The fencing token of this attempt. Its `claims` field increases each time a worker takes the delivery from the
-    /// store to run it. An external system that remembers the highest value it has seen can therefore reject requests
-    /// from an older attempt.
+    /// The fencing token of this attempt, which lets an external system detect outdated requests. The token's `claims`
+    /// field increases each time a worker takes the delivery from the store to run it. An external system that
+    /// remembers the highest value it has seen can therefore reject requests from an older attempt.
     #[must_use]
     pub fn fencing_token(&self) -> LeaseToken {
         self.lease.token

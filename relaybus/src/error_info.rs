@@ -53,8 +53,8 @@ impl ErrorInfo {
         serde_json::from_str(text).ok()
     }
 
-    /// Serializes the summary to the JSON format that stores use. Non-ASCII characters are escaped, so that a database
-    /// with any encoding accepts the text. If the database rejected the text, the worker would retry that write
+    /// Serializes the summary to the JSON format that stores use. Non-ASCII characters are escaped. Otherwise, a
+    /// database whose encoding lacks those characters would reject the text, and the worker would retry the write
     /// forever.
     #[must_use]
     pub fn to_json(&self) -> String {

@@ -24,9 +24,10 @@ use crate::error::{Error, Result};
 pub struct RetryPolicy {
     /// The maximum number of attempts, including the first. `None` retries forever.
     ///
-    /// Lower this limit only while few deliveries are waiting for a retry. If a waiting delivery has already used
-    /// exactly as many attempts as the new limit, the bus mistakes it for a poison message (an event that crashes its
-    /// worker). The bus then pauses all other handlers in the process while that delivery gets one last attempt.
+    /// Lower this limit only while few deliveries are waiting for a retry. Normally, a delivery can be pending with no
+    /// attempts left only if its worker crashed. So if a waiting delivery has used exactly as many attempts as the new
+    /// limit, the bus suspects that it crashes workers. The bus then pauses all other handlers in the process while
+    /// that delivery gets one last attempt.
     #[doc(alias("max_attempts", "max_retries"))]
     pub attempts: Option<u32>,
     /// The upper bound of the delay before the second attempt.
@@ -104,13 +105,13 @@ impl RetryPolicy {
         }
         if self.initial_delay < Duration::from_millis(1) {
             return refuse(format!(
-                "`initial_delay` is {:?}, expected at least 1ms so that a failing handler cannot spin",
+                "`initial_delay` is {:?}, but must be at least 1ms, so that a failing handler is not retried in a busy loop",
                 self.initial_delay
             ));
         }
         if self.max_delay < self.initial_delay {
             return refuse(format!(
-                "`max_delay` ({:?}) is below `initial_delay` ({:?}), expected at least as much",
+                "`max_delay` ({:?}) is below `initial_delay` ({:?}): increase `max_delay` or decrease `initial_delay`",
                 self.max_delay, self.initial_delay
             ));
         }

@@ -30,7 +30,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
     ///
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` with a list of every problem in the options, handlers and routes. Problems with
-    /// catalog routes and wire names (the names that event types have in broker messages) have their own codes:
+    /// catalog routes, or with the names that event types have in broker messages, use these codes instead:
     /// `RELAYBUS_ROUTE_DUPLICATE_EVENT`, `RELAYBUS_CATALOG_UNKNOWN_EVENT`, `RELAYBUS_WIRE_TYPE_COLLISION` and
     /// `RELAYBUS_WIRE_TYPES_UNSUPPORTED`.
     pub fn build(mut self) -> Result<RelayBus<S>> {

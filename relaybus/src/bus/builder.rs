@@ -96,7 +96,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
         let source = source.into();
         if source.is_empty() || source.len() > MAX_SOURCE_BYTES || source.contains('\0') {
             self.fault(format!(
-                "`source` has {} bytes, expected 1 to {MAX_SOURCE_BYTES} without NUL",
+                "`source` has {} bytes: set a service name of 1 to {MAX_SOURCE_BYTES} bytes with no NUL character",
                 source.len()
             ));
         }
@@ -120,7 +120,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
     }
 
     /// Sets the default retry policy for handlers. Defaults to 10 attempts, with a backoff that starts at 1 second and
-    /// doubles up to 10 minutes, with full jitter.
+    /// doubles up to 10 minutes. Each delay is a random time between zero and the backoff (full jitter).
     pub fn retry(mut self, retry: RetryPolicy) -> Self {
         self.retry = retry;
         self
@@ -131,7 +131,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
         let timeout = self.duration("handler_timeout", timeout);
         if timeout.is_zero() {
             self.fault(
-                "`handler_timeout` is 0, expected at least 1ms, or omit it for no timeout"
+                "`handler_timeout` is 0: set it to at least 1ms, or leave it unset if handlers should have no timeout"
                     .to_owned(),
             );
         }
@@ -180,7 +180,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
         let interval = self.duration("backlog_interval", interval);
         if interval.is_zero() {
             self.fault(
-                "`backlog_interval` is 0, expected at least 1ms, or omit it to disable backlog readings"
+                "`backlog_interval` is 0: set it to at least 1ms, or leave it unset to disable backlog statistics"
                     .to_owned(),
             );
         }
@@ -212,9 +212,9 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// Excludes handlers that are linked into the binary but belong to another process or bus. Pass handler ids. A
     /// trailing `*` matches a prefix, so `billing.*` excludes every id that starts with `billing.`.
     ///
-    /// Excluding a handler also silences the startup warning about it. `start` logs that warning when a handler is
-    /// linked but not registered, although other handlers of its event type are. Such a handler would miss the events
-    /// that are published through this bus.
+    /// If you register some handlers of an event type but not others, `start` logs a warning for the missing ones,
+    /// because they will not receive the events that this bus publishes. It does not warn about handlers that you
+    /// exclude here.
     #[doc(alias = "exclude")]
     pub fn leave_out(mut self, handlers: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.options
@@ -235,9 +235,10 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self.handler(handler)
     }
 
-    /// Registers a handler for each event of the catalog `C` (an enum of events). `handlers` implements the trait that
-    /// `#[catalog]` generates, and each of its methods becomes a handler with the id `<prefix>.on_<event>`. The bus
-    /// keeps `handlers` as shared state, so it accepts only one instance of the type `T`.
+    /// Registers a handler for each event of the catalog `C` (an enum of events). `handlers` must implement the trait
+    /// that `#[catalog]` generates for `C`. Each method of that trait becomes a handler with the id
+    /// `<prefix>.on_<event>`, where the prefix comes from `options`. The bus stores `handlers` as shared state, looked
+    /// up by type, so you can register only one instance of `T`.
     pub fn catalog_handlers<C, T>(self, handlers: Arc<T>, options: CatalogOptions) -> Self
     where
         C: HandledBy<T>,
@@ -293,8 +294,9 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Declares that this service produces or consumes the events of a catalog (an enum of events). `start` checks that
-    /// the required handlers and routes are registered. Call this once for each such declaration.
+    /// Declares that this service produces or consumes the events of a catalog (an enum of events). `start` then checks
+    /// that the consumed events have handlers and that the produced events have routes to a broker. Call this method
+    /// once for each catalog that the service produces or consumes.
     ///
     /// ```
     /// # use relaybus::{catalog, catalog::consume, Event, MemoryStore, RelayBus};

@@ -161,8 +161,8 @@ impl Handler {
         self
     }
 
-    /// Sets how this handler orders events that have the same ordering key: when it may start on the next one. Defaults
-    /// to [`Order::Strict`].
+    /// Sets the ordering mode, which applies to events with the same ordering key. The mode decides whether the next
+    /// event waits until the store has recorded the previous one as completed. Defaults to [`Order::Strict`].
     #[must_use]
     pub fn order(mut self, order: Order) -> Self {
         self.given.options.order = order;

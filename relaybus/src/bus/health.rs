@@ -44,11 +44,12 @@ pub struct Health {
     /// How long the oldest due delivery has been waiting, in milliseconds. `None` whenever `statistics` is `None`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_milliseconds: Option<u64>,
-    /// Handlers that have been running for longer than the lease duration and may be stuck. They do not affect
-    /// `status`.
+    /// Handlers that may be stuck, because they have been processing one event for longer than the dispatcher's `lease`
+    /// option (30 seconds by default). They do not affect the report's `status` field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub overdue: Vec<OverdueHandler>,
-    /// Set while the dispatcher is down after a panic. The bus restarts the dispatcher after a delay.
+    /// The panic that stopped the dispatcher (the background task that runs handlers), if it is currently down. The bus
+    /// restarts the dispatcher after a delay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dispatcher_error: Option<ErrorInfo>,
     /// The store's error, if the store failed or did not respond.
@@ -194,9 +195,9 @@ impl<S: EventStore> RelayBus<S> {
     /// of load balancing on failure.
     ///
     /// Returns true if the bus is running, its dispatcher is not down after a panic, every transport can publish and
-    /// receive, and the latest call to the store succeeded. The check returns immediately and does no I/O. Its
-    /// information stays current because the dispatcher calls the store at least once per poll interval, and the bus
-    /// probes a remote database once per second when there are no other calls.
+    /// receive, and the latest call to the store succeeded. The check returns immediately and does no I/O. The result
+    /// is still up to date, because the dispatcher calls the store at least once per poll interval. An idle bus also
+    /// probes a remote database once per second.
     ///
     /// Do not restart a process that fails this check. A database outage makes every instance of the service fail it at
     /// the same time.

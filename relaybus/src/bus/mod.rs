@@ -128,10 +128,10 @@ impl<S: EventStore> RelayBus<S> {
     /// Publishes an event in the caller's transaction `tx`. It writes the event and one delivery for each of its
     /// handlers and routes. They become visible only if the transaction commits.
     ///
-    /// The caller must have opened the transaction. A connection without one is rejected with
-    /// `RELAYBUS_TRANSACTION_REQUIRED`. The store knows about transactions that sqlx began, and queries the database to
-    /// detect one that you opened with your own `BEGIN` statement. Other clients (PostgreSQL's `PgClient`) are not
-    /// checked: without a transaction, they commit the event on its own.
+    /// You must open the transaction first. With sqlx, you can use its transaction API or your own `BEGIN` statement;
+    /// the store detects the latter by querying the database. A connection with no open transaction is rejected with
+    /// `RELAYBUS_TRANSACTION_REQUIRED`. The store cannot make this check for other clients (PostgreSQL's `PgClient`).
+    /// If such a client has no open transaction, the event is committed immediately.
     ///
     /// `tx` must be a mutable reference to a transaction or a connection. A connection pool is not accepted: begin a
     /// transaction on it, or use [`RelayBus::publish_detached`]. If the compiler reports `types differ in mutability`,
@@ -168,9 +168,9 @@ impl<S: EventStore> RelayBus<S> {
     /// Publishes an event in its own transaction. The event is durable, but it is not atomic with any other write.
     ///
     /// Do not call this inside another transaction, because the event would be kept even if that transaction rolls
-    /// back. The call could also deadlock by waiting for the outer transaction: always on SQLite, which allows one
-    /// writer at a time, and on other stores if the outer transaction holds the same ordering key or event id. In those
-    /// cases it is rejected with `RELAYBUS_TRANSACTION_REQUIRED`.
+    /// back. If the call would deadlock by waiting for the outer transaction, it is rejected with
+    /// `RELAYBUS_TRANSACTION_REQUIRED`. This always applies on SQLite, which allows one writer at a time. On other
+    /// stores, it applies if the outer transaction has used the same ordering key or event id.
     ///
     /// Returns a builder that does nothing until it is awaited. If that future is dropped before it completes, the
     /// event may still be stored.
@@ -335,7 +335,8 @@ impl<S: EventStore> RelayBus<S> {
     /// Returns the store's error.
     ///
     /// # Cancel safety
-    /// If the future is dropped, some of the deliveries may already be requeued. Repeat the call to find out which.
+    /// If the future is dropped, some of the deliveries may already be requeued. It is safe to repeat the call, and its
+    /// results show which deliveries were still dead letters.
     #[doc(alias("redrive", "dead-letter queue", "dlq"))]
     pub fn requeue<'a>(&'a self, ids: &'a [DeliveryId]) -> BoxFuture<'a, Result<Vec<Requeued>>> {
         Box::pin(async move {

@@ -51,7 +51,8 @@ pub trait TransactionScope<H>: Sized + Send {
         Self: 's;
 }
 
-/// Where the body of a `#[transaction]` function runs: in a new transaction, or in the caller's.
+/// Selects whether a function marked `#[transaction]` opens a new database transaction or joins the transaction of its
+/// caller.
 #[doc(hidden)]
 pub struct Scope<'s, H>(Where<'s, H>);
 

@@ -26,8 +26,9 @@ use crate::task;
 pub struct StopResult {
     /// Whether the shutdown finished before its timeout. If false, the bus was closed by force.
     pub graceful: bool,
-    /// The number of deliveries that were still in flight when the timeout expired. Another process retries them once
-    /// their lease has expired, and the interrupted attempt counts toward the attempt limit.
+    /// The number of deliveries that this worker was still processing when the shutdown timeout expired. They stay
+    /// reserved for this worker until its lease expires, and then another process retries them. The interrupted attempt
+    /// counts toward the attempt limit.
     ///
     /// The count excludes unfinished deliveries that the bus returned to the store before the timeout. Those can run
     /// again immediately, and their interrupted attempt is not counted.

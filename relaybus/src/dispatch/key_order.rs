@@ -126,7 +126,7 @@ impl DispatchLoop {
                 && let Some(wait) = self.poison.rests_for(now)
             {
                 let why = Error::lifecycle(
-                    "possible poison message: worker crashes used up this delivery's attempts, and its last attempt, which runs in isolation, is postponed so that other deliveries can run first",
+                    "possible poison message: worker crashes used up this delivery's attempts; it will get one last attempt in isolation, but that attempt is postponed to let other deliveries run first",
                 );
                 let verdict = Verdict::Postpone {
                     due_at: self.engine.now().after(wait),

@@ -88,5 +88,5 @@ pub(super) fn report(in_flight: &mut InFlight, engine: &Engine, now: Duration) -
     overdue
 }
 
-const LONG: &str = "a handler is still running after the lease duration, holding its concurrency slot and blocking later events with its key: give it a `timeout` if it can hang";
+const LONG: &str = "a handler is still running after the lease duration and may be stuck; it holds a concurrency slot and blocks later events with the same ordering key: give it a `timeout` if it can hang";
 const BLOCKING: &str = "a handler is still running after its timeout because it blocks its thread: move the blocking work into `spawn_blocking`";

@@ -108,9 +108,9 @@ impl DispatcherOptions {
         self
     }
 
-    /// Limits how much work the dispatcher claims (reserves for this worker) in one call to the store. The limit counts
-    /// runs: a run is a single delivery, or consecutive deliveries with the same ordering key. Defaults to
-    /// `concurrency`, which is also the upper limit.
+    /// Sets the maximum number of deliveries that the dispatcher fetches from the store in one call. Consecutive
+    /// deliveries with the same ordering key are fetched as a group (a run) and count as one. Defaults to the value of
+    /// `concurrency`, and cannot exceed it.
     #[must_use]
     pub fn batch_size(mut self, batch_size: usize) -> Self {
         self.batch_size = Some(batch_size);
@@ -182,18 +182,19 @@ impl DispatcherOptions {
         self
     }
 
-    /// Sets the maximum number of send requests in flight per transport. Sends do not count toward `concurrency`. If a
-    /// transport has several destinations, each can use at most half of this limit. Defaults to 600.
+    /// Sets the maximum number of concurrent send requests to each broker transport. This limit is separate from
+    /// `concurrency`, which applies to handlers. If a transport has several destinations (such as topics), each
+    /// destination can use at most half of this limit. Defaults to 600.
     #[must_use]
     pub fn send_concurrency(mut self, requests: usize) -> Self {
         self.send_concurrency = requests;
         self
     }
 
-    /// Sets the maximum number of consecutive events with the same ordering key that a route fetches from the store
-    /// together to send to its broker. If the transport [supports it](crate::transport::Transport::takes_runs), they
-    /// are sent in one request. With 1, each event is sent only after the store has recorded the previous one as
-    /// completed. Defaults to 90.
+    /// Sets the maximum number of consecutive events with the same ordering key that a route fetches from the store at
+    /// once. The route then sends them to its broker. If the transport
+    /// [supports it](crate::transport::Transport::takes_runs), they are sent in one request. With 1, each event is sent
+    /// only after the store has recorded the previous one as completed. Defaults to 90.
     #[must_use]
     pub fn send_run_length(mut self, length: usize) -> Self {
         self.send_run_length = length;
@@ -203,9 +204,9 @@ impl DispatcherOptions {
     /// Limits the total size of the payloads and headers of the events that this worker has fetched from the store but
     /// not yet finished. Defaults to 32 MiB. The routes of each transport have a separate limit of the same size.
     ///
-    /// The dispatcher stops fetching when it reaches the limit, so a fetch exceeds it by at most one event. As an
-    /// exception, a handler with nothing in flight can still fetch one event, so that one handler's large events cannot
-    /// starve the others.
+    /// The dispatcher stops fetching when it reaches the limit, so a fetch exceeds it by at most one event. There is
+    /// one exception: even at the limit, the dispatcher fetches one event for a handler that is idle. This keeps one
+    /// handler's large events from starving the other handlers.
     #[doc(alias("backpressure", "memory limit"))]
     #[must_use]
     pub fn bytes_in_flight(mut self, bytes: usize) -> Self {

@@ -124,7 +124,7 @@ fn local_spec(
     };
     if timeout.is_some_and(|timeout| timeout < MIN_TIMEOUT) {
         faults.push(format!(
-            "timeout of handler `{}` is below 1ms: expected at least 1ms, or no timeout",
+            "timeout of handler `{}` is below 1ms: set it to at least 1ms, or remove the timeout",
             handler.id
         ));
     }
@@ -209,7 +209,7 @@ fn add_route(
     }
     if route.timeout < MIN_TIMEOUT {
         return Err(Error::configuration(format!(
-            "timeout of route `{id}` is below 1ms: expected at least 1ms"
+            "timeout of route `{id}` is below 1ms: set it to at least 1ms"
         )));
     }
     let retry = route.policy();
@@ -234,7 +234,7 @@ fn add_route(
     });
     if !matches!(&spec.kind, Kind::Route(known) if known.destination == route.destination) {
         return Err(Error::configuration(format!(
-            "two routes share the id `{id}` though they lead to different transports: rename a transport or a destination, because a route's id is built from those two names"
+            "two routes share the id `{id}` because their transport and destination names combine to the same string: rename one of the transports or destinations"
         )));
     }
     if spec.retry != retry || spec.timeout != Some(route.timeout) {

@@ -32,7 +32,7 @@ impl EventType {
     pub const fn from_static(name: &'static str) -> Self {
         assert!(
             is_valid(name.as_bytes()),
-            "an event type has 1 to 255 characters of `A-Za-z0-9 . _ : / -`, such as `order.placed.v1`"
+            "an event type name must have 1 to 255 characters from `A-Za-z0-9 . _ : / -`, such as `order.placed.v1`"
         );
         Self(Text::Static(name))
     }

@@ -2,8 +2,8 @@
 
 use super::{Event, EventType};
 
-/// An event type name with a precomputed hash, for the compile-time checks that match a module's events with its
-/// handlers.
+/// An event type name with a precomputed hash. The `relaybus::module!` macro uses it to match the module's events with
+/// its handlers at compile time.
 ///
 /// The checks compare hashes before names to keep compilation fast: a module with 500 events and 1,000 handlers needs
 /// half a million comparisons.

@@ -37,10 +37,10 @@ use crate::store::{
 ///
 /// # When two open transactions publish the same event id
 ///
-/// An append returns the result that it would have if the transaction committed immediately. If another transaction
-/// then commits an event with the same id first, this transaction's commit adds deliveries only for handlers that
-/// never had one. The number of deliveries that the append reported is then too high. If the two events have
-/// different types, the commit fails with [`Error::EventIdConflict`].
+/// Neither transaction sees the other's uncommitted event, so both publish calls report a new event. The first
+/// transaction to commit stores the event. The second commit adds deliveries only for handlers that never had a
+/// delivery of this event, so it can add fewer than its publish call reported. If the two events have different types,
+/// the second commit fails with [`Error::EventIdConflict`].
 pub struct MemoryTransaction {
     shared: Arc<Shared>,
     events: Vec<(NewEvent, Timestamp)>,

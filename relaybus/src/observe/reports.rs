@@ -30,13 +30,13 @@ pub struct PublishFinished<'a> {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ClaimFinished<'a> {
-    /// How much work the worker asked the store for, counted in runs. A run is a single delivery, or several
-    /// consecutive deliveries with the same ordering key that are fetched together.
+    /// The number of deliveries that the worker requested from the store. Consecutive deliveries with the same ordering
+    /// key are fetched as a group (a run) and count as one.
     pub requested: usize,
     /// The number of deliveries that the store reserved for this worker.
     pub claimed: usize,
-    /// The number of lanes (partitions of a handler's queue) that this store call touched. It applies only to stores
-    /// that assign whole partitions to workers.
+    /// The number of lanes that this store call touched. A lane is a partition of a handler's queue. Only some stores
+    /// divide queues into lanes and assign them to workers.
     pub lanes: usize,
     /// How long the store call took.
     pub duration: Duration,
@@ -71,9 +71,9 @@ pub struct HandlerStarted<'a> {
 /// A report of a slow attempt: a handler or route that has been running for longer than the bus's configured lease
 /// duration. It is reported again each time its running time doubles.
 ///
-/// The attempt still counts toward the concurrency limit, and later events with the same ordering key are blocked. If
-/// it is stuck in an `await`, a handler `timeout` ends it. If it blocks its thread, the bus cannot interrupt it, so
-/// move blocking work into `tokio::task::spawn_blocking`.
+/// The attempt still counts toward the concurrency limit, and later events with the same ordering key are blocked. To
+/// end a handler that is stuck in an `await`, give it a `timeout`. The bus cannot interrupt a handler that blocks its
+/// thread, so move blocking work into `tokio::task::spawn_blocking`.
 ///
 /// The bus runs on the same tokio runtime as its handlers. On a single-threaded runtime (`flavor = "current_thread"`),
 /// a blocking handler also stalls the bus, its health checks and this report until the handler returns. Another process
@@ -145,7 +145,7 @@ pub struct ReceiveFinished<'a> {
     pub event: &'a Envelope<RawPayload>,
     /// How long it took to store the batch that contained the event.
     pub duration: Duration,
-    /// Whether the event was accepted, a duplicate or ignored, or the error that prevented storing it.
+    /// The result of storing the received event: accepted, duplicate or ignored. If storing failed, this is the error.
     pub outcome: Result<ReceiveOutcome, &'a Error>,
     /// The service that published the event.
     #[deprecated(since = "0.3.0", note = "use `event.source`")]

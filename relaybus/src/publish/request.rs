@@ -47,11 +47,12 @@ pub struct PublishReceipt {
 }
 
 impl PublishReceipt {
-    /// Whether the event was a duplicate, because an event with this id was already stored. In that case the event is
-    /// not stored again, and is delivered only to handlers for which it was never queued before. Only an id that the
-    /// caller supplied can be a duplicate.
+    /// Whether the event was a duplicate, because an event with this id was already stored. A duplicate is not stored
+    /// again. It is delivered only to handlers that never had a delivery of this event, such as newly added ones.
+    /// Duplicates occur only when you set the event id yourself.
     ///
-    /// If the connection was lost during the publish, the earlier copy may have been stored by this same call.
+    /// If the database connection was lost during the publish, this can return true even though this same publish call
+    /// stored the event.
     #[doc(alias = "is_duplicate")]
     #[must_use]
     pub fn is_known(&self) -> bool {
@@ -224,17 +225,18 @@ macro_rules! publish_settings {
 
             /// Delays delivery by a [`Duration`](std::time::Duration), or by a string such as `"5m"`.
             ///
-            /// A delayed event keeps its ordering key but is not ordered by it. Later events with the same key do not
-            /// wait for the delayed event, and may run at the same time. Use [`Self::in_order`] to keep the order.
+            /// By default, a delayed event is exempt from per-key ordering, even though it keeps its ordering key.
+            /// Later events with the same key do not wait for it, and may run at the same time as it. Use
+            /// [`Self::in_order`] to keep the order.
             #[doc(alias = "schedule")]
             pub fn delay(mut self, delay: impl IntoDuration) -> Self {
                 self.settings.delay(delay);
                 self
             }
 
-            /// Keeps a delayed event in the order of its key. A handler then receives no later event with that key
-            /// until it has handled the delayed event. This applies to all event types that the handler accepts, so a
-            /// consumer of a whole catalog is blocked for that key across all of the catalog's types.
+            /// Makes later events with the same ordering key wait for this delayed event. A handler receives none of
+            /// them until it has handled the delayed event. If the handler accepts several event types, later events of
+            /// all those types wait.
             pub fn in_order(mut self) -> Self {
                 self.settings.in_order();
                 self

@@ -78,8 +78,8 @@ impl Entry {
 
 inventory::collect!(Entry);
 
-/// The handlers that one type implements for one catalog. They are registered as a group, because the macro that
-/// registers them cannot see the catalog's events.
+/// The handler methods that one type implements for a catalog (an enum of events). The macro on the `impl` block cannot
+/// see which events the catalog contains, so it registers all of the methods as one group.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryGroup(pub &'static [Entry]);
 
@@ -188,7 +188,8 @@ pub struct ConsumerOptions {
     pub timeout: Option<SetTimeout>,
     /// The maximum number of deliveries that the handler processes at the same time in this process.
     pub concurrency: Option<usize>,
-    /// How the handler orders events that have the same ordering key: when it may start on the next one.
+    /// The handler's ordering mode, which applies to events with the same ordering key. The mode decides whether the
+    /// next event waits until the store has recorded the previous one as completed.
     pub order: Order,
 }
 
@@ -227,7 +228,8 @@ pub enum SetTimeout {
     Never,
 }
 
-/// When a handler may start the next delivery with the same ordering key.
+/// A handler's ordering mode, which applies to events with the same ordering key. The mode decides whether the next
+/// event waits until the store has recorded the previous one as completed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
     /// The next delivery starts only after the store has durably recorded the previous one as completed. This is the

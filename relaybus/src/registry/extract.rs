@@ -113,15 +113,17 @@ pub enum Needs {
     Handle(TypeRef),
 }
 
-/// Marker for the `Kind` parameter of [`FromDelivery`]: an ordinary argument. The markers keep the trait's
+/// A marker type for the `Kind` parameter of [`FromDelivery`]. It marks a handler argument that is neither the event's
+/// payload nor a transaction, such as shared state. The `Kind` parameter exists only to keep the trait's
 /// implementations from overlapping.
 #[derive(Debug)]
 pub enum Part {}
-/// Marker for the `Kind` parameter of [`FromDelivery`]: an argument that is the event's payload.
+/// A marker type for the `Kind` parameter of [`FromDelivery`]. It marks a handler argument that receives the event's
+/// payload.
 #[derive(Debug)]
 pub enum Payload {}
-/// Marker for the `Kind` parameter of [`FromDelivery`]: an argument that is a database transaction or connection. `F`
-/// identifies the kind of store, such as PostgreSQL.
+/// A marker type for the `Kind` parameter of [`FromDelivery`]. It marks a handler argument that receives a database
+/// transaction or connection. `F` identifies the kind of store, such as PostgreSQL.
 #[derive(Debug)]
 pub struct Handle<F>(PhantomData<F>);
 

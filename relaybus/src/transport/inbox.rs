@@ -77,13 +77,14 @@ impl Inbox {
     /// Stores a batch of received events in order and in one commit, deduplicating them by id. The transport must wait
     /// for this call to finish before it acknowledges the messages or passes in later ones.
     ///
-    /// Returns one result per event. An error means that the event can never be stored, either because it is invalid
-    /// (`RELAYBUS_INVALID_ENVELOPE`) or because its id belongs to an event of another type
+    /// Returns one result per event. An error in this list means that the event can never be stored, either because it
+    /// is invalid (`RELAYBUS_INVALID_ENVELOPE`) or because its id belongs to an event of another type
     /// (`RELAYBUS_EVENT_ID_CONFLICT`). The transport should dead-letter that message and acknowledge it with the
     /// others.
     ///
     /// # Errors
-    /// The outer error is a transient failure of the whole batch. The transport should retry with the same batch.
+    /// If the call itself returns an error, the whole batch failed for a transient reason. The transport should retry
+    /// with the same batch.
     ///
     /// # Cancel safety
     /// If the future is dropped, the events may still be stored. Receiving them again reports them as duplicates.

@@ -10,8 +10,8 @@ use crate::envelope::Envelope;
 pub struct SendRequest<'a> {
     /// The topic, exchange or queue.
     pub destination: &'a str,
-    /// Consecutive events with the same ordering key, in order. There is exactly one event unless
-    /// [`Transport::takes_runs`](super::Transport::takes_runs) returns true.
+    /// The events to send to the broker, in order. They are consecutive events with the same ordering key. There is
+    /// exactly one event unless [`Transport::takes_runs`](super::Transport::takes_runs) returns true.
     pub events: &'a [&'a Envelope],
     progress: &'a Progress,
 }

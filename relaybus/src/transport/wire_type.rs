@@ -11,6 +11,7 @@ pub struct WireType {
     pub name: String,
 }
 
-/// A callback that makes a transport start using the wire names (the names of event types in broker messages) that it
-/// has validated. The bus calls it once, after the rest of its configuration has passed validation.
+/// A callback that activates a transport's wire names, which are the names of event types in broker messages. The
+/// transport returns this callback after validating the names. The bus calls it once, when the rest of the bus
+/// configuration has also passed validation.
 pub type ApplyWireTypes = Box<dyn FnOnce() + Send>;

@@ -221,16 +221,16 @@ fn options_of_the_bus_are_refused_with_a_message_that_names_them() {
         (memory_outside().handler_timeout("soon"), format!("option `handler_timeout`: {NOT_A_DURATION}")),
         (
             memory_outside().handler_timeout("0s"),
-            "`handler_timeout` is 0, expected at least 1ms, or omit it for no timeout".to_owned(),
+            "`handler_timeout` is 0: set it to at least 1ms, or leave it unset if handlers should have no timeout".to_owned(),
         ),
         (memory_outside().backlog_interval("soon"), format!("option `backlog_interval`: {NOT_A_DURATION}")),
         (
             memory_outside().backlog_interval("0s"),
-            "`backlog_interval` is 0, expected at least 1ms, or omit it to disable backlog readings".to_owned(),
+            "`backlog_interval` is 0: set it to at least 1ms, or leave it unset to disable backlog statistics".to_owned(),
         ),
-        (memory_outside().source(""), "`source` has 0 bytes, expected 1 to 255 without NUL".to_owned()),
-        (memory_outside().source("s".repeat(256)), "`source` has 256 bytes, expected 1 to 255 without NUL".to_owned()),
-        (memory_outside().source("a\0b"), "`source` has 3 bytes, expected 1 to 255 without NUL".to_owned()),
+        (memory_outside().source(""), "`source` has 0 bytes: set a service name of 1 to 255 bytes with no NUL character".to_owned()),
+        (memory_outside().source("s".repeat(256)), "`source` has 256 bytes: set a service name of 1 to 255 bytes with no NUL character".to_owned()),
+        (memory_outside().source("a\0b"), "`source` has 3 bytes: set a service name of 1 to 255 bytes with no NUL character".to_owned()),
         (
             memory_outside().retry(RetryPolicy { attempts: Some(0), ..RetryPolicy::default() }),
             "retry of the bus: `attempts` is 0, expected at least 1".to_owned(),
@@ -241,7 +241,7 @@ fn options_of_the_bus_are_refused_with_a_message_that_names_them() {
         ),
         (
             memory_outside().retry(RetryPolicy { max_delay: ms(1), ..RetryPolicy::default() }),
-            "retry of the bus: `max_delay` (1ms) is below `initial_delay` (1s), expected at least as much".to_owned(),
+            "retry of the bus: `max_delay` (1ms) is below `initial_delay` (1s): increase `max_delay` or decrease `initial_delay`".to_owned(),
         ),
         (
             memory_outside().receive_from("kafka", ["orders"]),

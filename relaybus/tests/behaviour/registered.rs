@@ -107,7 +107,7 @@ fn every_fault_is_told_at_once_before_any_work_begins() {
         "  - handler id `twice` is used twice (a closure, a closure): give one of the handlers a different id",
         "  - retry of handler `no attempts`: `attempts` is 0, expected at least 1",
         "  - route to `orders` needs the transport `kafka`, which the bus does not have: add it with `.transport(..)`",
-        "  - timeout of handler `no time` is below 1ms: expected at least 1ms, or no timeout",
+        "  - timeout of handler `no time` is below 1ms: set it to at least 1ms, or remove the timeout",
     ];
     assert_eq!(lines.len() - 1, expected.len(), "{message}");
     for (line, expected) in lines[1..].iter().zip(expected) {

@@ -261,14 +261,14 @@ async fn routes_that_make_no_sense_are_refused_together() {
         ),
         (
             vec![orders().timeout(std::time::Duration::ZERO)],
-            "timeout of route `relaybus.transport:kafka:orders` is below 1ms: expected at least 1ms",
+            "timeout of route `relaybus.transport:kafka:orders` is below 1ms: set it to at least 1ms",
         ),
         (
             vec![
                 Route::to("kafka", "eu:orders").event::<Placed>(),
                 Route::to("kafka:eu", "orders").event::<Shipped>(),
             ],
-            "two routes share the id `relaybus.transport:kafka:eu:orders` though they lead to different transports: rename a transport or a destination, because a route's id is built from those two names",
+            "two routes share the id `relaybus.transport:kafka:eu:orders` because their transport and destination names combine to the same string: rename one of the transports or destinations",
         ),
     ] {
         assert_eq!(refusal(with(routes)), format!("{one}{fault}"));
