@@ -5,7 +5,8 @@ use syn::{Attribute, LitStr};
 
 use crate::tokens::{group, is_punct};
 
-/// The name of the attribute that exempts code from the lint against external calls inside a transaction.
+/// The name of the attribute that allows a call to an external service inside a transaction. Without the attribute, the
+/// lint reports such a call as an error.
 pub const ALLOW: &str = "allow_external_call";
 
 /// An `#[allow_external_call]` attribute found in the source.

@@ -5,7 +5,7 @@ use proc_macro2::TokenStream;
 use crate::Path;
 use crate::services::Service;
 
-/// A call that the scan found in a function body.
+/// A function or method call that the lint found while scanning a function body.
 #[derive(Clone, Debug)]
 pub struct Event {
     /// The kind of call.

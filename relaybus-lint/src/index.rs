@@ -70,7 +70,8 @@ pub struct Function {
 pub struct Found {
     /// Functions and methods with bodies.
     pub functions: Vec<Function>,
-    /// Modules that are defined in separate files, each with the path of the module that declares it.
+    /// The `mod name;` declarations, whose contents are in separate files. Each is paired with the path of its parent
+    /// module.
     pub elsewhere: Vec<(Path, ItemMod)>,
 }
 

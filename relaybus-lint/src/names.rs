@@ -22,7 +22,8 @@ pub struct Names<'i> {
 }
 
 impl<'i> Names<'i> {
-    /// Creates a resolver for code in `module`. For a method, `this` is the type that the method belongs to.
+    /// Creates a name resolver for code in `module`. If the code is in a method, pass the method's `Self` type as
+    /// `this`.
     #[must_use]
     pub fn new(index: &'i Index, module: &Path, this: Option<&Path>) -> Self {
         let this = this.map(|this| index.resolve(module, this));
@@ -33,7 +34,7 @@ impl<'i> Names<'i> {
         }
     }
 
-    /// Creates a resolver for the function at the location `outline`.
+    /// Creates a name resolver for the function that `outline` describes, using that function's module and `Self` type.
     #[must_use]
     pub fn at(index: &'i Index, outline: &Outline) -> Self {
         Self::new(index, &outline.module, outline.this.as_ref())

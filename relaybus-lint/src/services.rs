@@ -1,6 +1,7 @@
 //! The known client libraries for external services, and the items in them that do no I/O.
 
-/// A known client library, or part of one, that communicates with an external service or process.
+/// An entry in the lint's list of crates, modules, types and functions that are known to contact an external service or
+/// process.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Service {
     /// The path of the crate, module, type or function. A crate name that ends in `*` matches every crate with that
@@ -105,8 +106,8 @@ const SERVICES: &[Service] = &[
 /// Clients that `tonic` generates: `greeter_client::GreeterClient`.
 static GENERATED: Service = service("tonic", RPC, &[], &[]);
 
-/// Looks up a function by its full path. Returns the matching entry if the function is known to call an external
-/// service.
+/// Returns the external service that the function at the full path `path` calls. Returns `None` if the function is not
+/// known to call one.
 #[must_use]
 pub fn service_of<S: AsRef<str>>(path: &[S]) -> Option<&'static Service> {
     if generated_client(path).is_some_and(|at| at + 1 < path.len()) {
@@ -126,7 +127,8 @@ pub fn service_of<S: AsRef<str>>(path: &[S]) -> Option<&'static Service> {
     (!is_harmless && is_function).then_some(service)
 }
 
-/// Looks up a type by its full path. Returns the matching entry if the type is a known client of an external service.
+/// Returns the external service that the type at the full path `path` is a client for. Returns `None` if the type is
+/// not a known client.
 #[must_use]
 pub fn client_of<S: AsRef<str>>(path: &[S]) -> Option<&'static Service> {
     if generated_client(path).is_some_and(|at| at + 1 == path.len()) {

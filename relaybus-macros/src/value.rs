@@ -83,7 +83,7 @@ impl Arguments {
                 Some(text) => diag.over(
                     expr,
                     format!(
-                        "`{name}` is written without quotes: `{name} = {}`",
+                        "`{name}` must be a Rust path, not a string: remove the quotes and write `{name} = {}`",
                         text.value()
                     ),
                 ),

@@ -32,8 +32,8 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// Finds the calls and transactions in a function body. If the whole body runs in a transaction, pass the tokens
-    /// that declare this, such as the `#[transaction]` attribute, as `whole`.
+    /// Scans a function body for calls, and for the parts of the body that run inside a transaction. If an attribute
+    /// such as `#[transaction]` makes the entire body run in a transaction, pass that attribute's tokens as `whole`.
     #[must_use]
     pub fn of(
         body: TokenStream,
@@ -57,7 +57,7 @@ impl Scan {
         walker.scan
     }
 
-    /// Returns the calls to external services that are inside a transaction.
+    /// Returns each call that contacts an external service from inside a transaction.
     pub fn external(&self) -> impl Iterator<Item = (&Event, &'static Service)> {
         self.events
             .iter()

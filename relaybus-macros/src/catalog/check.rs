@@ -98,14 +98,14 @@ fn against(earlier: &[Event], event: &Event, diag: &mut Diagnostics) {
         diag.over(
             &event.ty,
             format!(
-                "`{written}` is already in the catalog as `{name}`: keep one variant per event"
+                "`{written}` is already in the catalog as the variant `{name}`: keep one variant per event"
             ),
         );
     }
     let method = method_of(&event.variant);
     if let Some(other) = others().find(|other| method_of(&other.variant) == method) {
         let message = format!(
-            "`{}` and `{}` would both be handled by `{method}`: rename one",
+            "`{}` and `{}` would both get a handler method named `{method}`: rename one of the two variants",
             other.variant, event.variant
         );
         diag.over(&event.variant, message);
@@ -118,7 +118,7 @@ fn wire(earlier: &[Event], event: &Event, diag: &mut Diagnostics) {
     if name.is_empty() || name.chars().any(char::is_control) || name.len() > 255 {
         diag.at(
             wire.span(),
-            "a wire name must be 1 to 255 bytes without control characters, such as `Order Placed`",
+            "the name in `#[wire(..)]` must be 1 to 255 bytes long and contain no control characters, as in `Order Placed`",
         );
     }
     let clash = |other: &&Event| {

@@ -94,7 +94,7 @@ fn refuse_second_catalog(item: &mut ItemEnum, diag: &mut Diagnostics) {
 fn event(variant: &mut Variant, diag: &mut Diagnostics) -> Option<Event> {
     let wire = take_wire(&mut variant.attrs, diag);
     if let Some((_, value)) = &variant.discriminant {
-        let text = "a catalog variant cannot have a discriminant: remove it";
+        let text = "a catalog variant cannot have an explicit discriminant: remove the `=` and the value after it";
         diag.over(value, text);
     }
     let name = &variant.ident;
@@ -154,7 +154,7 @@ fn take_wire(attrs: &mut Vec<Attribute>, diag: &mut Diagnostics) -> Option<LitSt
     for second in wires.iter().skip(1) {
         diag.over(
             second,
-            "an event can have only one wire name: keep one `#[wire(..)]`",
+            "a catalog variant can have only one `#[wire(..)]` attribute: remove the others",
         );
     }
     let text = match &first.meta {
@@ -166,7 +166,7 @@ fn take_wire(attrs: &mut Vec<Attribute>, diag: &mut Diagnostics) -> Option<LitSt
     if text.is_none() {
         diag.over(
             first,
-            "`wire` takes the event's wire name as a string: write `#[wire(\"Order Placed\")]`",
+            "`#[wire(..)]` needs a string, the name that identifies the event in broker messages: write `#[wire(\"Order Placed\")]`",
         );
     }
     text

@@ -44,7 +44,7 @@ fn receiver(method: &Method, diag: &mut Diagnostics) {
     let Some(receiver) = signature.receiver() else {
         diag.over(
             &signature.ident,
-            "a consumer in a `#[consumers]` block must take `&self`: add it, or move the function out of the block",
+            "a consumer in a `#[consumers]` block must take `&self`: add `&self` as the first parameter, or move the function out of the block",
         );
         return;
     };
@@ -52,9 +52,9 @@ fn receiver(method: &Method, diag: &mut Diagnostics) {
         ReceiverKind::Reference(_, _, None) => {}
         ReceiverKind::Reference(_, _, Some(_)) => diag.over(
             receiver,
-            "a consumer must take `&self`, because concurrent calls share the instance: put mutable state \
+            "a consumer must take `&self`, because the bus may call it concurrently on one shared instance of the type: put mutable state \
              behind a lock",
         ),
-        _ => diag.over(receiver, "a consumer must take `&self`, because concurrent calls share the instance"),
+        _ => diag.over(receiver, "a consumer must take `&self`, because the bus may call it concurrently on one shared instance of the type"),
     }
 }

@@ -54,7 +54,7 @@ pub(crate) fn model(
         Err(_) => {
             diag.at(
                 start,
-                "`#[consumers]` must be placed on an impl block: use `#[consumer(..)]` on a function",
+                "`#[consumers]` must be placed on an impl block: for a single function, use `#[consumer(..)]` instead",
             );
             return None;
         }

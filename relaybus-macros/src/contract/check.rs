@@ -17,7 +17,7 @@ pub(crate) fn model(model: &mut Model, diag: &mut Diagnostics) {
             if repeated {
                 diag.over(
                     &part.catalog,
-                    format!("`{written}` is listed twice: list all of its events in one entry"),
+                    format!("`{written}` is listed twice: merge the two entries for this catalog into one"),
                 );
             }
             seen.push(written);

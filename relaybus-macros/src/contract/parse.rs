@@ -194,7 +194,7 @@ fn part(input: ParseStream<'_>) -> syn::Result<Part> {
     let events = events.map_err(|error| {
         syn::Error::new(
             error.span(),
-            "expected the names of events of the catalog, such as `OrderPlaced`",
+            "expected the name of one of the catalog's events, such as `OrderPlaced`",
         )
     })?;
     if events.is_empty() {
@@ -218,7 +218,7 @@ fn handler(input: ParseStream<'_>) -> syn::Result<TypePath> {
             Ok(path.clone())
         }
         _ => {
-            let message = "`handlers` takes the paths of functions with `#[consumer]` and of types with `#[consumers]`";
+            let message = "`handlers` accepts only paths: each entry must name a `#[consumer]` function, or a type that has a `#[consumers]` impl block";
             Err(input.error(message))
         }
     }

@@ -26,7 +26,7 @@ pub(crate) fn model(model: &Model, diag: &mut Diagnostics) {
     {
         diag.over(
             closure,
-            "a key closure must take the event as its only parameter: write `key = |event| ..`",
+            "the closure in `key` must take the event as its only parameter: write `key = |event| ..`",
         );
     }
 }
@@ -45,7 +45,7 @@ fn former_types(model: &Model, diag: &mut Diagnostics) {
             diag.over(
                 former,
                 format!(
-                    "`{name}` is this event's current type, but `formerly` lists only its previous types: remove it from `formerly`"
+                    "`{name}` is this event's current type: remove it from `formerly`, which must list only the event's previous types"
                 ),
             );
         } else if model.formerly[..index]
@@ -77,7 +77,7 @@ fn no_inner_attributes(input: &DeriveInput, diag: &mut Diagnostics) {
         for attr in attrs.iter().filter(|attr| attr.path().is_ident("event")) {
             diag.over(
                 attr,
-                format!("`#[event]` must be placed on the type: write `#[event(\"..\", {instead})]` there"),
+                format!("`#[event]` cannot be placed on a field or a variant: write `#[event(\"..\", {instead})]` on the struct or enum itself"),
             );
         }
     };
@@ -109,7 +109,7 @@ fn key_field(input: &DeriveInput, first: &Member, diag: &mut Diagnostics) {
     let event = &input.ident;
     if is_enum(input) {
         let function = as_function(first);
-        let what = "is an enum, so its key cannot be a field: give the path of a function, such as";
+        let what = "is an enum, so its ordering key cannot be a field: name a function that returns the key, such as";
         diag.over(first, format!("`{event}` {what} `key = {function}`"));
         return;
     }
@@ -127,7 +127,7 @@ fn key_field(input: &DeriveInput, first: &Member, diag: &mut Diagnostics) {
                 names.join(", ")
             };
             format!(
-                "its fields are: {names}; to use a function, give its path, such as `{}`",
+                "its fields are: {names}; to compute the key with a function instead, write the function's path, such as `{}`",
                 as_function(first)
             )
         }

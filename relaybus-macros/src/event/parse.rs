@@ -74,7 +74,7 @@ fn event_type(
     for extra in arguments.positional.iter().skip(1) {
         diag.over(
             extra,
-            "an event can have only one event type: keep one string",
+            "`#[event(..)]` accepts only one event type string: remove the others",
         );
     }
     let Some(first) = arguments.positional.first() else {
@@ -120,11 +120,11 @@ fn key(expr: &Expr, diag: &mut Diagnostics) -> Option<Key> {
         Expr::Field(_) => {
             let written = expr.to_token_stream().to_string().replace(' ', "");
             let field = written.trim_start_matches("self.");
-            diag.over(expr, format!("a key field is written without `self.`: write `key = {field}`"));
+            diag.over(expr, format!("the field name in `key` must not start with `self.`: write `key = {field}`"));
         }
         expr if text_of(expr).is_some() => {
             let name = text_of(expr).map(LitStr::value).unwrap_or_default();
-            diag.over(expr, format!("a key field is written without quotes: write `key = {name}`"));
+            diag.over(expr, format!("the field name in `key` must not be in quotes: write `key = {name}`"));
         }
         expr => diag.over(
             expr,

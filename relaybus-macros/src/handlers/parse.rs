@@ -55,7 +55,7 @@ fn handler(input: ParseStream<'_>) -> syn::Result<TypePath> {
         }
         _ => {
             let found: Expr = input.parse()?;
-            let message = "`handlers!` takes the paths of functions with `#[consumer]` and of types with `#[consumers]`";
+            let message = "`handlers!` accepts only paths: each entry must name a `#[consumer]` function, or a type that has a `#[consumers]` impl block";
             Err(syn::Error::new_spanned(found, message))
         }
     }

@@ -99,8 +99,7 @@ fn handle<'s>(signature: &'s Signature, diag: &mut Diagnostics) -> Option<(&'s P
 }
 
 fn output<'s>(signature: &'s Signature, diag: &mut Diagnostics) -> Option<&'s Type> {
-    let message =
-        "a `#[transaction]` function commits on `Ok` and rolls back on `Err`: return a `Result`";
+    let message = "a `#[transaction]` function must return a `Result`, because it commits on `Ok` and rolls back on `Err`";
     let syn::ReturnType::Type(_, output) = &signature.output else {
         diag.over(&signature.ident, message);
         return None;
@@ -147,7 +146,9 @@ fn reruns(signature: &Signature, diag: &mut Diagnostics) {
                 if matches!(receiver.kind, ReceiverKind::Reference(_, _, Some(_))) {
                     diag.over(
                         receiver,
-                        format!("{fix}: take `&self`, or set `attempts = 1`"),
+                        format!(
+                            "{fix}: take `&self` instead, or disable retries with `attempts = 1`"
+                        ),
                     );
                 }
             }
@@ -158,7 +159,7 @@ fn reruns(signature: &Signature, diag: &mut Diagnostics) {
                 {
                     diag.over(
                         &argument.ty,
-                        format!("{fix}: take it by `&` or by value, or set `attempts = 1`"),
+                        format!("{fix}: take the parameter by `&` or by value, or disable retries with `attempts = 1`"),
                     );
                 }
             }

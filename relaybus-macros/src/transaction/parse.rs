@@ -128,7 +128,7 @@ fn function(input: ParseStream<'_>) -> syn::Result<Written> {
     let refused = |message: &str| syn::Error::new(start, message);
     if input.peek(syn::Token![impl]) {
         return Err(refused(
-            "`#[transaction]` must be placed on an async function: put it on the methods of this block",
+            "`#[transaction]` must be placed on an async function: move the attribute from this impl block to the block's methods",
         ));
     }
     let signature = input.parse::<syn::Signature>().map_err(|_| {

@@ -30,7 +30,7 @@ impl Declarations {
         self.roles.push(role);
         match role.repeated() {
             Some(event) => Err(Error::configuration(format!(
-                "a role of the catalog `{}` lists the event `{}` twice: keep one",
+                "the `.catalog(..)` declaration for `{}` lists the event `{}` twice: keep one",
                 role.catalog, event.name
             ))),
             None => Ok(()),
@@ -130,12 +130,14 @@ fn of_role(role: &CatalogRole, handlers: &Handlers) -> Vec<Gap> {
             ),
             Needed::Route if !covered.route => {
                 let why = if covered.handler {
-                    "; a local handler does not deliver it to other services"
+                    " (a local handler does not deliver it to other services)"
                 } else {
                     ""
                 };
                 (
-                    format!("{name}: produced here, needs a route to a transport{why}"),
+                    format!(
+                        "{name}: this service produces the event, but has no route that sends it to a transport{why}"
+                    ),
                     false,
                 )
             }

@@ -11,7 +11,7 @@ use crate::registry::Entry;
 /// type to `RelayBusBuilder::module`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a module",
-    label = "expected the name of a `relaybus::module! {{ name: .. }}`"
+    label = "expected a module that was declared with `relaybus::module! {{ name: .. }}`"
 )]
 pub trait Module: 'static {
     /// A marker type for the transaction handles that the module's handlers take.
@@ -20,7 +20,8 @@ pub trait Module: 'static {
     const CONTRACT: Contract;
 }
 
-/// A module's contract: the events that it consumes and produces, and its handlers.
+/// The contract of an application module, as declared with `module!`. It lists the events that the module consumes, the
+/// events that it produces, and its handlers.
 #[derive(Clone, Copy, Debug)]
 pub struct Contract {
     pub(crate) name: &'static str,
@@ -33,7 +34,8 @@ pub struct Contract {
 inventory::collect!(Contract);
 
 impl Contract {
-    /// Creates the contract that a `module!` declares. Used by generated code.
+    /// Creates a module's contract, which lists the module's handlers and the events that it consumes and produces. The
+    /// code that `module!` generates calls this function.
     #[must_use]
     pub const fn new(
         name: &'static str,
@@ -181,7 +183,7 @@ pub const fn belongs<const N: usize>(handler: &str, entries: &[Entry], consumed:
                     .with(handler)
                     .with("` handles `")
                     .with(events[j].name)
-                    .with("`, which is not listed under `consumes`: add the event there, or remove the handler");
+                    .with("`, which is not in the module's `consumes` list: add the event to that list, or remove the handler");
                 panic!("{}", message.as_str());
             }
             j += 1;

@@ -39,8 +39,8 @@ pub fn add_member<C, E: MemberOf<C>>(batch: &mut EventBatch, event: &E) {
     batch.push(event);
 }
 
-/// Checks that a variant of a catalog enum does not share a current or former event type name with another variant.
-/// This runs at compile time, so a panic becomes a compile error.
+/// Checks that no other variant of a catalog enum uses the same event type name as `variant`. Former names count too.
+/// The check runs at compile time, so a panic becomes a compile error.
 ///
 /// # Panics
 /// Panics if two events of the catalog share a name.
@@ -57,8 +57,9 @@ pub const fn distinct<C: Catalog, const N: usize>(variant: &'static str, table: 
     }
 }
 
-/// Checks that a variant's wire name (the name that broker messages carry) differs from the event types that other
-/// variants are sent under. This runs at compile time, so a panic becomes a compile error.
+/// Checks that the custom name that `#[wire(..)]` gives a catalog variant (its wire name) is not ambiguous. Broker
+/// messages identify an event by its wire name, or by its event type if it has no wire name. A wire name must therefore
+/// differ from those event types. The check runs at compile time, so a panic becomes a compile error.
 ///
 /// # Panics
 /// Panics if the wire name is the type of another event of the catalog.

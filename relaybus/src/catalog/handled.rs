@@ -13,8 +13,9 @@ use crate::registry::{
 };
 use crate::store::TypeRef;
 
-/// The return type of the methods of a catalog's handler trait. `?` converts any error into it. A relaybus error keeps
-/// its meaning, such as whether the delivery can be retried.
+/// The return type of the handler methods that `#[catalog]` generates, one per event. You can use `?` on any error in
+/// these methods. If the error is a relaybus error, the bus still recognizes it, for example to decide whether to retry
+/// the delivery.
 pub type HandlerResult = std::result::Result<(), BoxError>;
 
 /// Implemented for a catalog when `T` implements the catalog's handler trait. The mode `M` says whether the handlers
@@ -42,13 +43,15 @@ pub struct InTransaction<H>(PhantomData<fn() -> H>);
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct CatalogEntry {
-    /// The method's name, such as `on_order_placed`. It is also the last part of the handler id.
+    /// The handler method's name, such as `on_order_placed`. The handler id ends with this name.
     pub method: &'static str,
     /// The event.
     pub events: &'static [HashedType],
-    /// The shared state and transaction type that the bus must supply to call the method.
+    /// The types of the values that the bus must supply when it calls this handler method: shared state and, for a
+    /// transactional method, the transaction handle.
     pub needs: &'static [Needs],
-    /// Whether the method runs in a database transaction in which the bus also marks the delivery as completed.
+    /// Whether this handler method runs in a database transaction. If it does, the bus marks the delivery as completed
+    /// in the same transaction.
     pub transactional: bool,
     /// Decodes the event.
     pub decode: DecodeFn,
@@ -70,7 +73,8 @@ impl<T: 'static, E: crate::Event, H: 'static> Parameters<T, E, H> {
 }
 
 impl CatalogEntry {
-    /// Describes the method of `T` that handles the event `E` without a transaction. Used by generated code.
+    /// Creates the entry for a non-transactional handler: the method of `T` that handles the event `E`. Used by
+    /// generated code.
     #[must_use]
     pub const fn of<C, E: MemberOf<C>, T: 'static>(method: &'static str, call: CallFn) -> Self {
         Self {
@@ -83,8 +87,8 @@ impl CatalogEntry {
         }
     }
 
-    /// Describes the method of `T` that handles the event `E` in a transaction, which it takes as `&mut H`. Used by
-    /// generated code.
+    /// Creates the entry for a transactional handler: the method of `T` that handles the event `E`. The method receives
+    /// its database transaction as `&mut H`. Used by generated code.
     #[must_use]
     pub const fn transactional<C, E: MemberOf<C>, T: 'static, H: 'static>(
         method: &'static str,
@@ -98,7 +102,8 @@ impl CatalogEntry {
     }
 }
 
-/// Extracts the arguments for calling a method of a catalog's handler trait on `T`. Used by generated code.
+/// Collects the arguments that the bus passes to a handler method. `T` is the type that implements the catalog's
+/// handler trait. Used by generated code.
 ///
 /// # Errors
 /// Returns `RELAYBUS_CONFIGURATION` if the bus was given no instance of `T`.
@@ -117,8 +122,9 @@ where
 /// The arguments of a transactional method.
 type ArgumentsIn<'p, T, E, H> = (&'p T, &'p Envelope<E>, &'p mut H, &'p HandlerContext);
 
-/// Extracts the arguments, including the transaction, for calling a method of a catalog's transactional handler trait
-/// on `T`. Used by generated code.
+/// Collects the arguments that the bus passes to a transactional handler method, including the database transaction.
+/// `T` is the type that implements the catalog's handler trait, and `H` is the type of the transaction handle. Used by
+/// generated code.
 ///
 /// # Errors
 /// Returns `RELAYBUS_CONFIGURATION` if the bus was given no instance of `T`, or if the store cannot provide its
@@ -178,8 +184,8 @@ pub const fn ids<const N: usize>(prefix: &str, events: &[EventMeta]) -> [Catalog
     ids
 }
 
-/// Builds the descriptions that the bus needs to register a catalog's handler methods, one per event. Used by generated
-/// code.
+/// Builds one registration entry for each event of a catalog. The bus uses the entry to register that event's handler
+/// method. Used by generated code.
 #[must_use]
 pub const fn entries<const N: usize>(
     ids: &'static [CatalogId; N],

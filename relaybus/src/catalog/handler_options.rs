@@ -23,8 +23,8 @@ pub struct CatalogOptions {
 }
 
 impl CatalogOptions {
-    /// Creates the default options: handler ids start with the catalog's name, and all other settings come from the
-    /// bus.
+    /// Creates the default options. Handler ids start with the catalog's name, and every other setting uses the bus's
+    /// default.
     pub fn new() -> Self {
         Self::default()
     }
@@ -58,7 +58,7 @@ impl CatalogOptions {
         self.set(|options| options.concurrency = Some(concurrency))
     }
 
-    /// Sets the ordering mode for events with the same ordering key. Defaults to [`Order::Strict`].
+    /// Sets how strictly the handlers keep events with the same ordering key in order. Defaults to [`Order::Strict`].
     pub fn order(self, order: Order) -> Self {
         self.set(|options| options.order = order)
     }

@@ -6,7 +6,7 @@ use crate::event::{Event, HashedType};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event of the catalog `{C}`",
     label = "not in `{C}`",
-    note = "publish it with `bus.publish(..)` or through a catalog that contains it, or add it to `{C}`"
+    note = "publish the event with `bus.publish(..)`, use a catalog that contains the event, or add the event to `{C}`"
 )]
 pub trait MemberOf<C>: Event {}
 
@@ -27,17 +27,19 @@ pub trait SubsetOf<C> {
 #[diagnostic::on_unimplemented(
     message = "`{E}` cannot be published through this view of the bus, which is restricted to `{Self}`",
     label = "not in `{Self}`",
-    note = "add it to the view's `.only::<(..)>()`, or publish it with `bus.publish(..)`"
+    note = "add the event to the list in `.only::<(..)>()`, or publish the event directly with `bus.publish(..)`"
 )]
 pub trait Includes<E, I> {}
 
-/// A marker for the `I` parameter of [`Includes`]: the list that contains the event is a catalog enum rather than a
-/// tuple. The compiler infers it.
+/// A marker type that you never need to write, because the compiler infers it. The [`Includes`] trait checks that an
+/// event belongs to a list of events, which is either a catalog enum or a tuple. This marker is the trait's `I`
+/// parameter when the list is a catalog enum.
 #[derive(Debug)]
 pub enum ByCatalog {}
 
-/// A marker for the `I` parameter of [`Includes`]: the event is at index `N` of a tuple of event types. The compiler
-/// infers it.
+/// A marker type that you never need to write, because the compiler infers it. The [`Includes`] trait checks that an
+/// event belongs to a list of events. This marker is the trait's `I` parameter when the list is a tuple and the event
+/// is at index `N`.
 #[derive(Debug)]
 pub enum At<const N: usize> {}
 

@@ -28,12 +28,12 @@ pub struct EventMeta {
     pub formerly: &'static [EventType],
     /// The name of the event's method in the handler trait, such as `on_order_placed`.
     pub method: &'static str,
-    /// The wire name from `#[wire("..")]`, which broker messages carry instead of the event type. If `None`, they carry
-    /// the event type.
+    /// The custom name that identifies this event in broker messages, as set with `#[wire("..")]`. If it is `None`,
+    /// messages identify the event by its event type.
     pub wire: Option<&'static str>,
     /// The event's Rust type.
     pub rust_type: TypeRef,
-    /// The event's Rust type, as written in the enum's source code.
+    /// The event's Rust type, as written in the source code of the catalog enum.
     pub spelled: &'static str,
 }
 
@@ -126,7 +126,7 @@ pub(super) const fn check_wire(other: &EventMeta, wire: &str) {
             .with(wire)
             .with("` is the event type of `")
             .with(other.name)
-            .with("`, which is sent under that name: choose another wire name");
+            .with("`, so broker messages for the two events would carry the same name: choose another name in `#[wire(..)]`");
         panic!("{}", message.as_str());
     }
 }

@@ -44,7 +44,8 @@ pub enum Produce {}
 pub enum Either {}
 
 mod sealed {
-    /// What a `Role` requires for each event of its catalog: a local handler, a route, or either one.
+    /// What the bus's startup check requires for each event of a catalog: a handler in this service, a route to a
+    /// broker, or either of the two.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum Needed {
         Handler,
@@ -74,12 +75,14 @@ macro_rules! kind {
 }
 kind!(Consume Handler, Produce Route, Either Either);
 
-/// Declares that this service consumes the catalog: each of its events must have a local handler.
+/// Declares that this service consumes the events of the catalog `C`. The bus then checks at startup that the service
+/// has a handler for each event.
 pub fn consume<C: Catalog>() -> Role<C, Consume> {
     Role::new()
 }
 
-/// Declares that this service produces the catalog: each of its events must have a route to a transport.
+/// Declares that this service produces the events of the catalog `C`. The bus then checks at startup that each event
+/// has a route that sends it to a broker.
 pub fn produce<C: Catalog>() -> Role<C, Produce> {
     Role::new()
 }

@@ -47,8 +47,8 @@ impl<C: Catalog> std::fmt::Debug for CatalogRoute<C> {
 }
 
 impl Route {
-    /// Routes the catalog events that this service produces, as selected by `produce::<C>()`, to the transport named
-    /// `transport`. This is equivalent to declaring one route per event.
+    /// Creates a route that sends a catalog's events to the transport named `transport`. Pass `produce::<C>()` as the
+    /// first argument to select the events of the catalog `C`. This is equivalent to declaring one route per event.
     ///
     /// ```
     /// # use relaybus::{catalog, catalog::produce, Event, Route};
@@ -86,14 +86,14 @@ impl<C: Catalog> CatalogRoute<C> {
         self
     }
 
-    /// Sets the timeout for each send. Defaults to 30 s.
+    /// Sets the timeout for each attempt to send to the broker. Defaults to 30 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Makes broker messages for the event `E` carry `name` (the wire name) instead of its event type. This overrides a
-    /// `#[wire("..")]` name in the catalog.
+    /// Sets the name that identifies the event `E` in broker messages (its wire name). Messages then carry `name`
+    /// instead of the event type. This overrides any name that the catalog sets with `#[wire("..")]`.
     pub fn wire_type<E: MemberOf<C>>(mut self, name: impl Into<String>) -> Self {
         self.wire.push((HashedType::of::<E>(), name.into()));
         self
@@ -123,7 +123,8 @@ impl<C: Catalog> CatalogRoute<C> {
     }
 }
 
-/// The argument of `RelayBusBuilder::route`: a single [`Route`], or the routes that a [`CatalogRoute`] expands to.
+/// One or more routes, as accepted by `RelayBusBuilder::route`. It is created from a single [`Route`], or from a
+/// [`CatalogRoute`], which adds one route per event.
 #[derive(Debug)]
 pub struct Routes {
     pub(crate) routes: Vec<Route>,
@@ -188,7 +189,7 @@ fn fault_of(role: &CatalogRole, wire: &[(HashedType, String)]) -> Option<Error> 
         .collect();
     (!unknown.is_empty()).then(|| Error::UnknownCatalogEvent {
         message: format!(
-            "a route of the catalog `{}` gives wire names to events that it does not route:\n{}",
+            "a route of the catalog `{}` calls `.wire_type(..)` for these events, but does not include them:\n{}",
             role.catalog,
             unknown.join("\n")
         ),

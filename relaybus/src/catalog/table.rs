@@ -7,8 +7,8 @@ use super::contract::ContractPart;
 use crate::event::HashedType;
 use crate::registry::Entry;
 
-/// A hash table of event type names, which generated code builds at compile time to check catalogs and modules. It uses
-/// open addressing and is at most half full.
+/// A hash table of event type names. Generated code builds it at compile time for checks such as whether a module has a
+/// handler for every event that it consumes. The table uses open addressing and is at most half full.
 #[derive(Clone, Copy, Debug)]
 pub struct TypeTable<const SLOTS: usize> {
     /// A name, and the number it was first inserted with.
@@ -173,7 +173,7 @@ pub const fn catalog_slots<C: Catalog>() -> usize {
     slots(count)
 }
 
-/// Returns the hash table capacity that is needed for the event types that `handlers` accept. Used by generated code.
+/// Returns how many slots a hash table needs to hold every event type that `handlers` accept. Used by generated code.
 #[must_use]
 pub const fn handled_slots(handlers: &[&[Entry]]) -> usize {
     let (mut count, mut i) = (0, 0);
@@ -188,7 +188,7 @@ pub const fn handled_slots(handlers: &[&[Entry]]) -> usize {
     slots(count)
 }
 
-/// Returns the hash table capacity that is needed for the event types that a module consumes. Used by generated code.
+/// Returns how many slots a hash table needs to hold every event type that a module consumes. Used by generated code.
 #[must_use]
 pub const fn consumed_slots(parts: &[ContractPart]) -> usize {
     let (mut count, mut i) = (0, 0);

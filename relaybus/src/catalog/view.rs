@@ -47,7 +47,8 @@ impl<C: Catalog, S: EventStore> CatalogView<C, S> {
         self.bus.publish(tx, event)
     }
 
-    /// Like [`RelayBus::publish_all`], but accepts only values of the catalog's enum or of one of its event types.
+    /// Publishes several events in the transaction `tx`, like [`RelayBus::publish_all`], but accepts only this
+    /// catalog's events. Pass either values of the catalog's enum or values of one of its event types.
     pub fn publish_all<'a, H, I>(&'a self, tx: &'a mut H, events: I) -> PublishAll<'a, S>
     where
         H: HandleOf<S::Family> + ?Sized,
@@ -56,14 +57,14 @@ impl<C: Catalog, S: EventStore> CatalogView<C, S> {
         self.bus.publish_all(tx, batch(events))
     }
 
-    /// Like [`RelayBus::publish_detached`], which publishes in its own transaction, but accepts only events of the
-    /// catalog.
+    /// Publishes an event in a transaction of its own, like [`RelayBus::publish_detached`]. The event must belong to
+    /// this view's catalog.
     pub fn publish_detached<E: MemberOf<C>>(&self, event: E) -> Publish<'_, S> {
         self.bus.publish_detached(event)
     }
 
-    /// Like [`RelayBus::publish_all_detached`], but accepts only values of the catalog's enum or of one of its event
-    /// types.
+    /// Publishes several events in a transaction of their own, like [`RelayBus::publish_all_detached`], but accepts
+    /// only this catalog's events. Pass either values of the catalog's enum or values of one of its event types.
     pub fn publish_all_detached<I: IntoIterator<Item: Into<C>>>(
         &self,
         events: I,
@@ -131,7 +132,8 @@ pub struct SubsetView<L, S: EventStore> {
 }
 
 impl<L, S: EventStore> SubsetView<L, S> {
-    /// Like [`RelayBus::publish`], but accepts only events in the list `L`.
+    /// Publishes an event in the transaction `tx`, like [`RelayBus::publish`]. The event's type must be in `L`, the
+    /// list of event types that this view allows.
     pub fn publish<'a, H, E, I>(&'a self, tx: &'a mut H, event: E) -> Publish<'a, S>
     where
         H: HandleOf<S::Family> + ?Sized,
@@ -141,7 +143,8 @@ impl<L, S: EventStore> SubsetView<L, S> {
         self.bus.publish(tx, event)
     }
 
-    /// Like [`RelayBus::publish_all`], for several events of a single type from the list `L`.
+    /// Publishes several events of one type in the transaction `tx`, like [`RelayBus::publish_all`]. The type must be
+    /// in `L`, the list of event types that this view allows.
     pub fn publish_all<'a, H, E, I>(
         &'a self,
         tx: &'a mut H,
@@ -156,8 +159,8 @@ impl<L, S: EventStore> SubsetView<L, S> {
             .publish_all(tx, events.into_iter().collect::<EventBatch>())
     }
 
-    /// Like [`RelayBus::publish_detached`], which publishes in its own transaction, but accepts only events in the list
-    /// `L`.
+    /// Publishes an event in a transaction of its own, like [`RelayBus::publish_detached`]. The event's type must be in
+    /// `L`, the list of event types that this view allows.
     pub fn publish_detached<E: Event, I>(&self, event: E) -> Publish<'_, S>
     where
         L: Includes<E, I>,
@@ -165,7 +168,8 @@ impl<L, S: EventStore> SubsetView<L, S> {
         self.bus.publish_detached(event)
     }
 
-    /// Like [`RelayBus::publish_all_detached`], for several events of a single type from the list `L`.
+    /// Publishes several events of one type in a transaction of their own, like [`RelayBus::publish_all_detached`]. The
+    /// type must be in `L`, the list of event types that this view allows.
     pub fn publish_all_detached<E, I>(
         &self,
         events: impl IntoIterator<Item = E>,

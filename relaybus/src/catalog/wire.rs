@@ -7,8 +7,9 @@ use crate::transport::WireType;
 /// Returns the wire names that a catalog declares with `#[wire("..")]`. A wire name replaces the event type in broker
 /// messages.
 ///
-/// Routes pass these names to the codec automatically. A service that only consumes the catalog has no routes, so it
-/// must pass the result of this function to its codec.
+/// The codec needs these names to encode and decode messages. In a service that sends the events, the routes pass the
+/// names to the codec automatically. A service that only receives the events has no routes, so it must pass the result
+/// of this function to its codec.
 ///
 /// ```
 /// # use relaybus::{Event, catalog};

@@ -119,7 +119,8 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// Creates an error with a reason that describes the message or event, such as `the message has no id`.
+    /// Creates a codec error. `reason` should say what is wrong with the message or event, such as
+    /// `the message has no id`.
     pub fn new(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),

@@ -12,8 +12,9 @@ type Pick = Box<dyn Fn(&Message<'_>) -> Option<String> + Send + Sync>;
 type PickTime = Box<dyn Fn(&Message<'_>) -> Option<Timestamp> + Send + Sync>;
 
 /// A codec for plain JSON messages without an envelope. It uses the whole body as the payload, and calls extractor
-/// functions that you supply for the other fields. If an optional extractor returns `None` or an empty string, that
-/// field gets its default. CloudEvents are detected and decoded as such, so a topic can contain both formats.
+/// functions that you supply for the other fields. If the extractor for an optional field returns `None` or an empty
+/// string, that field gets its default. The codec also recognizes and decodes CloudEvents messages, so a topic can
+/// contain both plain JSON and CloudEvents.
 ///
 /// Outgoing events are encoded as CloudEvents in binary mode.
 ///

@@ -76,7 +76,7 @@ async fn a_produced_event_needs_a_route_and_a_handler_does_not_count() {
     assert_eq!(
         refused(&bus).await,
         "Catalog events this service does not cover:
-  - users.UserRegistered (user.registered.v1): produced here, needs a route to a transport; a local handler does not deliver it to other services"
+  - users.UserRegistered (user.registered.v1): this service produces the event, but has no route that sends it to a transport (a local handler does not deliver it to other services)"
     );
 }
 
@@ -105,8 +105,8 @@ async fn subsets_and_several_roles_of_one_catalog() {
         refused(&bus).await,
         format!(
             "Catalog events this service does not cover:
-  - OrderEvents.OrderPlaced (order.placed.v1): produced here, needs a route to a transport; a local handler does not deliver it to other services
-  - OrderEvents.OrderCancelled (order.cancelled.v1): produced here, needs a route to a transport
+  - OrderEvents.OrderPlaced (order.placed.v1): this service produces the event, but has no route that sends it to a transport (a local handler does not deliver it to other services)
+  - OrderEvents.OrderCancelled (order.cancelled.v1): this service produces the event, but has no route that sends it to a transport
   - OrderEvents.OrderShipped (order.shipped.v1): consumed here, needs handler method on_order_shipped
   - users.UserRegistered (user.registered.v1): expected handler method on_user_registered{GIVEN}"
         )

@@ -15,7 +15,7 @@ cases! {
     a_map_by_signed_numbers:
         { struct E { m: BTreeMap<u32, u8> } } [E { m: [(1, 1)].into() }]
         => { struct E { m: BTreeMap<i32, u8> } } [E { m: [(-1, 1)].into() }]
-        "the names of fields in `m` changed from `^\\d+$` to `^-?\\d+$`"
+        "the field names that are allowed in `m` changed from `^\\d+$` to `^-?\\d+$`"
     an_optional_field_in_a_map_by_numbers:
         { struct E { m: BTreeMap<u32, V> } struct V { x: u8 } } [E { m: [(1, V { x: 1 })].into() }]
         => { struct E { m: BTreeMap<u32, V> } struct V { x: u8, y: Option<u8> } } [E { m: [(1, V { x: 1, y: None })].into() }]

@@ -106,7 +106,7 @@ async fn a_route_of_fewer_events_does_not_cover_the_production() {
         .unwrap();
     assert_eq!(
         refused(&bus).await,
-        "Catalog events this service does not cover:\n  - OrderEvents.OrderCancelled (order.cancelled.v1): produced here, needs a route to a transport"
+        "Catalog events this service does not cover:\n  - OrderEvents.OrderCancelled (order.cancelled.v1): this service produces the event, but has no route that sends it to a transport"
     );
 }
 
@@ -164,7 +164,7 @@ fn an_event_is_listed_once() {
         (code, message),
         (
             "RELAYBUS_CONFIGURATION",
-            format!("a role of the catalog `OrderEvents` {twice}")
+            format!("the `.catalog(..)` declaration for `OrderEvents` {twice}")
         )
     );
     let role = produce::<OrderEvents>().only::<(OrderPlaced, OrderPlaced)>();

@@ -76,7 +76,7 @@ fn a_route_names_only_events_that_it_routes() {
         refusal(builder().route(named), Wire::mapping_names()),
         (
             "RELAYBUS_CATALOG_UNKNOWN_EVENT",
-            "a route of the catalog `OrderEvents` gives wire names to events that it does not route:\n  - order.cancelled.v1 (wire name `Order Cancelled`)".to_owned()
+            "a route of the catalog `OrderEvents` calls `.wire_type(..)` for these events, but does not include them:\n  - order.cancelled.v1 (wire name `Order Cancelled`)".to_owned()
         )
     );
 }

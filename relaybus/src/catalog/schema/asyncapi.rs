@@ -117,8 +117,8 @@ impl AsyncApi {
         self
     }
 
-    /// Documents that the service sends a catalog's events, as selected by `produce::<C>()`, to the topic or exchange
-    /// `destination`.
+    /// Records in the AsyncAPI document that the service sends a catalog's events to the topic or exchange
+    /// `destination`. Pass `produce::<C>()` to select the events of the catalog `C`.
     pub fn sends<C: DescribedCatalog>(
         mut self,
         role: Role<C, Produce>,
@@ -129,7 +129,8 @@ impl AsyncApi {
         self
     }
 
-    /// Documents that the service sends the route's events, using the route's destinations and wire names.
+    /// Records in the AsyncAPI document that the service sends the events of `route`. The destinations and message
+    /// names in the document are taken from the route.
     pub fn route<C: DescribedCatalog>(mut self, route: &CatalogRoute<C>) -> Self {
         let destination = |event: &DescribedEvent| route.destination_of(event.meta);
         self.add(route.role(), Action::Send, destination, |event| {
@@ -138,8 +139,8 @@ impl AsyncApi {
         self
     }
 
-    /// Documents that the service receives a catalog's events, as selected by `consume::<C>()`, from the topic or queue
-    /// `destination`.
+    /// Records in the AsyncAPI document that the service receives a catalog's events from the topic or queue
+    /// `destination`. Pass `consume::<C>()` to select the events of the catalog `C`.
     pub fn receives<C: DescribedCatalog>(
         mut self,
         role: Role<C, Consume>,

@@ -79,7 +79,8 @@ impl<T: JsonSchema> Described for T {
     }
 }
 
-/// The JSON schema and ordering key of a catalog's event. Complements the event's [`EventMeta`].
+/// Describes the JSON schema and the ordering key of one event in a catalog. The event's other metadata is in
+/// [`EventMeta`].
 #[derive(Clone, Copy, Debug)]
 pub struct EventSchema {
     schema: fn(&mut SchemaGenerator) -> Schema,

@@ -45,7 +45,7 @@ pub struct EventSnapshot {
     pub wire: String,
     /// Previous names of the event type.
     pub formerly: Vec<String>,
-    /// The source of the ordering key, such as a field name, if the event has a key.
+    /// Where the event's ordering key comes from, such as the name of a field. `None` if the event has no ordering key.
     pub key: Option<String>,
     /// The JSON schema of the payloads that consumers accept (deserialization).
     pub reads: Value,
@@ -105,8 +105,8 @@ impl CatalogSnapshot {
         format!("{:#}\n", canonical(&file))
     }
 
-    /// Lists what changes, and who is affected, when `new` replaces this snapshot. The changes are sorted by severity,
-    /// most severe first, and then by event and field.
+    /// Compares this catalog snapshot with the newer snapshot `new`. Returns each change, with the consumers and
+    /// publishers that it affects. The changes are sorted by severity, most severe first, and then by event and field.
     ///
     /// | Change | Severity |
     /// | --- | --- |

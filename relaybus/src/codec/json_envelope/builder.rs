@@ -37,20 +37,22 @@ impl NeedsId {
         }
     }
 
-    /// Maps the event id to `location`. A message without an id there is rejected.
+    /// Sets where in the message the event id is stored. Decoding rejects a message that has no id at `location`.
     pub fn id(self, location: Location) -> NeedsPayload {
         self.identified(IdFrom::There, Some(location))
     }
 
-    /// Maps the event id to `location`. If a message has no id there, for example because an older producer sent it,
-    /// the codec uses the id that the broker provides (see [`Message::broker_id`](crate::codec::Message::broker_id)).
+    /// Sets where in the message the event id is stored. If a message has no id at `location`, for example because an
+    /// older producer sent it, the codec uses the id that the broker provides (see
+    /// [`Message::broker_id`](crate::codec::Message::broker_id)).
     pub fn id_or_broker_id(self, location: Location) -> NeedsPayload {
         self.identified(IdFrom::ThereOrBroker, Some(location))
     }
 
-    /// Uses the broker's id for the message, for formats that have no id field. On RabbitMQ, this is the `message_id`
-    /// property. On Kafka, it is the record's position, such as `kafka:orders:0:17`. Records that this codec writes to
-    /// Kafka carry the event id in the `relaybus-event-id` header, which takes precedence over the position.
+    /// Uses the broker's message id as the event id. Choose this for a format that has no id field. On RabbitMQ, the id
+    /// is the `message_id` property. On Kafka, it is the record's position, such as `kafka:orders:0:17`. When this
+    /// codec itself writes a Kafka record, it adds the event id as the `relaybus-event-id` header. Decoding uses that
+    /// header instead of the position.
     ///
     /// If another producer sends an event to Kafka twice, the records have different positions and are not
     /// deduplicated.
@@ -77,14 +79,16 @@ impl NeedsPayload {
         JsonEnvelopeBuilder::new(self, false)
     }
 
-    /// Uses the whole body as the payload. All other mapped fields must then be in headers.
+    /// Uses the whole message body as the event's payload. Any other event field that you map, such as the id, must
+    /// then be stored in a message header.
     pub fn whole_body(self) -> JsonEnvelopeBuilder {
         JsonEnvelopeBuilder::new(self, true)
     }
 }
 
-/// The last [`JsonEnvelope`] builder stage: the required fields are mapped, and optional fields can be added. A field
-/// that is neither mapped nor carried by the broker itself is lost when the event is sent.
+/// The last stage of building a [`JsonEnvelope`] codec. The event type, id and payload already have a location in the
+/// message, and you can now give locations to optional event fields. A field without a location is not sent, unless the
+/// broker has a built-in place for it, such as Kafka's record key.
 #[must_use = "call `build` to create the codec"]
 pub struct JsonEnvelopeBuilder {
     event_type: TypeFrom,
@@ -164,23 +168,23 @@ impl JsonEnvelopeBuilder {
         self.at(Part::Headers, Location::Body(path.into()))
     }
 
-    /// Maps the event's headers to top-level fields of the body. When decoding, every top-level string field that is
-    /// not otherwise mapped becomes a header.
+    /// Stores the event's headers as top-level fields of the JSON body. When decoding, every top-level string field
+    /// becomes a header, except fields that are mapped to another part of the event, such as its id.
     pub fn headers_at_top_level(mut self) -> Self {
         self.headers = HeadersIn::TopLevel;
         self
     }
 
-    /// Preserves unmapped top-level fields of the body, such as numbers and objects. Decoding collects them into the
-    /// payload field `payload_field`, and encoding writes them back to the top level. Without this option, they are
-    /// ignored.
+    /// Keeps the top-level fields of the JSON body that are not mapped to any part of the event. By default, decoding
+    /// ignores these fields. With this option, decoding collects them into one object and stores it in the payload
+    /// under the name `payload_field`. Encoding moves them back to the top level of the body.
     pub fn other_fields(mut self, payload_field: impl Into<String>) -> Self {
         self.other_fields = Some(payload_field.into());
         self
     }
 
-    /// Writes an additional computed value at `location`, for example `.extra(body("provider"), |_| "shop".into())`.
-    /// The value is ignored when decoding.
+    /// Adds a value that your closure computes to each outgoing message, at `location`, for example
+    /// `.extra(body("provider"), |_| "shop".into())`. The value is ignored when decoding.
     pub fn extra(
         mut self,
         location: Location,
@@ -210,9 +214,9 @@ impl JsonEnvelopeBuilder {
         self
     }
 
-    /// Computes the Kafka record key with `key` instead of using the event's ordering key. Return `None` for a record
-    /// without a key. Consumers are guaranteed to receive an ordering key's events in order only if it is also the
-    /// record key.
+    /// Sets a function that computes the Kafka record key. By default, the record key is the event's ordering key.
+    /// Return `None` to send a record without a key. Kafka keeps records in order by record key, so if you use a
+    /// different key, consumers may receive events with the same ordering key out of order.
     pub fn record_key(
         mut self,
         key: impl Fn(&Envelope) -> Option<String> + Send + Sync + 'static,
@@ -238,7 +242,7 @@ impl JsonEnvelopeBuilder {
     pub fn build(self) -> Result<JsonEnvelope> {
         if let (TypeFrom::Fixed(fixed), false) = (&self.event_type, self.names.is_empty()) {
             return Err(refused(&format!(
-                "has both the fixed type `{fixed}` and wire names: use only one of the two"
+                "cannot combine `fixed_type` (here `{fixed}`) with `wire_types`, because its messages have no event type field to rename: remove one of the two"
             )));
         }
         let mut names = WireNames::default();
@@ -246,7 +250,7 @@ impl JsonEnvelopeBuilder {
         let spreads = self.headers == HeadersIn::TopLevel || self.other_fields.is_some();
         if self.is_bare && spreads {
             return Err(refused(
-                "uses the whole body as its payload, so it cannot have other top-level fields: give the payload a path",
+                "uses the whole body as its payload, so it cannot have other top-level fields: give the payload a path with `.payload(..)` instead of `.whole_body()`",
             ));
         }
         let (body, paths, message_headers) = self.located()?;
@@ -282,7 +286,7 @@ impl JsonEnvelopeBuilder {
             match location {
                 Location::Body(path) if self.is_bare => {
                     return Err(refused(&format!(
-                        "uses the whole body as its payload, so no other field can be at `{path}`: use a header"
+                        "uses the whole body as its payload, so no other field can be stored in the body at `{path}`: map that field to a message header instead"
                     )));
                 }
                 Location::Body(path) => {

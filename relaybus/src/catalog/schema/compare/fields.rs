@@ -74,7 +74,7 @@ impl Walk<'_> {
                     self.breaks(
                         path,
                         format!(
-                            "the names of fields in {} changed from {old} to {new}",
+                            "the field names that are allowed in {} changed from {old} to {new}",
                             subject(path)
                         ),
                     );
@@ -109,8 +109,7 @@ impl Walk<'_> {
                     );
                 }
                 (_, Direction::NewToDeployed) => {
-                    let why =
-                        "they can decode the new events, but the field will always be missing";
+                    let why = "these consumers can decode the new events, but the removed field will always be missing";
                     let affects = vec![(Audience::DeployedConsumers, why.to_owned())];
                     self.report(
                         &field,
@@ -141,7 +140,7 @@ impl Walk<'_> {
             }
             (None, true) if given.is_none() && self.direction == Direction::OldToNew => {
                 let what = format!("{} now rejects unknown fields", subject(path));
-                let why = "consumers of this version reject events that have an additional field";
+                let why = "upgraded consumers reject events that contain a field that is not in their schema";
                 self.report(
                     path,
                     what,

@@ -83,10 +83,10 @@ fn retyped(before: &str, old: &EventSnapshot, now: &str, new: &EventSnapshot) ->
     let renamed = Change {
         severity: Severity::Caution,
         event: title(now, new),
-        what: format!("the event type changed from `{before}` to `{now}`, and consumers of this version accept both names"),
+        what: format!("the event type changed from `{before}` to `{now}`, and upgraded consumers accept both types"),
         affects: vec![(
             Audience::DeployedConsumers,
-            "they do not know the new type, and no longer receive the event: deploy consumers first".to_owned(),
+            "these consumers will stop receiving the event, because they do not know its new type: upgrade consumers before publishers".to_owned(),
         )],
     };
     // The name on the wire follows the type, where it has no other.
@@ -115,7 +115,7 @@ fn gone(event_type: &str, event: &EventSnapshot, new: &CatalogSnapshot) -> Chang
         None => "the event was removed".to_owned(),
     };
     let deployed = if renamed.is_some() {
-        "they do not know the new type, and no longer receive the event"
+        "these consumers will stop receiving the event, because they do not know its new type"
     } else {
         "they no longer receive the event"
     };
@@ -175,11 +175,11 @@ fn compare_names(old: &EventSnapshot, new: &EventSnapshot) -> Vec<Break> {
             vec![
                 (
                     Audience::StoredEvents,
-                    "events stored under that name become dead letters".to_owned(),
+                    "events that were stored under the removed name become dead letters".to_owned(),
                 ),
                 (
                     Audience::DeployedPublishers,
-                    "nothing handles the events that they send under that name".to_owned(),
+                    "no handler will receive events that these publishers still send under the removed name".to_owned(),
                 ),
             ],
         ));
@@ -202,7 +202,7 @@ fn compare_names(old: &EventSnapshot, new: &EventSnapshot) -> Vec<Break> {
                 ),
                 (
                     Audience::DeployedPublishers,
-                    "they send the old name, which consumers of this version do not know"
+                    "these publishers still send the old wire name, which upgraded consumers do not recognize"
                         .to_owned(),
                 ),
             ],
@@ -229,7 +229,8 @@ fn compare_keys(old: &EventSnapshot, new: &EventSnapshot) -> Option<Break> {
         vec![
             (
                 Audience::DeployedConsumers,
-                "they may receive events in a different order than they expect".to_owned(),
+                "these consumers may receive events in a different order than they expect"
+                    .to_owned(),
             ),
             (Audience::StoredEvents, why.to_owned()),
         ],

@@ -611,7 +611,7 @@ fn what_it_cannot_follow_counts_as_changed_when_it_is_not_the_same() {
             whole(rule(1)),
             whole(rule(2)),
             &[
-                "breaking DSP: the payload changed in JSON Schema rules that this check cannot analyze",
+                "breaking DSP: the payload has changed JSON Schema rules, which this compatibility check cannot analyze",
             ],
         ),
         (whole(circle.clone()), whole(circle), &[]),
@@ -619,7 +619,7 @@ fn what_it_cannot_follow_counts_as_changed_when_it_is_not_the_same() {
             beside(text()),
             beside(int("int8")),
             &[
-                "breaking DSP: the payload changed in JSON Schema rules that this check cannot analyze",
+                "breaking DSP: the payload has changed JSON Schema rules, which this compatibility check cannot analyze",
             ],
         ),
     ]);
@@ -637,13 +637,13 @@ fn fields_by_pattern() {
         (
             by("^a", text()),
             by("^b", text()),
-            &["breaking DSP: the names of fields in `a` changed from `^a` to `^b`"],
+            &["breaking DSP: the field names that are allowed in `a` changed from `^a` to `^b`"],
         ),
         (
             json!({ "type": "object", "properties": { "x": text() }, "additionalProperties": false }),
             by("^a", text()),
             &[
-                "breaking D: the names of fields in `a` changed from a list of names to `^a`",
+                "breaking D: the field names that are allowed in `a` changed from a list of names to `^a`",
                 "breaking D: the field `a.x` was removed",
                 "breaking SP: the field `a.x` was removed, and consumers of this version reject unknown fields",
             ],
@@ -719,13 +719,13 @@ fn an_event_that_is_called_or_ordered_otherwise() {
         "breaking: Placed (placed.v1): the wire name changed from `placed.v1` to `Placed!`
     consumers already deployed that read new events: they do not know the new name
     consumers of this version that read events stored before the change: messages that are still in the broker carry the old name, which these consumers do not know
-    publishers that are not upgraded: they send the old name, which consumers of this version do not know"
+    publishers that are not upgraded: these publishers still send the old wire name, which upgraded consumers do not recognize"
     );
     let (_, key) = changed(&|event| event.key = None);
     assert_eq!(
         key,
         "breaking: Placed (placed.v1): the ordering key changed from `id` to none
-    consumers already deployed that read new events: they may receive events in a different order than they expect
+    consumers already deployed that read new events: these consumers may receive events in a different order than they expect
     consumers of this version that read events stored before the change: events stored before and after the change are not kept in order with each other"
     );
     let (severity, name) = changed(&|event| event.name = "Ordered".to_owned());
@@ -785,8 +785,8 @@ fn an_event_of_another_type() {
     let now = catalog([("placed.v2", reads_both)]);
     assert_eq!(
         placed().compare(&now).to_string(),
-        "caution: Placed (placed.v2): the event type changed from `placed.v1` to `placed.v2`, and consumers of this version accept both names
-    consumers already deployed that read new events: they do not know the new type, and no longer receive the event: deploy consumers first"
+        "caution: Placed (placed.v2): the event type changed from `placed.v1` to `placed.v2`, and upgraded consumers accept both types
+    consumers already deployed that read new events: these consumers will stop receiving the event, because they do not know its new type: upgrade consumers before publishers"
     );
     let mut forgotten = now.clone();
     forgotten

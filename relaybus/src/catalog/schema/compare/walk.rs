@@ -166,7 +166,7 @@ impl<'s> Walk<'s> {
             let (old, new) = self.in_time(in_words(writes), in_words(reads));
             let what = if old == new {
                 format!(
-                    "{} changed in JSON Schema rules that this check cannot analyze",
+                    "{} has changed JSON Schema rules, which this compatibility check cannot analyze",
                     subject(path)
                 )
             } else {
