@@ -2,7 +2,8 @@
 
 use serde::Serialize;
 
-/// An access level for admin operations. Each level includes the levels before it.
+/// An access level for admin operations. From lowest to highest, the levels are `Look`, `Read` and `Act`. Each level
+/// allows everything that the lower levels allow.
 #[doc(alias("permission", "role"))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -35,7 +36,7 @@ impl Actor {
         }
     }
 
-    /// Lowers the actor's access to `level`. This never raises it.
+    /// Lowers the actor's access level to `level`. Has no effect if the actor's level is already lower.
     #[must_use]
     pub fn at_most(mut self, level: Level) -> Self {
         self.level = self.level.min(level);

@@ -29,13 +29,12 @@ const NOTHING: Change = Change::Discard(Vec::new());
 impl Admin {
     /// Executes a plan and records the actor and the reason in the audit log.
     ///
-    /// The action changes up to 500 rows per transaction, and each transaction also updates the audit log entry. A
-    /// delivery that a worker has changed in the meantime is left unchanged.
+    /// The action changes up to 500 rows per transaction, and each transaction also updates the audit log entry. If a
+    /// worker changes a delivery after the action has read it, the action skips that delivery.
     ///
     /// # Errors
-    /// Returns `RELAYBUS_FORBIDDEN` if this `Admin` or the actor has an access level below [`Level::Act`], and
-    /// otherwise the same errors as [`Admin::plan`]. After a store error, it is safe to submit the same plan
-    /// again.
+    /// Returns `RELAYBUS_FORBIDDEN` if this `Admin` or the actor has an access level below [`Level::Act`]. It can also
+    /// return the same errors as [`Admin::plan`]. After a store error, it is safe to submit the same plan again.
     ///
     /// # Cancel safety
     /// If the future is dropped, the completed transactions stay committed and recorded. Call

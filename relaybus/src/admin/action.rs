@@ -87,7 +87,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// Creates an action that requeues all selected dead letters, due immediately.
+    /// Creates an action that requeues all dead letters in `selection`. The requeued deliveries are due immediately.
     #[must_use]
     pub fn requeue(selection: DeadLetters) -> Self {
         Self::Requeue {
@@ -97,8 +97,8 @@ impl Action {
         }
     }
 
-    /// Limits a requeue to the earliest `count` dead letters, to test whether they now succeed. Has no effect on
-    /// other actions.
+    /// Limits a requeue action to the earliest `count` dead letters. Use this to test a fix on a few dead letters
+    /// before you requeue the rest. Has no effect on other actions.
     #[must_use]
     pub fn first(mut self, count: u64) -> Self {
         if let Self::Requeue { first, .. } = &mut self {
@@ -107,8 +107,8 @@ impl Action {
         self
     }
 
-    /// Makes the requeued dead letters due at even intervals over the duration `over`, instead of all at once. Has no
-    /// effect on other actions.
+    /// Spreads a requeue action evenly over the duration `over`, so that the dead letters do not all become due at
+    /// once. Has no effect on other actions.
     #[must_use]
     pub fn spread(mut self, over: Duration) -> Self {
         if let Self::Requeue { spread, .. } = &mut self {
@@ -268,8 +268,8 @@ impl DeadLetters {
         self
     }
 
-    /// Narrows the selection to deliveries that were dead-lettered at or before `until`. If the selection
-    /// already has an earlier limit, that limit is kept.
+    /// Narrows the selection to deliveries that were dead-lettered at or before `until`. If the selection already has
+    /// an earlier `until` time, this call has no effect.
     #[must_use]
     pub fn until(mut self, until: Timestamp) -> Self {
         self.until = Some(self.until.map_or(until, |earlier| earlier.min(until)));

@@ -27,8 +27,9 @@ pub(super) const EVENTS_AT_ONCE: usize = 100;
 
 /// A filter for [`Admin::deliveries`]. A field that is `None` matches every delivery.
 ///
-/// The results are grouped by handler. Within a handler, unfinished deliveries are sorted by due time, or in
-/// processing order if the filter names an ordering key. Dead letters are sorted by error group, newest first.
+/// The results are grouped by handler. Within a handler, unfinished deliveries are sorted by due time. If the filter
+/// names an ordering key, they are sorted in processing order instead. Dead letters are sorted by error group, newest
+/// first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deliveries {
@@ -42,9 +43,11 @@ pub struct Deliveries {
     pub status: Option<DeliveryStatus>,
     /// Lists only the dead letters in this error group (dead letters whose errors have the same fingerprint).
     pub error: Option<ErrorId>,
-    /// Lists only deliveries that were stored (for dead letters: dead-lettered) at or after this time.
+    /// Lists only deliveries that were stored at or after this time. For dead letters, the filter uses the time at
+    /// which they were dead-lettered instead.
     pub since: Option<Timestamp>,
-    /// Lists only deliveries that were stored (for dead letters: dead-lettered) at or before this time.
+    /// Lists only deliveries that were stored at or before this time. For dead letters, the filter uses the time at
+    /// which they were dead-lettered instead.
     pub until: Option<Timestamp>,
     /// The pagination cursor: the [`Page::next`] of the previous page.
     pub after: Option<String>,
@@ -83,8 +86,8 @@ impl Deliveries {
     }
 }
 
-/// A stored event as shown to an operator. Sensitive fields are redacted, and the payload and headers are omitted if
-/// the caller's access level does not allow reading them.
+/// A stored event as shown to an operator. Sensitive fields are redacted. The payload and headers are omitted if the
+/// caller's access level does not allow reading them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -109,10 +112,10 @@ pub struct EventView {
     pub trace_id: Option<String>,
     /// All handlers for which a delivery of this event was created, whether or not they have handled it yet.
     pub handlers: Vec<HandlerId>,
-    /// The event's headers. Empty at an access level below [`Level::Read`].
+    /// The event's headers. The map is empty if the caller's access level is below [`Level::Read`].
     pub headers: BTreeMap<String, String>,
-    /// The JSON payload as it was published, except that redacted fields are replaced. `None` at an access level
-    /// below [`Level::Read`].
+    /// The JSON payload as it was published, except that redacted fields are replaced. `None` if the caller's access
+    /// level is below [`Level::Read`].
     pub payload: Option<String>,
     /// The size of the payload in bytes, before redaction.
     pub payload_bytes: usize,
@@ -131,9 +134,9 @@ pub struct WithEvent {
 impl Admin {
     /// Returns a page of about `limit` deliveries that match `query`. `limit` is capped at 1,000.
     ///
-    /// Some filters have no index (event type, time and the processing status), and one call skips at most about
-    /// 2,000 deliveries that do not match them. A page can therefore be short or empty even though more results
-    /// follow: continue until [`Page::next`] is `None`.
+    /// The filters on event type, time and the `processing` status cannot use an index. To stay fast, a call stops
+    /// after it has skipped about 2,000 deliveries that do not match them. A page can therefore be short or empty even
+    /// though more results follow. Keep requesting pages until [`Page::next`] is `None`.
     ///
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if the query asks for completed deliveries or has an invalid cursor, and

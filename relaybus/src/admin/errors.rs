@@ -45,7 +45,7 @@ pub struct ErrorKind {
     pub last_at: Timestamp,
     /// The newest dead letter in the group.
     pub newest: Delivery,
-    /// Up to three more examples from this error group: the dead letters just before the newest one, newest first.
+    /// The second, third and fourth most recent dead letters in this error group, if they exist, as further examples.
     pub earlier: Vec<Delivery>,
     /// The version of your service that was deployed in the ten minutes before this error group's first dead letter,
     /// if any. That deployment may have caused the error.
@@ -58,7 +58,7 @@ pub struct ErrorKind {
 pub struct ErrorKinds {
     /// The error groups on this page, starting with the group that has the most dead letters.
     pub kinds: Vec<ErrorKind>,
-    /// The total number of error groups, counted up to 1,000.
+    /// The total number of error groups across all pages. Counting stops at 1,000.
     pub total: Count,
 }
 
@@ -66,9 +66,12 @@ impl Admin {
     /// Summarizes the dead-letter queue, for one handler or for all handlers, by grouping the dead letters that
     /// failed with the same kind of error.
     ///
-    /// `places` selects a page by position: `0..20` returns the first 20 groups, and at most 1,000 groups can be
-    /// reached. Groups with 20 or more dead letters are assigned to pages first, most recent first, and smaller
-    /// groups follow by size. Each returned page is then sorted by size.
+    /// `places` is the range of error groups to return: for example, `0..20` returns the first 20. Only the first 1,000
+    /// groups are available.
+    ///
+    /// For paging, groups with 20 or more dead letters come first, starting with the group that failed most recently.
+    /// The smaller groups follow, largest first. Within the returned page, the groups are then re-sorted so that the
+    /// largest comes first.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.

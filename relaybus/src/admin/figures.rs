@@ -67,8 +67,8 @@ impl Figures {
 }
 
 impl Admin {
-    /// Returns a time series of handler metrics, such as throughput and failures, for the period `span` up to now.
-    /// The period is capped at 90 days. Workers report every ten seconds, so the metrics can lag by that much.
+    /// Returns a time series of handler metrics, such as throughput and failures, that ends now and covers the duration
+    /// `span`. `span` is capped at 90 days. Workers report every ten seconds, so the metrics can lag by that much.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.

@@ -31,9 +31,9 @@ pub struct Found {
     /// The unfinished deliveries whose ordering key equals the search text. If there are many, only the first few are
     /// included.
     pub deliveries: Vec<Delivery>,
-    /// The events whose id equals or starts with the search text. If there are none, the events whose ordering
-    /// key, type, trace id, correlation id or causation id equals the text, or whose payload or headers contain
-    /// it.
+    /// The events that match the search text. The search first looks for event ids that equal or start with the text.
+    /// If no id matches, it looks for events whose ordering key, type, trace id, correlation id or causation id equals
+    /// the text. Events whose payload or headers contain the text then match too.
     pub events: Vec<EventView>,
     /// The number of events that the search scanned for the text.
     pub searched: u64,
@@ -46,9 +46,9 @@ pub struct Found {
 impl Admin {
     /// Searches handlers, deliveries and events for `text`.
     ///
-    /// The search first uses the indexes. Unless an event id matches, it then scans events from newest to oldest
-    /// for up to half a second. To continue the scan, pass the [`Found::next`] of the previous call as `after`.
-    /// Redacted fields, and data above the caller's access level, are not searched.
+    /// The search starts with indexed lookups, such as by event id. If no event id matches, it then scans events from
+    /// newest to oldest for up to half a second. To continue the scan, pass the [`Found::next`] of the previous call as
+    /// `after`. Redacted fields, and data above the caller's access level, are not searched.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.
@@ -152,8 +152,8 @@ impl Admin {
         (is_named || is_seen || view.trace_id.as_deref() == Some(text)).then_some(view)
     }
 
-    /// Parses a delivery id of the form `<handler>#<event id>`. If the event id is a UUID, it may be shortened
-    /// to its first eight or more characters, and the full id is looked up in the store.
+    /// Parses a delivery id of the form `<handler>#<event id>`. If the event id is a UUID, you may shorten it to a
+    /// prefix of at least eight characters. This method then looks up the full id in the store.
     ///
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if `text` has a different form or matches several events; the message

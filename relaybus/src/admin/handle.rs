@@ -61,9 +61,9 @@ impl Admin {
         self
     }
 
-    /// Redacts these payload and header fields at any nesting depth, in addition to the defaults: `password`,
-    /// `secret`, `token`, `authorization` and `card`. A name also matches fields that contain it as a word, so
-    /// `card` matches `cardNumber`. A name of five or more letters also matches the end of a word, so `token`
+    /// Redacts these payload and header fields at any nesting depth, in addition to the defaults: `password`, `secret`,
+    /// `token`, `authorization` and `card`. A name in `fields` also matches any field name that contains it as a whole
+    /// word, so `card` matches `cardNumber`. A name of five or more letters also matches the end of a word, so `token`
     /// matches `accesstoken`.
     ///
     /// The redacted values are also removed from the event's error messages, and searches do not find them. Ids

@@ -19,8 +19,8 @@ const FAILURES: u64 = 10;
 /// A handler counts as behind when a due delivery has waited longer than this.
 const STALE: Duration = Duration::from_secs(300);
 
-/// The status of one handler: its backlog, workers, recent metrics and pauses. A handler is listed if it has
-/// deliveries, a live worker or a pause.
+/// The status of one handler: its backlog, workers, recent metrics and pauses. The admin API reports on every handler
+/// that has deliveries, is run by a live worker or is paused.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -45,9 +45,9 @@ pub struct HandlerView {
     pub recent: Figure,
     /// The pauses that operators have set on the whole handler or on one of its ordering keys.
     pub pauses: Vec<Pause>,
-    /// Up to ten ordering keys whose deliveries are waiting behind a failing delivery, longest queue first. Brief
-    /// failures are left out: the failing delivery must have failed more than twice, or its retry must be due at
-    /// least a minute after the delivery was stored.
+    /// Up to ten ordering keys whose deliveries are waiting behind a failing delivery, longest queue first. To leave
+    /// out brief failures, a key is listed only in two cases. Either the failing delivery has failed more than twice,
+    /// or its retry is due at least a minute after the delivery was stored.
     pub held_keys: Vec<HeldKey>,
 }
 

@@ -23,16 +23,16 @@ const WORST: usize = 10;
 pub struct HeldKey {
     /// The ordering key.
     pub key: OrderingKey,
-    /// The failing delivery that blocks the key. Its id includes the handler.
+    /// The failing delivery that blocks the key. The delivery's id also shows which handler is affected.
     pub first: Delivery,
     /// The number of later deliveries with this ordering key that are waiting for the failing delivery.
     pub behind: Count,
 }
 
 impl Admin {
-    /// Returns a page of blocked ordering keys (keys whose later deliveries must wait for a failed delivery to be
-    /// retried), for one handler or for all handlers. Each page is sorted with the most waiting deliveries first.
-    /// `after` is the [`Page::next`] of the previous page.
+    /// Returns a page of blocked ordering keys, for one handler or for all handlers. A key is blocked when its later
+    /// deliveries must wait for a failed delivery to be retried. Within a page, the key with the most waiting
+    /// deliveries comes first. `after` is the [`Page::next`] of the previous page.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.

@@ -40,8 +40,8 @@ pub struct Need {
     pub detail: String,
     /// An action that may fix the problem.
     pub remedy: Option<Action>,
-    /// The CLI command that the operator should run next. It either applies the suggested fix or, if the problem
-    /// should be investigated first, shows more detail.
+    /// The CLI command that the operator should run next. The command applies the suggested fix. If the problem should
+    /// be investigated first, the command shows more detail instead.
     pub command: String,
 }
 

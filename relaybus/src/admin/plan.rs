@@ -27,8 +27,8 @@ pub struct Plan {
     pub id: String,
     /// When the plan was created.
     pub at: Timestamp,
-    /// The action to execute. A selection of dead letters is limited to those that existed when the plan was
-    /// created.
+    /// The action to execute. If the action selects dead letters, it applies only to those that existed when the plan
+    /// was created.
     pub action: Action,
     /// How many items the action would change. Zero means that there is nothing to do, and `None` means that the
     /// count is not known until the action runs.
@@ -46,8 +46,9 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns the number that the operator must type to confirm the plan, if it would delete more than 100
-    /// deliveries. Returns `None` if a plain yes is enough.
+    /// Returns the number that the operator must type to confirm this plan. This extra confirmation is required if the
+    /// plan would delete more than 100 deliveries. For other plans, returns `None`, and a yes/no confirmation is
+    /// enough.
     #[must_use]
     pub fn number_to_type(&self) -> Option<u64> {
         to_type(self.deletes)
@@ -60,13 +61,13 @@ impl Plan {
 }
 
 impl Admin {
-    /// Previews what `action` would do, without changing anything. A selection of dead letters is counted
-    /// exactly, which can be slow if it is large.
+    /// Previews what `action` would do, without changing anything. If the action selects dead letters, this method
+    /// counts them exactly, which can be slow if there are many.
     ///
     /// # Errors
-    /// Returns `RELAYBUS_CONFIGURATION` if the action is unsafe or invalid: a requeue that is spread over more than
-    /// 30 days, a purge without a minimum age, or a reassignment of deliveries to the same handler or from a handler
-    /// that a worker still runs. Returns the store's error if a query fails.
+    /// Returns `RELAYBUS_CONFIGURATION` if the action is unsafe or invalid. A requeue must not be spread over more than
+    /// 30 days. A purge must have a minimum age. A reassignment of deliveries must name two different handlers, and no
+    /// worker may still be running the source handler. Returns the store's error if a query fails.
     ///
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.

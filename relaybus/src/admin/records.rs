@@ -40,23 +40,23 @@ pub struct ActionRecord {
     pub left_to_delete: u64,
     /// The result as text, such as `4,812 requeued, the last is due at 14:41:12`.
     pub outcome: String,
-    /// If the action requeued dead letters, the first ten of them. [`Admin::trial`] reports whether they have
-    /// succeeded since.
+    /// The ids of the first ten dead letters that the action requeued, if it requeued any. [`Admin::trial`] reports
+    /// whether those deliveries have succeeded since then.
     pub tried: Vec<DeliveryId>,
 }
 
 impl ActionRecord {
-    /// Returns the number that the operator must type as confirmation before continuing an interrupted action, if the
-    /// action may still delete more than 100 deliveries. Returns `None` if a plain yes is enough. See also
-    /// [`Plan::number_to_type`](super::Plan::number_to_type).
+    /// Returns the number that the operator must type to confirm that an interrupted action should continue. This extra
+    /// confirmation is required if the action may still delete more than 100 deliveries. Otherwise returns `None`, and
+    /// a yes/no confirmation is enough. See also [`Plan::number_to_type`](super::Plan::number_to_type).
     #[must_use]
     pub fn number_to_type(&self) -> Option<u64> {
         to_type(self.left_to_delete)
     }
 }
 
-/// The outcomes so far of the first dead letters (up to ten) that an admin action requeued. Use these counts to check
-/// a fix before you requeue the remaining dead letters.
+/// Counts that show what has happened to a sample of requeued dead letters. The sample is the first ten dead letters
+/// that an admin action requeued. Use these counts to check a fix before you requeue the remaining dead letters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Trial {
@@ -189,9 +189,9 @@ impl Progress {
 }
 
 impl Admin {
-    /// Returns up to `limit` entries of the audit log, newest first. If `before` is set, only actions with a
-    /// lower number are returned. Actions that this version cannot read, because a newer version wrote them, are
-    /// skipped.
+    /// Returns up to `limit` entries of the audit log, newest first. If `before` is set, only actions with a lower
+    /// number are returned. Entries that a newer version of relaybus wrote are skipped if this version cannot parse
+    /// them.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.

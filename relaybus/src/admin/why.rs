@@ -89,7 +89,8 @@ pub enum Why {
 }
 
 impl Why {
-    /// Explains in one sentence why the delivery is in its current state, without a final full stop.
+    /// Returns one sentence that explains why the delivery is in its current state. The sentence has no final full
+    /// stop.
     #[must_use]
     pub fn sentence(&self, now: Timestamp) -> String {
         match self {

@@ -20,11 +20,12 @@ const SIMILAR: f64 = 0.4;
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Worker {
-    /// The worker's id. It is also the prefix of the ids of the worker's sessions (its registrations in the store).
+    /// The worker's id. The worker registers in the store as one or more sessions, and the id of each session starts
+    /// with this id.
     pub id: String,
     /// Whether the worker is alive.
     pub state: WorkerState,
-    /// The worker's sessions: its registrations in the store, which own the deliveries that the worker is processing.
+    /// The worker's sessions. A session is a registration in the store, under which the worker claims deliveries.
     pub sessions: Vec<Session>,
     /// The worker's latest status report. A live worker reports every ten seconds. `None` if the worker has not
     /// reported, for example because its reports are disabled.

@@ -37,7 +37,7 @@ pub struct Figure {
     pub run: Histogram,
     /// The largest observed backlog of due deliveries.
     pub waiting: u64,
-    /// The longest time that a due delivery was observed to have been waiting.
+    /// The longest queue wait observed in this interval, measured from the time at which the delivery became due.
     #[serde(with = "seconds")]
     pub oldest: Duration,
 }
@@ -52,8 +52,8 @@ impl Figure {
         (all > 0.0).then(|| failed / all)
     }
 
-    /// Merges in the metrics of another interval or worker. Counts and histograms are summed, and `waiting` and
-    /// `oldest` take the maximum.
+    /// Merges the metrics of another interval or worker into this value. Counts and histograms are summed. For the
+    /// fields `waiting` and `oldest`, the larger of the two values is kept.
     pub fn add(&mut self, other: &Self) {
         self.handled += other.handled;
         self.failed += other.failed;

@@ -22,9 +22,9 @@ const SESSION_DIGITS: usize = 24;
 pub struct WorkerReport {
     /// The worker's id: its service name followed by eight random hexadecimal digits.
     pub id: String,
-    /// The service name, which is the `source` of the worker's bus.
+    /// The name of the service that the worker belongs to. It comes from the `source` setting of the worker's bus.
     pub service: String,
-    /// The service version, which is the `version` of the worker's bus.
+    /// The version of the service that the worker belongs to. It comes from the `version` setting of the worker's bus.
     pub version: Option<String>,
     /// The host name of the worker's machine.
     pub host: String,
@@ -45,8 +45,8 @@ pub struct WorkerReport {
     pub poll_interval: Duration,
     /// The status of each of the worker's handlers and routes.
     pub handlers: BTreeMap<HandlerId, HandlerReport>,
-    /// Up to ten slow attempts (those that have been running for at least the bus's configured lease duration),
-    /// longest first.
+    /// Up to ten of the worker's slow handler attempts, longest first. An attempt counts as slow once it has been
+    /// running for the lease duration that is configured on the bus.
     pub long_runs: Vec<LongRun>,
 }
 
@@ -80,7 +80,7 @@ pub struct HandlerReport {
 pub struct HandlerPolicy {
     /// The event types that the handler accepts, including the former names of event types that were renamed.
     pub events: Vec<EventType>,
-    /// Whether this is a route, which sends events to a broker.
+    /// Whether this handler is a route: a built-in handler that sends events to a message broker.
     pub is_route: bool,
     /// Whether the handler runs inside the transaction that completes its delivery.
     pub is_transactional: bool,

@@ -10,7 +10,8 @@ use crate::error::{Error, Result};
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 
-/// The id of a delivery, which is one event for one handler. Its text form is `<handler>#<event id>`.
+/// The id of a delivery. A delivery is the job of running one handler on one event, so the id names both. Its text form
+/// is `<handler>#<event id>`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct DeliveryId {
     handler: HandlerId,
@@ -296,7 +297,8 @@ pub struct EventPage {
 impl EventPage {
     /// Builds a page from the events that a store has read.
     ///
-    /// Read up to `limit + 1` events. The extra event is dropped, and only shows that there is a next page.
+    /// The store should read up to `limit + 1` events and pass them all. If there are more than `limit`, this function
+    /// drops the extra event and sets the cursor for the next page.
     #[must_use]
     pub fn of(mut events: Vec<Envelope<RawPayload>>, limit: usize) -> Self {
         let more = events.len() > limit;
@@ -328,8 +330,9 @@ pub struct Statistics {
     pub processing: u64,
     /// The number of completed deliveries in the completion history.
     ///
-    /// The history is disabled by default in every store, and this field is then always 0. To count completions
-    /// without a history, use [`Observer::delivery_completed`](crate::observe::Observer::delivery_completed).
+    /// The history is disabled by default in every store. While it is disabled, this field is always 0. To count
+    /// completions without a history, use
+    /// [`Observer::delivery_completed`](crate::observe::Observer::delivery_completed).
     pub completed: u64,
     /// The number of deliveries in the dead-letter queue.
     pub dead: u64,
@@ -355,7 +358,8 @@ pub struct HandlerBacklog {
     pub unfinished: u64,
 }
 
-/// The retention cutoffs and the row limit of one purge call.
+/// The parameters of one purge call, which deletes old events and dead letters: how old they must be, and how many rows
+/// the call may delete.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct PurgeRequest {
@@ -368,7 +372,8 @@ pub struct PurgeRequest {
 }
 
 impl PurgeRequest {
-    /// Creates a request for at most `limit` rows. It deletes nothing until you set a cutoff time.
+    /// Creates a request to purge at most `limit` rows. The request deletes nothing until you set `completed_before` or
+    /// `dead_before`.
     #[must_use]
     pub fn new(limit: usize) -> Self {
         Self {

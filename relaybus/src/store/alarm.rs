@@ -13,22 +13,22 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-/// How long a dispatcher keeps running handlers after the store has warned it, through its [`LeaseAlarm`], that other
-/// workers may take over its deliveries.
+/// The grace period for running handlers after a takeover warning. A store sends this warning through a [`LeaseAlarm`]
+/// when other workers may soon take over a dispatcher's deliveries.
 ///
-/// Once this time has passed, the dispatcher cancels the handlers that are still running, and starts no new ones
+/// When the grace period ends, the dispatcher cancels the handlers that are still running. It starts no new handlers
 /// until it has renewed its lease.
 ///
-/// A store that sends such warnings must wait longer than this before it gives the dispatcher's deliveries to other
-/// workers.
+/// After a warning, the store must wait longer than the grace period before it gives the dispatcher's deliveries to
+/// other workers.
 pub const ALARM_TIME: Duration = Duration::from_secs(1);
 
-/// A signal with which a store warns a dispatcher that other workers may take over its deliveries before its lease
-/// expires.
+/// A warning signal from a store to a dispatcher. It means that other workers may take over the dispatcher's
+/// deliveries, even though its lease has not expired yet.
 ///
-/// The dispatcher passes the alarm in its [`SessionRequest`](super::SessionRequest). The store rings it, for example,
-/// when it loses the connection that holds its liveness lock (the database lock that shows other workers that this
-/// process is alive).
+/// The dispatcher passes the alarm in its [`SessionRequest`](super::SessionRequest). The store raises the alarm, for
+/// example, when it loses the connection that holds its liveness lock. That database lock shows other workers that this
+/// process is alive.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseAlarm(Arc<Alarm>);
 
@@ -49,10 +49,11 @@ impl LeaseAlarm {
         self.0.changed.notify_one();
     }
 
-    /// Withdraws the warning that [`ring`](Self::ring) gave. Call this once other workers can no longer take over the
-    /// dispatcher's deliveries before its lease expires.
+    /// Withdraws the warning that [`ring`](Self::ring) gave. Call this when the dispatcher is no longer at risk of an
+    /// early takeover, for example because the connection was lost only through a database server restart.
     ///
-    /// The dispatcher then lets its handlers continue, unless [`ALARM_TIME`] has already passed since the warning.
+    /// If less than [`ALARM_TIME`] has passed since the warning, the dispatcher lets its handlers continue instead of
+    /// cancelling them.
     pub fn calm(&self) {
         self.0.calmed.store(self.rings(), Ordering::SeqCst);
         self.0.changed.notify_one();

@@ -18,8 +18,8 @@ use super::{
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 
-/// The marker type that determines which transaction types the type-erased [`AnyStore`] can write through (its
-/// [`Family`]). The only such type is [`AnyTransaction`].
+/// The [`Family`] of the type-erased [`AnyStore`]. A family is a marker type that determines which transaction types a
+/// store accepts. `AnyStore` accepts only [`AnyTransaction`].
 #[derive(Debug)]
 pub enum AnyFamily {}
 

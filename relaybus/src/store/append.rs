@@ -18,8 +18,8 @@ pub struct AppendBatch {
     pub now: Timestamp,
     /// Whether the store should use its own clock instead of `now`, if it has one.
     ///
-    /// The store then records its own time as the time of storing, and keeps each event's delay (`due_at` minus
-    /// `now`). Clock skew on the publisher therefore has no effect.
+    /// If `true`, the store timestamps the events with its own time. It also shifts each due time, so that the event's
+    /// delay (`due_at` minus `now`) stays the same. Clock skew on the publisher therefore has no effect.
     pub by_store_clock: bool,
 }
 
@@ -56,19 +56,21 @@ impl AppendBatch {
 pub struct NewEvent {
     /// The event's envelope, with its serialized payload.
     pub envelope: Envelope<RawPayload>,
-    /// The handlers that each get a delivery. If the list is empty, the event is still stored.
+    /// The handlers that should receive this event. The store creates one delivery for each. If the list is empty, the
+    /// event is still stored.
     pub handlers: Arc<[HandlerId]>,
     /// When the event's deliveries become due.
     pub due_at: Timestamp,
-    /// Whether the bus has just generated the id, in which case no stored event can have the same id.
+    /// Whether the bus has just generated the event's id. If `true`, the store can assume that no stored event has the
+    /// same id.
     pub fresh_id: bool,
     /// Whether the event's deliveries are exempt from per-key ordering.
     ///
     /// Such deliveries neither wait for other deliveries with the same key nor block them. The envelope still
     /// carries the key.
     pub is_unordered: bool,
-    /// Other names of the event type, if it was renamed. A stored event with the same id and one of these types
-    /// counts as a duplicate of this event, not as an id conflict.
+    /// Other names of the event type, if it was renamed. If a stored event has the same id and one of these type names,
+    /// the store treats the new event as a duplicate instead of reporting an id conflict.
     pub other_names: Vec<EventType>,
 }
 
@@ -119,7 +121,8 @@ impl NewEvent {
         self.envelope.key.as_ref().filter(|_| !self.is_unordered)
     }
 
-    /// Checks for an id conflict with an event of type `stored` that is already stored under the same id.
+    /// Decides whether this event conflicts with a stored event that has the same id. `stored` is the type of the
+    /// stored event.
     ///
     /// Returns the conflict error if the types differ, or `None` if this event is a duplicate of the stored one.
     #[must_use]

@@ -26,17 +26,17 @@ pub struct TurnRequest<'a> {
     pub steady: Timestamp,
     /// The deliveries to complete, because their handlers succeeded.
     pub completed: &'a [Completed],
-    /// The leases of claimed deliveries that need no further write, because the delivery was already completed in its
-    /// handler's transaction or no longer exists. The store only stops tracking these leases.
+    /// The leases that the store should stop tracking, without writing to their deliveries. Each of these deliveries
+    /// either was already completed in its handler's transaction or no longer exists.
     pub finished: &'a [Lease],
     /// If set, renews the session's lease until this monotonic time.
     pub renew: Option<Timestamp>,
-    /// Whether this dispatch cycle also runs the store's periodic checks (a sweep). They look for workers whose leases
-    /// have expired, and for due deliveries that the store's ordinary search may have skipped. The dispatcher sets this
-    /// once per poll interval.
+    /// Whether this dispatch cycle also runs the store's periodic checks (a sweep). The checks look for workers whose
+    /// leases have expired, and for due deliveries that earlier claims may have missed. The dispatcher sets this once
+    /// per poll interval.
     pub sweep: bool,
-    /// The session names of other dispatchers that the caller knows to be alive. In this dispatch cycle, the store does
-    /// not take over their deliveries merely because their leases have expired.
+    /// The session names of other dispatchers that the caller knows to be alive. In this dispatch cycle, the store must
+    /// not treat an expired lease as proof that one of them has died.
     pub living: &'a [String],
     /// The deliveries to claim, or `None` to claim nothing.
     pub claim: Option<ClaimRequest<'a>>,
@@ -80,8 +80,8 @@ impl<'a> TurnRequest<'a> {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct ClaimRequest<'a> {
-    /// The handlers to claim deliveries for, each with the number of additional tasks that its concurrency limit
-    /// allows.
+    /// The handlers to claim deliveries for. Each entry also says how many more tasks that handler can run within its
+    /// concurrency limit.
     pub handlers: &'a [HandlerSlots],
     /// The maximum number of runs to claim across all handlers. A run is a group of consecutive deliveries with the
     /// same handler and ordering key, which one task processes in order.
@@ -155,11 +155,12 @@ pub struct Turn {
     /// size of claimed deliveries, or if the store ended its scan early.
     pub more: bool,
     /// Whether the store stopped claiming because this dispatcher already holds as many deliveries as the store allows.
-    /// More deliveries may be due even if `more` is `false`, so the dispatcher should claim again once a delivery has
-    /// finished.
+    /// If `true`, the dispatcher should claim again once one of its deliveries has finished. This applies even if the
+    /// `more` field is `false`, because deliveries may still be due.
     pub full: bool,
-    /// The number of hash partitions (lanes) that the store touched while claiming deliveries, if the store assigns
-    /// whole partitions to workers. The bus only reports this number to observers.
+    /// The number of lanes that the store accessed while claiming deliveries. A lane is a hash partition of the
+    /// deliveries. This number applies only to stores that assign whole lanes to workers, and the bus uses it only for
+    /// reporting to observers.
     pub lanes: usize,
     /// The number of dead dispatchers whose claimed deliveries the store recovered in this dispatch cycle.
     pub taken_over: usize,
@@ -171,9 +172,9 @@ pub struct Turn {
     /// The paused handlers and keys, or `None` if the store did not read them in this dispatch cycle. The store always
     /// reads them when [`TurnRequest::sweep`] is set.
     ///
-    /// The list covers at least the dispatcher's own handlers. The store claims no paused deliveries, and the
-    /// dispatcher does not continue with the next delivery of a paused key, even if it has already claimed that
-    /// delivery.
+    /// The list covers at least the dispatcher's own handlers. The store does not claim paused deliveries. The
+    /// dispatcher uses the list for deliveries that it claimed before the pause: it does not continue with the next
+    /// delivery of a paused key.
     pub paused: Option<Vec<PauseTarget>>,
 }
 
@@ -199,9 +200,9 @@ impl Turn {
 /// A sequence of consecutive due deliveries with the same handler and key, which one task runs strictly in order. A
 /// delivery without a key forms a run of its own.
 ///
-/// Only the first delivery may start as soon as the run is claimed. By default, each later delivery starts once the
-/// completion of the previous one is durable. If the handler has the option `order = "replay"`, a delivery may start
-/// before that.
+/// The first delivery can start as soon as the run is claimed. By default, each later delivery waits until the store
+/// has durably recorded the previous one as completed. If the handler has the option `order = "replay"`, later
+/// deliveries do not have to wait for that write.
 #[derive(Clone, Debug)]
 pub struct Run {
     /// The claimed deliveries, in the order in which they must be handled. The list is never empty.

@@ -9,8 +9,8 @@ use super::Database;
 /// A marker type that groups the handles (connection and transaction types) that one kind of store can write
 /// through. For example, all SQLite handles form one family.
 ///
-/// Each store declares its family. A wrapper store declares the family of its inner store, and so accepts the same
-/// handles.
+/// Each store declares its family. A store that wraps another store should declare the inner store's family, so that
+/// both accept the same handles.
 pub trait Family: Send + Sync + 'static {
     /// The borrowed connection on which the store runs its statements.
     type Handle<'c>: Send;

@@ -26,8 +26,8 @@ pub struct SessionRequest {
     pub lease: Duration,
     /// The wall-clock time at which the session is opened.
     pub now: Timestamp,
-    /// The signal with which the store warns the dispatcher that other workers may consider it dead, and take over its
-    /// deliveries, before its lease expires.
+    /// A warning signal from the store to the dispatcher. The store raises it when other workers may consider the
+    /// dispatcher dead and take over its deliveries, even though its lease has not expired yet.
     pub alarm: LeaseAlarm,
     /// The monotonic time at which the session is opened. See [`TurnRequest::steady`](super::TurnRequest::steady).
     pub steady: Timestamp,
@@ -74,9 +74,10 @@ impl SessionRequest {
 
 /// The retry delay for a delivery whose worker crashed while running it.
 ///
-/// If the crash happened on the first attempt, the delivery is retried immediately, because the worker was most
-/// likely killed for an unrelated reason. From the second counted attempt on, the delivery may be a poison message.
-/// It then backs off as it would after a failure, so that it does not crash one worker after another.
+/// If the crash happened on the first attempt, the delivery is retried immediately, because the worker was most likely
+/// killed for an unrelated reason. A crash on a later attempt suggests a poison message (an event that crashes its
+/// worker). The retry is then delayed with the same backoff as after a handler error, so that the event does not crash
+/// one worker after another.
 #[derive(Clone, Default)]
 pub struct AfterCrash(Option<Arc<Delay>>);
 
@@ -91,9 +92,9 @@ impl AfterCrash {
         Self(Some(Arc::new(delay)))
     }
 
-    /// Returns when to retry a delivery that is taken over from a crashed worker at `now`, or `None` if the retry is
-    /// not delayed and the delivery keeps its due time. `attempts` is the number of counted attempts, including the one
-    /// that crashed.
+    /// Returns the retry time for a delivery whose worker crashed. Returns `None` if the retry is not delayed, in which
+    /// case the delivery keeps its due time. `now` is the time at which another worker takes the delivery over.
+    /// `attempts` is the number of counted attempts, including the one that crashed.
     #[must_use]
     pub fn due_at(&self, handler: &HandlerId, attempts: u32, now: Timestamp) -> Option<Timestamp> {
         let delay = self.0.as_ref().filter(|_| attempts > 1)?;
@@ -109,8 +110,9 @@ impl fmt::Debug for AfterCrash {
     }
 }
 
-/// A worker's exclusive right to process one delivery. It contains the fencing token, with which the store rejects
-/// writes from a worker that has lost this right, and everything that a store needs to find the delivery's row again.
+/// A worker's exclusive right to process one delivery. A lease contains the values that a store needs to find the
+/// delivery's row. It also contains a fencing token, which lets the store reject writes from a worker that no longer
+/// owns the delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Lease {
@@ -164,8 +166,9 @@ pub struct LeaseToken {
     /// The hash partition (lane) that the delivery belongs to. [`lane_of`] computes it from the ordering key, or from
     /// the event id if the delivery has no key.
     pub lane: u8,
-    /// A number that the store assigns to the session (the dispatcher's registration) that claimed the delivery, or to
-    /// that session's period of ownership. It distinguishes the tokens of different owners.
+    /// A number that identifies the owner of the claim, so that different owners have different tokens. The store
+    /// assigns a number either to each session (a dispatcher's registration) or to each period in which a session owns
+    /// deliveries.
     pub epoch: i64,
     /// How many times workers have claimed this delivery before. The number increases with every claim, so the token of
     /// an earlier attempt never matches the current one.
@@ -178,8 +181,8 @@ impl fmt::Display for LeaseToken {
     }
 }
 
-/// The state of a lease, used to find out whether a handler's transaction committed when the response to the commit
-/// was lost.
+/// The state of a worker's lease on a delivery. If the database's response to a commit is lost, the worker checks this
+/// state to find out whether the handler's transaction committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseState {
     /// The delivery still exists with this lease's token, so the transaction did not commit.

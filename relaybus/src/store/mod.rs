@@ -111,8 +111,8 @@ use std::sync::Arc;
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 
-/// The optional features that a store supports. For each feature that is `false`, the contract test suite checks
-/// the weaker behaviour instead.
+/// The optional features that a store supports. The store contract tests in `relaybus-testing` read these values, and
+/// do not require a feature that is set to `false`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Capabilities {
@@ -124,13 +124,13 @@ pub struct Capabilities {
     pub completion_history: bool,
     /// Several write transactions can be open at the same time.
     pub concurrent_writers: bool,
-    /// Whether the store wakes dispatchers, through [`EventStore::watch`], even when events are committed in a
-    /// transaction that the application manages itself, in any process.
+    /// Whether the store detects events that an application commits in its own transaction, in this process or another
+    /// one. If `true`, the store wakes dispatchers after such a commit, through [`EventStore::watch`].
     pub reports_commits: bool,
     /// The strictest isolation level that [`EventStore::begin`] accepts. It also accepts all weaker levels.
     pub strictest_isolation: Option<IsolationLevel>,
-    /// The maximum number of handler transactions that can be open at once, if the store has such a limit. Further
-    /// handlers wait.
+    /// The maximum number of handler transactions that can be open at once, if the store has such a limit. When the
+    /// limit is reached, other transactional handlers wait for one of those transactions to end.
     pub handler_transactions: Option<usize>,
     /// Whether [`EventStore::begin`] accepts every isolation level. When this is `true`, it takes
     /// precedence over `strictest_isolation`.
@@ -158,8 +158,8 @@ impl Capabilities {
         }
     }
 
-    /// The strictest isolation level that the store accepts, whether it declares that with
-    /// `strictest_isolation` or only with the deprecated `isolation_levels`.
+    /// Returns the strictest isolation level that the store accepts. The result takes into account both the
+    /// `strictest_isolation` field and the deprecated `isolation_levels` field.
     #[must_use]
     #[allow(deprecated, reason = "older stores set only the deprecated field")]
     pub const fn effective_isolation(&self) -> Option<IsolationLevel> {
@@ -171,8 +171,8 @@ impl Capabilities {
     }
 }
 
-/// A callback that a store calls when deliveries may have become due. The call is only a hint. The callback must be
-/// cheap and must not block.
+/// A callback that a store calls when deliveries may have become due. The call is only a hint: there may be nothing to
+/// claim. The callback must be cheap and must not block.
 pub type WakeUp = Arc<dyn Fn() + Send + Sync>;
 
 /// A guard that keeps a [`WakeUp`] callback registered with a store. Dropping the guard unregisters the callback.
@@ -183,9 +183,9 @@ pub type WatchGuard = Box<dyn Any + Send + Sync>;
 /// To wrap another store, implement the methods that you want to change and generate the rest with
 /// [`forward_store`].
 ///
-/// Every returned future may be dropped at any await point, and must then leave no open transaction or lock behind.
-/// A dropped call may still have taken effect. The dispatcher retries such calls, so every operation must be safe
-/// to repeat.
+/// The caller may drop any returned future at any await point. Your implementation must then leave no open transaction
+/// or lock behind. A dropped call may already have taken effect, and the dispatcher retries it anyway, so every
+/// operation must be safe to repeat.
 #[doc(alias = "outbox", alias = "storage backend")]
 pub trait EventStore: Send + Sync + 'static {
     /// The marker type that determines which connection and transaction types this store can write through.

@@ -9,8 +9,8 @@ use crate::clock::Timestamp;
 pub struct Completed {
     /// The lease that the worker held on the delivery while the handler ran.
     pub lease: Lease,
-    /// Whether the worker continues with the next delivery of the same ordering key, which it claimed together with
-    /// this one.
+    /// Whether the worker stops after this delivery or continues with the next one. A worker can claim several
+    /// deliveries with the same ordering key at once, and then handles them in order.
     pub part: RunPart,
 }
 
@@ -46,8 +46,8 @@ pub struct Settlement {
 }
 
 impl Settlement {
-    /// Creates a request to retry, dead-letter or release one claimed delivery, as `verdict` specifies. `rest` is
-    /// empty, so no other deliveries are released with it.
+    /// Creates a request to retry, dead-letter or release one claimed delivery, as `verdict` specifies. The request's
+    /// `rest` field starts empty, so the request releases no other deliveries.
     #[must_use]
     pub fn new(lease: Lease, verdict: Verdict) -> Self {
         Self {

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 /// A reference count of the buses that use a store or its clones. The last bus to stop closes the store.
 ///
-/// A cloneable store keeps one `Share` in the state that its clones have in common, and returns it from
+/// If your store can be cloned, keep one `Share` in the state that all clones have in common, and return it from
 /// [`EventStore::share`](super::EventStore::share).
 #[derive(Clone, Debug, Default)]
 pub struct Share(Arc<AtomicUsize>);

@@ -36,13 +36,13 @@ impl IsolationLevel {
 pub struct TransactionOptions {
     /// The isolation level, or `None` for the database's default.
     pub isolation: Option<IsolationLevel>,
-    /// The timeout for the whole transaction. The bus always enforces it, and the database enforces it too where it
-    /// can.
+    /// The timeout for the whole transaction. The bus always enforces this timeout. The database also enforces it, if
+    /// the database supports that.
     #[doc(alias = "timeout")]
     pub budget: Option<Duration>,
-    /// Whether the transaction is opened for a transactional handler, in which case the bus also marks the delivery as
-    /// completed in it. A store may then check that the handler has not committed or rolled back the transaction
-    /// itself.
+    /// Whether the transaction is for a transactional handler. If `true`, the bus marks the delivery as completed in
+    /// this same transaction. The store may therefore check that the handler has not committed or rolled back the
+    /// transaction itself.
     pub completes: bool,
 }
 

@@ -33,8 +33,8 @@ struct List {
 }
 
 impl Watchers {
-    /// Calls every registered callback. Do not hold a lock of the store during this call, because a callback may
-    /// use the store immediately.
+    /// Calls every registered callback. Release the store's internal locks before you call this, because a callback may
+    /// call back into the store immediately.
     pub fn wake(&self) {
         let wakes = Arc::clone(&self.lock().wakes);
         for (_, wake) in wakes.iter() {

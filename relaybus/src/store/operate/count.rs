@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of entries that a store reads when an admin query asks for a count that need not be exact. The
-/// limit keeps the query fast on a large backlog.
+/// The number of entries at which a store stops counting, unless an admin query asks for an exact count. The limit
+/// keeps the query fast on a large backlog.
 pub const COUNTED: u64 = 10_000;
 
 /// How precisely a store counts deliveries for an admin query.
@@ -46,8 +46,8 @@ pub enum Count {
 }
 
 impl Count {
-    /// Converts the result of a count that stopped at `limit`. The count is exact if `found` is below the limit,
-    /// and a lower bound otherwise.
+    /// Creates a `Count` from a query that counted `found` rows and was allowed to read at most `limit`. The count is
+    /// exact if `found` is below `limit`, and a lower bound otherwise.
     #[must_use]
     pub fn up_to(found: u64, limit: u64) -> Self {
         if found < limit {

@@ -22,8 +22,8 @@ pub struct Delivery {
     pub event_type: EventType,
     /// The key that orders the delivery, or `None` if the event has no key or was stored as unordered.
     pub key: Option<OrderingKey>,
-    /// The status of the delivery. When a worker has claimed several deliveries with the same key together, those after
-    /// the first may still be reported as pending.
+    /// The status of the delivery. A worker can claim several deliveries with the same key at once. In that case, the
+    /// store may report only the first as processing and the others as pending.
     pub status: DeliveryStatus,
     /// The number of attempts that have counted toward the attempt limit so far.
     pub attempts: u32,
@@ -96,8 +96,9 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Encodes an entry of the failure history for storage, from the time of a failed attempt and its error as JSON
-    /// text. The result is a JSON array of the time and the truncated message, in at most 256 bytes of printable ASCII.
+    /// Encodes one entry of a delivery's failure history for storage. `at` is the time of the failed attempt, and
+    /// `error` is its error as JSON text. The result is a JSON array of the time and the truncated message, in at most
+    /// 256 bytes of printable ASCII.
     #[must_use]
     pub fn line(at: Timestamp, error: &str) -> String {
         let message = ErrorInfo::from_json(error).map(|error| error.message);
@@ -152,8 +153,9 @@ pub struct Located {
 /// The position of a delivery in the queue of unfinished deliveries that have the same handler and key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chain {
-    /// The delivery at the head of that queue: the earliest claimed one, or the earliest one if none is claimed.
-    /// This may be the delivery that was queried.
+    /// The first delivery in the queue for this handler and ordering key. If workers have claimed deliveries in the
+    /// queue, this is the earliest claimed one. Otherwise it is the earliest delivery. It may be the queried delivery
+    /// itself.
     pub first: Delivery,
     /// The number of deliveries ahead of the queried delivery.
     pub ahead: Count,

@@ -23,8 +23,8 @@ pub struct Queue {
     pub later: Count,
     /// Deliveries in the dead-letter queue.
     pub dead: Count,
-    /// The due time of the oldest delivery in `waiting`. If that count is not exact, this may cover only the
-    /// deliveries that were counted.
+    /// The due time of the oldest delivery in `waiting`. If the `waiting` count is not exact, the store may have
+    /// considered only the deliveries that it counted, so an older one may exist.
     pub oldest_due_at: Option<Timestamp>,
 }
 

@@ -28,8 +28,8 @@ pub enum ReportKind {
 pub struct Report {
     /// The kind of status or metrics data that the report contains.
     pub kind: ReportKind,
-    /// The time that the report refers to. Its meaning depends on `kind`: for example, in the status report of a
-    /// running worker it is when the worker started.
+    /// The time that the report refers to. Its meaning depends on `kind`. For example, a running worker's status report
+    /// uses the time at which the worker started.
     pub at: Timestamp,
     /// A short ASCII name that distinguishes reports with the same kind and time. It may be empty.
     pub name: String,
@@ -37,7 +37,8 @@ pub struct Report {
     pub body: String,
 }
 
-/// What a store does when it saves a status or metrics report and already has one with the same kind, time and name.
+/// Specifies whether a store replaces or keeps an existing report when it saves a new one with the same kind, time and
+/// name. A report holds a worker's status or metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
     /// Replace the existing report with the new one.

@@ -8,10 +8,14 @@ use crate::store::admin::{DeliveryId, PurgeRequest};
 
 /// One transaction of an admin action. A large action consists of several steps.
 ///
-/// The store first locks the [`Record`] (audit log entry) for `plan`, and creates an empty one if none exists. If
-/// the record is already finished, or its step count differs from `steps_before`, the store changes nothing: this
-/// step is a duplicate, or another caller applied it first. Otherwise the store applies the change, adds the number
-/// of affected rows to the record's count, increments its step count and replaces its body.
+/// To apply a step, the store first locks the action's audit log entry (the [`Record`] identified by `plan`). If the
+/// entry does not exist, the store creates an empty one.
+///
+/// The store must skip the step if the entry is marked as finished, or if the entry's `steps` differs from
+/// `steps_before`. Either condition means that the step is a duplicate or that another caller applied it first.
+///
+/// Otherwise the store applies `change` and updates the entry: it adds the number of affected rows to `count`,
+/// increments `steps` and replaces `body`.
 #[derive(Clone, Debug)]
 pub struct Step {
     /// The id of the admin action that this step belongs to: 32 hexadecimal digits.
@@ -23,8 +27,8 @@ pub struct Step {
     pub body: String,
     /// The change to apply.
     pub change: Change,
-    /// Whether this is the last step of the admin action. Even then, the audit log entry is not marked as finished if
-    /// the change has work left, as when a purge reaches its row limit.
+    /// Whether this is the last step of the admin action. If `true`, the store marks the action's audit log entry as
+    /// finished, unless the change has work left. For example, a purge that reaches its row limit has work left.
     pub is_last: bool,
     /// The current time.
     pub now: Timestamp,
