@@ -82,7 +82,7 @@ impl Telemetry {
     }
 
     /// Returns an observer that records the metrics of one bus. The backlog gauges are reported only if the bus has a
-    /// `backlog_interval`, and stop being reported when the bus is dropped.
+    /// `backlog_interval`, and only until the bus is dropped.
     #[must_use]
     pub fn observer(&self) -> Arc<dyn Observer> {
         Arc::new(Metrics::new(&self.meter))

@@ -133,8 +133,8 @@ pub const CLAIM_DELIVERIES: Metric = Metric {
     description: "Number of deliveries returned by each claim",
     attributes: &[SYSTEM, OPERATION_NAME, OPERATION_TYPE],
 };
-/// The number of lanes (hash partitions of a handler's queue) that a worker touched each time it claimed deliveries
-/// from the store.
+/// The number of lanes that the store accessed each time a worker claimed deliveries. A lane is a hash partition of a
+/// handler's queue.
 pub const CLAIM_LANES: Metric = Metric {
     name: "relaybus.claim.lanes",
     kind: Kind::Histogram,
@@ -238,14 +238,14 @@ pub const ATTRIBUTES: &[&str] = &[
 /// The attribute that names the messaging system. It is `relaybus` for operations on the outbox, and otherwise the
 /// kind of broker, such as `kafka` or `rabbitmq`.
 pub const SYSTEM: &str = "messaging.system";
-/// The attribute that names the destination: the topic or routing key when sending to or receiving from a broker, and
-/// the event type for other operations.
+/// The attribute that names the destination. When sending to or receiving from a broker, its value is the topic or
+/// routing key. For other operations, its value is the event type.
 pub const DESTINATION: &str = "messaging.destination.name";
 /// The attribute that names the operation: `publish`, `claim` (reserving due deliveries in the store), `send`,
 /// `receive` or `process`.
 pub const OPERATION_NAME: &str = "messaging.operation.name";
-/// The attribute for OpenTelemetry's standard operation type. It is `create` for publishing to the outbox and
-/// `receive` for claiming deliveries from the store. Other operations use their own name.
+/// The attribute for OpenTelemetry's standard operation type. It is `create` for publishing to the outbox and `receive`
+/// for claiming deliveries from the store. For other operations, it is the operation's name, such as `send`.
 pub const OPERATION_TYPE: &str = "messaging.operation.type";
 /// The attribute that holds the handler id. For a route, which forwards events to a broker, the id is
 /// `relaybus.transport:<transport>:<destination>`.
@@ -259,8 +259,8 @@ pub const RECEIVE_OUTCOME: &str = "relaybus.receive.outcome";
 /// `complete` (recording a success), `settle` (recording any other outcome), `extend-lease` (the worker's heartbeat)
 /// or `backlog` (reading queue statistics).
 pub const FAILURE_STAGE: &str = "relaybus.failure.stage";
-/// The attribute that classifies a failure. It holds the error's code, or its name if it has no code; an error from
-/// your handler's own code is named `Error`. It is set only when the operation failed.
+/// The attribute that classifies a failure. It is set only when the operation failed. Its value is the error code, or
+/// the error's name if the error has no code. Errors that your own handlers return have the name `Error`.
 pub const ERROR_TYPE: &str = "error.type";
 /// The event type. Set only on spans.
 pub const EVENT_TYPE: &str = "relaybus.event.type";

@@ -53,8 +53,9 @@ macro_rules! catalog_snapshots {
     };
 }
 
-/// Compares a catalog with its snapshot file, like [`catalog_snapshots!`](crate::catalog_snapshots), from a test that
-/// you write yourself. `cargo relaybus catalog` finds that test only if its name contains `catalog_snapshots`.
+/// Compares an event catalog with its snapshot file to detect breaking changes. Call this function from your own test,
+/// as an alternative to [`catalog_snapshots!`](crate::catalog_snapshots). Include `catalog_snapshots` in the test's
+/// name, so that `cargo relaybus catalog` finds the test.
 ///
 /// # Errors
 /// Returns a human-readable message if the file is missing or is not a valid snapshot, or if the catalog has a breaking

@@ -94,8 +94,9 @@ impl<'m> CodecCase<'m> {
         }
     }
 
-    /// Expects the message to decode as `event` instead of the original event. Use this if the format does not carry
-    /// all of an event's fields.
+    /// Sets the event that decoding the message must produce. By default, this is the event that the test case was
+    /// created with. Use this method if the message format omits some of an event's fields, so that the decoded event
+    /// differs.
     #[must_use]
     pub fn read_as(mut self, event: Envelope) -> Self {
         self.decoded = Some(event);

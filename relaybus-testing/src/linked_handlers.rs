@@ -64,7 +64,8 @@ struct Dependency {
     optional: bool,
 }
 
-/// Runs the check of [`linked_handlers!`] for the package in the directory `package`.
+/// Checks that the crates that define handlers are linked into this program. This is the check that
+/// [`linked_handlers!`] runs. `package` is the directory of the Cargo package to check.
 ///
 /// # Panics
 /// Panics if a crate with handlers is not linked into this program, or if `cargo metadata` fails.

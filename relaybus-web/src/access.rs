@@ -26,8 +26,8 @@ pub struct Access {
 }
 
 impl Access {
-    /// Uses your own authentication middleware. The middleware must insert a value of type `T` into the
-    /// request's extensions, and that value is converted to the [`Actor`]. Requests without one are rejected.
+    /// Uses your own authentication middleware. The middleware must insert a value of type `T` into the request's
+    /// extensions, and that value is converted to the [`Actor`]. Requests without such a value are rejected.
     #[must_use]
     pub fn from_extension<T: Into<Actor> + Clone + Send + Sync + 'static>() -> Self {
         Self::by(|request| request.extensions.get::<T>().cloned().map(Into::into))
@@ -49,8 +49,8 @@ impl Access {
         }
     }
 
-    /// Requires the header `Authorization: Bearer <token>`, which suits scripts and other API clients. The audit
-    /// log records their actions under the name `token`.
+    /// Requires the header `Authorization: Bearer <token>`, which suits scripts and other API clients. The audit log
+    /// records the actions of these clients under the user name `token`.
     pub fn bearer(token: impl Into<String>) -> Self {
         let token = token.into();
         Self::by(move |request| {

@@ -86,8 +86,8 @@ const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// The MongoDB store. See the [module documentation](self) for its guarantees.
 ///
-/// Cloning is cheap, and all clones share the same client. When the last bus that uses any of the clones stops, it
-/// closes the store for all of them.
+/// Cloning is cheap, and all clones share the same client. Several buses can use clones of one store. When the last of
+/// those buses stops, the store closes, and so do all of its clones.
 #[derive(Clone)]
 pub struct MongoStore {
     inner: Arc<Inner>,
@@ -109,7 +109,7 @@ impl MongoStore {
     /// The same as [`MongoOptions::connect`].
     ///
     /// # Cancel safety
-    /// Dropping the future leaves nothing open.
+    /// Dropping the future leaves no connections open.
     pub async fn connect(url: impl AsRef<str>) -> Result<Self> {
         MongoOptions::new().connect(url).await
     }
@@ -120,19 +120,20 @@ impl MongoStore {
         self.db().client()
     }
 
-    /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these collections. It does
-    /// so by raising the stored minimum schema version that a release must support. The exception is release 0.2.0,
-    /// which does not check that version on MongoDB and can still start.
+    /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these collections. The
+    /// database records the minimum schema version that a release must support, and this call raises that minimum.
+    /// Release 0.2.0 can still start afterwards, because it does not check the minimum on MongoDB.
     ///
-    /// Finalizing is optional, and afterwards you cannot roll back to an older release. The call runs `setup` first,
-    /// and checks that no worker of an older release is running. It cannot detect processes that only publish, so
-    /// confirm yourself that they are upgraded.
+    /// Finalizing is optional. Once you have finalized, you cannot roll back to an older release. The call runs `setup`
+    /// first, and checks that no worker of an older release is running. It cannot detect processes that only publish
+    /// events, so make sure that you have upgraded those first.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` if the store is not set up or a worker of an older release is running, and the errors of `setup`.
+    /// `RELAYBUS_CONFIGURATION` if the store is not set up or a worker of an older release is running. The call can
+    /// also fail with any error that `setup` returns.
     ///
     /// # Cancel safety
-    /// The upgrade is either finalized or not, and the call can be repeated.
+    /// Dropping the future never leaves the upgrade partly finalized. You can safely call this method again.
     pub async fn finalize_upgrade(&self) -> Result<()> {
         // A mistyped name must fail, not create and finalize an empty store.
         self.verify().await?;
@@ -166,11 +167,11 @@ impl MongoOptions {
     /// server; the first operation does.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when the URL or an option is invalid, or when neither names a database.
-    /// `RELAYBUS_ERROR` when the DNS lookup for a `mongodb+srv://` URL fails.
+    /// `RELAYBUS_CONFIGURATION` when the URL or an option is invalid, or when neither the URL nor the options name a
+    /// database. `RELAYBUS_ERROR` when the DNS lookup for a `mongodb+srv://` URL fails.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves nothing open.
+    /// Dropping the future leaves no connections open.
     pub async fn connect(self, url: impl AsRef<str>) -> Result<MongoStore> {
         let mut options = ClientOptions::parse(url.as_ref())
             .await

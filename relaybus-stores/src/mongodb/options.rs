@@ -76,7 +76,7 @@ impl MongoOptions {
     ///
     /// Options that you leave unset default to snapshot read concern, reads from the primary, and `w: "majority"`,
     /// regardless of the client's defaults. A handler's transaction always uses majority write concern, because the
-    /// next delivery with the same key depends on it.
+    /// next delivery with the same ordering key relies on that commit being durable.
     pub fn transaction_options(mut self, options: TransactionOptions) -> Self {
         self.transactions = with_defaults(options);
         self

@@ -14,8 +14,9 @@ use sqlx::postgres::PgConnectOptions;
 /// Returns whether a sqlx error is a serialization failure (SQLSTATE `40001`), after which the whole transaction
 /// can be retried.
 ///
-/// `bus.transaction_at(..)` already detects these failures inside a `BoxError`, and inside your own error type if
-/// its `as_error` exposes them. Use this function for other error types, or in your own retry loop.
+/// Use this function in your own retry loop, or when `bus.transaction_at(..)` cannot find the failure in your error
+/// type. `bus.transaction_at(..)` finds it automatically in a `BoxError`, and in any error type whose `as_error` method
+/// exposes the underlying error.
 #[must_use]
 pub fn is_serialization_failure(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| code == "40001")

@@ -103,8 +103,8 @@ use upgrade::Goal;
 
 /// The PostgreSQL store. See the [module documentation](self) for its guarantees.
 ///
-/// Cloning is cheap, and all clones share the same connections. When the last bus that uses any of the clones
-/// stops, it closes the store for all of them.
+/// Cloning is cheap, and all clones share the same connections. Several buses can use clones of one store. When the
+/// last of those buses stops, the store closes, and so do all of its clones.
 #[derive(Clone, Debug)]
 pub struct PostgresStore {
     inner: Arc<Inner>,
@@ -147,8 +147,9 @@ impl PostgresStore {
 
     /// Returns whether the store uses prepared statements.
     ///
-    /// This is the value set with [`PostgresStoreBuilder::prepared_statements`], unless the store has detected a
-    /// connection pooler that does not support them. It is `false` until the first call has reached the server.
+    /// The result is normally the value set with [`PostgresStoreBuilder::prepared_statements`]. It is `false` before
+    /// the store first contacts the server, and when the store has detected a connection pooler that does not support
+    /// prepared statements.
     #[must_use]
     pub fn prepares_statements(&self) -> bool {
         self.inner.prepared()
@@ -156,9 +157,9 @@ impl PostgresStore {
 
     /// Creates or upgrades the tables like `setup`, but returns only when every index is built.
     ///
-    /// `setup` lets a service start as soon as it can use the tables: it does not wait for another process's
-    /// index builds, and only logs a failed one. Call this method in a deployment step instead. `relaybus setup`
-    /// calls it.
+    /// Use this method in a deployment step, as the CLI command `relaybus setup` does. The plain `setup` method is
+    /// meant for service startup, so it returns as soon as the tables are usable. It does not wait for indexes that
+    /// another process is building, and it logs a failed index build instead of returning an error.
     ///
     /// # Errors
     /// The errors of `setup`, and the error of any upgrade step.
@@ -169,18 +170,19 @@ impl PostgresStore {
         self.located(self.inner.setup(Goal::Complete).await)
     }
 
-    /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these tables. It does so
-    /// by raising the stored minimum schema version that a release must support.
+    /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these tables. The database
+    /// records the minimum schema version that a release must support, and this call raises that minimum.
     ///
-    /// Finalizing is optional, and afterwards you cannot roll back to an older release. The call runs `setup` first,
-    /// and checks that no worker of an older release is running. It cannot detect processes that only publish, so
-    /// confirm yourself that they are upgraded.
+    /// Finalizing is optional. Once you have finalized, you cannot roll back to an older release. The call runs `setup`
+    /// first, and checks that no worker of an older release is running. It cannot detect processes that only publish
+    /// events, so make sure that you have upgraded those first.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` if the store is not set up or a worker of an older release is running, and the errors of `setup`.
+    /// `RELAYBUS_CONFIGURATION` if the store is not set up or a worker of an older release is running. The call can
+    /// also fail with any error that `setup` returns.
     ///
     /// # Cancel safety
-    /// The upgrade is either finalized or not, and the call can be repeated.
+    /// Dropping the future never leaves the upgrade partly finalized. You can safely call this method again.
     pub async fn finalize_upgrade(&self) -> Result<()> {
         // A mistyped name must fail, not create and finalize an empty store.
         self.verify().await?;

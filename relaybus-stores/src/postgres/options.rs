@@ -124,9 +124,9 @@ impl PostgresStoreBuilder {
 
     /// Sets whether the store uses prepared statements, which are cached per connection. Defaults to `true`.
     ///
-    /// Set this to `false` behind a transaction-mode pooler that does not support them (PgBouncer before 1.21, or
-    /// with `max_prepared_statements = 0`). If you leave it enabled there, the store detects the pooler before its
-    /// first statement, disables prepared statements and logs a warning.
+    /// Set this to `false` behind a transaction-mode pooler that does not support them (PgBouncer before 1.21, or with
+    /// `max_prepared_statements = 0`). If you leave the option enabled behind such a pooler, the store detects the
+    /// pooler before it sends its first statement. It then disables prepared statements and logs a warning.
     #[doc(alias = "pgbouncer")]
     pub fn prepared_statements(mut self, prepare: bool) -> Self {
         self.prepared = prepare;
@@ -149,10 +149,10 @@ impl PostgresStoreBuilder {
     /// Sets the size of the connection pool that the store opens. Defaults to 16. It has no effect if you supply
     /// your own pool.
     ///
-    /// Transactional handlers may use about five eighths of the pool at once, so that connections remain for the
-    /// application. For example, they may use 7 connections in a pool of 10. In the default pool they may use 10, which
-    /// matches a dispatcher's default concurrency. `start` logs a warning if the configured concurrency allows more
-    /// transactional handlers than this limit.
+    /// Handlers that run in a transaction are limited to about five eighths of the pool, so that connections remain for
+    /// the application. For example, the limit is 7 connections in a pool of 10. In the default pool of 16, the limit
+    /// is 10, which is also the default number of concurrent handlers. `bus.start()` logs a warning if the configured
+    /// concurrency of these handlers exceeds the limit.
     ///
     /// In addition to the pool, the store opens these connections: up to four for its internal statements, one for each
     /// dispatcher, two for notifications of new events, and two for publishing without a transaction.
@@ -172,8 +172,8 @@ impl PostgresStoreBuilder {
 
     /// Returns the SQL that creates the store's tables, for your own migration tool. Run it as one transaction.
     ///
-    /// It also upgrades older tables, but blocks publishers and workers until it commits. For tables that
-    /// are in use, run [`upgrade_steps`](Self::upgrade_steps) instead.
+    /// The same SQL also upgrades tables from an older release, but it blocks publishers and workers until the
+    /// transaction commits. For tables that are in use, run [`upgrade_steps`](Self::upgrade_steps) instead.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` when the schema name or the table prefix is invalid.
@@ -186,10 +186,10 @@ impl PostgresStoreBuilder {
     /// Returns the SQL steps that upgrade existing tables while they are in use, for your own migration tool. `setup`
     /// runs the same steps.
     ///
-    /// Run them in order, as the tables' owner. Each step belongs to a numbered schema revision. You can repeat any
-    /// step, and skip the steps of revisions that the tables already have. A step waits at most 200 ms for a lock that
-    /// would block publishers, and then fails with SQLSTATE `55P03`. After any failure, start again at the first step
-    /// of the revision that failed.
+    /// Run the steps in order, as the role that owns the tables. Each step belongs to a numbered schema revision. You
+    /// can skip the revisions that are already applied, and it is safe to repeat any step. If a step needs a lock that
+    /// would block publishers and cannot get it within 200 ms, the step fails with SQLSTATE `55P03`. After any failure,
+    /// start again at the first step of the revision that failed.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` when the schema or the prefix is not valid.

@@ -122,8 +122,8 @@ use crate::statements::Texts;
 
 /// The SQLite store. See the [module documentation](self) for its guarantees and limits.
 ///
-/// Cloning is cheap, and all clones share the same connections. When the last bus that uses any of the clones
-/// stops, it closes the store for all of them.
+/// Cloning is cheap, and all clones share the same connections. Several buses can use clones of one store. When the
+/// last of those buses stops, the store closes, and so do all of its clones.
 #[derive(Clone, Debug)]
 pub struct SqliteStore {
     inner: Arc<Inner>,
@@ -147,7 +147,7 @@ impl SqliteStore {
     /// As [`SqliteStoreBuilder::build`].
     ///
     /// # Cancel safety
-    /// Dropping the future leaves nothing behind.
+    /// Dropping the future does not leak any resources.
     pub async fn open(path: impl Into<PathBuf>) -> Result<Self> {
         Self::builder(path).build().await
     }
@@ -183,7 +183,7 @@ impl SqliteStore {
     /// within five seconds.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves nothing behind.
+    /// Dropping the future does not leak any resources.
     pub async fn reader(&self) -> Result<PoolConnection<sqlx::Sqlite>> {
         self.inner
             .lent_readers
@@ -192,18 +192,19 @@ impl SqliteStore {
             .map_err(|error| self.inner.error("open a connection", error))
     }
 
-    /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these tables. It does so
-    /// by raising the stored minimum schema version that a release must support.
+    /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these tables. The database
+    /// records the minimum schema version that a release must support, and this call raises that minimum.
     ///
-    /// Finalizing is optional, and afterwards you cannot roll back to an older release. The call runs `setup` first,
-    /// and checks that no worker of an older release is running. It cannot detect processes that only publish, so
-    /// confirm yourself that they are upgraded.
+    /// Finalizing is optional. Once you have finalized, you cannot roll back to an older release. The call runs `setup`
+    /// first, and checks that no worker of an older release is running. It cannot detect processes that only publish
+    /// events, so make sure that you have upgraded those first.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` if the store is not set up or a worker of an older release is running, and the errors of `setup`.
+    /// `RELAYBUS_CONFIGURATION` if the store is not set up or a worker of an older release is running. The call can
+    /// also fail with any error that `setup` returns.
     ///
     /// # Cancel safety
-    /// The upgrade is either finalized or not, and the call can be repeated.
+    /// Dropping the future never leaves the upgrade partly finalized. You can safely call this method again.
     pub async fn finalize_upgrade(&self) -> Result<()> {
         // A mistyped name must fail, not create and finalize an empty store.
         self.verify().await?;
@@ -305,14 +306,14 @@ impl SqliteStoreBuilder {
     /// Opens the store. The file does not have to exist yet; [`relaybus::store::EventStore::setup`] creates it.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when an option is invalid or the path is unusable: it is a directory, a device or a
-    /// hard link, its parent directory does not exist, or the file belongs to another application or has unrelated
-    /// tables with the store's table names.
+    /// `RELAYBUS_CONFIGURATION` when an option is invalid or the path is unusable. A path is unusable if it is a
+    /// directory, a device or a hard link, or if its parent directory does not exist. The same error is returned if the
+    /// file belongs to another application, or if unrelated tables in it already use the store's table names.
     ///
     /// `RELAYBUS_ERROR` when the file exists but is not a SQLite database, is corrupt, or is not readable.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves nothing behind.
+    /// Dropping the future does not leak any resources.
     pub async fn build(self) -> Result<SqliteStore> {
         SqliteStore::connect(self).await
     }

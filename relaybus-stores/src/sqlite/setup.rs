@@ -35,8 +35,9 @@ use crate::revision::{MINIMUM_READER, Marker, REVISION};
 const APPLICATION_ID: i64 = 0x5242_7573;
 
 impl SqliteStoreBuilder {
-    /// The SQL that makes the tables in a file that has none of them, for migrations of your own.
-    /// Tables of an earlier version are upgraded only by `setup`.
+    /// Returns the SQL that creates the store's tables, for your own migration tool. Run it only on a database file
+    /// that does not have these tables yet. This SQL does not upgrade tables from an older release. To upgrade them,
+    /// call the store's `setup` method.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` when the table prefix is not valid.

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 
 use super::plan::{Fault, FaultPlan, Op};
 
-/// A handle for injecting faults into a [`FaultyStore`](super::FaultyStore) while it is in use, and for inspecting the
-/// faults so far. Cloning is cheap.
+/// A handle for injecting faults into a [`FaultyStore`](super::FaultyStore) while it is in use, and for listing the
+/// faults that have been injected so far. Cloning is cheap.
 #[derive(Clone)]
 pub struct Faults(Arc<Shared>);
 
@@ -63,8 +63,8 @@ impl Faults {
         self.lock().next.push((op, fault));
     }
 
-    /// Replaces the plan that decides which store calls fail. Calls are still numbered from the creation of the store
-    /// wrapper, not from the start of the new plan.
+    /// Replaces the plan that decides which store calls fail. The call counters are not reset, so call numbers in the
+    /// new plan count from when the `FaultyStore` was created.
     pub fn replace_plan(&self, plan: FaultPlan) {
         self.lock().plan = plan;
     }

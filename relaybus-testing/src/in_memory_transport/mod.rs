@@ -24,8 +24,8 @@ use whole::Whole;
 /// An in-memory transport for tests, which records the events that the bus sends. Clones are cheap and share the same
 /// transport.
 ///
-/// The transport supports the wire names of catalogs and routes, but only from a single bus. Use
-/// [`InMemoryTransport::wire_name`] to look them up.
+/// A catalog or route can give an event type a different name on the broker, called its wire name. The transport
+/// accepts wire names from only one bus. Use [`InMemoryTransport::wire_name`] to look them up.
 ///
 /// A standalone transport receives only the events that the test [delivers](InMemoryTransport::deliver) to it.
 /// Transports that share an [`InMemoryBroker`] also receive each other's events.
@@ -164,8 +164,8 @@ impl InMemoryTransport {
         self
     }
 
-    /// Makes the transport accept several consecutive events with the same ordering key (a run) in one send, like the
-    /// Kafka transport. By default, it accepts one event per send.
+    /// Makes the transport accept a batch of events with the same ordering key in one send, like the Kafka transport.
+    /// By default, it accepts one event per send.
     #[must_use]
     pub fn with_runs(self) -> Self {
         self.lock().takes_runs = true;

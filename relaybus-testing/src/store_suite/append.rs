@@ -143,8 +143,9 @@ pub async fn a_large_batch_is_stored_completely<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that an event whose id is marked as newly generated, and so cannot be in the store yet, is stored like any
-/// other event, and that a later duplicate of it is detected.
+/// Checks that an event with a newly generated id is stored like any other event. The publisher marks such an id as
+/// new, so the store may assume that it is not a duplicate. The store must still detect a later duplicate of that
+/// event.
 pub async fn fresh_ids_are_stored_like_others<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(

@@ -22,7 +22,7 @@ pub async fn nothing_is_claimed_from_an_empty_store<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that one `turn` call (a dispatch cycle) claims no more work than the limit in its request.
+/// Checks that the store respects the limit that a worker sets on how much work to claim in one call.
 pub async fn at_most_the_limit_is_claimed<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..20).map(|n| event(&format!("e{n:02}"))), at(0))
@@ -41,8 +41,8 @@ pub async fn at_most_the_limit_is_claimed<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a `turn` call (a dispatch cycle) claims nothing if its limit is zero, or if the request says that no
-/// handler has capacity for more work.
+/// Checks that the store returns no deliveries when a worker asks for at most zero, or when none of the worker's
+/// handlers has capacity for more work.
 pub async fn a_limit_of_zero_claims_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -57,8 +57,8 @@ pub async fn a_limit_of_zero_claims_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a `turn` call (a dispatch cycle) respects the separate limit that its request sets for each handler, and
-/// that repeated calls still claim every delivery.
+/// Checks that the store respects per-handler limits on how much work a worker claims in one call. Repeated calls must
+/// still claim every delivery.
 pub async fn slots_of_a_handler_bound_its_runs<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -83,7 +83,8 @@ pub async fn slots_of_a_handler_bound_its_runs<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a worker neither claims nor changes the deliveries of handlers that its request does not list.
+/// Checks that a worker receives deliveries only for the handlers that it asks for. The deliveries of other handlers
+/// must stay unchanged.
 pub async fn only_handlers_asked_for_are_claimed<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -144,8 +145,8 @@ pub async fn a_claimed_delivery_is_not_handed_to_another_worker<F: StoreFactory>
     rig.close().await;
 }
 
-/// Checks that a `turn` call (a dispatch cycle) that stops at its limit sets `more` in its result, to tell the worker
-/// that further deliveries are due. Once no deliveries are left, `more` must be `false`.
+/// Checks the `more` flag that the store returns when a worker claims deliveries. The flag must be `true` if the
+/// worker's limit was reached while further deliveries are due. Once no deliveries are left, `more` must be `false`.
 pub async fn more_is_said_while_more_is_due<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..5).map(|n| event(&format!("e{n}"))), at(0))
@@ -165,9 +166,9 @@ pub async fn more_is_said_while_more_is_due<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that the store stops claiming deliveries once their total size reaches the request's byte limit. The store
-/// must then report that more deliveries are due, and preserve the order within each ordering key. An event that is
-/// larger than the byte limit can still be claimed.
+/// Checks that a worker can limit the total size, in bytes, of the deliveries that it claims in one call. The store
+/// must stop adding deliveries once that limit is reached. It must then report that more deliveries are due, and
+/// preserve the order within each ordering key. An event that is larger than the byte limit can still be claimed.
 pub async fn a_claim_ends_with_its_bytes<F: StoreFactory>(f: &F) {
     const EVENTS: usize = 12;
     let large = format!("\"{}\"", "x".repeat(10_000));
@@ -232,9 +233,10 @@ pub async fn a_claim_ends_with_its_bytes<F: StoreFactory>(f: &F) {
     }
 }
 
-/// Checks that a worker that holds many deliveries is still told that more are due. The result of `turn` (one dispatch
-/// cycle) must set `more`, or `full` if the worker cannot claim more until a delivery finishes. Deliveries that a
-/// `turn` call completes must free capacity for that same call.
+/// Checks that the queue does not appear empty to a worker that has already claimed many deliveries. While further
+/// deliveries are due, the store's `turn` method must return one of two flags: `more` (the worker can claim again now)
+/// or `full` (the worker must finish a delivery first). A `turn` call that completes deliveries must be able to claim
+/// new ones in their place.
 pub async fn a_full_session_does_not_look_like_an_empty_queue<F: StoreFactory>(f: &F) {
     const MANY: usize = 2_000;
     const STEP: usize = 100;
@@ -283,9 +285,9 @@ pub async fn a_first_claim_has_no_attempts<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks two fields of the fencing token, which identifies one claim on a delivery. `claims` must be the number of
-/// earlier claims. `lane` must be the hash partition of the delivery's ordering key, or of its event id if it has no
-/// key.
+/// Checks the fencing token that a worker receives when it claims a delivery. The token's `claims` field must be the
+/// number of times that the delivery was claimed before. Its `lane` field must be the hash partition of the delivery's
+/// ordering key, or of its event id if it has no key.
 pub async fn the_token_names_lane_and_claims<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("order-1")], at(0))
@@ -313,8 +315,8 @@ pub async fn the_token_names_lane_and_claims<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that the limit of a claim request applies only to newly claimed deliveries. A worker that already holds that
-/// many can still claim more, so slow handlers do not stop it from claiming.
+/// Checks that deliveries that are already running do not count toward the limit on how many a worker can claim in one
+/// call. Slow handlers therefore do not stop the worker from claiming more.
 pub async fn running_deliveries_do_not_use_up_the_limit<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..30).map(|n| event(&format!("e{n:02}"))), at(0))
@@ -331,8 +333,9 @@ pub async fn running_deliveries_do_not_use_up_the_limit<F: StoreFactory>(f: &F) 
     rig.close().await;
 }
 
-/// Checks that one `turn` call (a dispatch cycle) can both complete and claim deliveries. The call that completes a
-/// delivery may return the next delivery with the same ordering key, but no earlier call may.
+/// Checks that a worker can complete deliveries and claim new ones in a single call of the store's `turn` method. The
+/// call that completes a delivery may already return the next delivery with the same ordering key. Earlier calls must
+/// not return that next delivery.
 pub async fn one_turn_completes_and_claims<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -367,8 +370,8 @@ pub async fn one_turn_completes_and_claims<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a `turn` call (a dispatch cycle) that completes several deliveries returns one result for each, in
-/// request order. The store must check separately for each delivery that the worker still holds its lease.
+/// Checks that the store returns one result per delivery, in request order, when a worker completes several deliveries
+/// in one call. The store must check separately for each delivery that the worker still holds its lease.
 pub async fn completions_are_answered_in_their_order<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((0..40).map(|n| event(&format!("e{n:02}"))), at(0))
@@ -417,8 +420,8 @@ pub async fn a_claimer_that_keeps_on_drains_the_store<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that workers with different sets of handlers together handle every delivery, however they divide the handlers
-/// that they have in common.
+/// Checks that every delivery is handled when workers have different, overlapping sets of handlers. If several workers
+/// have the same handler, any of them may receive its deliveries.
 pub async fn workers_with_different_handlers_get_it_all<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;

@@ -96,8 +96,8 @@ pub async fn a_rolled_back_complete_in_changes_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that `complete_in`, which completes a delivery inside a transaction, reports a lost lease and changes nothing
-/// if the worker no longer holds the delivery.
+/// Checks that a worker cannot complete a delivery inside a transaction after it has lost its lease on that delivery.
+/// The store's `complete_in` method must report the lost lease and change nothing.
 pub async fn complete_in_is_fenced<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("taken"), event("released"), event("done")], at(0))
@@ -139,7 +139,8 @@ pub async fn complete_in_is_fenced<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that `complete_in` completes a delivery only once. A second transaction finds that the delivery is gone.
+/// Checks that only one transaction can complete a delivery. If a second transaction calls the store's `complete_in`
+/// method for the same delivery, the store must report that the delivery no longer exists.
 pub async fn complete_in_applies_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -160,7 +161,7 @@ pub async fn complete_in_applies_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that consecutive deliveries of one ordering key that were claimed together (a run) can be completed one after
+/// Checks that a worker can claim a batch of deliveries with the same ordering key and then complete them one after
 /// another, each in its own transaction.
 pub async fn a_run_is_completed_by_transactions<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
@@ -194,7 +195,8 @@ pub async fn a_run_is_completed_by_transactions<F: StoreFactory>(f: &F) {
 }
 
 /// Checks how attempts are counted when a worker claims several deliveries of one ordering key, completes the first in
-/// a transaction, and then crashes. Only the next delivery may have been running, so only its attempt count increases.
+/// a transaction, and then crashes. The crash must count as an attempt only for the second delivery, because the later
+/// ones cannot have started.
 pub async fn a_takeover_after_complete_in_charges_the_next_element<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))

@@ -52,7 +52,8 @@ pub(super) async fn polled<F: Future>(future: F, polls: usize) -> Option<F::Outp
     .await
 }
 
-/// Checks that a cancelled append stores either all of its events or none, and the next call succeeds.
+/// Checks that the store keeps either all events of a batch or none when the call that appends them is cancelled. The
+/// next store call must succeed.
 pub async fn a_dropped_append_is_whole_or_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     for polls in 0..POLLS {
@@ -80,7 +81,8 @@ pub async fn a_dropped_append_is_whole_or_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a transaction that is cancelled while it begins, appends or rolls back does not block other callers.
+/// Checks that cancelling a transaction does not block other users of the store. The test cancels it at three points:
+/// while it begins, while it appends events, and while it rolls back.
 pub async fn a_dropped_transaction_holds_up_nobody<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let options = TransactionOptions::default();
@@ -113,7 +115,7 @@ pub async fn a_dropped_transaction_holds_up_nobody<F: StoreFactory>(f: &F) {
 }
 
 /// Checks that a cancelled commit is atomic: the delivery's completion and the handler's writes either both take effect
-/// or neither does. `inspect` reports which happened.
+/// or neither does. The store's `inspect` method must report which of the two happened.
 pub async fn a_dropped_commit_is_whole_or_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -159,8 +161,8 @@ pub async fn a_dropped_commit_is_whole_or_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a delivery stays unchanged if the `complete_in` call that would complete it is cancelled and the call's
-/// transaction is dropped.
+/// Checks the cancel safety of `complete_in`, which completes a delivery inside a transaction. If the call is cancelled
+/// and the transaction is dropped, the delivery must stay unchanged.
 pub async fn a_dropped_complete_in_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
@@ -230,8 +232,9 @@ pub async fn a_dropped_claim_loses_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a worker can continue after one of its `turn` calls (dispatch cycles) is cancelled. The store must
-/// either return that call's deliveries in a later call, or keep them reserved until the worker closes its session.
+/// Checks that a worker can continue after a call that claims deliveries is cancelled. The cancelled call may already
+/// have reserved some deliveries. The store must either return them in a later call, or keep them reserved until the
+/// worker closes its session with the store.
 pub async fn a_session_goes_on_after_a_dropped_turn<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;

@@ -53,8 +53,7 @@ pub async fn completed_deliveries_are_listed_with_a_history<F: StoreFactory>(f: 
     rig.close().await;
 }
 
-/// Checks that the history record of a completed delivery contains the number of attempts that failed before the
-/// successful one.
+/// Checks that the history of completed deliveries records how many attempts failed before each delivery succeeded.
 pub async fn a_record_keeps_the_attempts<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -89,8 +88,8 @@ pub async fn a_repeated_completion_leaves_one_record<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a delivery that is completed in its handler's transaction is added to the history of completed
-/// deliveries in that same transaction.
+/// Checks that a handler's transaction that completes a delivery also adds the delivery to the history of completed
+/// deliveries.
 pub async fn a_transaction_writes_its_record<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;

@@ -70,7 +70,8 @@ pub async fn a_handler_added_later_gets_the_event<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that an event that was stored without handlers is delivered to handlers that a later append adds.
+/// Checks that handlers can be added to an event that was stored without any. Appending the event again with a list of
+/// handlers must create a delivery for each of them.
 pub async fn handlers_may_come_after_an_event<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").to(&[])], at(0)).await;
@@ -372,8 +373,9 @@ pub async fn a_refused_event_leaves_its_transaction_usable<F: StoreFactory>(f: &
     rig.close().await;
 }
 
-/// Checks that a batch is rejected as a whole if one of its events reuses the id of an event of another type, whether
-/// that event is already stored or in the same batch. No event is stored, and no existing event gets a new delivery.
+/// Checks that the store rejects a whole batch if one of its event ids is already used by an event of another type. The
+/// conflicting event may be in the store or in the same batch. The rejected batch must not create any events or
+/// deliveries.
 pub async fn a_refused_batch_stores_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &**rig.store();

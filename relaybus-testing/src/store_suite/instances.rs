@@ -49,7 +49,8 @@ pub async fn closing_twice_is_fine<F: StoreFactory>(f: &F) {
 }
 
 /// Checks that a store's name consists of lowercase letters, digits and hyphens, and that its capabilities are the same
-/// on every call. The store must also declare at least one type through which handlers can access its transactions.
+/// on every call. The store must also declare at least one connection or transaction type that a handler can take as a
+/// parameter.
 pub async fn a_store_describes_itself<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let name = rig.store().name();
@@ -119,9 +120,9 @@ pub async fn a_durable_store_survives_its_instance<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a store with the `reports_commits` capability calls the callback passed to `watch`, however an event is
-/// appended. The store must drop the callback when the guard that `watch` returned is dropped. With or without the
-/// capability, polling must find all events.
+/// Checks commit notifications. The store's `watch` method registers a callback and returns a guard. A store with the
+/// `reports_commits` capability must call the callback whenever an event is committed, and must drop the callback when
+/// the guard is dropped. With any store, polling must also find all events.
 pub async fn a_watch_reports_commits<F: StoreFactory>(f: &F) {
     const PATIENCE: Duration = Duration::from_secs(20);
     let mut rig = Rig::open(f).await;
@@ -168,8 +169,9 @@ pub async fn a_watch_reports_commits<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a commit that stores a due delivery calls the callback passed to `watch` exactly once, and that other
-/// commits do not call it. Each call makes a worker query the store, so extra calls waste work.
+/// Checks that the store wakes workers exactly once for a commit that stores a due delivery, and not at all for other
+/// commits. The store wakes them through the callback registered with `watch`. Extra wake-ups would cause unnecessary
+/// queries.
 pub async fn a_commit_wakes_once_or_not_at_all<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &**rig.store();

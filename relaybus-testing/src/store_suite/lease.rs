@@ -53,9 +53,9 @@ pub async fn a_dead_workers_delivery_is_redelivered<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that the store does not take over a session (a worker's registration) that the request lists as alive, even
-/// if its lease has expired. This keeps the workers of one process from taking each other's deliveries after the
-/// process was frozen.
+/// Checks that a worker does not take over the deliveries of another worker that it knows to be alive, even if that
+/// worker's lease has expired. This matters when a process was frozen: all of its workers' leases may have expired, but
+/// they must not treat each other as crashed.
 pub async fn a_session_that_is_known_to_live_is_not_taken_over<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let living = [format!("worker-{:032x}", fastrand::u128(..))];
@@ -99,8 +99,9 @@ pub async fn a_renewing_session_is_never_taken_over<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a worker that was presumed dead and taken over by another worker can no longer claim deliveries or
-/// record their outcomes. Its calls must not affect other workers.
+/// Checks that a worker is fenced off after another worker has presumed it dead and taken over its deliveries. The
+/// original worker must no longer be able to claim deliveries or record their outcomes, and its calls must not affect
+/// other workers.
 pub async fn a_worker_that_lost_its_session_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -154,8 +155,8 @@ pub async fn a_worker_that_lost_its_session_changes_nothing<F: StoreFactory>(f: 
     rig.close().await;
 }
 
-/// Checks that a worker that was presumed dead and taken over by another worker can register with the store again, by
-/// opening a new session, and continue.
+/// Checks that a worker can recover after another worker has presumed it dead and taken over its deliveries. The
+/// original worker must be able to open a new session with the store and continue working.
 pub async fn a_lost_session_is_replaced_by_a_new_one<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
@@ -243,8 +244,8 @@ pub async fn a_poison_delivery_is_charged_every_time<F: StoreFactory>(f: &F) {
 }
 
 /// Checks that a delivery is retried immediately after its worker's first crash, but only after a backoff delay if its
-/// worker crashes again. The worker that takes over the delivery determines the delay. Later deliveries with the same
-/// ordering key wait too, and other deliveries keep their due time.
+/// worker crashes again. The delay comes from the settings of the worker that takes over the delivery. Later deliveries
+/// with the same ordering key must wait too. All other deliveries must keep their due time.
 pub async fn a_second_crash_makes_a_delivery_wait<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let wait = |handler: &HandlerId, attempts| {
@@ -346,8 +347,8 @@ pub async fn a_takeover_charges_only_what_was_held<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a worker that takes over from a crashed worker releases all of the crashed worker's deliveries and
-/// counts their attempts, even for handlers that it cannot run itself.
+/// Checks that taking over from a crashed worker returns all of its deliveries to the queue, with an attempt counted
+/// for each. This includes deliveries for handlers that the surviving worker does not have.
 pub async fn a_takeover_frees_deliveries_of_unknown_handlers<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -374,8 +375,8 @@ pub async fn a_takeover_frees_deliveries_of_unknown_handlers<F: StoreFactory>(f:
     rig.close().await;
 }
 
-/// Checks that each of a crashed worker's deliveries is claimed only once, and has only one attempt counted, when
-/// several workers race to take them over.
+/// Checks a race in which several workers try to take over a crashed worker's deliveries. Each delivery must be claimed
+/// by only one of them, and the crash must count as only one attempt.
 pub async fn racing_heirs_charge_once<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append((0..12).map(|n| event(&format!("e{n:02}"))), at(0))
@@ -467,8 +468,8 @@ pub async fn closing_a_session_hands_back_uncharged<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a worker can no longer complete the deliveries that it had claimed after it has closed its session (its
-/// registration with the store).
+/// Checks that closing a worker's session (its registration with the store) invalidates the worker's leases. The
+/// deliveries that it had claimed can no longer be completed with those leases.
 pub async fn leases_of_a_closed_session_are_fenced<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
@@ -517,8 +518,8 @@ pub async fn a_dead_session_without_work_is_forgotten<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a `turn` call (a dispatch cycle) claims due deliveries even if it does not request a sweep, the periodic
-/// check for crashed workers. Only taking over from crashed workers may wait for a sweep.
+/// Checks that a worker can claim due deliveries without requesting a sweep, which is the store's periodic check for
+/// crashed workers. A store may require a sweep only for recovering the deliveries of a crashed worker.
 pub async fn a_turn_without_a_sweep_claims<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut worker = rig.worker(&["h"], at(0)).await;

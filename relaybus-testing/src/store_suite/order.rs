@@ -188,8 +188,9 @@ pub async fn a_requeued_head_waits_for_a_running_follower<F: StoreFactory>(f: &F
     rig.close().await;
 }
 
-/// Checks that a retry does not overtake a requeued dead letter. If the dead letter is requeued while a later delivery
-/// with the same ordering key is running, and that delivery fails, the requeued one must run first.
+/// Checks that a retry does not overtake a requeued dead letter. The test requeues a dead letter while a later delivery
+/// with the same ordering key is running. The later delivery then fails, and its retry must wait for the requeued dead
+/// letter.
 pub async fn a_failed_follower_waits_for_a_requeued_head<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))
@@ -253,8 +254,8 @@ pub async fn keys_are_independent<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a handler that is added to a stored event, by appending the event again, receives that event before
-/// later events with the same ordering key.
+/// Checks ordering when a stored event is appended again with an additional handler. The new handler must receive that
+/// event before later events with the same ordering key.
 pub async fn a_handler_added_later_gets_the_earlier_event_first<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -274,8 +275,8 @@ pub async fn a_handler_added_later_gets_the_earlier_event_first<F: StoreFactory>
     rig.close().await;
 }
 
-/// Checks that a delivery that is added to an older event, by appending the event again with a new handler, waits while
-/// that handler is running a later event with the same ordering key.
+/// Checks ordering when an old event is appended again with an additional handler. If that handler is already
+/// processing a newer event with the same ordering key, the old event must wait until the handler finishes.
 pub async fn a_delivery_added_later_waits_for_a_running_one<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -373,8 +374,9 @@ pub async fn an_event_outside_the_order_holds_nothing_up<F: StoreFactory>(f: &F)
     rig.close().await;
 }
 
-/// Checks that an event that is marked as unordered stays exempt from ordering after a failure, after a requeue, and
-/// for a handler that is added later. Filtering by its ordering key must still find it.
+/// Checks that an event that is marked as unordered never waits for other events with its ordering key. This must still
+/// hold after a failure, after a requeue, and when a handler is added to the event later. Filtering by its ordering key
+/// must still find it.
 pub async fn an_event_outside_the_order_stays_outside<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(

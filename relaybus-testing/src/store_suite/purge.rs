@@ -214,7 +214,8 @@ pub async fn dead_deliveries_go_when_asked_for<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that an event is purged like a completed event once a purge has deleted its last dead letter.
+/// Checks that a purge can delete an event after the event's last dead letter has been deleted. The store must then
+/// treat the event as completed.
 pub async fn events_of_purged_dead_deliveries_go<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").to(&["h", "i"])], day(0))
@@ -255,8 +256,9 @@ pub async fn events_without_deliveries_go<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a purge deletes nothing if its request has no cutoff time, and that it keeps dead letters unless the
-/// request has a separate cutoff for them.
+/// Checks that a purge deletes only what the caller asks for. A purge request has two optional cutoff times: one for
+/// completed events and one for dead letters. Without either, the purge must delete nothing. Without the second, it
+/// must keep all dead letters.
 pub async fn nothing_goes_unasked<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(

@@ -269,8 +269,8 @@ fn drafts_of(publisher: usize, n: usize) -> [Draft; 2] {
     [keyed, event(&format!("u{publisher}-{n:02}"))]
 }
 
-/// Checks that an event can be claimed even if it was committed just as a worker was completing the previous delivery
-/// with the same ordering key.
+/// Checks a race between publishing and completing. A publisher commits an event just as a worker completes the
+/// previous delivery with the same ordering key. Workers must still be able to claim the new event.
 pub async fn a_follower_that_meets_a_completion_is_found<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;

@@ -35,8 +35,8 @@ pub async fn a_run_has_the_next_deliveries_of_its_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a run (consecutive deliveries of one ordering key, claimed together) ends before the first delivery that
-/// is not due yet.
+/// Checks that a worker claims only due deliveries when it claims a batch with the same ordering key. The batch must
+/// end before the first delivery that is not due yet.
 pub async fn a_run_ends_where_nothing_is_due<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k"), event("e2").key("k")], at(0))
@@ -57,8 +57,8 @@ pub async fn a_run_ends_where_nothing_is_due<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that the limit of a claim request counts runs (batches of deliveries with one ordering key) rather than
-/// single deliveries. A delivery without a key counts as one run.
+/// Checks how the store applies the limit that a worker sets when it claims work. A batch of deliveries with the same
+/// ordering key must count as one item toward the limit. So must each delivery without a key.
 pub async fn the_limit_counts_runs<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -86,8 +86,8 @@ pub async fn the_limit_counts_runs<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a run (consecutive deliveries of one ordering key, claimed together) contains deliveries for only one
-/// handler.
+/// Checks that the store never mixes handlers when it returns a batch of deliveries with the same ordering key. All
+/// deliveries in the batch must be for one handler.
 pub async fn runs_are_of_one_handler<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -108,8 +108,8 @@ pub async fn runs_are_of_one_handler<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that no further delivery of an ordering key can be claimed while a worker is processing a batch (a run) of
-/// that key's deliveries, even between two deliveries of the batch.
+/// Checks that an ordering key stays reserved while a worker processes a batch of that key's deliveries. No further
+/// delivery with that key can be claimed until the whole batch has ended.
 pub async fn a_run_keeps_its_key_until_it_ends<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4"]), at(0)).await;
@@ -135,7 +135,7 @@ pub async fn a_run_keeps_its_key_until_it_ends<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a worker can complete a whole run (consecutive deliveries of one ordering key, claimed together) in a
+/// Checks that a worker can claim a batch of deliveries with the same ordering key and then complete all of them in a
 /// single store call.
 pub async fn a_whole_run_may_complete_in_one_turn<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
@@ -160,8 +160,8 @@ pub async fn a_whole_run_may_complete_in_one_turn<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a worker keeps the rest of a run (consecutive deliveries of one ordering key, claimed together) if it
-/// completes one delivery twice, as it would after a lost response.
+/// Checks that a repeated completion is harmless. A worker claims a batch of deliveries with the same ordering key and
+/// completes one of them twice, as it would after a lost response. The worker must still hold the rest of the batch.
 pub async fn a_repeated_completion_keeps_the_run<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -191,9 +191,9 @@ pub async fn a_repeated_completion_keeps_the_run<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks what happens when one delivery fails in a run (consecutive deliveries of one ordering key, claimed together).
-/// The remaining deliveries must return to the queue without an attempt being counted, and wait for the failed
-/// delivery's retry.
+/// Checks what happens when one delivery fails in a claimed batch of deliveries with the same ordering key. The
+/// remaining deliveries must return to the queue without an attempt being counted, and wait for the failed delivery's
+/// retry.
 pub async fn a_failed_element_gives_back_the_rest<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4"]), at(0)).await;
@@ -219,9 +219,9 @@ pub async fn a_failed_element_gives_back_the_rest<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a worker gives up the rest of a run (consecutive deliveries of one ordering key, claimed together) when
-/// it records that one delivery failed. The store must reject any later call that completes one of the run's deliveries
-/// under its old lease.
+/// Checks that one failure invalidates the leases of a whole batch. A worker claims a batch of deliveries with the same
+/// ordering key and records that one of them failed. The store must then reject any attempt to complete a delivery of
+/// that batch with its old lease.
 pub async fn tokens_of_the_rest_end<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -249,8 +249,8 @@ pub async fn tokens_of_the_rest_end<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that the rest of a run (consecutive deliveries of one ordering key, claimed together) can be claimed again
-/// immediately after one of its deliveries is dead-lettered.
+/// Checks that a dead letter does not block the rest of its batch. A worker claims a batch of deliveries with the same
+/// ordering key and dead-letters one of them. The remaining deliveries must be available to claim again immediately.
 pub async fn a_buried_element_lets_the_rest_go_on<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -268,8 +268,8 @@ pub async fn a_buried_element_lets_the_rest_go_on<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a worker can return a whole run (consecutive deliveries of one ordering key, claimed together) to the
-/// queue, without an attempt being counted for any delivery.
+/// Checks that a worker can claim a batch of deliveries with the same ordering key and then return all of them to the
+/// queue. The store must not count an attempt for any of them.
 pub async fn a_released_run_goes_back_uncharged<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -289,8 +289,8 @@ pub async fn a_released_run_goes_back_uncharged<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a repeated request to release a run (consecutive deliveries of one ordering key, claimed together) has
-/// no effect if one of its deliveries has been claimed again in the meantime.
+/// Checks that the store ignores a stale release request. A worker releases a batch of deliveries back to the queue,
+/// and one of them is then claimed again. Repeating the original release request must have no effect.
 pub async fn a_late_settlement_of_a_run_changes_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -316,9 +316,8 @@ pub async fn a_late_settlement_of_a_run_changes_nothing<F: StoreFactory>(f: &F) 
     rig.close().await;
 }
 
-/// Checks how attempts are counted when a worker crashes partway through a run (consecutive deliveries of one ordering
-/// key, claimed together). The crash counts as an attempt only for the delivery that may have been running, and not for
-/// the later ones.
+/// Checks how attempts are counted when a worker crashes partway through a batch of deliveries with the same ordering
+/// key. The crash counts as an attempt only for the delivery that may have been running, and not for the later ones.
 pub async fn a_takeover_charges_only_the_head_of_a_run<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4"]), at(0)).await;
@@ -365,8 +364,8 @@ pub async fn a_redelivered_head_runs_alone<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a worker can stop partway through a run (consecutive deliveries of one ordering key, claimed together).
-/// The remaining deliveries can then be claimed again, with no attempt counted.
+/// Checks that a worker can stop partway through a claimed batch of deliveries with the same ordering key. The
+/// remaining deliveries can then be claimed again, with no attempt counted.
 pub async fn a_run_may_end_early<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
@@ -384,8 +383,8 @@ pub async fn a_run_may_end_early<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that an event that is stored while a worker is processing a batch (a run) of deliveries with the same
-/// ordering key is delivered after that batch.
+/// Checks that a new event does not overtake a claimed batch. The test stores an event while a worker is processing a
+/// batch of deliveries with the same ordering key. The new event must be delivered after that batch.
 pub async fn events_stored_during_a_run_come_after_it<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2"]), at(0)).await;
@@ -405,8 +404,9 @@ pub async fn events_stored_during_a_run_come_after_it<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a dead letter that is requeued while a worker is processing a batch (a run) of deliveries with the same
-/// ordering key waits until that batch ends.
+/// Checks that a requeued dead letter does not interrupt a claimed batch. The test requeues a dead letter while a
+/// worker is processing a batch of deliveries with the same ordering key. The requeued delivery must wait until that
+/// batch ends.
 pub async fn a_requeue_waits_for_a_run<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e0", "e1", "e2", "e3"]), at(0)).await;

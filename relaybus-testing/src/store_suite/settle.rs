@@ -140,8 +140,8 @@ pub async fn burying_may_charge_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a claimed delivery that a worker releases back to the queue returns to its previous state: its due time
-/// is unchanged, no attempt is counted and no error is recorded.
+/// Checks that a delivery returns to its previous state when a worker releases it back to the queue: its due time is
+/// unchanged, no attempt is counted and no error is recorded.
 pub async fn a_released_delivery_goes_back_as_it_was<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
@@ -172,8 +172,7 @@ pub async fn a_released_delivery_goes_back_as_it_was<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a claimed delivery that a worker releases back to the queue keeps the attempt count and the error from
-/// its earlier attempts.
+/// Checks that a delivery keeps its attempt count and its last error when a worker releases it back to the queue.
 pub async fn a_release_keeps_earlier_attempts<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;

@@ -350,9 +350,9 @@ pub async fn due_means_due_to_the_microsecond<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a worker that was frozen, and whose deliveries another worker took over, cannot disturb that worker when
-/// it resumes. It calls the store with an outdated time, and the other worker must still be able to complete its
-/// deliveries.
+/// Checks that a frozen worker does no harm when it resumes. While worker A is frozen, worker B takes over its
+/// deliveries. Worker A then resumes and calls the store with an outdated timestamp. Worker B must still be able to
+/// complete the deliveries.
 pub async fn a_session_that_was_taken_over_brings_nothing_forward<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("a")], at(0)).await;

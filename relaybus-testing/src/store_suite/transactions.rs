@@ -278,8 +278,9 @@ pub async fn isolation_levels_are_kept_or_refused<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a handler can borrow a transaction as each of the types that its store lists in `handles`, such as the
-/// database driver's connection type. A request for an unrelated type must return `None`.
+/// Checks that handlers can access the store's transaction. The store's `handles` method lists the types that a handler
+/// may take as a parameter, such as the database driver's connection type. Borrowing the transaction as any listed type
+/// must succeed, and borrowing it as an unrelated type must return `None`.
 pub async fn a_transaction_lends_what_it_has<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut tx = begin(&**rig.store()).await;

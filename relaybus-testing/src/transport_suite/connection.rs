@@ -12,8 +12,8 @@ pub async fn a_transport_that_only_sends_gets_ready<F: TransportFactory>(factory
     transport.close().await.unwrap();
 }
 
-/// Checks that calling `connect` twice on a transport is harmless. The bus does this when it retries a start that
-/// failed for another reason.
+/// Checks that calling `connect` twice on a transport is harmless. The bus calls `connect` again when it is started a
+/// second time after a failed startup.
 pub async fn connecting_twice_changes_nothing<F: TransportFactory>(factory: &F) {
     let there = factory.destination("twice").await;
     let (receiver, heard) = listening(factory, "twice", std::slice::from_ref(&there)).await;
@@ -26,8 +26,8 @@ pub async fn connecting_twice_changes_nothing<F: TransportFactory>(factory: &F) 
     receiver.close().await.unwrap();
 }
 
-/// Checks that a closed transport is not ready, and fails sends with a retryable error, so the events stay in the
-/// outbox.
+/// Checks that a closed transport reports itself as not ready. Sending through it must fail with a retryable error, so
+/// that the events stay in the outbox.
 pub async fn a_closed_transport_takes_nothing<F: TransportFactory>(factory: &F) {
     let there = factory.destination("closed").await;
     let transport = connected(factory, "senders").await;

@@ -42,9 +42,9 @@ pub fn unsendable(id: &str, key: Option<&str>) -> Envelope {
     event
 }
 
-/// Sends events that share an ordering key in the way that the bus would: as one batch if the transport supports that,
-/// and otherwise one at a time until the first failure. Returns the number of events that the broker confirmed, and the
-/// error of the first event that failed.
+/// Sends events that share an ordering key, as the bus would. If the transport supports batches, the events are sent as
+/// one batch. Otherwise they are sent one at a time, until the first failure. Returns the number of events that the
+/// broker confirmed, and the error of the first event that failed.
 pub async fn send(
     transport: &dyn Transport,
     destination: &str,

@@ -106,8 +106,8 @@ pub async fn a_message_that_is_no_event_is_a_dead_letter<F: TransportFactory>(fa
     assert_eq!(dead, [b"no event"]);
 }
 
-/// Checks that messages that a service received but could not store before it stopped go to the next member of its
-/// consumer group.
+/// Checks that no message is lost when a service stops before it has stored the messages that it received. The broker
+/// must redeliver them to another member of the same consumer group.
 pub async fn what_was_not_stored_comes_to_the_next_of_its_group<F: TransportFactory>(factory: &F) {
     let there = factory.destination("next").await;
     let (first, away) = listening(factory, "next", std::slice::from_ref(&there)).await;

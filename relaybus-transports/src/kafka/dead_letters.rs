@@ -23,9 +23,9 @@ use crate::shared::invalid::Invalid;
 /// permanently: copy the record to a dead-letter topic, pass it to a callback, or skip it.
 ///
 /// If the copy to the dead-letter topic or the callback fails, it is retried until it succeeds, and the record's
-/// partition is blocked meanwhile. Invalid records from different partitions are processed concurrently. A crash or
-/// a rebalance can interrupt a copy or callback at any point. It is then repeated, even if it had already
-/// succeeded.
+/// partition is blocked meanwhile. Invalid records from different partitions are processed concurrently. A crash or a
+/// rebalance can interrupt a copy or callback at any point. The copy or callback is then repeated, even if it had
+/// already succeeded.
 #[doc(alias = "dlq", alias = "poison message")]
 #[derive(Clone)]
 pub struct OnInvalid(Policy);

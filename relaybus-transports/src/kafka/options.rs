@@ -87,8 +87,9 @@ impl KafkaOptions {
 
     /// Sets whether a partition without a committed offset is read from its first record. Defaults to `true`.
     ///
-    /// If `false`, the consumer starts at the end of the partition each time the partition is assigned, until one
-    /// of its records has been stored. Records written between two such assignments are never received.
+    /// If `false`, the consumer starts at the end of such a partition. It commits no offset until it has stored a
+    /// record. If the partition is reassigned before then, the consumer starts at the end again, and never receives the
+    /// records that were written in between.
     #[doc(alias = "auto.offset.reset")]
     pub fn from_beginning(mut self, from_beginning: bool) -> Self {
         self.from_beginning = from_beginning;
@@ -124,8 +125,8 @@ impl KafkaOptions {
 
     /// Sets how long a send waits for the broker's acknowledgement. Defaults to 25 s.
     ///
-    /// The default is shorter than the timeout that the bus applies to each send on a route, so that a send fails with
-    /// the transport's error, which names the cause, rather than with a generic timeout.
+    /// The bus also has its own timeout for each send. This default is shorter, so that you see the transport's
+    /// specific error instead of the bus's generic timeout error.
     pub fn publish_timeout(mut self, timeout: Duration) -> Self {
         self.publish_timeout = timeout;
         self
@@ -137,15 +138,16 @@ impl KafkaOptions {
         self
     }
 
-    /// Sets how long closing the transport waits for pending sends, for the batch being stored, and for the final
-    /// offset commit. Defaults to 5 s.
+    /// Sets the timeout for closing the transport gracefully. While it closes, the transport finishes pending sends,
+    /// stores its current batch of received records and commits the final offsets. Defaults to 5 s.
     pub fn close_timeout(mut self, timeout: Duration) -> Self {
         self.close_timeout = timeout;
         self
     }
 
-    /// Sets the initial and maximum backoff for retrying a batch that could not be stored, or for retrying the
-    /// [`OnInvalid`] action (such as the copy to a dead-letter topic) on an invalid record. Defaults to 200 ms and 5 s.
+    /// Sets the initial and maximum backoff between attempts to store a batch of received records in the database. The
+    /// same backoff applies when the [`OnInvalid`] action for an invalid record fails, such as copying it to a
+    /// dead-letter topic. Defaults to 200 ms and 5 s.
     pub fn store_backoff(mut self, initial: Duration, max: Duration) -> Self {
         self.store_backoff = Backoff::new(initial, max);
         self
@@ -221,20 +223,21 @@ impl KafkaOptions {
         self
     }
 
-    /// Sends events and dead letters through the application's own producer, which must have
-    /// `enable.idempotence=true`. The transport never flushes, purges or replaces this producer, so it sends events
-    /// with the same key one at a time to keep their order.
+    /// Sends events and dead letters through the application's own producer, which must have `enable.idempotence=true`.
+    /// The transport never flushes, purges or replaces this producer, so it cannot withdraw queued records after a
+    /// failure. To preserve ordering, it therefore sends events with the same key one at a time.
     ///
-    /// When the broker rejects a batch as invalid, the transport cannot tell which record caused it, because it cannot
-    /// make your producer resend one record alone. It therefore retries the event instead of dead-lettering it. Later
-    /// events with the same key wait, indefinitely unless the route has an attempt limit.
+    /// The broker may reject a whole batch because of one invalid record. The transport cannot identify that record,
+    /// because it cannot make your producer send a record on its own. It therefore retries rejected events instead of
+    /// dead-lettering them, and later events with the same key wait. Set an attempt limit on the route to keep them
+    /// from waiting indefinitely.
     pub fn producer<C: ClientContext + 'static>(mut self, producer: FutureProducer<C>) -> Self {
         self.producer = Some(Arc::new(Producer::lent(producer)));
         self
     }
 
-    /// Sets the topics' record size limit in bytes, for use with the application's own [producer](Self::producer).
-    /// Defaults to 1,000,000.
+    /// Tells the transport the maximum record size that your topics accept, in bytes. Set it when you supply your own
+    /// [producer](Self::producer). Defaults to 1,000,000.
     ///
     /// When the broker rejects a record as too large, the cause may be another record in the same batch. The
     /// transport therefore dead-letters the record only if it exceeds this limit.

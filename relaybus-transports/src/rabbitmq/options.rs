@@ -101,16 +101,17 @@ impl RabbitMqOptions {
     /// Sets whether events with the same key keep their order. Enable it on both the sender and the receiver.
     /// Defaults to `false`.
     ///
-    /// The sender then waits for the publisher confirm before it sends the next event with the same key. Only one
-    /// member of the consumer group is active. It receives one message at a time, and a message that cannot be
-    /// stored blocks the messages after it. You cannot change this option for an existing queue.
+    /// When ordering is enabled, the sender waits for the broker to confirm each event before it sends the next one
+    /// with the same key. On the receiving side, only one member of the consumer group is active. That member receives
+    /// one message at a time, and a message that cannot be stored blocks the messages after it. You cannot change this
+    /// option for an existing queue.
     pub fn ordered(mut self, ordered: bool) -> Self {
         self.ordered = ordered;
         self
     }
 
-    /// Sets the maximum number of unacknowledged messages that the consumer holds. Defaults to 500, or 1 if the
-    /// transport is ordered.
+    /// Sets the maximum number of unacknowledged messages that the consumer holds. Defaults to 500, or to 1 if the
+    /// `ordered` option is enabled.
     pub fn prefetch(mut self, messages: u16) -> Self {
         self.prefetch = Some(messages);
         self
@@ -144,9 +145,9 @@ impl RabbitMqOptions {
         self
     }
 
-    /// Sets the initial and maximum delay between redeliveries of a message that could not be stored. The delay
-    /// doubles each time. Unless the transport is ordered, each delay has its own retry queue on the broker.
-    /// Defaults to 2 s and 5 min.
+    /// Sets the initial and maximum delay between redeliveries of a received message that could not be stored in the
+    /// database. The delay doubles each time. Unless the `ordered` option is enabled, messages wait in retry queues on
+    /// the broker, with one queue for each delay. Defaults to 2 s and 5 min.
     pub fn redelivery_backoff(mut self, initial: Duration, max: Duration) -> Self {
         self.tiers = Tiers::new(initial, max);
         self
@@ -173,8 +174,8 @@ impl RabbitMqOptions {
         self
     }
 
-    /// Sets how often the consumer redeclares its queues and bindings. This is needed because the broker does not
-    /// notify consumers when deleting an exchange removes their bindings. Defaults to 30 s.
+    /// Sets how often the consumer redeclares its queues and bindings. Deleting an exchange removes its bindings
+    /// without notifying consumers, so redeclaring is how the consumer restores them. Defaults to 30 s.
     pub fn redeclare_interval(mut self, interval: Duration) -> Self {
         self.redeclare_interval = interval;
         self
@@ -210,16 +211,16 @@ impl RabbitMqOptions {
 
     /// Sets how long a send waits for its publisher confirms. Defaults to 25 s.
     ///
-    /// The default is shorter than the timeout that the bus applies to each send on a route, so that a send fails with
-    /// the transport's error, which names the cause, rather than with a generic timeout.
+    /// The bus also has its own timeout for each send. This default is shorter, so that you see the transport's
+    /// specific error instead of the bus's generic timeout error.
     pub fn publish_timeout(mut self, timeout: Duration) -> Self {
         self.publish_timeout = timeout;
         self
     }
 
-    /// Sets how long closing the transport waits for the batch being stored, for pending sends and for the broker,
-    /// before it drops the connections. Defaults to 30 s. A bus drops them earlier if its own shutdown timeout
-    /// expires first.
+    /// Sets the timeout for closing the transport gracefully. Defaults to 30 s. While it closes, the transport waits
+    /// for received messages to be stored, for pending sends to finish and for the broker to respond. It drops its
+    /// connections when this timeout or the bus's shutdown timeout expires, whichever comes first.
     pub fn close_timeout(mut self, timeout: Duration) -> Self {
         self.close_timeout = timeout;
         self

@@ -70,8 +70,8 @@ impl RabbitMqTransport {
         !self.0.ended.is_cancelled() && publisher.is_ok_and(|publisher| publisher.link.is_up())
     }
 
-    /// Returns whether the transport is subscribed to its queue, either receiving messages or waiting as a standby
-    /// consumer of an ordered queue.
+    /// Returns whether the transport is subscribed to its queue. With the `ordered` option, only one consumer is active
+    /// at a time, and the standby consumers also return `true`.
     #[must_use]
     pub fn is_consuming(&self) -> bool {
         let consuming = self.0.consuming.get();

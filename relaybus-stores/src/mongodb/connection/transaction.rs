@@ -37,7 +37,7 @@ use crate::mongodb::wakeups::Wakeups;
 /// How long a caller waits for a rollback. Nothing of the transaction is kept in any case.
 const ROLLBACK_WAIT: Duration = Duration::from_secs(2);
 
-/// A marker type that tells the compiler which types you can publish through with the MongoDB store: the driver's
+/// A marker type for the MongoDB store. It tells the compiler which types you can use to publish events: the driver's
 /// `ClientSession` and [`MongoTransaction`].
 #[derive(Debug)]
 pub enum MongoDb {}

@@ -18,8 +18,8 @@ use crate::mongodb::claim::paused::Paused;
 use crate::mongodb::claim::search::Search;
 use crate::mongodb::documents::{BUCKETS, bucket_of, id_of};
 
-/// The registration of one dispatcher in a [`MongoStore`](crate::MongoStore), under which the dispatcher claims
-/// deliveries. The bus opens and closes sessions itself.
+/// A worker's registration with a [`MongoStore`](crate::MongoStore), called a session. The store uses it to track which
+/// deliveries the worker has claimed. The bus opens and closes sessions automatically.
 #[derive(Debug)]
 pub struct MongoSession {
     pub(crate) owner: String,

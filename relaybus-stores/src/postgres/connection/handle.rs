@@ -18,8 +18,8 @@ use crate::postgres::append::own_locks::Holder;
 use crate::postgres::error::store_error;
 use crate::statements::Statement;
 
-/// A marker type that tells the compiler which connection and transaction types you can publish through with the
-/// PostgreSQL store.
+/// A marker type for the PostgreSQL store. It tells the compiler which connection and transaction types you can use to
+/// publish events.
 #[derive(Debug)]
 pub enum PostgreSql {}
 

@@ -44,8 +44,8 @@ pub(crate) struct Held {
     pub(crate) stored_at: Timestamp,
 }
 
-/// The registration of one dispatcher in a [`PostgresStore`](crate::PostgresStore), under which the dispatcher claims
-/// deliveries. The bus opens and closes sessions itself.
+/// A worker's registration with a [`PostgresStore`](crate::PostgresStore), called a session. The store uses it to track
+/// which deliveries the worker has claimed. The bus opens and closes sessions automatically.
 #[derive(Debug)]
 pub struct PostgresSession {
     pub(crate) owner: String,

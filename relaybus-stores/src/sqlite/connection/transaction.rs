@@ -41,8 +41,8 @@ const BEGIN: &str = "BEGIN IMMEDIATE";
 /// transaction is still this one (`complete_in` in `settle.sql`). It makes large transactions a tenth to a fifth slower, so others
 /// do without: their commit tells.
 const BEGIN_WATCHED: &str = "BEGIN IMMEDIATE; SAVEPOINT relaybus_transaction";
-/// A marker type that tells the compiler which sqlx connection and transaction types you can publish through with the
-/// SQLite store.
+/// A marker type for the SQLite store. It tells the compiler which sqlx connection and transaction types you can use to
+/// publish events.
 #[derive(Debug)]
 pub enum Sqlite {}
 

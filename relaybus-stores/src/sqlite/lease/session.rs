@@ -9,8 +9,8 @@ use crate::sqlite::claim::paused::Paused;
 use crate::sqlite::clock::Seen;
 use crate::sqlite::inner::Inner;
 
-/// The registration of one dispatcher in a [`SqliteStore`](crate::SqliteStore), under which the dispatcher claims
-/// deliveries. The bus opens and closes sessions itself.
+/// A worker's registration with a [`SqliteStore`](crate::SqliteStore), called a session. The store uses it to track
+/// which deliveries the worker has claimed. The bus opens and closes sessions automatically.
 #[derive(Debug)]
 pub struct SqliteSession {
     pub(crate) id: i64,

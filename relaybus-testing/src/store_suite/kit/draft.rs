@@ -22,8 +22,8 @@ pub struct Draft {
     other_names: Vec<EventType>,
 }
 
-/// Creates a test event with the type `suite.happened` and no ordering key. It is addressed to the handler `h` and is
-/// due immediately.
+/// Creates a test event with the type `suite.happened` and no ordering key. By default, the event has one handler, with
+/// the id `h`, and is due immediately.
 #[must_use]
 pub fn event(id: &str) -> Draft {
     let payload = RawPayload::new(format!("{{\"id\":{}}}", serde_json::Value::from(id))).unwrap();
@@ -52,7 +52,7 @@ impl Draft {
         self
     }
 
-    /// Addresses the event to these handlers instead of the default handler, `h`.
+    /// Sets the ids of the handlers that receive the event. By default, it has one handler, with the id `h`.
     #[must_use]
     pub fn to(mut self, handlers: &[&str]) -> Self {
         self.handlers = handlers.iter().map(|name| handler(name)).collect();
@@ -94,7 +94,7 @@ impl Draft {
         self
     }
 
-    /// Marks the event's id as newly generated, which means that no stored event can have it.
+    /// Marks the event's id as newly generated, so the store may assume that the event is not a duplicate.
     #[must_use]
     pub fn fresh(mut self) -> Self {
         self.fresh_id = true;

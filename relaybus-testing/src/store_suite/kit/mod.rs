@@ -29,8 +29,9 @@ pub fn at(seconds: i64) -> Timestamp {
     Timestamp::from_micros(START + seconds * 1_000_000)
 }
 
-/// Returns a time at which every store considers a worker's lease expired, whatever margin the store allows for clock
-/// skew. This assumes that the lease was last renewed within 60 seconds of the suite's start time.
+/// Returns a timestamp for testing lease expiry. It is late enough that every store treats a worker's lease as expired,
+/// even a store that adds a margin for clock skew. The lease must have been last renewed within 60 seconds of the test
+/// suite's fixed start time.
 #[must_use]
 pub fn after_the_lease() -> Timestamp {
     at(660)
@@ -59,7 +60,7 @@ pub fn sorted_ids(claimed: &[Claimed]) -> Vec<&str> {
     ids
 }
 
-/// Returns the outcome to record for a failed attempt whose delivery is to be retried at `due_at`.
+/// Returns a `Verdict` that tells the store to record a failed attempt and to retry the delivery at `due_at`.
 #[must_use]
 pub fn again(due_at: Timestamp) -> Verdict {
     Verdict::Reschedule {
@@ -68,7 +69,8 @@ pub fn again(due_at: Timestamp) -> Verdict {
     }
 }
 
-/// Returns the outcome to record for a failed attempt whose delivery is to be dead-lettered. The attempt is counted.
+/// Returns a `Verdict` that tells the store to count a failed attempt and to move the delivery to the dead-letter
+/// queue.
 #[must_use]
 pub fn buried() -> Verdict {
     Verdict::Bury {

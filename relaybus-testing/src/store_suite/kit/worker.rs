@@ -60,8 +60,8 @@ impl<S: EventStore> Worker<S> {
         &self.store
     }
 
-    /// Limits how much the worker claims for the handler `handler_name` in one call: at most `limit` runs (batches of
-    /// deliveries with one ordering key). By default, a handler has no limit of its own.
+    /// Makes the worker claim at most `limit` batches of deliveries per call for the handler `handler_name`. The
+    /// deliveries in one batch share an ordering key. By default, a handler has no limit of its own.
     #[must_use]
     pub fn slots(mut self, handler_name: &str, limit: usize) -> Self {
         for slot in &mut self.slots {
@@ -72,8 +72,8 @@ impl<S: EventStore> Worker<S> {
         self
     }
 
-    /// Limits the total size of the deliveries that the worker claims in one call. The store stops after the delivery
-    /// that reaches `bytes`.
+    /// Limits the total size of the deliveries that the worker claims in one call. The store stops adding deliveries
+    /// once their total size reaches `bytes`, so the last one can exceed the limit.
     #[must_use]
     pub fn bytes(mut self, bytes: usize) -> Self {
         self.bytes = bytes;
@@ -86,8 +86,8 @@ impl<S: EventStore> Worker<S> {
         self.taken_over
     }
 
-    /// Notes that the delivery with this lease ended without the worker's involvement, for example in a handler's
-    /// transaction. The worker reports this to the store in its next `turn` call (dispatch cycle).
+    /// Tells the simulated worker that the delivery with this lease has already finished, for example because a
+    /// handler's transaction completed it. The worker reports this to the store the next time it polls for deliveries.
     pub fn finish(&mut self, lease: &Lease) {
         self.finished.push(lease.clone());
     }
@@ -103,8 +103,8 @@ impl<S: EventStore> Worker<S> {
     }
 
     /// Runs one dispatch cycle. It renews the worker's lease, checks for crashed workers and completes the deliveries
-    /// in `completed`. It also claims at most `limit` runs (batches of deliveries with one ordering key), each with at
-    /// most `run_length` deliveries.
+    /// in `completed`. It also claims at most `limit` batches. Each batch has at most `run_length` deliveries, which
+    /// share an ordering key.
     pub async fn turn(
         &mut self,
         completed: &[Completed],
@@ -130,8 +130,8 @@ impl<S: EventStore> Worker<S> {
         Ok(turn)
     }
 
-    /// Claims at most `limit` runs (batches of deliveries with one ordering key), each with at most `run_length`
-    /// deliveries. Polls the store until it returns some, or gives up after [`LOOKS`] empty polls.
+    /// Claims at most `limit` batches. Each batch has at most `run_length` deliveries, which share an ordering key.
+    /// Polls the store until it returns at least one batch, or gives up after [`LOOKS`] empty polls.
     pub async fn claim_runs(
         &mut self,
         limit: usize,
@@ -151,7 +151,7 @@ impl<S: EventStore> Worker<S> {
     }
 
     /// Claims at most `limit` deliveries, and at most one per handler and ordering key. Polls the store until it
-    /// returns some, or gives up after [`LOOKS`] empty polls.
+    /// returns at least one delivery, or gives up after [`LOOKS`] empty polls.
     pub async fn claim(&mut self, limit: usize, now: Timestamp) -> Vec<Claimed> {
         self.claim_runs(limit, 1, now)
             .await
@@ -208,14 +208,14 @@ impl<S: EventStore> Worker<S> {
         );
     }
 
-    /// Completes a claimed delivery. If it was claimed in a batch (a run) with later deliveries of its ordering key,
-    /// this also ends the batch.
+    /// Completes a claimed delivery. If the worker claimed it in a batch with later deliveries of the same ordering
+    /// key, the worker gives up the rest of that batch.
     pub async fn complete(&mut self, claimed: &Claimed, now: Timestamp) -> Settled {
         self.complete_part(&claimed.lease, RunPart::Last, now).await
     }
 
-    /// Completes one delivery of a run (consecutive deliveries of one ordering key, claimed together). `part` says
-    /// whether the worker continues with the rest of the run.
+    /// Completes one delivery from a claimed batch of deliveries with the same ordering key. `part` says whether the
+    /// worker continues with the rest of the batch.
     pub async fn complete_part(&mut self, lease: &Lease, part: RunPart, now: Timestamp) -> Settled {
         self.complete_many(&[Completed::new(lease.clone(), part)], now)
             .await[0]

@@ -163,8 +163,9 @@ pub async fn giving_up_frees_the_key<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that an admin action skips a delivery that a worker has claimed, that has changed since the operator read it,
-/// or that has the wrong status for the action. For example, only a dead letter can be requeued.
+/// Checks that an admin action skips a delivery in three cases: a worker has claimed the delivery, the delivery has
+/// changed since the operator read it, or its status does not allow the action. For example, only a dead letter can be
+/// requeued.
 pub async fn what_a_worker_did_meanwhile_stands<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -253,8 +254,8 @@ pub async fn a_session_is_listed_until_it_is_ended<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a purge that an operator starts continues in batches until it is finished, and that the audit log
-/// records how many events and dead letters it deleted.
+/// Checks that a manual purge of old events continues in batches until it is finished. The audit log must record how
+/// many events and dead letters the purge deleted.
 pub async fn a_purge_is_recorded<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -283,8 +284,9 @@ pub async fn a_purge_is_recorded<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a purge that an operator starts scans from the oldest event. It therefore deletes events that an earlier
-/// purge skipped because they had not been handled yet.
+/// Checks that a manual purge starts at the oldest event, instead of resuming where the previous purge stopped. The
+/// previous purge may have skipped events that were still unhandled. If those have been handled since, the manual purge
+/// must delete them.
 pub async fn an_operators_purge_begins_at_the_beginning<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

@@ -7,8 +7,9 @@ use super::desk::{all_dead, hand_over, key, keyed, names, only, sorted, step};
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, again, at, buried, event, handler, ids, sorted_ids};
 
-/// Checks that reassigning deliveries to another handler (a hand-over) does not change their state. Each event then
-/// lists the new handler instead of the old one, so the hand-over can be reversed.
+/// Checks that reassigning deliveries to another handler (a hand-over) does not change their state. The store must also
+/// replace the old handler with the new one in each event's list of handlers, so that the deliveries can later be
+/// reassigned back.
 pub async fn deliveries_are_handed_over_as_they_are<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -145,8 +146,9 @@ pub async fn a_hand_over_waits_for_a_session_and_takes_what_an_ended_one_held<F:
     rig.close().await;
 }
 
-/// Checks that a delivery that is reassigned to another handler does not start while that handler is running a delivery
-/// with the same ordering key. The new handler must also never get an event twice.
+/// Checks that ordering still holds after a delivery is reassigned to a new handler. The delivery must not start while
+/// the new handler is running another delivery with the same ordering key. The new handler must also never get an event
+/// twice.
 pub async fn a_hand_over_leaves_what_runs_and_doubles_nothing<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

@@ -8,8 +8,9 @@ use super::desk::{all_dead, dies_of, discard, give_up, key, keyed, kind, names, 
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, again, at, buried, event, handler};
 
-/// Checks three admin lists of a handler's unfinished deliveries: all of them by due time, those of one ordering key in
-/// event order, and those that have failed and block an ordering key.
+/// Checks three admin queries that list a handler's unfinished deliveries. The first lists all of them, sorted by due
+/// time. The second lists the deliveries of one ordering key, in event order. The third lists failed deliveries that
+/// block an ordering key.
 pub async fn the_unfinished_are_listed_in_their_orders<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

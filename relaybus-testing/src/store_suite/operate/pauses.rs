@@ -66,8 +66,8 @@ pub async fn a_paused_handler_starts_nothing<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that no delivery with a paused ordering key is claimed, even after another delivery becomes the first in line
-/// for that key. The paused deliveries must not starve those with other keys.
+/// Checks that workers claim no deliveries of an ordering key that an operator has paused. The key must stay paused
+/// even if a different delivery moves to the front of its queue. Deliveries with other keys must still be claimed.
 pub async fn a_paused_key_holds_up_nothing_else<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

@@ -14,8 +14,9 @@ use super::desk::{
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, again, at, buried, event, failure, handler, ids};
 
-/// Checks that the admin query `queues` counts the waiting, delayed and dead-lettered deliveries of each handler that
-/// has unfinished deliveries or dead letters. A running delivery does not count as waiting.
+/// Checks that the admin query `queues` counts the waiting, delayed and dead-lettered deliveries per handler. The
+/// result must include every handler that has unfinished deliveries or dead letters. A running delivery does not count
+/// as waiting.
 pub async fn queues_count_what_waits_is_later_and_is_dead<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;

@@ -14,9 +14,9 @@ use crate::store_suite::StoreFactory;
 use crate::store_suite::dropped::polled;
 use crate::store_suite::kit::{Rig, at, buried, event};
 
-/// Checks that each numbered step of an admin action, such as one batch of a bulk discard, is applied and recorded only
-/// once. The store must ignore a step that is repeated, that is out of sequence, or that follows the action's last
-/// step.
+/// Checks that the store applies and records each step of an admin action only once. An action such as a bulk discard
+/// runs in numbered steps, one for each batch of rows. The store must ignore a step that is repeated, that is out of
+/// sequence, or that follows the action's last step.
 pub async fn a_step_is_made_and_recorded_once<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -64,8 +64,9 @@ pub async fn a_step_is_made_and_recorded_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that only one caller changes rows when several submit the same step (one batch of an admin action)
-/// concurrently. When different actions target the same rows, only one of them may change and count each row.
+/// Checks that concurrent admin actions change each row only once. If several callers submit the same batch of one
+/// action, the store must apply it only once. If different actions target the same row, only one of them may change the
+/// row and count it as changed.
 pub async fn steps_at_once_change_each_row_once<F: StoreFactory>(f: &F) {
     let Some(mut rig) = Rig::operated(f).await else {
         return;
@@ -117,8 +118,9 @@ pub async fn steps_at_once_change_each_row_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that cancelling a step (one batch of an admin action) is atomic. The store updates either both the affected
-/// rows and the audit log, or neither, so the logged row count is correct after a retry.
+/// Checks that each batch of an admin action is atomic, even if the call is cancelled. The store must update both the
+/// affected rows and the audit log, or neither. The audit log then shows the correct row count after the call is
+/// retried.
 pub async fn a_dropped_step_may_be_repeated<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
@@ -169,8 +171,8 @@ pub async fn a_step_wakes_workers<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that the monitoring reports that workers write to the store are identified by their kind, time and name. A
-/// query for a time range must include its start and exclude its end.
+/// Checks how the store keeps the monitoring reports that workers write. The combination of a report's kind, time and
+/// name must be its unique key. A query for a time range must include its start and exclude its end.
 pub async fn reports_are_kept_by_kind_time_and_name<F: StoreFactory>(f: &F) {
     let Some(rig) = Rig::operated(f).await else {
         return;
