@@ -123,6 +123,30 @@ impl Harm {
         self.lost.contains(&process)
     }
 
+    /// Whether a process may have lost its lease between two lines, and was ended before it could report that.
+    /// A stopped process can hold a lock that keeps the others from renewing.
+    pub(super) fn lost_unnoticed(
+        &self,
+        journal: &[Line],
+        process: u32,
+        from: usize,
+        to: usize,
+    ) -> bool {
+        let earlier = self.stops.iter().rev().find(|(line, _)| *line <= from);
+        let during = self
+            .stops
+            .iter()
+            .filter(|(line, _)| (from..to).contains(line));
+        let was_blocked = earlier
+            .into_iter()
+            .chain(during)
+            .any(|(_, stopped)| *stopped > 0);
+        let works = |line: &Line| line.process == process && matches!(line.what, What::Start(_));
+        was_blocked
+            && self.between(process, to, usize::MAX).is_some()
+            && !journal.iter().skip(to).any(works)
+    }
+
     /// Whether a process was asked to end.
     pub(super) fn asked(&self, process: u32) -> bool {
         self.asked.contains(&process)

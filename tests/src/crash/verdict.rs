@@ -501,7 +501,14 @@ impl<'a> Judge<'a> {
             .harm
             .failed(process, handler, &start.event, last_number, number);
         let deed = self.harm.between(process, last_number, number);
-        if !failed && deed.is_none() && !self.harm.lost(process) {
+        let journal = &self.evidence.journal;
+        if !failed
+            && deed.is_none()
+            && !self.harm.lost(process)
+            && !self
+                .harm
+                .lost_unnoticed(journal, process, last_number, number)
+        {
             self.fault_of(
                 &format!("`{handler}` ran again although nothing happened to process {process}"),
                 &start.name,
