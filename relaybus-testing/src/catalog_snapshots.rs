@@ -28,8 +28,8 @@ const REPORT: &str = "RELAYBUS_CATALOG_REPORT";
 /// }
 /// ```
 ///
-/// Paths are relative to the package's directory. The test fails on a breaking change and reports who is affected. It
-/// passes on other changes and prints them (run it with `--nocapture` to see them). See
+/// Snapshot paths are relative to the package's directory. The generated test fails on a breaking change and reports
+/// who is affected. It passes on other changes and prints them (run it with `--nocapture` to see them). See
 /// [`CatalogSnapshot::compare`](relaybus::catalog::schema::CatalogSnapshot::compare) for the compatibility rules. To
 /// create or update the snapshot files:
 ///
@@ -37,9 +37,9 @@ const REPORT: &str = "RELAYBUS_CATALOG_REPORT";
 ///   changes.
 /// - `RELAYBUS_CATALOGS=accept cargo test catalog_snapshots` records all changes, including breaking ones.
 ///
-/// The `cargo relaybus catalog check|update|export` commands of `relaybus-cli` do the same for a whole workspace. They
-/// run the tests whose names contain `catalog_snapshots`, so they see the catalogs exactly as your build compiles them,
-/// with the same Cargo features.
+/// The `cargo relaybus catalog check|update|export` commands of `relaybus-cli` check, update or export the catalog
+/// snapshots of a whole workspace. They run the tests whose names contain `catalog_snapshots`, so they see the catalogs
+/// exactly as your build compiles them, with the same Cargo features.
 #[macro_export]
 macro_rules! catalog_snapshots {
     ($($catalog:ty => $file:expr),+ $(,)?) => {

@@ -38,9 +38,10 @@ use relaybus::{Result, clock::Timestamp, store::EventStore};
 /// A store wrapper that injects faults according to a [`FaultPlan`]. Clones are cheap, and share the inner store and
 /// the fault state.
 ///
-/// Workers claim deliveries by calling the store's `turn` method. If an injected fault discards the response, the
-/// worker does not know which deliveries it has claimed. Like a real store, this wrapper recovers those deliveries: it
-/// returns them to the queue before the worker's next `turn` or `settle` call.
+/// Workers claim deliveries by calling the store's `turn` method. If an injected fault discards the response to that
+/// call, the worker does not know which deliveries it has claimed. Like a real store, this wrapper recovers those
+/// deliveries: it returns them to the queue before the worker next claims deliveries (`turn`) or records a failed or
+/// released one (`settle`).
 #[doc(alias("chaos", "fault_injection"))]
 #[derive(Debug)]
 pub struct FaultyStore<S> {

@@ -24,8 +24,9 @@ use whole::Whole;
 /// An in-memory transport for tests, which records the events that the bus sends. Clones are cheap and share the same
 /// transport.
 ///
-/// A catalog or route can give an event type a different name on the broker, called its wire name. The transport
-/// accepts wire names from only one bus. Use [`InMemoryTransport::wire_name`] to look them up.
+/// A catalog or route can give an event type a different name on the broker, called its wire name. If a bus declares
+/// wire names, the transport rejects wire names from any other bus, so give each bus its own transport. Use
+/// [`InMemoryTransport::wire_name`] to look up an event type's wire name.
 ///
 /// A standalone transport receives only the events that the test [delivers](InMemoryTransport::deliver) to it.
 /// Transports that share an [`InMemoryBroker`] also receive each other's events.

@@ -3,8 +3,8 @@
 /// Invokes `$callback!` with the list of all transport contract tests, in the form
 /// `{ $argument.. } module { case case .. } ..`.
 ///
-/// This macro holds the only copy of the list. [`transport_contract!`](crate::transport_contract) generates tests from
-/// it, and other tools can use it too.
+/// This macro holds the only list of the transport contract tests. [`transport_contract!`](crate::transport_contract)
+/// generates tests from it, and other tools can use it too.
 #[macro_export]
 macro_rules! transport_cases {
     ($callback:path, { $($argument:tt)* }) => {

@@ -71,14 +71,14 @@ pub struct HandlerStarted<'a> {
 /// A report of a slow attempt: a handler or route that has been running for longer than the bus's configured lease
 /// duration. It is reported again each time its running time doubles.
 ///
-/// The attempt still counts toward the concurrency limit, and later events with the same ordering key are blocked. To
-/// end a handler that is stuck in an `await`, give it a `timeout`. The bus cannot interrupt a handler that blocks its
-/// thread, so move blocking work into `tokio::task::spawn_blocking`.
+/// While a slow attempt runs, it counts toward the concurrency limit, and later events with the same ordering key are
+/// blocked. To end a handler that is stuck in an `await`, give it a `timeout`. The bus cannot interrupt a handler that
+/// blocks its thread, so move blocking work into `tokio::task::spawn_blocking`.
 ///
 /// The bus runs on the same tokio runtime as its handlers. On a single-threaded runtime (`flavor = "current_thread"`),
-/// a blocking handler also stalls the bus, its health checks and this report until the handler returns. Another process
-/// takes over its deliveries when the lease expires. The only external symptom is a health check that does not respond,
-/// so give your probe a timeout.
+/// a blocking handler also stalls the bus, its health checks and its reports of slow attempts until the handler
+/// returns. The stalled bus cannot renew its lease, so another process takes over its deliveries when the lease
+/// expires. The only external symptom is a health check that does not respond, so give your probe a timeout.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct HandlerOverdue<'a> {

@@ -6,8 +6,9 @@ use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
 use crate::event::{Event, HashedType, type_name_of};
 
-/// A type that a handler can consume: an event, or a catalog of events. A catalog consumer has one handler id, so
-/// events with the same ordering key stay in order across types.
+/// A type that a handler can consume: an event, or a catalog of events. A catalog is an enum of event types. Events are
+/// ordered per handler, so a handler that takes a whole catalog receives events with the same ordering key in order,
+/// even if their types differ.
 ///
 /// The macros provide all implementations. Do not implement this trait yourself.
 #[diagnostic::on_unimplemented(

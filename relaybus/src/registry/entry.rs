@@ -125,7 +125,7 @@ pub trait Consumer: 'static {
     label = "`#[consumer(..)]` is missing on this function, or `#[consumers]` on the `impl` block of this type"
 )]
 pub trait Consumers: 'static {
-    /// The transaction handle types that the handlers take, as nested pairs: `(A, (B, ()))`.
+    /// The transaction types that the handlers take as arguments, as a type-level list of nested pairs: `(A, (B, ()))`.
     type Handles;
     /// The registry entries of the handlers.
     const ENTRIES: &'static [Entry];
@@ -140,9 +140,9 @@ impl<F: Lends<H>, H, L: LentBy<F>> LentBy<F> for (H, L) {}
 /// Validates a handler's declaration. Generated code calls this in a `const`, so a panic becomes a compile error.
 ///
 /// # Panics
-/// Panics if two arguments take the event, two arguments take a transaction handle, or a handler without
-/// `transactional` takes a handle. Also panics if the default id is longer than 255 bytes or contains a `#`. The
-/// default id is the function's path, so a raw identifier such as `r#type` puts a `#` in it.
+/// Panics if two of the handler's arguments take the event, two take the transaction, or a handler without
+/// `transactional` takes a transaction. Also panics if the handler's default id is longer than 255 bytes or contains a
+/// `#`. The default id is the function's path, so a raw identifier such as `r#type` puts a `#` in it.
 #[track_caller]
 pub const fn check<C: Consumer>() {
     check_arguments(C::NEEDS, C::TRANSACTIONAL);
@@ -182,7 +182,7 @@ pub fn decode_any<E: Consumable>(envelope: &Envelope<RawPayload>) -> Result<Box<
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct ConsumerOptions {
-    /// The handler's retry overrides.
+    /// The parts of the bus's retry policy that this handler overrides.
     pub retry: RetryOverrides,
     /// The handler's timeout. `None` uses the bus's default.
     pub timeout: Option<SetTimeout>,
@@ -232,12 +232,13 @@ pub enum SetTimeout {
 /// event waits until the store has recorded the previous one as completed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
-    /// The next delivery starts only after the store has durably recorded the previous one as completed. This is the
-    /// default.
+    /// The next delivery of an ordering key starts only after the store has durably recorded the previous one as
+    /// completed. This is the default.
     #[default]
     Strict,
-    /// The next delivery may start before the previous completion is durable, which is faster for busy keys. After a
-    /// crash, up to `run_length` events of the key are handled again, in order, starting from the first whose
-    /// completion was not recorded. Use this for handlers that overwrite state rather than add to it.
+    /// The next delivery of an ordering key may start before the store has durably recorded the previous one as
+    /// completed, which is faster for busy keys. After a crash, up to `run_length` events of the key are handled again,
+    /// in order, starting from the first whose completion was not recorded. Use this for handlers that overwrite state
+    /// rather than add to it.
     Replay,
 }

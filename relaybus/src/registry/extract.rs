@@ -101,13 +101,13 @@ impl fmt::Debug for Parts<'_> {
 /// fails if that is not available.
 #[derive(Clone, Copy, Debug)]
 pub enum Needs {
-    /// The argument has no dependency.
+    /// The argument needs nothing that the bus has to check for when it is built.
     Nothing,
     /// The event. Only one argument can take it.
     Event,
     /// A value that was registered with the builder's `provide` method.
     State(TypeRef),
-    /// The provided instance that the handler method is called on.
+    /// The value that a handler method receives as `&self`. It is registered with the builder's `provide` method.
     Instance(TypeRef),
     /// A transaction handle.
     Handle(TypeRef),

@@ -16,11 +16,11 @@ use tokio::sync::Notify;
 /// The grace period for running handlers after a takeover warning. A store sends this warning through a [`LeaseAlarm`]
 /// when other workers may soon take over a dispatcher's deliveries.
 ///
-/// When the grace period ends, the dispatcher cancels the handlers that are still running. It starts no new handlers
-/// until it has renewed its lease.
+/// Once this time has passed since the warning, the dispatcher cancels the handlers that are still running. It starts
+/// no new handlers until it has renewed its lease.
 ///
-/// After a warning, the store must wait longer than the grace period before it gives the dispatcher's deliveries to
-/// other workers.
+/// After warning a dispatcher of a takeover, the store must wait longer than `ALARM_TIME` before it gives that
+/// dispatcher's deliveries to other workers. The dispatcher then has time to cancel its handlers first.
 pub const ALARM_TIME: Duration = Duration::from_secs(1);
 
 /// A warning signal from a store to a dispatcher. It means that other workers may take over the dispatcher's

@@ -26,10 +26,10 @@ pub struct TurnRequest<'a> {
     pub steady: Timestamp,
     /// The deliveries to complete, because their handlers succeeded.
     pub completed: &'a [Completed],
-    /// The leases that the store should stop tracking, without writing to their deliveries. Each of these deliveries
-    /// either was already completed in its handler's transaction or no longer exists.
+    /// The leases of claimed deliveries that need no further write, because each was already completed in its handler's
+    /// transaction or no longer exists. The store only stops tracking them as claimed by this dispatcher.
     pub finished: &'a [Lease],
-    /// If set, renews the session's lease until this monotonic time.
+    /// If set, extends the dispatcher's lease until this monotonic time, so that it keeps its claimed deliveries.
     pub renew: Option<Timestamp>,
     /// Whether this dispatch cycle also runs the store's periodic checks (a sweep). The checks look for workers whose
     /// leases have expired, and for due deliveries that earlier claims may have missed. The dispatcher sets this once
@@ -91,9 +91,9 @@ pub struct ClaimRequest<'a> {
     pub run_length: usize,
     /// A soft limit on the total size of the claimed payloads and headers, in bytes.
     ///
-    /// The delivery that reaches the limit is still claimed, whatever its size, and the store claims nothing after it.
-    /// An event that is larger than the limit can therefore still run. A store need not count events smaller than 4
-    /// KiB.
+    /// The delivery that makes the total size reach the byte limit is still claimed, whatever its size, and the store
+    /// claims nothing after it. An event that is larger than the limit can therefore still run. A store need not count
+    /// events smaller than 4 KiB.
     pub bytes: usize,
 }
 
@@ -172,9 +172,9 @@ pub struct Turn {
     /// The paused handlers and keys, or `None` if the store did not read them in this dispatch cycle. The store always
     /// reads them when [`TurnRequest::sweep`] is set.
     ///
-    /// The list covers at least the dispatcher's own handlers. The store does not claim paused deliveries. The
-    /// dispatcher uses the list for deliveries that it claimed before the pause: it does not continue with the next
-    /// delivery of a paused key.
+    /// The list of pauses covers at least the dispatcher's own handlers. The store never hands out paused deliveries,
+    /// but the dispatcher may have claimed some before the pause began. It uses the list to avoid starting the next of
+    /// those deliveries for a paused key.
     pub paused: Option<Vec<PauseTarget>>,
 }
 
@@ -200,9 +200,9 @@ impl Turn {
 /// A sequence of consecutive due deliveries with the same handler and key, which one task runs strictly in order. A
 /// delivery without a key forms a run of its own.
 ///
-/// The first delivery can start as soon as the run is claimed. By default, each later delivery waits until the store
-/// has durably recorded the previous one as completed. If the handler has the option `order = "replay"`, later
-/// deliveries do not have to wait for that write.
+/// The first delivery of a run (a group with the same handler and ordering key) can start as soon as it is claimed. By
+/// default, each later delivery waits until the store has durably recorded the previous one as completed. If the
+/// handler has the option `order = "replay"`, later deliveries do not have to wait for that write.
 #[derive(Clone, Debug)]
 pub struct Run {
     /// The claimed deliveries, in the order in which they must be handled. The list is never empty.

@@ -9,16 +9,17 @@ use super::Database;
 /// A marker type that groups the handles (connection and transaction types) that one kind of store can write
 /// through. For example, all SQLite handles form one family.
 ///
-/// Each store declares its family. A store that wraps another store should declare the inner store's family, so that
-/// both accept the same handles.
+/// Each store declares its family, which determines the connection and transaction types (handles) that it accepts. A
+/// store that wraps another store should declare the inner store's family, so that both accept the same handles.
 pub trait Family: Send + Sync + 'static {
     /// The borrowed connection on which the store runs its statements.
     type Handle<'c>: Send;
-    /// The name of the family, for messages.
+    /// The name of this kind of store, for use in messages.
     const NAME: &'static str;
 }
 
-/// A connection or transaction type that you can publish through when the bus's store belongs to family `F`.
+/// A connection or transaction type that you can publish through. `F` identifies the kind of store that accepts it,
+/// such as SQLite.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a handle of a `{F}` transaction",
     label = "the bus's store cannot write through this type",
@@ -60,11 +61,11 @@ impl<F: Family, H: HandleOf<F> + ?Sized> HandleOf<F> for &mut H {
     }
 }
 
-/// Declares that the transactions of this family can be passed to a handler as `&mut H`. This is the compile-time
-/// counterpart of [`StoreTransaction::lend`].
+/// Declares that the transactions of one kind of store (a [`Family`]) can be passed to a handler as `&mut H`. This is
+/// the compile-time counterpart of [`StoreTransaction::lend`].
 ///
-/// A store implements this trait on its family once for each type that its `lend` supports. `handlers![..]` uses it
-/// to check the transaction parameter of each handler.
+/// A store implements this trait on its [`Family`] marker type, once for each transaction type that it can pass to a
+/// handler. `handlers![..]` uses it to check the transaction parameter of each handler.
 ///
 /// [`StoreTransaction::lend`]: super::StoreTransaction::lend
 #[diagnostic::on_unimplemented(

@@ -37,9 +37,10 @@ pub struct SessionRequest {
     /// The number of other dispatchers in this process that run the same handlers, each with its own session. Defaults
     /// to 0.
     ///
-    /// Some stores divide each handler's deliveries among the dispatchers. Such a store uses this number to leave a
-    /// fair part of the deliveries for dispatchers that have not started yet. The number is only a hint: if those
-    /// dispatchers never start, the store must still let the running ones claim all deliveries.
+    /// Some stores divide each handler's deliveries among the dispatchers. Such a store uses `siblings`, the number of
+    /// other dispatchers in the process, to leave a fair part of the deliveries for dispatchers that have not started
+    /// yet. The number is only a hint: if those dispatchers never start, the store must still let the running ones
+    /// claim all deliveries.
     pub siblings: usize,
 }
 
@@ -120,8 +121,8 @@ pub struct Lease {
     pub event_id: EventId,
     /// The handler that receives the delivery.
     pub handler: HandlerId,
-    /// The key that orders the delivery. This is the event's key, or `None` if the event has no key or was stored
-    /// as unordered.
+    /// The key that orders the delivery. This is the event's key, or `None` if the event has no key or is exempt from
+    /// ordering, as a delayed event is by default.
     pub key: Option<OrderingKey>,
     /// The store's internal sequence number for the delivery or its event.
     pub position: i64,
@@ -166,12 +167,13 @@ pub struct LeaseToken {
     /// The hash partition (lane) that the delivery belongs to. [`lane_of`] computes it from the ordering key, or from
     /// the event id if the delivery has no key.
     pub lane: u8,
-    /// A number that identifies the owner of the claim, so that different owners have different tokens. The store
-    /// assigns a number either to each session (a dispatcher's registration) or to each period in which a session owns
+    /// A number that identifies the owner of the claim, so that different owners have different tokens. Depending on
+    /// the store, a dispatcher gets a new number either when it registers, or each time that it acquires ownership of
     /// deliveries.
     pub epoch: i64,
-    /// How many times workers have claimed this delivery before. The number increases with every claim, so the token of
-    /// an earlier attempt never matches the current one.
+    /// The delivery's version number. It increases whenever a worker's claim ends without completing the delivery, and
+    /// whenever an admin action changes the delivery. The token of an earlier claim therefore never matches the current
+    /// one.
     pub claims: i64,
 }
 
@@ -185,11 +187,12 @@ impl fmt::Display for LeaseToken {
 /// state to find out whether the handler's transaction committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseState {
-    /// The delivery still exists with this lease's token, so the transaction did not commit.
+    /// The delivery still exists and this worker still owns it. The handler's transaction would have deleted it, so
+    /// that transaction did not commit.
     Held,
     /// The delivery no longer exists, so it has completed.
     Gone,
-    /// The delivery exists with a different token, so the lease was lost.
+    /// The delivery still exists, but its fencing token has changed, so this worker no longer owns it.
     Lost,
 }
 

@@ -60,8 +60,8 @@ pub trait AdminStore: Send + Sync {
     /// Returns the delivery counts of every handler that has unfinished or dead-lettered deliveries, in any order.
     fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>>;
 
-    /// Returns a page of up to `limit` deliveries. `after` is the [`Page::next`] cursor of the previous page; any
-    /// other value fails with `RELAYBUS_CONFIGURATION`.
+    /// Returns a page of up to `limit` deliveries. `after` is `None` for the first page, or the [`Page::next`] cursor
+    /// of the previous page. An invalid cursor fails with `RELAYBUS_CONFIGURATION`.
     fn page<'a>(
         &'a self,
         listing: &'a Listing,
@@ -76,8 +76,9 @@ pub trait AdminStore: Send + Sync {
     /// `None` if the delivery has no key, or if the key has no unfinished deliveries.
     fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>>;
 
-    /// Returns up to `limit` groups of dead letters, for one handler or for all handlers, in any order. Counting
-    /// stops at `counted` per group; a larger group is reported as [`Count::AtLeast`].
+    /// Returns up to `limit` groups of dead letters, for one handler or for all handlers, in any order. The dead
+    /// letters in a group have the same error fingerprint. The store counts at most `counted` of them, and reports a
+    /// larger group's size as [`Count::AtLeast`].
     fn dead_groups<'a>(
         &'a self,
         handler: Option<&'a HandlerId>,
@@ -99,8 +100,8 @@ pub trait AdminStore: Send + Sync {
     /// Returns all active pauses.
     fn pauses(&self) -> Answer<'_, Vec<Pause>>;
 
-    /// Applies a change and updates its audit log entry in one transaction, then wakes workers as a publish does.
-    /// Returns the updated entry.
+    /// Applies one step of an admin action, such as a requeue, and updates the action's audit log entry in the same
+    /// transaction. Then wakes the workers, as publishing an event does. Returns the updated entry.
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record>;
 
     /// Returns up to `limit` audit log entries whose number is below `before`, newest first.

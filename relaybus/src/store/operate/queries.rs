@@ -23,8 +23,8 @@ pub struct Queue {
     pub later: Count,
     /// Deliveries in the dead-letter queue.
     pub dead: Count,
-    /// The due time of the oldest delivery in `waiting`. If the `waiting` count is not exact, the store may have
-    /// considered only the deliveries that it counted, so an older one may exist.
+    /// The earliest due time among the handler's due deliveries. If the store did not count all of those (see the
+    /// `waiting` field), it may have considered only the deliveries that it counted, so an older one may exist.
     pub oldest_due_at: Option<Timestamp>,
 }
 
@@ -45,19 +45,21 @@ impl Queue {
 /// Which deliveries to list, in which order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listing {
-    /// A handler's unfinished deliveries, earliest due time first. A store may instead list deliveries that wait
-    /// for an earlier one with the same key after all others.
+    /// A handler's unfinished deliveries, earliest due time first. Deliveries that are queued behind an earlier one
+    /// with the same ordering key may be listed last, whatever their due time.
     Unfinished(HandlerId),
     /// The unfinished deliveries with this handler and key, in delivery order.
     Key(HandlerId, OrderingKey),
-    /// A handler's unfinished deliveries that have a key and at least one counted attempt, earliest due time first.
-    /// A store may omit deliveries that wait for an earlier one with the same key.
+    /// A handler's unfinished deliveries that have an ordering key and at least one attempt that counted toward the
+    /// attempt limit, earliest due time first. A store may omit deliveries that wait for an earlier one with the same
+    /// key.
     Failing(HandlerId),
     /// Dead letters, sorted by error group. Within each group, the most recently dead-lettered delivery comes
     /// first.
     Dead(DeadRange),
-    /// Dead letters, with those of each key in delivery order. This listing is meant for admin actions, and may
-    /// have to scan dead letters outside the range.
+    /// Dead letters, sorted so that those with the same ordering key are in their original order. This listing is meant
+    /// for admin actions such as a requeue. It can be slower, because the store may have to scan dead letters outside
+    /// the selected [`DeadRange`].
     DeadInOrder(DeadRange),
 }
 
@@ -80,7 +82,7 @@ pub struct DeadRange {
 pub struct DeadGroup {
     /// The handler.
     pub handler: HandlerId,
-    /// The error fingerprint.
+    /// The fingerprint that the group's errors share: a hash that ignores varying details, such as numbers and ids.
     pub error_id: ErrorId,
     /// The number of dead letters in the group.
     pub count: Count,

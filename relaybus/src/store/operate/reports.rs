@@ -11,9 +11,9 @@ pub enum ReportKind {
     Worker = 1,
     /// The status of a worker that has stopped. The report's time is when the worker stopped.
     EndedWorker = 2,
-    /// A version of a service that has been started.
+    /// A deployment marker, which records that a version of a service has been started.
     Version = 3,
-    /// A snapshot of the queue counts, which one worker takes on behalf of all workers.
+    /// A snapshot of each handler's delivery counts, which one worker takes on behalf of all workers.
     Reading = 4,
     /// The built-in metrics of one worker for one minute.
     WorkerMinute = 5,

@@ -11,19 +11,21 @@ use crate::store::admin::{DeliveryId, PurgeRequest};
 /// To apply a step, the store first locks the action's audit log entry (the [`Record`] identified by `plan`). If the
 /// entry does not exist, the store creates an empty one.
 ///
-/// The store must skip the step if the entry is marked as finished, or if the entry's `steps` differs from
-/// `steps_before`. Either condition means that the step is a duplicate or that another caller applied it first.
+/// The store must skip the step if the action's audit log entry is marked as finished, or if the entry's count of
+/// applied steps (`steps`) differs from this step's `steps_before`. Either condition means that the step is a duplicate
+/// or that another caller applied it first.
 ///
-/// Otherwise the store applies `change` and updates the entry: it adds the number of affected rows to `count`,
-/// increments `steps` and replaces `body`.
+/// If the store does not skip the step, it applies `change` and updates the action's audit log entry: it adds the
+/// number of affected rows to `count`, increments `steps` and replaces `body`.
 #[derive(Clone, Debug)]
 pub struct Step {
     /// The id of the admin action that this step belongs to: 32 hexadecimal digits.
     pub plan: String,
-    /// The number of steps of this action that have already been applied.
+    /// The number of steps (transactions) of this admin action that have already been applied. The store skips this
+    /// step if its audit log has a different number, so that no step is applied twice.
     pub steps_before: u32,
-    /// The content of the audit log entry: the actor, the action, the reason, and the progress including this step.
-    /// It is JSON that contains only ASCII characters.
+    /// The text to save in the admin action's audit log entry, as JSON that contains only ASCII characters. It says who
+    /// requested the action, what it does, why, and how far it will have progressed after this transaction.
     pub body: String,
     /// The change to apply.
     pub change: Change,
@@ -41,8 +43,8 @@ pub enum Change {
     /// Makes dead letters pending again and resets their attempt counts. Each delivery becomes due at the time
     /// paired with it, and returns to its original position in the order of its key. The list may be empty.
     Requeue(Vec<(Delivery, Timestamp)>),
-    /// Deletes dead letters. Their events still record that these handlers had a delivery, so publishing a
-    /// duplicate does not create it again. The list may be empty.
+    /// Deletes dead letters. Each event still records that the dead letter's handler received it, so publishing the
+    /// event again does not create a new delivery for that handler. The list may be empty.
     Discard(Vec<Delivery>),
     /// Makes a pending delivery that is scheduled for later due immediately.
     RunNow(Box<Delivery>),
@@ -59,16 +61,16 @@ pub enum Change {
     /// Removes the pause that has exactly this target.
     Resume(PauseTarget),
     /// Reassigns up to `limit` pending or dead-lettered deliveries from the handler `from` to the handler `to`.
-    /// They keep their times, attempts, errors and error fingerprints. The change reports more work to do as long
-    /// as it finds deliveries.
+    /// They keep their times, attempts, errors and error fingerprints. The admin action stays unfinished as long as a
+    /// step still finds deliveries to move.
     ///
     /// Deliveries with the same key are moved earliest first, and are merged with the deliveries of `to` in event
     /// order. If `to` has already had a delivery of an event, the delivery of `from` is deleted instead. In both
     /// cases the event then lists `to` among its handlers and no longer `from`, so a hand-over can be reversed.
     ///
-    /// While any open session can run `from`, the change moves nothing and reports more work to do. A session that
-    /// opens during the step cannot claim the deliveries that the step moves. Deliveries that were claimed by a
-    /// session that has ended are moved like all others.
+    /// While any worker with an open session (a registration in the store) can run the handler `from`, nothing is moved
+    /// and the admin action stays unfinished. A worker that registers during the move cannot claim the deliveries being
+    /// moved. Deliveries that a worker claimed before its session ended are moved like all others.
     #[doc(alias = "reassign")]
     HandOver {
         /// The handler that currently has the deliveries.
@@ -78,13 +80,14 @@ pub enum Change {
         /// The maximum number of deliveries to move in this step.
         limit: usize,
     },
-    /// Takes over the session with this owner name as if its lease had expired. The session can no longer claim
-    /// deliveries or renew its lease. By the next periodic check for dead workers at the latest, its in-flight attempts
-    /// are counted and its deliveries become available to other workers.
+    /// Ends the session (a dispatcher's registration in the store) with this owner name, as if its lease had expired.
+    /// The session can no longer claim deliveries or renew its lease. By the next periodic check for dead workers at
+    /// the latest, its in-flight attempts count toward their attempt limits and its deliveries become available to
+    /// other workers.
     EndSession(String),
-    /// Runs one call of [`purge`](crate::store::EventStore::purge). The deleted events and dead letters count as
-    /// the affected rows, and the change has more work to do if the purge reports so. The first step starts at the
-    /// oldest event, regardless of where an earlier purge stopped.
+    /// Runs one call of [`purge`](crate::store::EventStore::purge). The audit log counts the deleted events and dead
+    /// letters as affected rows. The admin action stays unfinished if the purge reports that more remain. The action's
+    /// first call starts at the oldest event, regardless of where an earlier purge stopped.
     Purge(PurgeRequest),
 }
 
@@ -94,8 +97,8 @@ pub enum Change {
 pub struct Record {
     /// The number of the entry. Numbers start at 1 and increase over time, possibly with gaps.
     pub number: u64,
-    /// The content of the audit log entry as JSON: the actor, the action, the reason and the progress. It is the
-    /// [`Step::body`] of the action's most recent transaction.
+    /// A JSON description of the admin action: who requested it, what it does, why, and how far it has progressed. A
+    /// large action runs as several transactions, and each one overwrites this text with its own [`Step::body`].
     pub body: String,
     /// The number of steps (transactions) of the admin action that have been applied.
     pub steps: u32,
