@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-/// The timeout for one test case. A case normally takes milliseconds, so this only catches a store or broker that
-/// hangs.
-pub const CASE_LIMIT: Duration = Duration::from_secs(120);
+/// The timeout for one test case. It only exists to name a case that hangs, and says nothing about speed. The longest
+/// case runs thousands of queries, and can take minutes when a busy machine runs many cases at once.
+pub const CASE_LIMIT: Duration = Duration::from_secs(600);
 
 /// Runs the test `case` with `factory`, on a new Tokio runtime with two worker threads.
 ///
