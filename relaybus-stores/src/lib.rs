@@ -16,6 +16,8 @@ pub mod mongodb;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 #[cfg(any(feature = "mongodb", feature = "postgres", feature = "sqlite"))]
+mod rejections;
+#[cfg(any(feature = "mongodb", feature = "postgres", feature = "sqlite"))]
 mod revision;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;

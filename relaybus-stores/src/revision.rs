@@ -9,7 +9,7 @@
 //! | --- | --- | --- |
 //! | 1 | 0.1.0 | the first tables |
 //! | 2, 3 | 0.2.0 | liveness locks, pauses, the audit log, reports |
-//! | 4 | 0.3.0 | the revision itself; each session records the revision of its code |
+//! | 4 | 0.3.0 | the revision itself; each session records the revision of its code; durable subscriptions; parked keys |
 
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::store::EventStore;
@@ -72,6 +72,36 @@ pub(crate) async fn require_no_older_session(
     store: &impl EventStore,
     recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
 ) -> Result<()> {
+    let older = older_sessions(store, recorded).await?;
+    if older.is_empty() {
+        return Ok(());
+    }
+    Err(Error::configuration(format!(
+        "the upgrade cannot be finalized while workers of an older release are running ({}): upgrade or stop them, then try again",
+        older.join(", ")
+    )))
+}
+
+/// Warns if a session of older code is alive, because that code ignores `feature`.
+pub(crate) async fn warn_about_older_sessions(
+    store: &impl EventStore,
+    recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
+    feature: &str,
+) -> Result<()> {
+    let older = older_sessions(store, recorded).await?;
+    if !older.is_empty() {
+        tracing::warn!(
+            sessions = older.join(", "),
+            "workers of an older release are running, and they ignore {feature}: upgrade them"
+        );
+    }
+    Ok(())
+}
+
+async fn older_sessions(
+    store: &impl EventStore,
+    recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
+) -> Result<Vec<String>> {
     let admin = store
         .operate()
         .ok_or_else(|| Error::configuration("this store cannot list its sessions"))?;
@@ -85,18 +115,11 @@ pub(crate) async fn require_no_older_session(
         let mut recorded = recorded.iter();
         recorded.any(|(owner, revision)| owner == name && *revision >= REVISION)
     };
-    let older: Vec<String> = sessions
+    Ok(sessions
         .iter()
         .filter(|session| session.expires_at > now && !is_current(&session.owner))
         .map(|session| format!("`{}`", session.owner.escape_debug()))
-        .collect();
-    if older.is_empty() {
-        return Ok(());
-    }
-    Err(Error::configuration(format!(
-        "the upgrade cannot be finalized while workers of an older release are running ({}): upgrade or stop them, then try again",
-        older.join(", ")
-    )))
+        .collect())
 }
 
 #[cfg(test)]

@@ -70,6 +70,27 @@ pub struct Envelope<P = RawPayload> {
     pub causation_id: Option<Arc<str>>,
     /// When the event occurred, according to the publisher.
     pub occurred_at: Timestamp,
+    pub(crate) identity: NotCompared<Identity>,
+}
+
+/// What tells an event apart from other events when it is stored. A codec knows this, and the store does not keep it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Identity {
+    SourceAndId,
+    /// The message states no source. The fallback, its topic or routing key, changes when it is mirrored or replayed.
+    Id,
+    /// The id is a record's position, which other Kafka clusters and recreated topics use for other records.
+    Position,
+}
+
+/// A field that does not take part in comparisons.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NotCompared<T>(pub(crate) T);
+
+impl<T> PartialEq for NotCompared<T> {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl<P> Envelope<P> {
@@ -92,6 +113,16 @@ impl<P> Envelope<P> {
             correlation_id,
             causation_id: None,
             occurred_at,
+            identity: NotCompared(Identity::SourceAndId),
+        }
+    }
+
+    /// Sets the source that a received message states. Use this in a custom [`Codec`](crate::codec::Codec), so that
+    /// events with the same id from different sources are not mistaken for duplicates.
+    pub fn set_source(&mut self, source: impl Into<Arc<str>>) {
+        self.source = source.into();
+        if self.identity.0 == Identity::Id {
+            self.identity.0 = Identity::SourceAndId;
         }
     }
 
@@ -107,6 +138,7 @@ impl<P> Envelope<P> {
             correlation_id: self.correlation_id,
             causation_id: self.causation_id,
             occurred_at: self.occurred_at,
+            identity: self.identity,
         }
     }
 
@@ -122,6 +154,7 @@ impl<P> Envelope<P> {
             correlation_id: self.correlation_id.clone(),
             causation_id: self.causation_id.clone(),
             occurred_at: self.occurred_at,
+            identity: self.identity,
         }
     }
 }

@@ -223,6 +223,24 @@ pub enum Error {
         #[source]
         source: Option<BoxError>,
     },
+    /// A store rejected a batch of events because the publisher's copy of the durable subscriptions is outdated. The
+    /// bus handles this error itself: it reloads the subscriptions and stores the events again.
+    #[error("the subscriptions changed while the events were being stored: publish them again")]
+    #[non_exhaustive]
+    SubscriptionsChanged {
+        /// The indexes of the events that the store had already written when it noticed the change. Only a store that
+        /// cannot check the version in the same statement reports any.
+        stored: Vec<usize>,
+    },
+    /// A store rejected a batch because some of its ids belong to different events, such as events from another
+    /// source. The bus handles this error itself: it stores those events under their
+    /// [aliases](crate::store::NewEvent::alias).
+    #[error("{} event ids belong to events from other sources: publish again", .events.len())]
+    #[non_exhaustive]
+    EventIdTaken {
+        /// The indexes of the events that need their aliases.
+        events: Vec<usize>,
+    },
     /// A transport could not send an event.
     #[error("{message}")]
     Transport {
@@ -280,6 +298,18 @@ impl Error {
         }
     }
 
+    /// Creates an [`Error::SubscriptionsChanged`]. `stored` has the indexes of the events that were written anyway.
+    #[must_use]
+    pub fn subscriptions_changed(stored: Vec<usize>) -> Self {
+        Self::SubscriptionsChanged { stored }
+    }
+
+    /// Creates an [`Error::EventIdTaken`] for the events with these indexes in the batch.
+    #[must_use]
+    pub fn event_id_taken(events: Vec<usize>) -> Self {
+        Self::EventIdTaken { events }
+    }
+
     /// Creates an [`Error::NonRetryable`]. Return it from a handler to dead-letter the delivery immediately, without
     /// further attempts.
     ///
@@ -326,6 +356,8 @@ impl Error {
             | Self::Handler { .. }
             | Self::Store { .. }
             | Self::SessionLost
+            | Self::SubscriptionsChanged { .. }
+            | Self::EventIdTaken { .. }
             | Self::SerializationFailure { .. } => "RELAYBUS_ERROR",
         }
     }
@@ -355,6 +387,8 @@ impl Error {
             | Self::HandlerPanicked { .. }
             | Self::ObserverPanicked { .. }
             | Self::SessionLost
+            | Self::SubscriptionsChanged { .. }
+            | Self::EventIdTaken { .. }
             | Self::SerializationFailure { .. } => true,
             // A store refusal (a payload too large, say) inside a handler may depend on the
             // handler's own state.
@@ -402,7 +436,9 @@ impl Error {
             Self::DrainIncomplete { .. } => "DrainIncompleteError",
             Self::HandlerPanicked { .. } | Self::ObserverPanicked { .. } => "Panic",
             Self::Handler { .. } => "Error",
-            Self::Store { .. } => "StoreError",
+            Self::Store { .. } | Self::SubscriptionsChanged { .. } | Self::EventIdTaken { .. } => {
+                "StoreError"
+            }
             Self::SessionLost => "SessionLostError",
             Self::SerializationFailure { .. } => "SerializationFailureError",
             Self::Transport { .. } => "TransportError",

@@ -15,7 +15,16 @@ const MAX_HANDLER_ID: usize = 255;
 
 crate::text::deserialize_with!(HandlerId, HandlerId::new);
 
+/// The beginning of the id of every route.
+pub(crate) const ROUTE_PREFIX: &str = "relaybus.transport:";
+
 impl HandlerId {
+    /// Returns whether this is the id of a route, which sends events to a broker.
+    #[must_use]
+    pub fn is_route(&self) -> bool {
+        self.as_str().starts_with(ROUTE_PREFIX)
+    }
+
     /// Validates and creates a handler id.
     ///
     /// # Errors

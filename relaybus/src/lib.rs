@@ -158,7 +158,7 @@ pub use error::{BoxError, Error, Result};
 pub use event::Event;
 pub use memory::MemoryStore;
 pub use publish::EventBatch;
-pub use registry::State;
+pub use registry::{Backfill, State};
 pub use relaybus_macros::{Event, catalog, consumer, consumers};
 pub use relaybus_macros::{allow_external_call, lint_transactions, transaction};
 pub use retry::RetryPolicy;

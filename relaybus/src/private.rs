@@ -29,6 +29,7 @@ pub use crate::envelope::{Envelope, RawPayload};
 pub use crate::error::{BoxError, Error, Result};
 pub use crate::event::{Event, EventType, HashedType, OrderingKey, apply, key_of, validated};
 pub use crate::publish::EventBatch;
+pub use crate::registry::Backfill;
 pub use crate::registry::{
     CallFn, Consumable, Consumer, ConsumerOptions, Consumers, DecodeFn, Entry, EntryGroup,
     FromDelivery, HandlerList, LentBy, Needs, Order, Parts, SetTimeout, boxed, check,

@@ -13,6 +13,7 @@ use crate::value::{At, literal, text_of, wrong_kind};
 pub(crate) struct Settings {
     pub(crate) id: Option<LitStr>,
     pub(crate) transactional: bool,
+    backfill: Option<Backfill>,
     retry: Retry,
     timeout: Option<Timeout>,
     concurrency: Option<usize>,
@@ -32,6 +33,11 @@ enum Attempts {
     Unlimited,
 }
 
+enum Backfill {
+    Last(u64),
+    All,
+}
+
 enum Timeout {
     After(u64),
     Never,
@@ -42,6 +48,7 @@ impl Settings {
         Self {
             id: id(arguments, diag),
             transactional: arguments.flag("transactional"),
+            backfill: backfill(arguments, diag),
             retry: arguments
                 .list("retry")
                 .map(|list| Retry::read(list, diag))
@@ -54,6 +61,18 @@ impl Settings {
 
     /// The value of `Consumer::OPTIONS`.
     pub(crate) fn options(&self) -> TokenStream {
+        let options = self.options_without_backfill();
+        match self.backfill {
+            Some(Backfill::Last(millis)) => {
+                let period = duration(millis);
+                quote!(#options.with_backfill(__relaybus::Backfill::Last(#period)))
+            }
+            Some(Backfill::All) => quote!(#options.with_backfill(__relaybus::Backfill::All)),
+            None => options,
+        }
+    }
+
+    fn options_without_backfill(&self) -> TokenStream {
         if self.retry.is_empty()
             && self.timeout.is_none()
             && self.concurrency.is_none()
@@ -144,6 +163,16 @@ fn timeout(arguments: &Arguments, diag: &mut Diagnostics) -> Option<Timeout> {
     arguments
         .duration("timeout", diag)
         .map(|duration| Timeout::After(duration.value))
+}
+
+fn backfill(arguments: &Arguments, diag: &mut Diagnostics) -> Option<Backfill> {
+    if let Some(text) = arguments.expr("backfill").and_then(text_of)
+        && text.value() == "all"
+    {
+        return Some(Backfill::All);
+    }
+    let period = arguments.duration("backfill", diag)?;
+    Some(Backfill::Last(period.value))
 }
 
 fn attempts(arguments: &Arguments, diag: &mut Diagnostics) -> Option<Attempts> {

@@ -10,6 +10,7 @@
 //! | `k` or `ko` | both | the key; `ko` where the event is outside of its order |
 //! | `b` | both | bytes of payload and headers, of a large event |
 //! | `at`, `oc`, `s`, `co`, `ca` | event | stored, occurred, source, correlation, causation |
+//! | `da` | event | when it is due, if it was published with a delay |
 //! | `p`, `hd` | event | payload and headers as JSON text, which keeps every byte |
 //! | `hs` | event | every handler that it ever had a delivery for, but those that handed it over |
 //! | `g` | event | how often one did |
@@ -32,7 +33,7 @@ use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, EventType, Headers, OrderingKey, RawPayload};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::ErrorId;
-use relaybus::store::{DeliveryId, Lease, LeaseToken, lane_of};
+use relaybus::store::{DeliveryId, Lease, LeaseToken, StoredCopy, lane_of};
 
 use crate::ids::{uuid_bytes, uuid_text};
 
@@ -122,6 +123,7 @@ pub(super) struct Row {
     pub(super) loose_key: Option<OrderingKey>,
     pub(super) bytes: usize,
     pub(super) stored_at: Option<Timestamp>,
+    pub(super) delayed_until: Option<Timestamp>,
     pub(super) handlers: Vec<HandlerId>,
     pub(super) hand_overs: Option<i64>,
     pub(super) handler: Option<HandlerId>,
@@ -158,6 +160,7 @@ impl Row {
                 "ko" => row.loose_key = text().map(OrderingKey::stored),
                 "b" => row.bytes = number(value).unwrap_or(0),
                 "at" => row.stored_at = time(),
+                "da" => row.delayed_until = time(),
                 "oc" => row.occurred_at = time(),
                 "s" => row.source = text().unwrap_or_default(),
                 "co" => row.correlation = text(),
@@ -216,6 +219,17 @@ impl Row {
             position,
             due_at,
             token,
+        ))
+    }
+
+    /// What tells the event apart from another one with the same id, if the payload was read.
+    pub(super) fn copy(&self) -> Option<StoredCopy<'_>> {
+        let (payload, occurred_at) = (self.payload.as_ref()?, self.occurred_at.or(self.stored_at)?);
+        Some(StoredCopy::new(
+            &self.event_type,
+            &self.source,
+            payload.as_str(),
+            occurred_at,
         ))
     }
 

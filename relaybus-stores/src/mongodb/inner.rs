@@ -15,6 +15,7 @@ use super::connection::key_lines::KeyLines;
 use super::connection::server::Server;
 use super::connection::transaction::{MongoTransaction, Transactions};
 use super::options::{MongoOptions, with_defaults};
+use super::subscriptions_version::SubscriptionsVersion;
 use super::wakeups::Wakeups;
 use crate::lanes::ended_sessions::Sightings;
 
@@ -31,6 +32,7 @@ pub(super) struct Inner {
     pub(super) wakeups: Arc<Wakeups>,
     pub(super) transactions: Arc<Transactions>,
     pub(super) key_lines: KeyLines,
+    pub(super) subscriptions_version: Arc<SubscriptionsVersion>,
     /// The least position that was not given out yet.
     pub(super) next_position: Mutex<i64>,
     /// Time and position of the last event that an unfinished purge has looked at.
@@ -53,6 +55,7 @@ impl Inner {
         let (server, wakeups) = (Arc::new(Server::new(db, &options.prefix)), Arc::default());
         Ok(Self {
             transactions: Transactions::new(Arc::clone(&server), Arc::clone(&wakeups)),
+            subscriptions_version: SubscriptionsVersion::new(Arc::clone(&server)),
             options,
             server,
             wakeups,

@@ -48,6 +48,7 @@ mod purge;
 mod revision;
 mod settle;
 mod setup;
+mod subscriptions_version;
 mod upgrade;
 mod wakeups;
 
@@ -59,6 +60,7 @@ use futures_util::FutureExt;
 use mongodb::options::ClientOptions;
 use mongodb::{Client, ClientSession, Database};
 use relaybus::store::operate::AdminStore;
+use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
     AppendBatch, Appended, Capabilities, Completed, DeliveryId, DeliveryPage, DeliveryQuery,
     EventPage, EventQuery, EventStore, HandlerBacklog, Lease, LeaseState, PurgeRequest, Purged,
@@ -346,6 +348,15 @@ impl EventStore for MongoStore {
 
     fn operate(&self) -> Option<&dyn AdminStore> {
         Some(&*self.inner)
+    }
+
+    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
+        Some(&*self.inner)
+    }
+
+    async fn require_revision(&self, feature: &'static str) -> Result<()> {
+        let recorded = self.inner.session_revisions();
+        crate::revision::warn_about_older_sessions(self, recorded, feature).await
     }
 
     fn share(&self) -> Option<&Share> {

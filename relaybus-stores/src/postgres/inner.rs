@@ -19,7 +19,7 @@ use super::connection::shares::Shares;
 use super::error::address_of;
 use super::handler_numbers::Remembered;
 use super::options::{PostgresStoreBuilder, WORK_CONNECTIONS};
-use super::sql::{Names, Sql, texts};
+use super::sql::{Names, Statements};
 use super::wakeups::Wakeups;
 use crate::lanes::ended_sessions::Sightings;
 
@@ -27,7 +27,7 @@ use crate::lanes::ended_sessions::Sightings;
 pub(super) struct Inner {
     pub(super) builder: PostgresStoreBuilder,
     pub(super) names: Names,
-    pub(super) sql: Sql,
+    pub(super) sql: Statements,
     /// Transactions; the application's, or the store's own.
     pub(super) pool: PgPool,
     pub(super) owns_pool: bool,
@@ -61,7 +61,7 @@ pub(super) struct Inner {
 impl Inner {
     pub(super) fn open(builder: PostgresStoreBuilder) -> Result<Self> {
         let names = builder.names();
-        let sql = Sql::new(&texts(&names, builder.history));
+        let sql = Statements::new(&names, builder.history);
         let way = Arc::new(Way::new(builder.prepared));
         let (pool, owns_pool) = builder.pool(&way)?;
         let login = Login::as_in(&pool);

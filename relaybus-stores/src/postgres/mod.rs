@@ -74,6 +74,7 @@ mod wakeups;
 use std::sync::Arc;
 
 use relaybus::store::operate::AdminStore;
+use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
     AppendBatch, Appended, Capabilities, Completed, DeliveryId, DeliveryPage, DeliveryQuery,
     EventPage, EventQuery, HandlerBacklog, IsolationLevel, Lease, LeaseState, PurgeRequest, Purged,
@@ -368,6 +369,16 @@ impl EventStore for PostgresStore {
 
     fn operate(&self) -> Option<&dyn AdminStore> {
         Some(&*self.inner)
+    }
+
+    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
+        Some(&*self.inner)
+    }
+
+    async fn require_revision(&self, feature: &'static str) -> Result<()> {
+        self.located(self.inner.require_additions(feature).await)?;
+        let recorded = self.inner.session_revisions();
+        crate::revision::warn_about_older_sessions(self, recorded, feature).await
     }
 
     fn share(&self) -> Option<&Share> {

@@ -25,6 +25,8 @@ pub(super) type Revision = Vec<Step>;
 pub(super) enum Step {
     /// A catalog change that locks at most one existing table, briefly. The code does not run without it.
     Alter(&'static str),
+    /// Like `Alter`, but only optional features need it: see [`Statements`](super::sql::Statements).
+    Addition(&'static str),
     /// An index. The code runs without it, but its queries are slower.
     Index {
         /// The placeholder for its name, such as `{moved}`.
@@ -60,7 +62,7 @@ const fn index(name: &'static str, on: &'static str) -> Step {
     }
 }
 
-/// Revisions 2 and later. Put indexes in a revision of their own, after the columns: a process starts as
+/// Revisions 2 and later. Do not put indexes in a revision with a [`Step::Alter`]: a process starts as
 /// soon as the last revision with a [`Step::Alter`] is applied.
 pub(super) const REVISIONS: &[&[Step]] = &[
     &[
@@ -84,10 +86,16 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         ),
         Step::Alter(include_str!("sql/version_3.sql").trim_ascii_end()),
     ],
-    // Release 0.2.0 built these indexes as part of revision 3, so its tables already have them.
-    // `dead > false` and `dead < true` mean `dead` and `NOT dead`. No other index has these predicates,
-    // so a statement that uses them gets this index whatever the table's statistics say.
     &[
+        // The due time of a delayed event, for deliveries that are added later.
+        Step::Addition("ALTER TABLE {events} ADD COLUMN IF NOT EXISTS due_at timestamptz"),
+        Step::Addition("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS parked boolean"),
+        Step::Addition(include_str!("sql/publish_function.sql").trim_ascii_end()),
+        // The last addition: its sequence shows that all of them are applied.
+        Step::Addition(include_str!("sql/subscriptions_schema.sql").trim_ascii_end()),
+        // Release 0.2.0 built the next four indexes as part of revision 3, so its tables already have them.
+        // `dead > false` and `dead < true` mean `dead` and `NOT dead`. No other index has these predicates,
+        // so a statement that uses them gets this index whatever the table's statistics say.
         Step::Index {
             name: "{moved}",
             on: "{deliveries} (event_id) WHERE updated_at IS NOT NULL",
@@ -104,6 +112,10 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         index(
             "{dead_order}",
             "{deliveries} (handler, coalesce(sequence, id), id) WHERE dead > false",
+        ),
+        index(
+            "{parked}",
+            "{deliveries} (handler, key) WHERE dead AND parked",
         ),
     ],
 ];
@@ -157,7 +169,7 @@ impl UpgradeStep {
 impl Step {
     fn at_once(self) -> String {
         match self {
-            Self::Alter(sql) => format!("{sql};\n"),
+            Self::Alter(sql) | Self::Addition(sql) => format!("{sql};\n"),
             Self::Index { name, on, backfill } => {
                 let backfill = backfill.map(|backfill| format!("{};\n", backfill.at_once));
                 let backfill = backfill.unwrap_or_default();
@@ -172,7 +184,7 @@ impl Step {
         let transactional = |sql: &str| UpgradeStep::transactional(revision, &names.fill(sql));
         let standalone = |sql: &str| UpgradeStep::standalone(revision, names.fill(sql));
         match self {
-            Self::Alter(sql) => vec![transactional(sql)],
+            Self::Alter(sql) | Self::Addition(sql) => vec![transactional(sql)],
             Self::Index { name, on, backfill } => {
                 let drop_invalid = transactional(&drop_invalid_index(name));
                 let build = format!("CREATE INDEX CONCURRENTLY IF NOT EXISTS {name} ON {on}");
@@ -187,7 +199,7 @@ impl Step {
     /// tables from DDL that it may not run.
     pub(super) fn is_applied_sql(self, names: &Names) -> Option<String> {
         match self {
-            Self::Alter(_) => None,
+            Self::Alter(_) | Self::Addition(_) => None,
             Self::Index { name, .. } => {
                 Some(names.fill(&format!("SELECT {}", index_exists(name, "indisvalid"))))
             }

@@ -30,7 +30,8 @@ impl Inner {
             if inner.marker().await?.is_none() || !inner.has_history().await? {
                 inner.create_missing_tables().await?;
             }
-            inner.upgrade(goal).await
+            inner.upgrade(goal).await?;
+            inner.look_for_additions().await.map(drop)
         });
         let ended = ended.await;
         ended.ok_or_else(|| Error::store("the runtime shut down during `setup`", None))?
@@ -73,6 +74,7 @@ impl Inner {
                 self.tables()
             )));
         }
+        self.look_for_additions().await?;
         if self.has_history().await? {
             return Ok(());
         }
@@ -82,7 +84,14 @@ impl Inner {
         )))
     }
 
-    fn tables(&self) -> String {
+    /// Whether the tables have the objects that optional features need. Selects the statements accordingly.
+    pub(super) async fn look_for_additions(&self) -> Result<bool> {
+        let has_additions = self.has_table("subscriptions_version").await?;
+        self.sql.set_has_additions(has_additions);
+        Ok(has_additions)
+    }
+
+    pub(super) fn tables(&self) -> String {
         format!("the tables `{}.{}*`", self.names.schema, self.names.prefix)
     }
 

@@ -2,8 +2,13 @@
 //!
 //! Every statement uses quoted, schema-qualified table names, so `search_path` has no effect.
 
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use relaybus::store::ORIGINAL_ID;
 use relaybus::store::operate::FAILURES_KEPT;
 
+use super::append::limits::MAX_EVENT_BYTES;
 use crate::statements::{Texts, statements};
 
 /// Opens a transaction on a connection whose settings may be anybody's.
@@ -20,8 +25,13 @@ pub(super) struct Names {
     pub(super) prefix: String,
 }
 
-/// Suffixes of tables by the word the texts use.
-const TABLES: [(&str, &str); 12] = [
+/// Suffixes of tables, sequences and functions by the word the texts use.
+const TABLES: [(&str, &str); 17] = [
+    ("subscriptions", "subscriptions"),
+    ("subscriptions_version", "subscriptions_version"),
+    ("publish", "publish"),
+    ("hash", "hash"),
+    ("encode_id", "encode_id"),
     ("meta", "meta"),
     ("handlers", "handlers"),
     ("events", "events"),
@@ -37,7 +47,8 @@ const TABLES: [(&str, &str); 12] = [
 ];
 
 /// Suffixes of indexes; an index has no schema of its own.
-const INDEXES: [(&str, &str); 11] = [
+const INDEXES: [(&str, &str); 12] = [
+    ("parked", "deliveries_parked"),
     ("events_created", "events_created"),
     ("due_unkeyed", "deliveries_due_unkeyed"),
     ("due_keyed", "deliveries_due_keyed"),
@@ -68,10 +79,16 @@ impl Names {
                 &format!("\"{}{suffix}\"", self.prefix),
             );
         }
-        filled.replace(
-            "{numbers_literal}",
-            &format!("'{}'::regclass", self.table("numbers")),
-        )
+        for sequence in ["numbers", "subscriptions_version"] {
+            let literal = format!("'{}'::regclass", self.table(sequence));
+            filled = filled.replace(&format!("{{{sequence}_literal}}"), &literal);
+        }
+        filled
+            .replace("{channel_literal}", &format!("'{}'", self.channel()))
+            .replace("{lock_class}", &self.lock_class().to_string())
+            .replace("{most_key_locks}", &MAX_KEY_LOCKS.to_string())
+            .replace("{max_event_bytes}", &MAX_EVENT_BYTES.to_string())
+            .replace("{original_id}", ORIGINAL_ID)
     }
 
     /// The channel of wake-ups. A name has at most 63 bytes, and PostgreSQL cuts longer
@@ -97,7 +114,8 @@ impl Names {
     }
 }
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
+    include_str!("sql/subscriptions.sql"),
     include_str!("sql/append.sql"),
     include_str!("sql/turn.sql"),
     include_str!("sql/settle.sql"),
@@ -122,7 +140,8 @@ statements! {
         append_batch_fresh_keyed = append_batch + fresh + keyed;
         append_batch_fresh_of_many_keys = append_batch + fresh + keyed + many;
         append_batch_of_many_keys = append_batch + keyed + many;
-        lock_known;
+        lock_events;
+        lock_known = lock_events + copies;
         add_handlers;
         begin_batch;
         undo_batch;
@@ -217,17 +236,76 @@ statements! {
         hand_over;
         record_session;
         raise_minimum_reader;
+        subscriptions_version;
+        advance_version;
+        all_subscriptions;
+        add_subscriptions;
+        confirm_subscriptions;
+        remove_subscriptions;
+        open_transactions;
+        scan_events;
+        recent_events;
+        discard_pending;
+    }
+}
+
+/// The statements for the tables as they are. It dereferences to the current set.
+///
+/// The tables of release 0.2.0 lack the objects that [`Step::Addition`](super::schema::Step) creates. The set for those
+/// tables works on upgraded tables too, so it is used until the additions have been seen. The set can change at any
+/// time, so a statement must take the same binds in both.
+#[derive(Debug)]
+pub(super) struct Statements {
+    plain: Sql,
+    /// With the part `revised`.
+    revised: Sql,
+    has_additions: AtomicBool,
+}
+
+impl Statements {
+    pub(super) fn new(names: &Names, history: bool) -> Self {
+        Self {
+            plain: Sql::new(&texts(names, history, false)),
+            revised: Sql::new(&texts(names, history, true)),
+            has_additions: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn has_additions(&self) -> bool {
+        self.has_additions.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_has_additions(&self, has_additions: bool) {
+        self.has_additions.store(has_additions, Ordering::Release);
+    }
+}
+
+impl Deref for Statements {
+    type Target = Sql;
+
+    fn deref(&self) -> &Sql {
+        if self.has_additions() {
+            &self.revised
+        } else {
+            &self.plain
+        }
     }
 }
 
 /// The texts of the files, with the names of a store.
-pub(super) fn texts(names: &Names, history: bool) -> Texts {
-    let parts = if history { vec!["history"] } else { Vec::new() };
-    Texts::new(&FILES, parts, |word| match word {
-        "most_key_locks" => MAX_KEY_LOCKS.to_string(),
-        "failures_kept" => FAILURES_KEPT.to_string(),
-        table => names.fill(&format!("{{{table}}}")),
-    })
+pub(super) fn texts(names: &Names, history: bool, is_revised: bool) -> Texts {
+    let parts = [
+        history.then_some("history"),
+        is_revised.then_some("revised"),
+    ];
+    Texts::new(
+        &FILES,
+        parts.into_iter().flatten().collect(),
+        |word| match word {
+            "failures_kept" => FAILURES_KEPT.to_string(),
+            table => names.fill(&format!("{{{table}}}")),
+        },
+    )
 }
 
 #[cfg(test)]
@@ -241,7 +319,7 @@ mod tests {
             prefix: "bus_".to_owned(),
         };
         for history in [false, true] {
-            let texts = texts(&names, history);
+            let texts = texts(&names, history, true);
             let sql = Sql::new(&texts);
             let all = sql.all();
             assert_eq!(texts.unused(all.iter().map(|(_, one)| *one)), [""; 0]);

@@ -19,7 +19,7 @@
 
 use std::time::Duration;
 
-use relaybus::Result;
+use relaybus::{Error, Result};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Row, Transaction};
 
@@ -83,6 +83,25 @@ impl Inner {
             }
             pause(POLL_INTERVAL).await;
         }
+    }
+
+    /// Rejects tables that lack the objects for an optional feature. Waits if another process is adding them.
+    pub(super) async fn require_additions(&self, feature: &str) -> Result<()> {
+        let began = instant();
+        let mut is_upgrading = true;
+        while !self.look_for_additions().await? {
+            if !is_upgrading || passed_since(began) > RETRY_TIMEOUT {
+                return Err(Error::configuration(format!(
+                    "{} must be upgraded before {feature} can be used: run `relaybus setup` as their owner, or the SQL of `upgrade_steps`",
+                    self.tables()
+                )));
+            }
+            match self.try_upgrade_lock().await? {
+                Some(lock) => is_upgrading = lock.rollback().await.is_err(),
+                None => pause(POLL_INTERVAL).await,
+            }
+        }
+        Ok(())
     }
 
     async fn try_upgrade_lock(&self) -> Result<Option<Transaction<'static, Postgres>>> {

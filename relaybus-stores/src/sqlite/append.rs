@@ -15,15 +15,18 @@
 
 use std::sync::Arc;
 
-use relaybus::store::{AppendBatch, AppendOutcome, Appended, NewEvent};
-use relaybus::{Error, Result, event::EventType};
+use relaybus::event::{EventId, EventType};
+use relaybus::store::{AppendBatch, AppendOutcome, Appended, NewEvent, StoredCopy};
+use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::sqlite::SqliteConnection;
 
 use super::args::{Binds, encode_id, json_list};
 use super::connection::call::{Call, Outcome, first_row, run};
+use super::error::extended_code;
 use super::inner::Inner;
 use super::sql::{Frame, Sql};
+use crate::rejections::is_rejected_append;
 use crate::statements::Statement;
 
 /// Most events in one statement.
@@ -32,6 +35,8 @@ pub(super) const MAX_EVENTS_A_CALL: usize = 128;
 pub const MAX_EVENT_BYTES: usize = 256 * 1024 * 1024;
 /// What an append does, for messages.
 pub(super) const STORING: &str = "store events";
+/// SQLite's code for a null in a `NOT NULL` column.
+const CONSTRAINT_NOT_NULL: u32 = 1299;
 /// Binds of one event.
 const BINDS_AN_EVENT: usize = 13;
 
@@ -41,6 +46,15 @@ enum Piece<'a> {
     Fresh(&'a [NewEvent]),
     /// An event whose id may be known.
     Known(&'a NewEvent),
+}
+
+/// What is left to do after the call of a piece.
+enum Left<'a> {
+    Nothing,
+    /// The event must be stored under its alias.
+    Alias,
+    /// The event is a duplicate, and the stored event lacks deliveries for some of its handlers.
+    Handlers(&'a NewEvent),
 }
 
 /// Splits a batch into calls, in its order.
@@ -74,7 +88,7 @@ pub(super) fn may_be_refused_midway(batch: &AppendBatch) -> bool {
 }
 
 /// The calls that write a batch in a transaction of their own; not one that may be refused midway.
-pub(super) fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
+fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
     let pieces: Vec<Piece<'_>> = pieces(&batch.events).collect();
     let mut calls = Vec::with_capacity(pieces.len());
     for (index, piece) in pieces.iter().enumerate() {
@@ -96,10 +110,11 @@ impl Inner {
         let sql = &self.sql.fixed;
         self.run_in(connection, &sql.begin_batch).await?;
         let appended = self.append_pieces(connection, batch).await;
-        if matches!(appended, Err(Error::EventIdConflict { .. })) {
+        let is_rejected = appended.as_ref().is_err_and(is_rejected_append);
+        if is_rejected {
             self.run_in(connection, &sql.undo_batch).await?;
         }
-        if matches!(appended, Ok(_) | Err(Error::EventIdConflict { .. })) {
+        if is_rejected || appended.is_ok() {
             self.run_in(connection, &sql.end_batch).await?;
         }
         appended
@@ -116,58 +131,92 @@ impl Inner {
         batch: &AppendBatch,
     ) -> Result<Appended> {
         let mut appended = Appended::default();
+        let mut taken: Vec<usize> = Vec::new();
         for piece in pieces(&batch.events) {
             let call = call_of(&self.sql, &piece, batch, Frame::Middle);
-            let outcomes = run(connection, call)
-                .await
-                .map_err(|error| self.error(STORING, error))?;
-            self.read_outcomes(&piece, &outcomes, &mut appended)?;
+            let outcomes = run(connection, call).await;
+            let outcomes = outcomes.map_err(|error| self.append_error(error))?;
+            match self.read_outcomes(&piece, &outcomes, &mut appended)? {
+                Left::Nothing => {}
+                Left::Alias => taken.push(appended.outcomes.len() - 1),
+                Left::Handlers(event) => {
+                    let call = known_call(&self.sql, event, None, batch, Frame::Middle);
+                    let added = run(connection, call).await;
+                    added.map_err(|error| self.append_error(error))?;
+                }
+            }
         }
-        Ok(appended)
+        if taken.is_empty() {
+            Ok(appended)
+        } else {
+            Err(Error::event_id_taken(taken))
+        }
     }
 
-    /// The outcomes of a batch that was written by [`calls_alone`].
-    pub(super) fn outcomes_alone(
-        &self,
-        batch: &AppendBatch,
-        answers: &[Vec<Outcome>],
-    ) -> Result<Appended> {
+    /// Writes a batch that cannot be refused midway in a transaction of its own. Returns `None` if nothing was
+    /// written because the batch needs [`Self::append_in`].
+    pub(super) async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
+        let answers = self.writer.run(calls_alone(&self.sql, batch)).await;
+        let answers = answers.map_err(|error| self.append_error(error))?;
         let mut appended = Appended::default();
-        for (piece, outcomes) in pieces(&batch.events).zip(answers) {
-            self.read_outcomes(&piece, outcomes, &mut appended)?;
+        for (piece, outcomes) in pieces(&batch.events).zip(&answers) {
+            match self.read_outcomes(&piece, outcomes, &mut appended)? {
+                Left::Nothing => {}
+                Left::Alias => return Err(Error::event_id_taken(vec![0])),
+                Left::Handlers(_) => return Ok(None),
+            }
         }
-        Ok(appended)
+        Ok(Some(appended))
     }
 
-    fn read_outcomes(
+    /// See `is_current` in `append.sql`.
+    fn append_error(&self, error: sqlx::Error) -> Error {
+        let is_outdated = extended_code(&error) == Some(CONSTRAINT_NOT_NULL)
+            && error.to_string().contains("events.created_at");
+        if is_outdated {
+            Error::subscriptions_changed(Vec::new())
+        } else {
+            self.error(STORING, error)
+        }
+    }
+
+    fn read_outcomes<'b>(
         &self,
-        piece: &Piece<'_>,
+        piece: &Piece<'b>,
         outcomes: &[Outcome],
         appended: &mut Appended,
-    ) -> Result<()> {
+    ) -> Result<Left<'b>> {
         let stored = |event: &NewEvent| AppendOutcome::Stored {
             deliveries: event.handlers.len(),
         };
-        match piece {
-            Piece::Fresh(events) => appended.outcomes.extend(events.iter().map(stored)),
-            Piece::Known(event) => {
-                appended.outcomes.push(match first_row(outcomes) {
-                    None => stored(event),
-                    Some(row) => {
-                        let stored_type =
-                            EventType::stored(self.column(row.try_get::<String, _>(1))?);
-                        if let Some(conflict) = event.conflict_with(&stored_type) {
-                            return Err(conflict);
-                        }
-                        let added: i64 = self.column(row.try_get(0))?;
-                        AppendOutcome::Known {
-                            added: usize::try_from(added).unwrap_or(0),
-                        }
-                    }
-                });
+        let (event, row) = match (piece, first_row(outcomes)) {
+            (Piece::Known(event), Some(row)) => (*event, row),
+            (Piece::Known(event), None) => {
+                appended.outcomes.push(stored(event));
+                return Ok(Left::Nothing);
             }
-        }
-        Ok(())
+            (Piece::Fresh(events), _) => {
+                appended.outcomes.extend(events.iter().map(stored));
+                return Ok(Left::Nothing);
+            }
+        };
+        let added = usize::try_from(self.column(row.try_get::<i64, _>(0))?).unwrap_or(0);
+        appended.outcomes.push(AppendOutcome::Known { added });
+        let copy = StoredCopy::new(
+            self.column(row.try_get(1))?,
+            self.column(row.try_get(2))?,
+            self.column(row.try_get(3))?,
+            Timestamp::from_micros(self.column(row.try_get(4))?),
+        );
+        Ok(
+            if self.column(row.try_get(5))? || event.needs_alias(&copy)? {
+                Left::Alias
+            } else if added > 0 && event.alias.is_some() {
+                Left::Handlers(event)
+            } else {
+                Left::Nothing
+            },
+        )
     }
 }
 
@@ -177,7 +226,8 @@ fn call_of(sql: &Sql, piece: &Piece<'_>, batch: &AppendBatch, frame: Frame) -> C
     match piece {
         Piece::Fresh(events) => {
             let rows = events.len().next_power_of_two();
-            let mut binds = Binds::with_capacity(rows * BINDS_AN_EVENT);
+            let mut binds = Binds::with_capacity(rows * BINDS_AN_EVENT + 1);
+            binds.push("version", batch.subscriptions_version);
             let mut lists = HandlerLists::default();
             for event in *events {
                 bind_event(&mut binds, &mut lists, event, now);
@@ -188,14 +238,30 @@ fn call_of(sql: &Sql, piece: &Piece<'_>, batch: &AppendBatch, frame: Frame) -> C
                 binds,
             )
         }
-        Piece::Known(event) => {
-            let mut binds = Binds::with_capacity(BINDS_AN_EVENT + 1);
-            bind_event(&mut binds, &mut HandlerLists::default(), event, now);
-            let others = event.other_names.iter().map(EventType::as_str);
-            binds.push("other_names", json_list(others));
-            Call::new(&sql.shaped("receive", &[begin, ("rows", 1), commit]), binds)
-        }
+        Piece::Known(event) => known_call(sql, event, event.alias.as_ref(), batch, frame),
     }
+}
+
+fn known_call(
+    sql: &Sql,
+    event: &NewEvent,
+    alias: Option<&EventId>,
+    batch: &AppendBatch,
+    frame: Frame,
+) -> Call {
+    let [begin, commit] = frame.parts();
+    let mut binds = Binds::with_capacity(BINDS_AN_EVENT + 3);
+    binds.push("version", batch.subscriptions_version);
+    bind_event(
+        &mut binds,
+        &mut HandlerLists::default(),
+        event,
+        batch.now.as_micros(),
+    );
+    let others = event.other_names.iter().map(EventType::as_str);
+    binds.push("other_names", json_list(others));
+    binds.push("alias", alias.map(|alias| encode_id(alias.as_str())));
+    Call::new(&sql.shaped("receive", &[begin, ("rows", 1), commit]), binds)
 }
 
 /// Remembers the JSON text of the last list of handlers: the events of a batch mostly share one.

@@ -91,6 +91,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use relaybus::store::operate::AdminStore;
+use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
     AppendBatch, Appended, Capabilities, Completed, Database, DeliveryId, DeliveryPage,
     DeliveryQuery, EventPage, EventQuery, HandlerBacklog, IsolationLevel, Lease, LeaseState,
@@ -394,24 +395,21 @@ impl EventStore for SqliteStore {
             return Ok(Appended::default());
         }
         self.inner.recheck_file()?;
-        if append::may_be_refused_midway(batch) {
-            let mut transaction = self.inner.begin(&TransactionOptions::default()).await?;
-            let appended = self.inner.append_in(&mut transaction, batch).await?;
-            self.inner.own.wrote(batch, &appended);
-            transaction.commit().await?;
-            return Ok(appended);
+        if !append::may_be_refused_midway(batch) {
+            let events = i64::try_from(batch.events.len()).unwrap_or(i64::MAX);
+            let commit = self.inner.own.storing(events);
+            if let Some(appended) = self.inner.append_at_once(batch).await? {
+                commit.stored(&appended);
+                if foreign_commits::is_due(batch, &appended) {
+                    self.inner.watchers.wake();
+                }
+                return Ok(appended);
+            }
         }
-        let calls = append::calls_alone(&self.inner.sql, batch);
-        let commit = self
-            .inner
-            .own
-            .storing(i64::try_from(batch.events.len()).unwrap_or(i64::MAX));
-        let answers = self.inner.write(append::STORING, calls).await?;
-        let appended = self.inner.outcomes_alone(batch, &answers)?;
-        commit.stored(&appended);
-        if foreign_commits::is_due(batch, &appended) {
-            self.inner.watchers.wake();
-        }
+        let mut transaction = self.inner.begin(&TransactionOptions::default()).await?;
+        let appended = self.inner.append_in(&mut transaction, batch).await?;
+        self.inner.own.wrote(batch, &appended);
+        transaction.commit().await?;
         Ok(appended)
     }
 
@@ -499,6 +497,15 @@ impl EventStore for SqliteStore {
 
     fn operate(&self) -> Option<&dyn AdminStore> {
         Some(&*self.inner)
+    }
+
+    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
+        Some(&*self.inner)
+    }
+
+    async fn require_revision(&self, feature: &'static str) -> Result<()> {
+        let recorded = self.inner.session_revisions();
+        crate::revision::warn_about_older_sessions(self, recorded, feature).await
     }
 
     fn share(&self) -> Option<&Share> {

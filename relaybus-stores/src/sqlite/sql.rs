@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use crate::statements::{Statement, Texts, statements};
 
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
     include_str!("sql/admin.sql"),
     include_str!("sql/append.sql"),
     include_str!("sql/clock.sql"),
@@ -21,6 +21,7 @@ const FILES: [&str; 12] = [
     include_str!("sql/settle.sql"),
     include_str!("sql/setup.sql"),
     include_str!("sql/step.sql"),
+    include_str!("sql/subscriptions.sql"),
     include_str!("sql/turn.sql"),
     include_str!("sql/wakeups.sql"),
 ];
@@ -122,6 +123,15 @@ statements! {
         run_now;
         sessions;
         take_record;
+        discard_pending = discard_pending + keys;
+        subscriptions_version;
+        advance_version;
+        all_subscriptions;
+        add_subscriptions;
+        confirm_subscriptions;
+        remove_subscriptions;
+        scan_events;
+        recent_events;
     }
 }
 

@@ -11,11 +11,14 @@ use super::access::{Actor, Level};
 use super::action::{Action, DeadLetters};
 use super::handle::Admin;
 use super::plan::Plan;
-use super::records::{ActionRecord, Progress};
+use super::records::{ActionRecord, Progress, Stage};
 use super::selection::BATCH;
+use super::subscriptions::Retired;
 use crate::clock::Timestamp;
 use crate::error::{Error, ErrorInfo, Result};
-use crate::store::operate::{Change, Count, Delivery, Pause, Record, Step};
+use crate::handler_id::HandlerId;
+use crate::store::operate::{Change, Delivery, Pause, Record, Step};
+use crate::store::subscriptions::SubscriptionChange;
 use crate::store::{DeliveryId, DeliveryStatus, PurgeRequest};
 use crate::text::ascii_json;
 
@@ -24,7 +27,14 @@ const TRIED: usize = 10;
 /// The maximum number of characters stored for an actor's name or a reason.
 const MAX_TEXT_CHARS: usize = 500;
 /// A change that writes only the audit log entry.
-const NOTHING: Change = Change::Discard(Vec::new());
+pub(super) const NOTHING: Change = Change::Discard(Vec::new());
+
+/// The change of an action's next step.
+#[allow(clippy::large_enum_variant, reason = "there is one value at a time")]
+pub(super) enum NextChange {
+    Admin(Change),
+    Subscription(SubscriptionChange),
+}
 
 impl Admin {
     /// Executes a plan and records the actor and the reason in the audit log.
@@ -48,23 +58,7 @@ impl Admin {
             ));
         }
         let now = self.now().await?;
-        let progress = Progress {
-            plan: plan.id,
-            planned_at: plan.at.min(now),
-            action: plan.action,
-            planned: plan.count.map_or(0, Count::number),
-            deletes: plan.deletes,
-            stopped: None,
-            actor: kept(&actor.name),
-            continued_by: None,
-            reason: kept(reason),
-            at: now,
-            updated_at: now,
-            place: None,
-            selected: 0,
-            last_due_at: None,
-            tried: Vec::new(),
-        };
+        let progress = Progress::new(plan, &kept(&actor.name), &kept(reason), now);
         self.walk(progress, None).await
     }
 
@@ -106,8 +100,10 @@ impl Admin {
         while !record.is_finished {
             let mut progress = Progress::of(&record)?;
             (progress.place, progress.stopped) = (None, Some(why.clone()));
-            progress.updated_at = self.now().await?;
-            record = self.step(&progress, record.steps, NOTHING).await?;
+            (progress.stage, progress.updated_at) = (Stage::None, self.now().await?);
+            record = self
+                .step(&progress, record.steps, NextChange::Admin(NOTHING))
+                .await?;
         }
         Ok(Progress::of(&record)?.shown(&record))
     }
@@ -137,7 +133,8 @@ impl Admin {
                 return Err(refusal);
             }
             progress.updated_at = self.now().await?;
-            let change = self.next_change(&mut progress).await?;
+            let changed = record.as_ref().map_or(0, |record| record.count);
+            let change = self.next_change(&mut progress, changed).await?;
             let steps_before = record.map_or(0, |record| record.steps);
             let after = self.step(&progress, steps_before, change).await?;
             progress = Progress::of(&after)?;
@@ -148,32 +145,44 @@ impl Admin {
         }
     }
 
-    async fn step(&self, progress: &Progress, steps_before: u32, change: Change) -> Result<Record> {
-        let step = Step {
+    pub(super) async fn step(
+        &self,
+        progress: &Progress,
+        steps_before: u32,
+        change: NextChange,
+    ) -> Result<Record> {
+        let step = |change: Change| Step {
             plan: progress.plan.clone(),
             steps_before,
             body: ascii_json(progress),
             change,
-            is_last: progress.place.is_none(),
+            is_last: progress.place.is_none() && progress.stage == Stage::None,
             now: progress.updated_at,
         };
-        self.store()?.step(&step).await
+        match change {
+            NextChange::Admin(change) => self.store()?.step(&step(change)).await,
+            NextChange::Subscription(change) => {
+                let store = self.subscription_store()?;
+                store.apply_change(&step(NOTHING), &change).await
+            }
+        }
     }
 
-    /// Returns the next change, and updates `progress` to the state after that change.
-    async fn next_change(&self, progress: &mut Progress) -> Result<Change> {
+    /// Returns the next change, and updates `progress` to the state after that change. `changed` is the number of rows
+    /// that the action has changed so far.
+    async fn next_change(&self, progress: &mut Progress, changed: u64) -> Result<NextChange> {
         // An operator who confirmed an empty plan saw no warnings about rows that have appeared since.
         let is_counted = !matches!(
             progress.action,
             Action::Purge {
                 completed: Some(_),
                 ..
-            }
+            } | Action::Backfill { .. }
         );
         if progress.planned == 0 && is_counted {
-            return Ok(NOTHING);
+            return Ok(NextChange::Admin(NOTHING));
         }
-        Ok(match progress.action.clone() {
+        Ok(NextChange::Admin(match progress.action.clone() {
             Action::Requeue {
                 selection, spread, ..
             } => {
@@ -196,11 +205,7 @@ impl Admin {
                 reason: progress.reason.clone(),
             }),
             Action::Resume(target) => Change::Resume(target),
-            Action::HandOver { from, to } => Change::HandOver {
-                from,
-                to,
-                limit: BATCH,
-            },
+            Action::HandOver { from, to } => self.next_hand_over(progress, from, to).await?,
             Action::EndSession { session } => Change::EndSession(session),
             Action::Purge { completed, dead } => {
                 let before = |age| progress.planned_at.before(age).max(Timestamp::EPOCH);
@@ -209,7 +214,42 @@ impl Admin {
                 request.dead_before = dead.map(before);
                 Change::Purge(request)
             }
-        })
+            Action::Unsubscribe {
+                handler,
+                event_type,
+                discard,
+            } => {
+                let retired = Retired {
+                    handler: &handler,
+                    event_type: event_type.as_ref(),
+                    discard,
+                };
+                return self
+                    .next_unsubscribe_change(progress, retired, changed)
+                    .await;
+            }
+            Action::Backfill { handler, since } => {
+                return self.next_backfill_change(progress, &handler, since).await;
+            }
+        }))
+    }
+
+    /// Unsubscribes the old handler first, so that no new deliveries arrive for it afterwards.
+    async fn next_hand_over(
+        &self,
+        progress: &mut Progress,
+        from: HandlerId,
+        to: HandlerId,
+    ) -> Result<Change> {
+        if progress.stage == Stage::Unsubscribing {
+            self.remove_subscriptions(&from, None).await?;
+            progress.stage = Stage::None;
+        } else if let removed @ 1.. = self.subscriptions_of(&from, None).await?.len() {
+            (progress.stage, progress.selected) = (Stage::Unsubscribing, removed as u64);
+            return Ok(NOTHING);
+        }
+        let limit = BATCH;
+        Ok(Change::HandOver { from, to, limit })
     }
 
     /// Returns the next batch. In total it never selects more deliveries than the operator confirmed.

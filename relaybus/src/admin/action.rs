@@ -50,8 +50,7 @@ pub enum Action {
         /// The delivery to dead-letter.
         delivery: DeliveryId,
     },
-    /// Delivers a stored event to a handler that it was not published for.
-    #[doc(alias = "backfill")]
+    /// Delivers a stored event to a handler that it was not published for. A delayed event keeps its due time.
     Deliver {
         /// The id of the new delivery, which names the handler and the event.
         delivery: DeliveryId,
@@ -83,6 +82,26 @@ pub enum Action {
         /// If set, deletes the deliveries that were dead-lettered at least this long ago.
         #[serde(default, with = "seconds::optional")]
         dead: Option<Duration>,
+    },
+    /// Removes the durable subscriptions of a handler that no longer exists, so that its backlog stops growing.
+    #[doc(alias = "retire")]
+    Unsubscribe {
+        /// The handler or route.
+        handler: HandlerId,
+        /// If set, only the subscription to this event type is removed.
+        event_type: Option<EventType>,
+        /// Whether to also delete the pending deliveries and dead letters of the removed subscriptions.
+        #[serde(default)]
+        discard: bool,
+    },
+    /// Delivers the stored events of a subscribed handler's types that the handler never had. The handler is paused
+    /// meanwhile, so that events with the same ordering key run in order.
+    #[doc(alias = "catch up")]
+    Backfill {
+        /// The handler. It must have a durable subscription, and must not be a route.
+        handler: HandlerId,
+        /// If set, only events that were stored at or after this time are delivered.
+        since: Option<Timestamp>,
     },
 }
 
@@ -131,6 +150,8 @@ impl Action {
             Self::HandOver { .. } => "Hand over",
             Self::EndSession { .. } => "End session",
             Self::Purge { .. } => "Purge",
+            Self::Unsubscribe { .. } => "Unsubscribe",
+            Self::Backfill { .. } => "Backfill",
         }
     }
 
@@ -161,6 +182,15 @@ impl Action {
             Self::Purge { completed, dead } => command
                 .option("completed", written(completed))
                 .option("dead", written(dead)),
+            Self::Unsubscribe {
+                handler,
+                event_type,
+                discard,
+            } => command
+                .argument(handler)
+                .option("type", event_type.as_ref())
+                .flag("discard", *discard),
+            Self::Backfill { handler, since } => command.argument(handler).option("since", *since),
         };
         command.0
     }
@@ -197,6 +227,14 @@ impl Command {
 
     pub(super) fn argument(self, value: impl ToString) -> Self {
         Self(format!("{} {}", self.0, shell_word(&value.to_string())))
+    }
+
+    fn flag(self, name: &str, is_set: bool) -> Self {
+        if is_set {
+            Self(format!("{} --{name}", self.0))
+        } else {
+            self
+        }
     }
 
     fn option(self, name: &str, value: Option<impl ToString>) -> Self {

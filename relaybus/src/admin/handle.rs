@@ -10,6 +10,7 @@ use super::redaction::Redaction;
 use crate::clock::{Clock, SystemClock, Timestamp};
 use crate::error::{Error, Result};
 use crate::store::operate::{AdminStore, Counting};
+use crate::store::subscriptions::SubscriptionStore;
 use crate::store::{AnyStore, EventStore};
 
 /// The maximum number of concurrent queries in one call. A store may allow fewer.
@@ -124,6 +125,15 @@ impl Admin {
         self.store.operate().ok_or_else(|| {
             Error::configuration(format!(
                 "the store `{}` does not support admin operations: implement `EventStore::operate` for it",
+                self.store.name()
+            ))
+        })
+    }
+
+    pub(super) fn subscription_store(&self) -> Result<&dyn SubscriptionStore> {
+        self.store.subscription_store().ok_or_else(|| {
+            Error::configuration(format!(
+                "the store `{}` does not support durable subscriptions: implement `EventStore::subscription_store` for it",
                 self.store.name()
             ))
         })

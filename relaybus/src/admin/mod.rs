@@ -35,6 +35,7 @@
 mod access;
 mod act;
 mod action;
+mod backfill;
 mod deliveries;
 mod errors;
 mod explain;
@@ -50,6 +51,7 @@ mod records;
 mod redaction;
 mod refusals;
 mod selection;
+mod subscriptions;
 mod warnings;
 mod why;
 pub mod words;
@@ -75,9 +77,11 @@ pub use workers::{Worker, WorkerState};
 
 pub use crate::handler_id::HandlerId;
 pub use crate::reports::{
-    Figure, HandlerPolicy, HandlerReport, Histogram, LongRun, VersionMark, WorkerReport,
+    Figure, HandlerPolicy, HandlerReport, Histogram, LongRun, MissedEvents, VersionMark,
+    WorkerReport,
 };
 pub use crate::store::operate::{
     Count, Delivery, ErrorId, Failure, Page, Pause, PauseTarget, Queue, Session,
 };
+pub use crate::store::subscriptions::Subscription;
 pub use crate::store::{DeliveryId, DeliveryStatus};

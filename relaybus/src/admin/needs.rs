@@ -13,8 +13,9 @@ use super::words::{counted, number, rough_span, span, time};
 use super::workers::{Worker, WorkerState, successor};
 use crate::clock::Timestamp;
 use crate::error::Result;
+use crate::event::EventId;
 use crate::handler_id::HandlerId;
-use crate::reports::{LongRun, MINUTE};
+use crate::reports::{LongRun, MINUTE, MissedEvents};
 use crate::store::DeliveryId;
 use crate::store::operate::{Count, DeadGroup, EventSearch, Listing, Pause, Queue};
 
@@ -66,6 +67,9 @@ pub enum NeedKind {
     Interrupted,
     /// A handler or an ordering key is paused.
     Paused,
+    /// Events of a handler's types were stored without a delivery for it, because a process without the handler
+    /// published them. This is the most severe problem, although it is the last variant.
+    Missed,
 }
 
 impl NeedKind {
@@ -81,6 +85,7 @@ impl NeedKind {
             Self::Behind => "behind",
             Self::Interrupted => "interrupted",
             Self::Paused => "paused",
+            Self::Missed => "missed events",
         }
     }
 }
@@ -103,6 +108,18 @@ impl Need {
             command: remedy.command(),
             remedy: Some(remedy),
             ..self
+        }
+    }
+
+    /// A pause that belongs to a backfill ends by itself, so its problem shows the progress instead of a remedy.
+    fn show_backfill(&mut self, action: &ActionRecord) {
+        if let (Action::Backfill { handler, .. }, Some(Action::Resume(target))) =
+            (&action.action, &self.remedy)
+            && target.covers(handler, None)
+        {
+            self.headline = format!("{handler} is paused for a backfill");
+            self.detail = format!("Action {}: {}.", action.number, action.outcome);
+            (self.remedy, self.command) = (None, Command::new("actions").0);
         }
     }
 
@@ -134,7 +151,10 @@ impl Admin {
         );
         let actions = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
         needs.extend(actions.iter().filter_map(|action| interrupted(action, now)));
-        needs.sort_by_key(|need| need.kind);
+        for action in actions.iter().filter(|action| !action.is_finished) {
+            needs.iter_mut().for_each(|need| need.show_backfill(action));
+        }
+        needs.sort_by_key(|need| (need.kind != NeedKind::Missed, need.kind));
         Ok(needs)
     }
 
@@ -146,6 +166,7 @@ impl Admin {
     ) -> Result<Vec<Need>> {
         let (now, mut needs) = (scene.now, Vec::new());
         needs.extend(self.dead(&view.queue, dead, now).await?);
+        needs.extend(self.missed(&view.queue.handler, scene).await?);
         match view.state {
             HandlerState::NoWorker => needs.extend(self.no_worker(&view.queue, scene).await?),
             HandlerState::Failing => needs.push(failing(view, now)),
@@ -226,8 +247,60 @@ impl Admin {
             });
         } else {
             need.detail += " Start a worker that registers this handler.";
+            let subscriptions = self.subscriptions_of(handler, None).await?;
+            if let Some(seen_at) = subscriptions.iter().map(|one| one.seen_at).max() {
+                need.detail += &format!(
+                    " It was last seen at {}, and its subscription keeps adding deliveries. \
+                     If the handler was removed, unsubscribe it; `--discard` also deletes its deliveries.",
+                    time(seen_at, scene.now)
+                );
+                need = need.mended_by(Action::Unsubscribe {
+                    handler: handler.clone(),
+                    event_type: None,
+                    discard: false,
+                });
+            }
         }
         Ok(Some(need))
+    }
+
+    /// Reports missed events for as long as a worker's example still has no delivery for the handler.
+    async fn missed(&self, handler: &HandlerId, scene: &Scene) -> Result<Option<Need>> {
+        let reports = scene
+            .workers
+            .iter()
+            .filter_map(|worker| worker.report_of(handler));
+        let missed: Vec<&MissedEvents> = reports
+            .filter_map(|report| report.missed.as_ref())
+            .collect();
+        let Some(since) = missed.iter().map(|one| one.since).min() else {
+            return Ok(None);
+        };
+        let ids: Vec<EventId> = missed.iter().map(|one| one.example.clone()).collect();
+        let events = self
+            .store()?
+            .events(EventSearch::Ids(&ids), ids.len())
+            .await?;
+        let Some(example) = events
+            .items
+            .iter()
+            .find(|event| !event.handlers.contains(handler))
+        else {
+            return Ok(None);
+        };
+        let (example, headline) = (&example.envelope, format!("{handler} has missed events"));
+        let detail = format!(
+            "A process without this handler stored events of type {}, such as {} from {}. \
+             Enable `durable_subscriptions` on the workers and upgrade every publisher, then run a backfill.",
+            example.event_type, example.id, example.source
+        );
+        let backfill = Action::Backfill {
+            handler: handler.clone(),
+            since: Some(since),
+        };
+        Ok(Some(
+            Need::new(NeedKind::Missed, handler, headline, detail).mended_by(backfill),
+        ))
     }
 }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::action::{Action, DeadLetters, to_type};
 use super::errors::pattern_in;
 use super::handle::Admin;
+use super::subscriptions::Retired;
 use super::why::Why;
 use super::words::{counted, number, span, time};
 use crate::clock::Timestamp;
@@ -54,6 +55,19 @@ impl Plan {
         to_type(self.deletes)
     }
 
+    pub(super) fn new(id: String, at: Timestamp, action: Action) -> Self {
+        Self {
+            id,
+            at,
+            action,
+            count: Some(Count::Exact(1)),
+            deletes: 0,
+            summary: String::new(),
+            notes: Vec::new(),
+            warnings: Vec::new(),
+        }
+    }
+
     fn has_nothing_to_do(&mut self, why: impl Into<String>) {
         self.count = Some(Count::Exact(0));
         self.warnings.push(why.into());
@@ -67,7 +81,8 @@ impl Admin {
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if the action is unsafe or invalid. A requeue must not be spread over more than
     /// 30 days. A purge must have a minimum age. A reassignment of deliveries must name two different handlers, and no
-    /// worker may still be running the source handler. Returns the store's error if a query fails.
+    /// worker may still be running the source handler. A handler can be unsubscribed only if no worker runs it, and
+    /// backfilled only if it is subscribed. Returns the store's error if a query fails.
     ///
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.
@@ -80,16 +95,8 @@ impl Admin {
         if let Some(refusal) = self.refusal(&action).await? {
             return Err(refusal);
         }
-        let mut plan = Plan {
-            id: format!("{:032x}", Chance::default().bits()),
-            at,
-            action: action.clone(),
-            count: Some(Count::Exact(1)),
-            deletes: 0,
-            summary: String::new(),
-            notes: Vec::new(),
-            warnings: Vec::new(),
-        };
+        let id = format!("{:032x}", Chance::default().bits());
+        let mut plan = Plan::new(id, at, action.clone());
         match &action {
             Action::Requeue {
                 selection,
@@ -121,6 +128,21 @@ impl Admin {
             Action::Purge { completed, dead } => {
                 let letters = self.count_purged(*dead, at).await?;
                 plan_purge(&mut plan, *completed, *dead, letters);
+            }
+            Action::Unsubscribe {
+                handler,
+                event_type,
+                discard,
+            } => {
+                let retired = Retired {
+                    handler,
+                    event_type: event_type.as_ref(),
+                    discard: *discard,
+                };
+                self.plan_unsubscribe(&mut plan, retired).await?;
+            }
+            Action::Backfill { handler, since } => {
+                self.plan_backfill(&mut plan, handler, *since).await?
             }
         }
         Ok(plan)
@@ -214,7 +236,7 @@ impl Admin {
             }
             (Action::Deliver { .. }, _) if is_new => {
                 plan.notes
-                    .push("the delivery is due immediately; later events with the same key may already have run".into());
+                    .push("the delivery is due immediately, unless the event's delay has not yet passed; later events with the same key may already have run".into());
                 self.warn_of_standstill(plan, id.handler()).await?;
             }
             _ => plan.has_nothing_to_do(found.sentence),
@@ -281,6 +303,7 @@ impl Admin {
         plan.warnings.push(format!(
             "{to} may already have run later events with the same ordering keys, and the moved deliveries get new idempotency keys"
         ));
+        self.plan_handed_subscriptions(plan, from, to).await?;
         self.warn_of_losses(plan, from, to).await?;
         self.warn_of_pauses(plan, from, to).await?;
         self.warn_of_standstill(plan, to).await

@@ -4,10 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use super::action::{Action, to_type};
 use super::handle::Admin;
-use super::words::{number, time};
+use super::plan::Plan;
+use super::words::{counted, number, time};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::store::operate::Record;
+use crate::event::EventType;
+use crate::store::operate::{Count, Record};
 use crate::store::{DEFAULT_PAGE, DeliveryId, DeliveryStatus, MAX_PAGE};
 
 /// An entry in the audit log: an admin action that has finished or is partly done.
@@ -113,16 +115,75 @@ pub(super) struct Progress {
     pub(super) selected: u64,
     pub(super) last_due_at: Option<Timestamp>,
     pub(super) tried: Vec<DeliveryId>,
+    #[serde(default)]
+    pub(super) stage: Stage,
+    /// The event types that a backfill delivers.
+    #[serde(default)]
+    pub(super) types: Vec<EventType>,
+    /// Whether a backfill has created its handler's pause, and so must remove it.
+    #[serde(default)]
+    pub(super) owns_pause: bool,
+    /// How many of the changed rows were a backfill's pause rather than deliveries.
+    #[serde(default)]
+    pub(super) uncounted: u64,
+    /// The number of changed rows when an unsubscribe action began its current pass over the pending deliveries.
+    #[serde(default)]
+    pub(super) pass_began_at: Option<u64>,
+}
+
+/// How far an action with several stages has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Stage {
+    /// Before the first stage or after the last one.
+    #[default]
+    None,
+    Paused,
+    Scanning,
+    Scanned,
+    Unsubscribing,
+    DiscardingPending,
+    DiscardingDead,
 }
 
 impl Progress {
+    pub(super) fn new(plan: Plan, actor: &str, reason: &str, now: Timestamp) -> Self {
+        Self {
+            plan: plan.id,
+            planned_at: plan.at.min(now),
+            action: plan.action,
+            planned: plan.count.map_or(0, Count::number),
+            deletes: plan.deletes,
+            stopped: None,
+            actor: actor.to_owned(),
+            continued_by: None,
+            reason: reason.to_owned(),
+            at: now,
+            updated_at: now,
+            place: None,
+            selected: 0,
+            last_due_at: None,
+            tried: Vec::new(),
+            stage: Stage::None,
+            types: Vec::new(),
+            owns_pause: false,
+            uncounted: 0,
+            pass_began_at: None,
+        }
+    }
+
     pub(super) fn of(record: &Record) -> Result<Self> {
-        serde_json::from_str(&record.body).map_err(|_| {
+        let mut progress: Self = serde_json::from_str(&record.body).map_err(|_| {
             Error::configuration(format!(
                 "action `{}` cannot be read: use the version of relaybus that started it",
                 record.number
             ))
-        })
+        })?;
+        if progress.stage == Stage::Paused {
+            // Only the store knows whether the handler was already paused.
+            (progress.owns_pause, progress.uncounted) = (record.count > 0, record.count);
+        }
+        Ok(progress)
     }
 
     pub(super) fn shown(self, record: &Record) -> ActionRecord {
@@ -130,7 +191,9 @@ impl Progress {
             _ if record.is_finished => 0,
             Action::Discard { .. } => self.deletes.saturating_sub(self.selected),
             // Dead letters go first.
-            Action::Purge { .. } => self.deletes.saturating_sub(record.count),
+            Action::Purge { .. } | Action::Unsubscribe { .. } => {
+                self.deletes.saturating_sub(record.count)
+            }
             _ => self.deletes,
         };
         ActionRecord {
@@ -143,7 +206,7 @@ impl Progress {
             continued_by: self.continued_by,
             reason: self.reason,
             action: self.action,
-            count: record.count,
+            count: record.count.saturating_sub(self.uncounted),
             is_finished: record.is_finished,
             tried: self.tried,
         }
@@ -151,7 +214,24 @@ impl Progress {
 
     fn outcome(&self, record: &Record) -> String {
         let count = number(record.count);
+        let deliveries = |count: u64| counted(Count::Exact(count), "delivery", "deliveries");
+        let removed = counted(Count::Exact(self.selected), "subscription", "subscriptions");
         let done = match self.action {
+            Action::Backfill { .. } => format!(
+                "{} added after scanning {}",
+                deliveries(record.count.saturating_sub(self.uncounted)),
+                counted(Count::Exact(self.selected), "event", "events")
+            ),
+            Action::Unsubscribe { discard: true, .. } => {
+                format!(
+                    "{removed} removed and {} discarded",
+                    deliveries(record.count)
+                )
+            }
+            Action::Unsubscribe { .. } => format!("{removed} removed"),
+            Action::HandOver { .. } if record.count == 0 && self.selected > 0 => {
+                format!("{removed} removed")
+            }
             _ if record.count == 0 => "Nothing changed".to_owned(),
             Action::Requeue { .. } => format!("{count} requeued"),
             Action::Discard { .. } => format!("{count} discarded"),
@@ -162,7 +242,8 @@ impl Progress {
             }
             Action::HandOver { .. } => format!("{count} handed over"),
             Action::Purge { .. } => format!("{count} purged"),
-            Action::RunNow { .. } | Action::Deliver { .. } => "The delivery is due now".to_owned(),
+            Action::RunNow { .. } => "The delivery is due now".to_owned(),
+            Action::Deliver { .. } => "The delivery was created".to_owned(),
             Action::GiveUp { .. } => "The delivery is now a dead letter".to_owned(),
             Action::Pause(_) => "Paused".to_owned(),
             Action::Resume(_) => "Resumed".to_owned(),
@@ -173,6 +254,7 @@ impl Progress {
                 Action::HandOver { .. } => {
                     ". Some deliveries of an ordering key may now belong to the old handler and others to the new handler"
                 }
+                Action::Backfill { .. } => ". The handler stays paused until you resume it",
                 _ => "",
             };
             return format!("{done}; the rest was skipped because {why}{split}");
@@ -249,6 +331,7 @@ impl Admin {
             let is_doubtful = later.iter().any(|other| match &other.action {
                 Action::Discard { selection } => selection.handler == *id.handler(),
                 Action::HandOver { from, .. } => from == id.handler(),
+                Action::Unsubscribe { handler, .. } => handler == id.handler(),
                 Action::Purge { dead, .. } => dead.is_some(),
                 _ => false,
             });

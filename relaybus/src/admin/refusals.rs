@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use super::action::Action;
 use super::handle::Admin;
+use super::subscriptions::Retired;
 use super::words::span;
 use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
+use crate::store::operate::PauseTarget;
 
 const MAX_SPREAD: Duration = Duration::from_secs(30 * 86_400);
 
@@ -44,6 +46,21 @@ impl Admin {
                     "the session `{}` still runs `{from}`: stop its worker, \
                      or use `relaybus end-session` if the worker has died",
                     session.owner
+                )
+            }
+            Action::Unsubscribe { handler, event_type, discard } => {
+                let retired = Retired { handler, event_type: event_type.as_ref(), discard: *discard };
+                return self.unsubscribe_refusal(retired).await;
+            }
+            Action::Backfill { handler, .. } if handler.is_route() => format!(
+                "cannot backfill the route `{handler}`, because it would also send received events back to the broker: use `relaybus deliver` for single events"
+            ),
+            Action::Resume(PauseTarget { handler, key: None }) => {
+                let Some(number) = self.unfinished_backfill(handler).await? else {
+                    return Ok(None);
+                };
+                format!(
+                    "cannot resume `{handler}` during its backfill, because new events would overtake past ones: wait for the backfill, or run `relaybus actions abandon {number}`"
                 )
             }
             _ => return Ok(None),

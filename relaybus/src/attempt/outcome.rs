@@ -3,6 +3,7 @@
 use super::guarded::Interrupted;
 use crate::cancel::CancelSource;
 use crate::error::{Error, ErrorInfo, causes};
+use crate::event::EventType;
 use crate::observe::AttemptInfo;
 use crate::panics::{dropped, guarded_sync};
 use crate::store::{AnyStore, Claimed, EventStore, StoreFault};
@@ -41,6 +42,8 @@ pub(crate) struct Failure {
     pub(super) is_retryable: bool,
     /// The handler did not run, because crashes had used up the attempts or it does not accept the event type.
     pub(super) never_ran: bool,
+    /// Another version of the handler takes the event type, so the delivery waits for a worker with that version.
+    pub(super) awaits_successor: bool,
     /// Set if the database caused the error.
     pub(super) fault: Option<StoreFault>,
 }
@@ -55,7 +58,18 @@ impl Failure {
             info: ErrorInfo::of(error),
             is_retryable: error.is_retryable(),
             never_ran,
+            awaits_successor: false,
             fault: None,
+        }
+    }
+
+    pub(super) fn for_successor(event_type: &EventType) -> Self {
+        let error = Error::lifecycle(format!(
+            "this worker's version of the handler does not take `{event_type}`: the delivery waits for a worker that does"
+        ));
+        Self {
+            awaits_successor: true,
+            ..Self::of(&error)
         }
     }
 

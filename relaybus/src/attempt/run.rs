@@ -29,9 +29,16 @@ pub(crate) async fn run_delivery(
     part: RunPart,
     cancel: &Cancel,
 ) -> Ending {
-    let refused =
-        misdirected(spec, &claimed.event.event_type).or_else(|| exhausted(spec, claimed.attempts));
-    if let Some(error) = refused {
+    let event_type = &claimed.event.event_type;
+    if let Some(error) = misdirected(spec, event_type) {
+        let lookup = Box::pin(engine.has_successor(&spec.id, event_type));
+        // If the store cannot tell, the delivery waits too: a later attempt can still dead-letter it.
+        return Ending::Failed(match lookup.await {
+            Ok(false) => Failure::of(&error),
+            Ok(true) | Err(_) => Failure::for_successor(event_type),
+        });
+    }
+    if let Some(error) = exhausted(spec, claimed.attempts) {
         return Ending::Failed(Failure::of(&error));
     }
     let info = claimed.info();

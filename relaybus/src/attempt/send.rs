@@ -27,7 +27,7 @@ use crate::envelope::Envelope;
 use crate::error::Error;
 use crate::observe::{Interest, TransportSent};
 use crate::panics::{dropped, panicked};
-use crate::store::Claimed;
+use crate::store::{Claimed, original_id};
 use crate::trace::{self, TraceSpan};
 use crate::transport::{Progress, SendRequest};
 
@@ -153,6 +153,9 @@ impl Sending<'_> {
         // A transport knows types, and what they are called on the wire, by their present names.
         if let Some(name) = self.spec.types.present_name(&stored.event_type) {
             event.to_mut().event_type = name.clone();
+        }
+        if let Some(id) = original_id(stored) {
+            event.to_mut().id = id;
         }
         if let Some(tracer) = &self.engine.tracer {
             let span = tracer.send(

@@ -5,6 +5,7 @@
 //! | Succeeded | Is completed |
 //! | Failed | Is retried after a backoff, or is dead-lettered if it has no attempts left or the error is not retryable |
 //! | Failed because of the database | Is retried later, and a limited number of such attempts are not counted: see `uncharged` |
+//! | Has an event type that only another running worker takes | Is retried later, and no attempt is counted |
 //! | Lost its lease | Is treated like a database failure, because the session may still be alive and must then settle it |
 //! | Was cancelled by a shutdown, or could not be made | Is released unchanged |
 //!
@@ -21,6 +22,9 @@ use crate::error::{Error, ErrorInfo};
 use crate::event::EventType;
 use crate::store::{Claimed, Lease, StoreFault, Verdict};
 use crate::task::Chance;
+
+/// How long a delivery is postponed when only another version of its handler takes its event type.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(5);
 
 /// What happens to a delivery after an attempt.
 #[derive(Debug)]
@@ -119,9 +123,11 @@ impl Judge<'_> {
     }
 
     fn failed(&self, claimed: &Claimed, failure: Failure) -> Judgement {
-        let free = failure
-            .fault
-            .and_then(|fault| self.free_wait(&claimed.lease, fault));
+        let free = match failure.fault {
+            _ if failure.awaits_successor => Some(SUCCESSOR_WAIT),
+            Some(fault) => self.free_wait(&claimed.lease, fault),
+            None => None,
+        };
         let Some(wait) = free else {
             return self.charged(claimed, failure);
         };

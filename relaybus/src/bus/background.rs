@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use tokio::sync::Mutex;
 
 use super::reporter::{Reporter, current_reading};
-use super::supervise;
+use super::{subscribing, supervise};
 use crate::dispatch::Shared;
 use crate::engine::{DEFAULT_PURGE_BATCH, Engine};
 use crate::error::Result;
@@ -21,7 +21,7 @@ use crate::task::AbortOnDrop;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
-    let mut tasks = Vec::new();
+    let mut tasks = subscribing::start(engine);
     let retention = &engine.options.retention;
     if retention.completed.is_some() || retention.dead.is_some() {
         tasks.push(supervise::spawn(

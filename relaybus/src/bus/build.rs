@@ -87,6 +87,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             retry: self.retry,
             timeout: self.handler_timeout,
             transports,
+            durable_subscriptions: self.options.durable_subscriptions,
         };
         let left_out = &self.options.left_out;
         let given: Vec<Given> = std::mem::take(&mut self.given)
@@ -110,6 +111,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
             sharer: Sharer::join(store.share()),
             options: self.options,
             handlers,
+            subscribers: Default::default(),
+            other_workers: Default::default(),
             transports,
             clock: self
                 .clock
@@ -125,6 +128,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             is_running: false.into(),
             store_answers: StoreAnswers::default(),
             warned_unrouted: std::sync::Mutex::default(),
+            warned_ignored: std::sync::Mutex::default(),
             commit_polls: Arc::default(),
             store_reports_commits: OnceLock::new(),
             store_time: StoreTime::default(),

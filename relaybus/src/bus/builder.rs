@@ -69,6 +69,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
                 setup_store: true,
                 version: None,
                 reports: true,
+                durable_subscriptions: false,
                 backlog_interval: None,
                 subscriptions: Vec::new(),
                 left_out: Vec::new(),
@@ -116,6 +117,19 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// logs a warning.
     pub fn unrouted_events(mut self, policy: UnroutedEvents) -> Self {
         self.options.unrouted = policy;
+        self
+    }
+
+    /// Makes `start` record this bus's handlers and routes in the store. Every event that commits after `start` has
+    /// returned is then delivered to them, whichever process publishes it. Defaults to `false`, which means that an
+    /// event is delivered only to the handlers of the process that publishes it.
+    ///
+    /// Enable this in every process that runs handlers. Processes that only publish need no option. A subscription
+    /// outlives the handler's code, so give each handler an explicit id, and run `relaybus unsubscribe` after you
+    /// remove a handler.
+    #[doc(alias("subscribe", "rolling deploy"))]
+    pub fn durable_subscriptions(mut self, enabled: bool) -> Self {
+        self.options.durable_subscriptions = enabled;
         self
     }
 
@@ -215,6 +229,9 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// If you register some handlers of an event type but not others, `start` logs a warning for the missing ones,
     /// because they will not receive the events that this bus publishes. It does not warn about handlers that you
     /// exclude here.
+    ///
+    /// An excluded handler gets none of the events that this bus publishes, unless the process that runs the handler
+    /// enables [`durable_subscriptions`](Self::durable_subscriptions).
     #[doc(alias = "exclude")]
     pub fn leave_out(mut self, handlers: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.options
@@ -225,7 +242,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
 
     /// Registers a closure as a handler.
     pub fn handler(mut self, handler: Handler) -> Self {
-        self.given.push(Ok(handler.given));
+        self.given
+            .push(handler.fault.map_or(Ok(handler.given), Err));
         self
     }
 

@@ -8,9 +8,10 @@ use futures_util::future::BoxFuture;
 
 use crate::context::HandlerContext;
 use crate::engine::{DynCall, Given, Kind};
-use crate::envelope::Envelope;
-use crate::error::Result;
-use crate::event::{Event, TakenTypes};
+use crate::envelope::{Envelope, RawPayload};
+use crate::error::{Error, Result};
+use crate::event::{Event, EventType, TakenType, TakenTypes};
+use crate::registry::Backfill;
 use crate::registry::{
     ConsumerOptions, FromDelivery, HandlerOutput, Needs, Order, Parts, SetTimeout, boxed,
     decode_any,
@@ -33,6 +34,8 @@ use crate::store::{AnyTransaction, TypeRef};
 #[doc(alias("subscriber", "listener"))]
 pub struct Handler {
     pub(crate) given: Given,
+    /// An invalid argument, which `build` reports.
+    pub(crate) fault: Option<Error>,
 }
 
 /// The former name of [`Handler`].
@@ -128,7 +131,61 @@ impl Handler {
             },
             location: "",
         };
-        Self { given }
+        Self { given, fault: None }
+    }
+
+    /// Creates a handler for event types that are named at run time, for example in a configuration file. `handler`
+    /// receives each event with its payload as JSON text, which is neither decoded nor validated.
+    ///
+    /// `build` fails if `event_types` is empty or contains an invalid name.
+    ///
+    /// ```
+    /// # use relaybus::Handler;
+    /// let archive = Handler::raw("archive", ["order.placed.v1", "order.paid.v1"], |event, _context| async move {
+    ///     println!("{}: {}", event.event_type, event.payload.as_str());
+    /// });
+    /// ```
+    #[doc(alias("dynamic", "untyped"))]
+    pub fn raw<F, Fut>(
+        id: impl Into<String>,
+        event_types: impl IntoIterator<Item = impl AsRef<str>>,
+        handler: F,
+    ) -> Self
+    where
+        F: Fn(Envelope, HandlerContext) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output: HandlerOutput> + Send + 'static,
+    {
+        let id: String = id.into();
+        let call: DynCall = Arc::new(move |parts: &mut Parts<'_>| {
+            let event = <Envelope as FromDelivery<'_, RawPayload>>::from_delivery(parts)?;
+            let context = parts.context().clone();
+            Ok(boxed::<Fut::Output, _>(handler(event, context)))
+        });
+        let (types, fault) = match named_types(&id, event_types) {
+            Ok(types) => (types, None),
+            Err(fault) => (TakenTypes::default(), Some(fault)),
+        };
+        let given = Given {
+            id,
+            types,
+            transactional: false,
+            needs: Vec::new(),
+            options: ConsumerOptions::NONE,
+            kind: Kind::Closure {
+                decode: |event| Ok(Box::new(Some(event.clone()))),
+                call,
+            },
+            location: "",
+        };
+        Self { given, fault }
+    }
+
+    /// Gives the handler past events when it subscribes for the first time. This requires
+    /// [durable subscriptions](crate::bus::RelayBusBuilder::durable_subscriptions).
+    #[must_use]
+    pub fn backfill(mut self, backfill: Backfill) -> Self {
+        self.given.options.backfill = Some(backfill);
+        self
     }
 
     /// Overrides retry settings for this handler. Settings that are not overridden come from the bus's retry policy.
@@ -168,4 +225,25 @@ impl Handler {
         self.given.options.order = order;
         self
     }
+}
+
+/// Validates the event types of a raw handler, and drops repeated names.
+fn named_types(id: &str, names: impl IntoIterator<Item = impl AsRef<str>>) -> Result<TakenTypes> {
+    let mut types = TakenTypes::default();
+    for name in names {
+        let name = EventType::new(name.as_ref())
+            .map_err(|error| Error::configuration(format!("in handler `{id}`, {error}")))?;
+        if !types.has(&name) {
+            types.push(TakenType {
+                name,
+                formerly: &[],
+            });
+        }
+    }
+    if types.is_empty() {
+        return Err(Error::configuration(format!(
+            "handler `{id}` has no event types: pass at least one to `Handler::raw`"
+        )));
+    }
+    Ok(types)
 }

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use super::stop::StopResult;
 use super::supervise::Dispatcher;
 use super::transport_owners::Owned;
-use super::{background, warnings};
+use super::{background, subscribing, warnings};
 use crate::catalog::Declarations;
 use crate::dispatch::{Assignment, Shared};
 use crate::engine::{Engine, is_left_out};
@@ -248,7 +248,10 @@ impl Lifecycle {
             engine.store.verify().await?;
         }
         engine.asked_now().await?;
+        engine.reload_subscriptions().await?;
         self.warn().await?;
+        // Before the transports: a message that arrives earlier could be discarded by an older member of the group.
+        Box::pin(subscribing::subscribe(engine)).await?;
         self.connect().await?;
         self.subscribe().await?;
         let mut watch = None;

@@ -1,19 +1,29 @@
-//! Stores events from external sources, deduplicated by id. They get deliveries for local handlers only, so a route
-//! never sends a received event back to the broker.
+//! Stores events from external sources, deduplicated by source and id. Routes get no deliveries of them, so a received
+//! event is never sent back to the broker.
+
+use std::collections::HashMap;
+use std::sync::{Arc, PoisonError};
 
 use futures_util::future::BoxFuture;
 
 use crate::clock::Timestamp;
-use crate::engine::Engine;
+use crate::engine::{Appending, Engine, Known, Origin};
 use crate::envelope::{Envelope, check_storable};
 use crate::error::{Error, Result};
-use crate::event::{EventId, OrderingKey};
+use crate::event::{EventId, EventType, OrderingKey};
+use crate::handler_id::HandlerId;
 use crate::observe::{Interest, InvalidMessage, ReceiveFinished};
 use crate::store::{AppendBatch, AppendOutcome, EventStore, NewEvent};
 use crate::transport::{Receive, ReceiveOutcome, Received};
 
 /// An answer for each event of a batch.
 type Answers = Vec<Result<ReceiveOutcome>>;
+/// The event types that have neither a handler here nor a subscription, each with the handlers that other running
+/// workers of this service have for it. A type without any is ignored.
+type Elsewhere = HashMap<EventType, Arc<[HandlerId]>>;
+
+/// The most event types that a bus warns about. A broker can send any number of them.
+const MAX_WARNED_TYPES: usize = 1_000;
 
 impl Receive for Engine {
     fn receive_all<'a>(
@@ -77,23 +87,29 @@ impl Engine {
             .map_or("", |transport| transport.system())
     }
 
-    /// Stores what can be stored and has a local handler, with one commit.
+    /// Stores what can be stored and has a handler, with one commit.
     async fn store_received(&self, batch: Vec<Received>) -> Result<Answers> {
+        let elsewhere = self.unhandled_types(&batch).await?;
         let now = self.now();
         let mut events = Vec::with_capacity(batch.len());
         // None where the store has the answer.
         let known: Vec<Option<Result<ReceiveOutcome>>> = batch
             .into_iter()
-            .map(|received| match self.accept(received.event, now) {
-                Ok(Some(event)) => {
-                    events.push(event);
-                    None
-                }
-                Ok(None) => Some(Ok(ReceiveOutcome::Ignored)),
-                Err(error) => Some(Err(error)),
-            })
+            .map(
+                |received| match self.accept(received.event, now, &elsewhere) {
+                    Ok(Some(event)) => {
+                        events.push(event);
+                        None
+                    }
+                    Ok(None) => Some(Ok(ReceiveOutcome::Ignored)),
+                    Err(error) => Some(Err(error)),
+                },
+            )
             .collect();
-        let mut stored = self.append_received(events, now).await?.into_iter();
+        let mut stored = self
+            .append_received(events, now, &elsewhere)
+            .await?
+            .into_iter();
         let answered = known
             .into_iter()
             .map(|answer| answer.or_else(|| stored.next()));
@@ -102,26 +118,69 @@ impl Engine {
             .collect())
     }
 
-    /// The event as it is stored; none when no local handler wants it.
-    fn accept(&self, event: Envelope, now: Timestamp) -> Result<Option<NewEvent>> {
+    async fn unhandled_types(&self, batch: &[Received]) -> Result<Elsewhere> {
+        let mut known = self.subscribers.known();
+        let (mut elsewhere, mut has_reloaded) = (Elsewhere::new(), false);
+        for event_type in batch.iter().map(|received| &received.event.event_type) {
+            let has_handler = |known: &Known| {
+                let handlers = known.handlers_of(&self.handlers, event_type, Origin::Received);
+                !handlers.is_empty()
+            };
+            // A subscription that the cache lacks must not make this bus discard the event.
+            if !has_reloaded && !has_handler(&known) {
+                (known, has_reloaded) = (self.reload_subscriptions().await?, true);
+            }
+            if !has_handler(&known) && !elsewhere.contains_key(event_type) {
+                let handlers = self.handlers_elsewhere(event_type).await?;
+                elsewhere.insert(event_type.clone(), handlers);
+            }
+        }
+        Ok(elsewhere)
+    }
+
+    /// The event to store, or `None` if nobody handles its type.
+    fn accept(
+        &self,
+        event: Envelope,
+        now: Timestamp,
+        elsewhere: &Elsewhere,
+    ) -> Result<Option<NewEvent>> {
         check(&event)?;
-        let handlers = self.handlers.local_of(&event.event_type);
-        if handlers.is_empty() {
+        if elsewhere
+            .get(&event.event_type)
+            .is_some_and(|handlers| handlers.is_empty())
+        {
+            self.warn_ignored(&event.event_type);
             return Ok(None);
         }
         let other_names = self.handlers.other_names(&event.event_type).to_vec();
-        let mut event = NewEvent::new(event, handlers, now);
+        let mut event = NewEvent::new(event, Arc::default(), now);
         event.other_names = other_names;
+        event.is_received = true;
+        event.allow_alias();
         Ok(Some(event))
     }
 
-    async fn append_received(&self, events: Vec<NewEvent>, now: Timestamp) -> Result<Answers> {
+    fn warn_ignored(&self, event_type: &EventType) {
+        let warned = self.warned_ignored.lock();
+        let mut warned = warned.unwrap_or_else(PoisonError::into_inner);
+        if warned.len() < MAX_WARNED_TYPES && warned.insert(event_type.clone()) {
+            tracing::warn!(%event_type, "a received event type has no handler: events of this type are acknowledged and not stored");
+        }
+    }
+
+    async fn append_received(
+        &self,
+        events: Vec<NewEvent>,
+        now: Timestamp,
+        elsewhere: &Elsewhere,
+    ) -> Result<Answers> {
         if events.is_empty() {
             return Ok(Vec::new());
         }
         let mut batch = AppendBatch::new(events, now);
         batch.by_store_clock = true;
-        match self.append_batch(&batch).await {
+        match self.append_batch(&mut batch, elsewhere).await {
             Err(error) if error.is_retryable() => Err(error),
             Err(error) if batch.events.len() == 1 => Ok(vec![Err(error)]),
             Ok(outcomes) => Ok(outcomes.into_iter().map(Ok).collect()),
@@ -130,7 +189,7 @@ impl Engine {
                 let mut answers = Vec::with_capacity(batch.events.len());
                 for event in std::mem::take(&mut batch.events) {
                     batch.events = vec![event];
-                    answers.push(match self.append_batch(&batch).await {
+                    answers.push(match self.append_batch(&mut batch, elsewhere).await {
                         Err(error) if error.is_retryable() => return Err(error),
                         answer => answer.map(|outcomes| {
                             outcomes
@@ -145,8 +204,19 @@ impl Engine {
         }
     }
 
-    async fn append_batch(&self, batch: &AppendBatch) -> Result<Vec<ReceiveOutcome>> {
-        let appended = self.store.append_alone(batch).await?;
+    async fn append_batch(
+        &self,
+        batch: &mut AppendBatch,
+        elsewhere: &Elsewhere,
+    ) -> Result<Vec<ReceiveOutcome>> {
+        let mut appending = Appending::received(self, elsewhere);
+        appending.address(batch);
+        let appended = loop {
+            match self.store.append_alone(batch).await {
+                Ok(appended) => break appending.finish(batch, appended),
+                Err(error) => appending.correct(batch, error).await?,
+            }
+        };
         self.committed();
         let outcome = |outcome: &AppendOutcome| match outcome {
             AppendOutcome::Stored { .. } => ReceiveOutcome::Accepted,

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::missed_events::MissedEventsCheck;
 use crate::clock::Timestamp;
 use crate::dispatch::Shared;
 use crate::engine::{Engine, HandlerSpec, Kind};
@@ -34,6 +35,7 @@ pub(super) struct Reporter {
     worker: WorkerReport,
     /// The running minute, and those that the store has not taken yet.
     minutes: BTreeMap<Timestamp, ByHandler>,
+    missed_events: MissedEventsCheck,
     has_begun: bool,
     merged_at: Timestamp,
 }
@@ -57,6 +59,7 @@ impl Reporter {
                 ..WorkerReport::default()
             },
             minutes: BTreeMap::new(),
+            missed_events: MissedEventsCheck::new(now),
             has_begun: false,
             merged_at: Timestamp::EPOCH,
         }
@@ -96,11 +99,14 @@ impl Reporter {
     }
 
     async fn round(&mut self, store: &dyn AdminStore) -> Result {
+        if self.has_begun {
+            let checked = self.missed_events.run(&self.engine, store).await;
+            self.measure();
+            self.write(store).await?;
+            return self.serve_all(store).await.and(checked);
+        }
         self.measure();
         self.write(store).await?;
-        if self.has_begun {
-            return self.serve_all(store).await;
-        }
         self.mark_version(store).await?;
         self.has_begun = true;
         Ok(())
@@ -127,10 +133,9 @@ impl Reporter {
         }
         let taken = |transport| taken.get(&transport).copied().unwrap_or(0);
         let handlers = specs.map(|spec| {
-            (
-                spec.id.clone(),
-                handler_report(engine, spec, taken(transport_of(spec))),
-            )
+            let mut report = handler_report(engine, spec, taken(transport_of(spec)));
+            report.missed = self.missed_events.missed.get(&spec.id).cloned();
+            (spec.id.clone(), report)
         });
         let (now, monotonic) = (engine.now(), engine.clock.monotonic());
         let mut overdue = self.dispatchers.overdue.now();
@@ -314,6 +319,7 @@ fn handler_report(engine: &Engine, spec: &HandlerSpec, taken: u64) -> HandlerRep
         },
         slots,
         running,
+        missed: None,
         free: slots
             .saturating_sub(running)
             .min((shared as u64).saturating_sub(taken)),

@@ -61,8 +61,11 @@ pub(super) fn warn_about_connections(engine: &Engine, capabilities: Capabilities
 /// Deliveries of handlers that this process does not have are left alone for a process that has
 /// them. When nobody has, an operator must hear of it.
 pub(super) async fn warn_about_unknown_handlers(engine: &Engine) -> Result<()> {
+    let known = engine.subscribers.known();
+    let is_subscribed = |id: &HandlerId| known.subscriptions.iter().any(|one| one.handler == *id);
     for backlog in engine.store.backlog().await? {
-        if !engine.handlers.by_id.contains_key(&backlog.handler) {
+        if !engine.handlers.by_id.contains_key(&backlog.handler) && !is_subscribed(&backlog.handler)
+        {
             tracing::warn!(
                 handler = %backlog.handler,
                 deliveries = backlog.unfinished,

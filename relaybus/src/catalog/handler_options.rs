@@ -6,6 +6,7 @@ use super::Catalog;
 use super::handled::CatalogEntry;
 use crate::engine::{Given, Kind};
 use crate::event::{EventType, HashedType, TakenType};
+use crate::registry::Backfill;
 use crate::registry::{ConsumerOptions, Order, SetTimeout};
 use crate::retry::RetryOverrides;
 
@@ -34,6 +35,11 @@ impl CatalogOptions {
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = Some(prefix.into());
         self
+    }
+
+    /// Gives the handlers past events when they subscribe for the first time. This requires durable subscriptions.
+    pub fn backfill(self, backfill: Backfill) -> Self {
+        self.set(|options| options.backfill = Some(backfill))
     }
 
     /// Overrides retry settings. Settings that are not overridden come from the bus's retry policy.

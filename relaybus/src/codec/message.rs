@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::{Binding, Refusal};
 use crate::clock::Timestamp;
-use crate::envelope::{Envelope, RawPayload};
+use crate::envelope::{Envelope, Identity, RawPayload};
 use crate::error::Error;
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::headers::Headers;
@@ -150,7 +150,8 @@ impl<'m> Message<'m> {
     /// implement [`Codec::decode`](super::Codec::decode).
     ///
     /// The ordering key is the record key. The source is the `app_id` property if it is set, and otherwise the
-    /// destination. The time is `occurred_at` if it is given, and otherwise the message timestamp.
+    /// destination. The time is `occurred_at` if it is given, and otherwise the message timestamp. If the body states a
+    /// source, pass it to [`Envelope::set_source`].
     ///
     /// # Errors
     /// Fails if the id, event type, payload or record key is not valid for an event, or if there is no timestamp.
@@ -169,7 +170,21 @@ impl<'m> Message<'m> {
             .ok_or("neither the message nor the broker provides a timestamp for the event")?;
         let mut event = Envelope::new(id, event_type, self.source(), payload, occurred_at);
         event.key = self.record_key()?;
+        event.identity.0 = self.identity_of(event.id.as_str());
         Ok(event)
+    }
+
+    fn identity_of(&self, id: &str) -> Identity {
+        if id.starts_with("kafka:")
+            && self.binding == Binding::Kafka
+            && self.broker_id().as_deref() == Some(id)
+        {
+            Identity::Position
+        } else if non_empty(self.properties.app_id.as_deref()).is_some() {
+            Identity::SourceAndId
+        } else {
+            Identity::Id
+        }
     }
 
     /// Returns an id for a message whose format has no event id: the record's position on Kafka, or the `message_id`

@@ -159,7 +159,7 @@ impl Codec for PlainJson {
             event.key = Some(OrderingKey::new(key).map_err(reason_of)?);
         }
         if let Some(source) = found(self.source.as_ref(), message) {
-            event.source = source.into();
+            event.set_source(source);
         }
         if let Some(correlation) = non_empty(message.properties.correlation_id.as_deref()) {
             event.correlation_id = correlation.into();

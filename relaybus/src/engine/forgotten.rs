@@ -1,7 +1,9 @@
 //! Detects handlers that are linked into the binary but not registered with the bus.
 //!
-//! Deliveries are created at publish time, for the handlers that the publishing bus has registered. An unregistered
-//! handler would silently miss its events. The bus therefore logs a warning about it, either at startup or when an
+//! Deliveries are created at publish time, for the handlers that the publishing bus has registered or that have a
+//! durable subscription. Any other handler would silently miss its events.
+//!
+//! The bus therefore logs a warning about it, either at startup or when an
 //! event of its type is published and has no other handler.
 
 use super::Engine;
@@ -33,12 +35,17 @@ pub(crate) fn unknown_names(left_out: &[String]) -> impl Iterator<Item = Error> 
 impl Engine {
     /// Linked handlers that this bus does not have, and that it was not told to leave out.
     fn forgotten(&self) -> impl Iterator<Item = &'static Entry> {
-        linked().filter(|entry| {
+        let known = self.subscribers.known();
+        linked().filter(move |entry| {
             let is_registered = self
                 .handlers
                 .by_id
                 .contains_key(&HandlerId::from_static(entry.id));
-            !is_registered && !is_left_out(&self.options.left_out, entry.id)
+            let is_subscribed = known
+                .subscriptions
+                .iter()
+                .any(|one| one.handler == entry.id);
+            !is_registered && !is_subscribed && !is_left_out(&self.options.left_out, entry.id)
         })
     }
 
@@ -68,7 +75,7 @@ impl Engine {
                 handler = entry.id,
                 at = entry.location,
                 event_type = event.name,
-                "a handler is not registered and will miss its events: add it to `.handlers(handlers![..])`, or exclude it with `.leave_out([\"{}\"])`",
+                "a handler is not registered and will miss its events: add it to `.handlers(handlers![..])`, or exclude it with `.leave_out([\"{}\"])` and enable `durable_subscriptions` in the process that runs it, which otherwise gets none of this process's events",
                 entry.id
             );
         }

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use crate::error::Result;
 use crate::event::{EventType, TakenType, TakenTypes};
 use crate::handler_id::HandlerId;
-use crate::registry::{CallFn, DecodeFn, Order, Parts};
+use crate::registry::{Backfill, CallFn, DecodeFn, Order, Parts};
 use crate::reports::Meter;
 use crate::retry::RetryPolicy;
 use crate::transport::Transport;
@@ -25,6 +25,7 @@ pub(crate) struct HandlerSpec {
     pub(crate) id: HandlerId,
     pub(crate) types: TakenTypes,
     pub(crate) kind: Kind,
+    pub(crate) backfill: Option<Backfill>,
     pub(crate) retry: RetryPolicy,
     pub(crate) timeout: Option<Duration>,
     pub(crate) concurrency: Option<usize>,

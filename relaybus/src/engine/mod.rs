@@ -4,16 +4,20 @@
 //! once in this crate rather than again in every application.
 
 mod after_commit;
+mod appending;
 mod forgotten;
 mod handlers;
 mod isolated;
 mod middleware;
 mod options;
+mod other_workers;
 mod registration;
 mod store_answers;
 mod store_time;
+mod subscribers;
 mod wake;
 
+pub(crate) use appending::Appending;
 pub(crate) use forgotten::{is_left_out, unknown_names};
 pub use handlers::HandlerInfo;
 pub(crate) use handlers::{DynCall, HandlerSpec, Handlers, Kind, RouteTarget};
@@ -31,6 +35,7 @@ pub use options::{
 pub(crate) use registration::{Given, Surroundings, assemble};
 pub(crate) use store_answers::StoreAnswers;
 pub(crate) use store_time::StoreTime;
+pub(crate) use subscribers::{Known, Origin};
 pub(crate) use wake::Wake;
 
 use std::collections::{BTreeMap, HashSet};
@@ -50,6 +55,8 @@ use crate::task::Chance;
 use crate::trace::Tracer;
 use crate::transport::Transport;
 use after_commit::CommitPolls;
+use other_workers::OtherWorkers;
+use subscribers::Subscribers;
 
 /// Makes event ids, when the user wants other ones than version 7 UUIDs.
 pub(crate) type IdMaker = Arc<dyn Fn() -> EventId + Send + Sync>;
@@ -61,6 +68,8 @@ pub(crate) struct Engine {
     pub(crate) sharer: Sharer,
     pub(crate) options: BusOptions,
     pub(crate) handlers: Handlers,
+    pub(crate) subscribers: Subscribers,
+    pub(crate) other_workers: OtherWorkers,
     pub(crate) transports: BTreeMap<String, Arc<dyn Transport>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) chance: Chance,
@@ -77,6 +86,7 @@ pub(crate) struct Engine {
     pub(crate) is_running: AtomicBool,
     pub(crate) store_answers: StoreAnswers,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,
+    pub(crate) warned_ignored: Mutex<HashSet<EventType>>,
     pub(crate) commit_polls: Arc<CommitPolls>,
     pub(crate) store_reports_commits: OnceLock<bool>,
     pub(crate) store_time: StoreTime,
@@ -166,6 +176,18 @@ impl Engine {
             self.commit_polls
                 .after_publish(&self.clock, &self.dispatchers);
         }
+    }
+
+    /// Reads the durable subscriptions from the store into the cache.
+    pub(crate) async fn reload_subscriptions(&self) -> Result<Arc<Known>> {
+        self.subscribers.reload(&self.store, &self.handlers).await
+    }
+
+    pub(crate) fn has_warned_unrouted(&self, event_type: &EventType) -> bool {
+        let warned = self.warned_unrouted.lock();
+        warned
+            .unwrap_or_else(PoisonError::into_inner)
+            .contains(event_type)
     }
 
     /// Warns about an unrouted event type, once.

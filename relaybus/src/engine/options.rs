@@ -390,6 +390,7 @@ pub(crate) struct BusOptions {
     pub(crate) setup_store: bool,
     pub(crate) version: Option<String>,
     pub(crate) reports: bool,
+    pub(crate) durable_subscriptions: bool,
     pub(crate) backlog_interval: Option<Duration>,
     /// Ids of linked handlers that this bus is not to have; `*` at the end stands for any rest.
     pub(crate) left_out: Vec<String>,

@@ -56,6 +56,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) retry: RetryPolicy,
     pub(crate) timeout: Option<Duration>,
     pub(crate) transports: &'a BTreeMap<String, Arc<dyn Transport>>,
+    pub(crate) durable_subscriptions: bool,
 }
 
 /// Builds the handlers, or lists everything that is wrong with them and the routes.
@@ -134,6 +135,12 @@ fn local_spec(
             handler.id
         ));
     }
+    if handler.options.backfill.is_some() && !around.durable_subscriptions {
+        faults.push(format!(
+            "handler `{}` has a backfill, which requires durable subscriptions: call `.durable_subscriptions(true)` on the builder",
+            handler.id
+        ));
+    }
     if handler.options.concurrency == Some(0) {
         faults.push(format!(
             "concurrency of handler `{}` is 0: expected at least 1",
@@ -155,6 +162,7 @@ fn local_spec(
         id,
         types: handler.types,
         kind: handler.kind,
+        backfill: handler.options.backfill,
         retry,
         timeout,
         concurrency: handler.options.concurrency,
@@ -218,6 +226,7 @@ fn add_route(
         meter: Meter::default(),
         id: id.clone(),
         types: TakenTypes::default(),
+        backfill: None,
         kind: Kind::Route(RouteTarget {
             transport: transport.clone(),
             destination: route.destination.clone(),

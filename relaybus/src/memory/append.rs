@@ -5,7 +5,6 @@
 //! stored or staged. A transaction is asked again at its commit, because another may have stored
 //! the id meanwhile.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -13,10 +12,9 @@ use smallvec::SmallVec;
 use super::state::{EventRow, Place, State};
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
-use crate::error::Result;
-use crate::event::{EventId, EventType, OrderingKey};
+use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::{AppendOutcome, NewEvent, lane_of};
+use crate::store::{AppendOutcome, NewEvent, StoredCopy, lane_of};
 
 /// An event that is ready to be stored.
 #[derive(Debug)]
@@ -46,33 +44,11 @@ impl StagedEvent {
     }
 }
 
-/// Refuses a batch with an event whose id belongs to one of another type: one that `known` tells,
-/// or an earlier one of the batch.
-pub(super) fn check_types<'e>(
-    events: &'e [NewEvent],
-    known: impl Fn(&EventId) -> Option<&'e EventType>,
-) -> Result<()> {
-    if events.iter().all(|event| event.fresh_id) {
-        return Ok(());
-    }
-    let mut own: HashMap<&EventId, &EventType> = HashMap::new();
-    for event in events {
-        let (id, event_type) = (&event.envelope.id, &event.envelope.event_type);
-        let first = known(id).unwrap_or_else(|| own.entry(id).or_insert(event_type));
-        if let Some(conflict) = event.conflict_with(first) {
-            return Err(conflict);
-        }
-    }
-    Ok(())
-}
-
 impl State {
-    /// The type of the event that is stored under an id.
-    pub(super) fn type_of(&self, id: &EventId) -> Option<&EventType> {
-        self.ids
-            .get(id)
-            .and_then(|position| self.events.get(position))
-            .map(|row| &row.event.event_type)
+    /// The event that is stored under an id.
+    pub(super) fn copy_of(&self, id: &EventId) -> Option<StoredCopy<'_>> {
+        let row = self.events.get(self.ids.get(id)?)?;
+        Some(StoredCopy::of(&row.event))
     }
 
     /// Stores an event, or adds deliveries to the one that is stored under its id, for
@@ -114,6 +90,7 @@ impl State {
             key,
             lane,
             stored_at: staged.now,
+            due_at: staged.due_at,
             completed_at: None,
             handlers: SmallVec::new(),
             deliveries: SmallVec::new(),

@@ -63,6 +63,7 @@ mod lease;
 mod operate;
 mod settle;
 mod state;
+mod subscriptions;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -72,12 +73,14 @@ pub use transaction::MemoryTransaction;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use append::{StagedEvent, check_types};
+use append::StagedEvent;
 use state::State;
+use subscriptions::OpenPublishers;
 
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::store::operate::AdminStore;
+use crate::store::subscriptions::SubscriptionStore;
 use crate::store::{
     AfterCrash, AppendBatch, Appended, Capabilities, Completed, DeliveryId, DeliveryPage,
     DeliveryQuery, EventPage, EventQuery, EventStore, Family, HandlerBacklog, Lease, LeaseState,
@@ -166,6 +169,7 @@ const PRODUCTION: &str = "production";
 pub(crate) struct Shared {
     state: Mutex<State>,
     watchers: Watchers,
+    open_publishers: Arc<OpenPublishers>,
 }
 
 impl Shared {
@@ -261,7 +265,8 @@ impl EventStore for MemoryStore {
         let mut is_due = false;
         let mut outcomes = Vec::with_capacity(staged.len());
         let mut state = self.shared.lock();
-        check_types(&batch.events, |id| state.type_of(id))?;
+        state.check_version(batch)?;
+        batch.check_ids(|id| state.copy_of(id))?;
         for event in &staged {
             let outcome = state.append(event);
             is_due |= event.is_due(outcome);
@@ -378,6 +383,10 @@ impl EventStore for MemoryStore {
     }
 
     fn operate(&self) -> Option<&dyn AdminStore> {
+        Some(self)
+    }
+
+    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
         Some(self)
     }
 

@@ -17,6 +17,7 @@ use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::AfterCrash;
 use crate::store::operate::{ErrorId, Failure, Pause, PauseTarget, Record, ReportKind};
+use crate::store::subscriptions::Subscription;
 
 /// Where a delivery is: the queue of its handler and the position of its event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -61,6 +62,8 @@ pub(super) struct EventRow {
     pub(super) key: Option<OrderingKey>,
     pub(super) lane: u8,
     pub(super) stored_at: Timestamp,
+    /// When its first deliveries became due. This is later than `stored_at` for a delayed event.
+    pub(super) due_at: Timestamp,
     /// The last completion of one of its deliveries.
     pub(super) completed_at: Option<Timestamp>,
     /// The queues of every handler the event ever had a delivery for. It outlives the deliveries.
@@ -294,6 +297,8 @@ pub(super) struct State {
     /// The records of actions, by the names of their plans.
     pub(super) records: HashMap<String, Record>,
     pub(super) reports: BTreeMap<(ReportKind, Timestamp, String), String>,
+    pub(super) subscriptions: Vec<Subscription>,
+    pub(super) subscriptions_version: i64,
     pub(super) completion_history: bool,
     pub(super) allow_in_production: bool,
 }

@@ -18,16 +18,17 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::append::{StagedEvent, check_types};
+use super::append::StagedEvent;
 use super::state::State;
+use super::subscriptions::OpenPublisher;
 use super::{Memory, Shared};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::event::{EventId, EventType};
+use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::store::{
     AppendBatch, AppendOutcome, Appended, CommitError, Completed, HandleOf, Lends, NewEvent,
-    Settled, StoreTransaction,
+    Settled, StoreTransaction, StoredCopy,
 };
 
 /// A transaction of a [`MemoryStore`](super::MemoryStore).
@@ -48,11 +49,13 @@ pub struct MemoryTransaction {
     staged: HashMap<EventId, StagedId>,
     completed: Vec<(Completed, Timestamp)>,
     on_commit: Vec<Box<dyn FnOnce() + Send>>,
+    /// Set by the first append.
+    publisher: Option<OpenPublisher>,
 }
 
-/// The type of what is staged under an id, and its handlers.
+/// The index of the first event that is staged under an id, and the handlers of all of them.
 struct StagedId {
-    event_type: EventType,
+    first: usize,
     handlers: SmallVec<[Arc<[HandlerId]>; 1]>,
 }
 
@@ -74,6 +77,7 @@ impl MemoryTransaction {
             staged: HashMap::new(),
             completed: Vec::new(),
             on_commit: Vec::new(),
+            publisher: None,
         }
     }
 
@@ -119,14 +123,19 @@ impl MemoryTransaction {
     pub(super) fn append(&mut self, batch: &AppendBatch) -> Result<Appended> {
         let shared = self.shared.clone();
         let state = shared.lock();
-        let staged_type = |id: &EventId| self.staged.get(id).map(|staged| &staged.event_type);
-        check_types(&batch.events, |id| {
-            state.type_of(id).or_else(|| staged_type(id))
-        })?;
+        state.check_version(batch)?;
+        let staged = |id: &EventId| {
+            let (event, _) = self.events.get(self.staged.get(id)?.first)?;
+            Some(StoredCopy::of(&event.envelope))
+        };
+        batch.check_ids(|id| state.copy_of(id).or_else(|| staged(id)))?;
+        self.publisher
+            .get_or_insert_with(|| shared.open_publishers.open());
         let outcomes = batch.events.iter().map(|event| {
             let outcome = self.predict(&state, event);
+            let first = self.events.len();
             let new = || StagedId {
-                event_type: event.envelope.event_type.clone(),
+                first,
                 handlers: SmallVec::new(),
             };
             let staged = self
@@ -196,11 +205,8 @@ impl MemoryTransaction {
         {
             return Err(CommitError::RolledBack(Error::LeaseLost));
         }
-        let conflict = |(event, _): &(NewEvent, Timestamp)| {
-            event.conflict_with(state.type_of(&event.envelope.id)?)
-        };
-        if let Some(conflict) = self.events.iter().find_map(conflict) {
-            return Err(CommitError::RolledBack(conflict));
+        for (event, _) in &mut self.events {
+            check_id_again(&state, event).map_err(CommitError::RolledBack)?;
         }
         for (completed, now) in &self.completed {
             if let Ok(place) = state.fence(&completed.lease) {
@@ -219,6 +225,16 @@ impl MemoryTransaction {
         drop(state);
         Ok(is_due)
     }
+}
+
+/// Another transaction may have stored an event under the same id since the append.
+fn check_id_again(state: &State, event: &mut NewEvent) -> Result {
+    if let Some(copy) = state.copy_of(&event.envelope.id)
+        && event.needs_alias(&copy)?
+    {
+        event.use_alias()?;
+    }
+    Ok(())
 }
 
 impl Lends<MemoryTransaction> for Memory {}

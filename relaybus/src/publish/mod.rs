@@ -4,6 +4,7 @@
 //! database, so a rejected event leaves the caller's transaction usable. It rejects events that fail validation, have
 //! an invalid ordering key or contain text that cannot be stored, and, if configured, events with no handler or route.
 
+mod append;
 mod batch;
 mod draft;
 mod finite;

@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::draft::{Content, Draft};
 use crate::cause;
 use crate::duration::IntoDuration;
-use crate::engine::{Engine, UnroutedEvents};
+use crate::engine::Engine;
 use crate::envelope::Envelope;
 use crate::error::{Error, Result};
-use crate::event::{EventId, EventType, OrderingKey};
+use crate::event::{EventId, OrderingKey};
 use crate::headers::Headers;
 use crate::store::{AppendBatch, NewEvent};
 use crate::trace::{TRACEPARENT, TRACESTATE};
@@ -105,7 +105,9 @@ pub(super) struct Prepared {
     pub(super) delayed: bool,
 }
 
-/// Turns drafts into a batch. `span_headers` come from the tracer, and the caller's own headers override them.
+/// Turns drafts into a batch whose events have no handlers yet.
+///
+/// `span_headers` come from the tracer, and the caller's own headers override them.
 pub(super) fn prepare(
     engine: &Engine,
     drafts: Vec<Draft>,
@@ -132,10 +134,6 @@ pub(super) fn prepare(
     } in drafts
     {
         let Content { payload, key } = content?;
-        let handlers = engine.handlers.of(&event_type);
-        if handlers.is_empty() {
-            unrouted(engine, &event_type)?;
-        }
         let fresh_id = settings.id.is_none() && engine.id_maker.is_none();
         let other_names = if fresh_id {
             Vec::new()
@@ -157,7 +155,10 @@ pub(super) fn prepare(
             envelope.correlation_id = correlation.clone();
         }
         envelope.causation_id = causation.clone();
-        let mut event = NewEvent::new(envelope, handlers, due_at);
+        let mut event = NewEvent::new(envelope, Arc::default(), due_at);
+        if !fresh_id {
+            event.allow_alias();
+        }
         event.fresh_id = fresh_id;
         event.other_names = other_names;
         event.is_unordered = prepared.delayed && !settings.in_order && event.envelope.key.is_some();
@@ -173,21 +174,4 @@ fn joined_headers(own: Vec<(String, String)>, span: Vec<(String, String)>) -> Re
         .into_iter()
         .filter(|(name, _)| !(own_trace && (name == TRACEPARENT || name == TRACESTATE)));
     Headers::new(span.chain(own))
-}
-
-fn unrouted(engine: &Engine, event_type: &EventType) -> Result<()> {
-    match engine.options.unrouted {
-        UnroutedEvents::Warn => {
-            engine.warn_unrouted(event_type);
-            Ok(())
-        }
-        UnroutedEvents::Reject => {
-            let forgotten = engine
-                .forgotten_handler_of(event_type)
-                .map_or_else(String::new, |handler| format!(" ({handler})"));
-            Err(Error::configuration(format!(
-                "event `{event_type}` has no handler and no route{forgotten}: register one, or allow unrouted events with `.unrouted_events(..)` on the bus builder"
-            )))
-        }
-    }
 }

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 
+use super::append::append;
 use super::batch::EventBatch;
 use super::draft::Draft;
 use super::prepare::{Prepared, PublishSettings, prepare};
@@ -141,10 +142,14 @@ impl<'a, S: EventStore> Publish<'a, S> {
     }
 
     pub(crate) fn alone(engine: &'a Arc<Engine>, store: &'a S, draft: Draft) -> Self {
-        Self::to(engine, Target::Alone(store), draft)
+        Self::to::<S::Transaction>(engine, Target::Alone(store), draft)
     }
 
-    fn to(engine: &'a Arc<Engine>, target: Target<'a, S>, draft: Draft) -> Self {
+    fn to<H: HandleOf<S::Family> + ?Sized>(
+        engine: &'a Arc<Engine>,
+        target: Target<'a, S, H>,
+        draft: Draft,
+    ) -> Self {
         let start = move |settings| -> BoxFuture<'a, Result<PublishReceipt>> {
             Box::pin(async move {
                 let receipts = write(engine, target, vec![draft], settings).await?;
@@ -165,6 +170,9 @@ impl<'a, S: EventStore> Publish<'a, S> {
     ///
     /// If the id belongs to an event of another type, the publish is rejected with `RELAYBUS_EVENT_ID_CONFLICT`, and
     /// the transaction can continue.
+    ///
+    /// Ids are unique per source. If an event from another source has this id, the new event is stored under the id
+    /// `<id>@<hash of the source>`, which the receipt reports.
     #[doc(alias("idempotency key", "deduplicate"))]
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.settings.id(id.into());
@@ -192,10 +200,14 @@ impl<'a, S: EventStore> PublishAll<'a, S> {
     }
 
     pub(crate) fn alone(engine: &'a Arc<Engine>, store: &'a S, batch: EventBatch) -> Self {
-        Self::to(engine, Target::Alone(store), batch)
+        Self::to::<S::Transaction>(engine, Target::Alone(store), batch)
     }
 
-    fn to(engine: &'a Arc<Engine>, target: Target<'a, S>, batch: EventBatch) -> Self {
+    fn to<H: HandleOf<S::Family> + ?Sized>(
+        engine: &'a Arc<Engine>,
+        target: Target<'a, S, H>,
+        batch: EventBatch,
+    ) -> Self {
         let start = move |settings| -> BoxFuture<'a, Result<Vec<PublishReceipt>>> {
             Box::pin(write(engine, target, batch.into_drafts(), settings))
         };
@@ -310,9 +322,9 @@ impl<S: EventStore> Future for PublishAll<'_, S> {
     }
 }
 
-async fn write<S: EventStore>(
+async fn write<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     engine: &Arc<Engine>,
-    target: Target<'_, S>,
+    target: Target<'_, S, H>,
     drafts: Vec<Draft>,
     settings: PublishSettings,
 ) -> Result<Vec<PublishReceipt>> {
@@ -368,13 +380,13 @@ async fn write<S: EventStore>(
     result
 }
 
-async fn store<S: EventStore>(
+async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     engine: &Arc<Engine>,
-    target: Target<'_, S>,
-    prepared: Prepared,
+    target: Target<'_, S, H>,
+    mut prepared: Prepared,
 ) -> Result<Vec<PublishReceipt>> {
     let (alone, isolated) = (target.is_alone(), target.isolated().is_some());
-    let appended = target.append(&prepared.batch).await?;
+    let appended = append(engine, target, &mut prepared.batch).await?;
     if !prepared.delayed {
         if alone {
             engine.committed();

@@ -4,33 +4,28 @@ use std::sync::Arc;
 
 use crate::engine::Isolated;
 use crate::error::{Error, Result};
-use crate::store::{AppendBatch, Appended, EventStore, Family, HandleOf};
+use crate::store::{AppendBatch, Appended, EventStore, HandleOf};
 
 /// Where the events are written.
-pub(super) enum Target<'a, S: EventStore> {
+pub(super) enum Target<'a, S, H: ?Sized> {
     /// The caller's transaction. If it has an explicit isolation level, notifications are deferred until it commits.
-    Handle(
-        &'a S,
-        <S::Family as Family>::Handle<'a>,
-        Option<Arc<Isolated>>,
-    ),
+    Handle(&'a S, &'a mut H, Option<Arc<Isolated>>),
     /// A separate transaction that the store opens and commits.
     Alone(&'a S),
     /// A transaction of another database. The publish is rejected.
     Elsewhere,
 }
 
-impl<'a, S: EventStore> Target<'a, S> {
-    pub(super) fn of<H: HandleOf<S::Family> + ?Sized>(store: &'a S, handle: &'a mut H) -> Self {
-        if handle
-            .database()
+impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
+    pub(super) fn of(store: &'a S, handle: &'a mut H) -> Self {
+        if H::database(handle)
             .zip(store.database())
             .is_some_and(|(theirs, ours)| theirs != ours)
         {
             return Self::Elsewhere;
         }
-        let isolated = Isolated::at(handle.address());
-        Self::Handle(store, handle.handle(), isolated)
+        let isolated = Isolated::at(H::address(handle));
+        Self::Handle(store, handle, isolated)
     }
 
     pub(super) fn is_alone(&self) -> bool {
@@ -44,9 +39,9 @@ impl<'a, S: EventStore> Target<'a, S> {
         }
     }
 
-    pub(super) async fn append(self, batch: &AppendBatch) -> Result<Appended> {
+    pub(super) async fn append(&mut self, batch: &AppendBatch) -> Result<Appended> {
         match self {
-            Self::Handle(store, handle, _) => store.append(handle, batch).await,
+            Self::Handle(store, handle, _) => store.append(H::handle(handle), batch).await,
             Self::Alone(store) => store.append_alone(batch).await,
             Self::Elsewhere => Err(Error::configuration(
                 "this transaction belongs to another database: publish through the bus whose store opened it",

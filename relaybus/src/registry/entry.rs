@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use super::backfill::Backfill;
 use super::consumable::Consumable;
 use super::extract::{Needs, Parts, check_arguments};
 use crate::envelope::{Envelope, RawPayload};
@@ -182,6 +183,8 @@ pub fn decode_any<E: Consumable>(envelope: &Envelope<RawPayload>) -> Result<Box<
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct ConsumerOptions {
+    /// Which past events the handler receives when it subscribes for the first time.
+    pub backfill: Option<Backfill>,
     /// The parts of the bus's retry policy that this handler overrides.
     pub retry: RetryOverrides,
     /// The handler's timeout. `None` uses the bus's default.
@@ -196,11 +199,19 @@ pub struct ConsumerOptions {
 impl ConsumerOptions {
     /// Overrides nothing: every setting has its default.
     pub const NONE: Self = Self {
+        backfill: None,
         retry: RetryOverrides::NONE,
         timeout: None,
         concurrency: None,
         order: Order::Strict,
     };
+
+    /// Returns these settings with a backfill. Used by generated code.
+    #[must_use]
+    pub const fn with_backfill(mut self, backfill: Backfill) -> Self {
+        self.backfill = Some(backfill);
+        self
+    }
 
     /// Creates a handler's settings from the arguments of its `#[consumer]` attribute. Used by generated code.
     #[must_use]
@@ -211,6 +222,7 @@ impl ConsumerOptions {
         order: Order,
     ) -> Self {
         Self {
+            backfill: None,
             retry,
             timeout,
             concurrency,

@@ -4,6 +4,7 @@
 //! function that creates the handler's future. The `inventory` crate collects the entries from all linked crates in
 //! unspecified order, so the bus sorts them by id and rejects duplicate ids.
 
+mod backfill;
 mod consumable;
 mod entry;
 mod extract;
@@ -13,6 +14,7 @@ mod state;
 
 pub use crate::engine::HandlerCall;
 pub use crate::handler_id::HandlerId;
+pub use backfill::Backfill;
 pub use consumable::Consumable;
 pub use entry::{
     CallFn, Consumer, ConsumerOptions, Consumers, DecodeFn, Entry, EntryGroup, LentBy, Order,

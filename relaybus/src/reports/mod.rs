@@ -20,5 +20,5 @@ pub use figure::{Figure, Histogram};
 pub(crate) use merge::{by_step, merge_hours, merge_minutes, retire};
 pub(crate) use meter::Meter;
 pub(crate) use stored::{ALWAYS, HOUR, INTERVAL, KEPT, MINUTE, figures, floor, read, report};
-pub use worker::{HandlerPolicy, HandlerReport, LongRun, VersionMark, WorkerReport};
+pub use worker::{HandlerPolicy, HandlerReport, LongRun, MissedEvents, VersionMark, WorkerReport};
 pub(crate) use worker::{Reading, session_owner, worker_of};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, Result};
-use crate::event::{EventType, OrderingKey};
+use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 
 /// A batch of events to store, together with their deliveries.
@@ -21,6 +21,12 @@ pub struct AppendBatch {
     /// If `true`, the store timestamps the events with its own time. It also shifts each due time, so that the event's
     /// delay (`due_at` minus `now`) stays the same. Clock skew on the publisher therefore has no effect.
     pub by_store_clock: bool,
+    /// The version of the [durable subscriptions](super::subscriptions) from which the publisher chose the events'
+    /// handlers, or `None` to skip the check.
+    ///
+    /// If the store's current version differs, the store rejects the batch with [`Error::SubscriptionsChanged`] and
+    /// the caller's transaction stays usable. A store may skip the check if every event in the batch is a duplicate.
+    pub subscriptions_version: Option<i64>,
 }
 
 impl AppendBatch {
@@ -32,6 +38,7 @@ impl AppendBatch {
             events,
             now,
             by_store_clock: false,
+            subscriptions_version: None,
         }
     }
 
@@ -72,6 +79,14 @@ pub struct NewEvent {
     /// Other names of the event type, if it was renamed. If a stored event has the same id and one of these type names,
     /// the store treats the new event as a duplicate instead of reporting an id conflict.
     pub other_names: Vec<EventType>,
+    /// The id to store the event under if its own id belongs to a different event, such as one from another source.
+    ///
+    /// The store rejects the batch with [`Error::EventIdTaken`] if an event is stored under this alias, or if
+    /// [`NewEvent::needs_alias`] returns `true` for the event that is stored under the id. The caller's transaction
+    /// stays usable. [`AppendBatch::check_ids`] applies both rules.
+    pub alias: Option<EventId>,
+    /// Whether the event came from a broker.
+    pub(crate) is_received: bool,
 }
 
 impl NewEvent {
@@ -102,6 +117,8 @@ impl NewEvent {
             fresh_id: false,
             is_unordered: false,
             other_names: Vec::new(),
+            alias: None,
+            is_received: false,
         }
     }
 

@@ -56,6 +56,7 @@ macro_rules! __store_operations {
                 database() -> Option<&$crate::store::Database>;
                 share() -> Option<&$crate::store::Share>;
                 operate() -> Option<&dyn $crate::store::operate::AdminStore>;
+                subscription_store() -> Option<&dyn $crate::store::subscriptions::SubscriptionStore>;
                 is_serialization_failure(error: &(dyn std::error::Error + 'static)) -> bool;
                 fault_in(error: &(dyn std::error::Error + 'static)) -> Option<$crate::store::StoreFault>;
                 force_close() -> ();
@@ -64,6 +65,7 @@ macro_rules! __store_operations {
             called {
                 setup() -> ();
                 verify() -> ();
+                require_revision(feature: &'static str) -> ();
                 append_alone(batch: &'a $crate::store::AppendBatch) -> $crate::store::Appended;
                 inspect(lease: &'a $crate::store::Lease) -> $crate::store::LeaseState;
                 list_deliveries(query: &'a $crate::store::DeliveryQuery, now: $crate::clock::Timestamp)
@@ -160,6 +162,8 @@ macro_rules! __unless_own {
     (handles [handles $($more:ident)*] $code:tt) => {};
     (database [database $($more:ident)*] $code:tt) => {};
     (operate [operate $($more:ident)*] $code:tt) => {};
+    (subscription_store [subscription_store $($more:ident)*] $code:tt) => {};
+    (require_revision [require_revision $($more:ident)*] $code:tt) => {};
     (share [share $($more:ident)*] $code:tt) => {};
     (is_serialization_failure [is_serialization_failure $($more:ident)*] $code:tt) => {};
     (fault_in [fault_in $($more:ident)*] $code:tt) => {};

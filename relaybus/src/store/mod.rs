@@ -40,7 +40,8 @@
 //! 2. *Deduplicated by id*: each event id is stored once. Appending the event again adds deliveries only for
 //!    handlers that never had one, even if the earlier deliveries have completed. An event with the same id but a
 //!    different type is rejected with [`crate::Error::EventIdConflict`], together with the rest of its batch. The
-//!    caller's transaction stays usable.
+//!    caller's transaction stays usable. The same id from another source is a different event: see
+//!    [`NewEvent::alias`].
 //! 3. *Fenced*: completing, rescheduling, dead-lettering or releasing a delivery has no effect unless the lease's
 //!    token is still valid.
 //! 4. *Ordered*: a delivery with a key can be claimed only when no earlier delivery with the same handler and key
@@ -65,6 +66,7 @@
 
 mod admin;
 mod alarm;
+mod announce;
 mod any;
 mod append;
 mod claim;
@@ -72,10 +74,12 @@ mod database;
 mod fault;
 mod forward;
 mod handle;
+mod identity;
 mod lease;
 pub mod operate;
 mod settle;
 mod share;
+pub mod subscriptions;
 mod transaction;
 mod watchers;
 
@@ -85,6 +89,7 @@ pub use admin::{
     Requeued, Statistics,
 };
 pub use alarm::{ALARM_TIME, LeaseAlarm};
+pub(crate) use announce::announce;
 pub use any::{AnyFamily, AnySession, AnyStore, AnyTransaction};
 pub use append::{AppendBatch, AppendOutcome, Appended, NewEvent};
 pub use claim::{ClaimRequest, Claimed, HandlerSlots, Run, Turn, TurnRequest};
@@ -92,6 +97,8 @@ pub use database::Database;
 pub(crate) use database::{inside, with_marks};
 pub use fault::StoreFault;
 pub use handle::{Family, HandleOf, Lends, TypeRef};
+pub(crate) use identity::original_id;
+pub use identity::{ORIGINAL_ID, StoredCopy};
 pub use lease::{
     AfterCrash, LANES, Lease, LeaseState, LeaseToken, SessionRequest, lane_of, stable_hash,
 };
@@ -397,6 +404,23 @@ pub trait EventStore: Send + Sync + 'static {
     /// The default returns `None`. Such a store delivers events, but does not support the admin API.
     fn operate(&self) -> Option<&dyn operate::AdminStore> {
         None
+    }
+
+    /// Returns the interface through which the bus reads and changes durable subscriptions.
+    ///
+    /// The default returns `None`. A bus with such a store cannot start with durable subscriptions.
+    fn subscription_store(&self) -> Option<&dyn subscriptions::SubscriptionStore> {
+        None
+    }
+
+    /// Checks that the store's schema supports an optional feature. `start` calls this for each enabled feature that
+    /// earlier releases do not know, and `feature` names it in messages. The store should log a warning if workers of
+    /// such a release are running.
+    ///
+    /// The default accepts every feature.
+    fn require_revision(&self, feature: &'static str) -> impl Future<Output = Result<()>> + Send {
+        let _ = feature;
+        std::future::ready(Ok(()))
     }
 
     /// Returns the count of buses that use this store and its clones, if the store can be cloned. A stopping bus

@@ -1,7 +1,7 @@
 //! The inbox, which stores the events that a transport receives.
 //!
-//! The inbox stores each event with one delivery per local handler, and the transport then acknowledges the message.
-//! Events are deduplicated by id, so a message that the broker redelivers is not stored again.
+//! The inbox stores each event with one delivery per handler, and the transport then acknowledges the message.
+//! Events are deduplicated by source and id, so a message that the broker redelivers is not stored again.
 
 use std::fmt;
 use std::sync::Arc;
@@ -55,11 +55,12 @@ impl Received {
 /// What the inbox did with a received event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReceiveOutcome {
-    /// The event was stored, with one delivery for each local handler.
+    /// The event was stored, with one delivery for each handler of this bus and each subscribed handler.
     Accepted,
-    /// An event with this id was already stored.
+    /// An event with this source and id was already stored.
     Duplicate,
-    /// No local handler accepts this event type, so the event was not stored.
+    /// No handler of this bus, no subscription and no running worker of this service takes this event type, so the
+    /// event was not stored.
     Ignored,
 }
 
@@ -74,7 +75,7 @@ impl Inbox {
         }
     }
 
-    /// Stores a batch of received events in order and in one commit, deduplicating them by id. The transport must wait
+    /// Stores a batch of received events in order and in one commit, skipping duplicates. The transport must wait
     /// for this call to finish before it acknowledges the messages or passes in later ones.
     ///
     /// Returns one result per event. An error in this list means that the event can never be stored, either because it

@@ -14,9 +14,9 @@ mod request;
 mod route;
 mod wire_type;
 
+pub(crate) use crate::handler_id::ROUTE_PREFIX;
 pub use inbox::{Inbox, Receive, ReceiveOutcome, Received};
 pub use request::{Progress, SendRequest};
-pub(crate) use route::ROUTE_PREFIX;
 pub use route::{DEFAULT_ROUTE_TIMEOUT, Route, route_handler_id};
 pub use wire_type::{ApplyWireTypes, WireType};
 

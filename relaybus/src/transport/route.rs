@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::wire_type::WireType;
 use crate::error::Result;
 use crate::event::{Event, EventType, TakenType, TakenTypes};
-use crate::handler_id::HandlerId;
+use crate::handler_id::{HandlerId, ROUTE_PREFIX};
 use crate::retry::{RetryOverrides, RetryPolicy};
 
 /// The default for [`Route::timeout`].
@@ -101,9 +101,6 @@ impl Route {
         RetryPolicy::route_default().overridden(&self.retry)
     }
 }
-
-/// How the ids of routes begin, and of no other handler.
-pub(crate) const ROUTE_PREFIX: &str = "relaybus.transport:";
 
 /// Returns the handler id of the route that sends to `destination` on `transport`.
 ///

@@ -16,12 +16,13 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use mongodb::ClientSession;
+use mongodb::bson::doc;
 use relaybus::store::{
-    AppendBatch, Appended, CommitError, NewEvent, StoreTransaction, stable_hash,
+    AppendBatch, AppendOutcome, Appended, CommitError, NewEvent, StoreTransaction, stable_hash,
 };
 use relaybus::{Error, Result, clock::Timestamp};
 
-use super::connection::commands::Commands;
+use super::connection::commands::{Commands, rows};
 use super::connection::lock;
 use super::connection::server::PATIENCE;
 use super::connection::transaction::{Own, Tries, abort, is_open};
@@ -29,6 +30,7 @@ use super::documents::{LARGE, event_id};
 use super::error::{DUPLICATE, STORING, code_in, may_run_again};
 use super::inner::Inner;
 use crate::background::within;
+use crate::rejections::is_rejected_append;
 use plan::Plan;
 
 /// The maximum size of an event's payload and headers together, in bytes. This is MongoDB's document limit of 16
@@ -62,19 +64,17 @@ impl Inner {
             });
         }
         let Some(own) = self.transactions.own(session) else {
-            return self
-                .write(
-                    self.server.to(STORING).inside(session),
-                    batch,
-                    now,
-                    Doubt::GivenIds,
-                )
-                .await;
+            self.check_subscriptions(batch, None).await?;
+            let commands = self.server.to(STORING).inside(session);
+            let appended = self.write(commands, batch, now, Doubt::GivenIds).await?;
+            self.check_subscriptions(batch, Some(&appended)).await?;
+            return Ok(appended);
         };
         self.stand_in_line(session, &own, batch).await?;
+        self.check_subscriptions(batch, None).await?;
         let was_torn = own.is_torn.swap(true, Ordering::Relaxed);
         let answer = self.write_or_begin_anew(session, &own, batch, now).await;
-        if matches!(answer, Ok(_) | Err(Error::EventIdConflict { .. })) {
+        if answer.as_ref().err().is_none_or(is_rejected_append) {
             own.is_torn.store(was_torn, Ordering::Relaxed);
         }
         own.has_due.fetch_or(
@@ -83,12 +83,31 @@ impl Inner {
                 .is_ok_and(|appended| has_due(batch, appended)),
             Ordering::Relaxed,
         );
-        answer
+        let appended = answer?;
+        self.check_subscriptions(batch, Some(&appended)).await?;
+        Ok(appended)
+    }
+
+    /// Rejects a batch whose subscriptions are outdated. `written` is the result of a write that has already happened.
+    async fn check_subscriptions(&self, batch: &AppendBatch, written: Option<&Appended>) -> Result {
+        if self.subscriptions_version.is_current(batch).await? {
+            return Ok(());
+        }
+        let outcomes = written
+            .iter()
+            .flat_map(|written| &written.outcomes)
+            .enumerate();
+        let stored =
+            outcomes.filter(|(_, outcome)| matches!(outcome, AppendOutcome::Stored { .. }));
+        Err(Error::subscriptions_changed(
+            stored.map(|(index, _)| index).collect(),
+        ))
     }
 
     pub(super) async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
         if matches!(&batch.events[..], [event] if is_one_document(event)) {
             let now = self.admit(batch).await?;
+            self.check_subscriptions(batch, None).await?;
             let mut plan = Plan::new(batch, Vec::new(), now)?;
             self.draw_positions(&mut self.server.to(STORING), &mut plan, now)
                 .await?;
@@ -101,6 +120,7 @@ impl Inner {
                 if has_due(batch, &appended) {
                     self.wakeups.committed();
                 }
+                self.check_subscriptions(batch, Some(&appended)).await?;
                 return Ok(appended);
             }
         }
@@ -108,7 +128,13 @@ impl Inner {
         let mut tries = Tries::within(PATIENCE);
         loop {
             let mut transaction = self.begin_own(None).await?;
-            let appended = self.append(&mut transaction, batch).await?;
+            let appended = match self.append(&mut transaction, batch).await {
+                // This transaction is rolled back, so nothing stays stored.
+                Err(Error::SubscriptionsChanged { .. }) => {
+                    return Err(Error::subscriptions_changed(Vec::new()));
+                }
+                appended => appended?,
+            };
             match transaction.commit().await {
                 Ok(()) => return Ok(appended),
                 Err(CommitError::RolledBack(error))
@@ -208,8 +234,10 @@ impl Inner {
             .events
             .iter()
             .filter(|event| doubt == Doubt::AllIds || !event.fresh_id);
-        let doubted = doubted.map(|event| event_id(&event.envelope.id)).collect();
-        let mut plan = Plan::new(batch, commands.states(doubted).await?, now)?;
+        let ids = doubted.flat_map(|event| std::iter::once(&event.envelope.id).chain(&event.alias));
+        let (outbox, ids) = (self.server.outbox.name(), ids.map(event_id).collect());
+        let known = rows(commands.by_ids(outbox, ids, doc! { "hd": 0 }).await?)?;
+        let mut plan = Plan::new(batch, known, now)?;
         self.draw_positions(&mut commands, &mut plan, now).await?;
         commands.insert(&plan.documents()).await?;
         // It writes the event, so a purge that has not seen the new deliveries misses it.

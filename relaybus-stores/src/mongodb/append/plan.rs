@@ -42,6 +42,7 @@ impl<'b> Plan<'b> {
             .into_iter()
             .filter_map(|row| Some((row.event_id.clone()?, row)))
             .collect();
+        batch.check_ids(|id| known.get(id)?.copy())?;
         let mut places = HashMap::with_capacity(batch.events.len());
         let (mut events, mut outcomes) = (Vec::new(), Vec::new());
         for event in &batch.events {
@@ -85,6 +86,9 @@ impl<'b> Plan<'b> {
             if planned.is_new {
                 let mut document = planned.document(id);
                 planned.write_event(&mut document, self.now);
+                if planned.event.due_at > self.given {
+                    document.append(cstr!("da"), self.by_store_clock(planned.event.due_at));
+                }
                 if planned.bytes <= LARGE
                     && let Some(first) = deliveries.next()
                 {
@@ -110,7 +114,6 @@ impl<'b> Plan<'b> {
         planned: &Planned<'_>,
         (handler, due_at): (&HandlerId, Timestamp),
     ) {
-        let shift = self.now.as_micros().saturating_sub(self.given.as_micros());
         let due = if planned.key.is_some() {
             cstr!("d")
         } else {
@@ -118,11 +121,17 @@ impl<'b> Plan<'b> {
         };
         let lane = lane(&planned.event.envelope.id, planned.key.as_ref());
         document.append(cstr!("h"), handler.as_str());
-        document.append(due, due_at.as_micros().saturating_add(shift));
+        document.append(due, self.by_store_clock(due_at));
         document.append(cstr!("l"), i32::from(bucket_of(lane)));
         if due_at > self.given {
             document.append(cstr!("y"), true);
         }
+    }
+
+    /// Shifts a time from the clock of the batch to the clock that it is stored by.
+    fn by_store_clock(&self, at: Timestamp) -> i64 {
+        let shift = self.now.as_micros().saturating_sub(self.given.as_micros());
+        at.as_micros().saturating_add(shift)
     }
 
     /// The changes of known events that get further handlers.

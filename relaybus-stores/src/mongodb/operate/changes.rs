@@ -6,7 +6,6 @@ use std::collections::HashMap;
 use mongodb::bson::{Document, RawDocumentBuf, doc};
 use relaybus::event::EventId;
 use relaybus::registry::HandlerId;
-use relaybus::store::DeliveryId;
 use relaybus::store::operate::Delivery;
 use relaybus::{Result, clock::Timestamp};
 
@@ -102,27 +101,59 @@ impl Inner {
     pub(super) async fn deliver(
         &self,
         commands: &mut Commands<'_>,
-        id: &DeliveryId,
+        handler: &HandlerId,
+        events: &[EventId],
         now: Timestamp,
     ) -> Result<usize> {
-        let (event, handler) = (id.event_id(), id.handler());
-        let lacking = self
-            .server
-            .query(doc! { "_id": event_id(event), "hs": { "$ne": handler.as_str() } })
-            .then(doc! { "$project": { "n": 1, "t": 1, "k": 1, "ko": 1, "b": 1 } });
-        let Some(shared) = commands.ask(vec![lacking]).await?.pop() else {
-            return Ok(0);
+        let ids = events.iter().map(event_id).collect();
+        let fields = doc! { "n": 1, "t": 1, "k": 1, "ko": 1, "b": 1, "hs": 1, "da": 1 };
+        let (mut deliveries, mut gains) = (Vec::new(), Vec::new());
+        for found in commands
+            .by_ids(self.server.outbox.name(), ids, fields)
+            .await?
+        {
+            let row = Row::read(&found).map_err(malformed)?;
+            let Some(event) = row.event_id.filter(|_| !row.handlers.contains(handler)) else {
+                continue;
+            };
+            let due_at = row.delayed_until.map_or(now, |due_at| due_at.max(now));
+            let bucket = i32::from(bucket_of(lane(&event, row.key.as_ref())));
+            let mut pending = doc! { due_field(row.key.as_ref()): due_at.as_micros(), "l": bucket };
+            if due_at > now {
+                pending.insert("y", true);
+            }
+            let mut shared = Document::try_from(found).map_err(malformed)?;
+            shared.remove("hs");
+            shared.remove("da");
+            let shared = RawDocumentBuf::try_from(&shared).map_err(malformed)?;
+            deliveries.push(copy_for(shared, &event, handler, pending)?);
+            gains.push(row.id);
+        }
+        commands.insert(&deliveries).await?;
+        let gain = |ids| {
+            (
+                doc! { "_id": { "$in": ids } },
+                doc! { "$push": { "hs": handler.as_str() } },
+            )
         };
-        let key = Row::read(&shared).map_err(malformed)?.key;
-        let bucket = i32::from(bucket_of(lane(event, key.as_ref())));
-        let pending = doc! { due_field(key.as_ref()): now.as_micros(), "l": bucket };
         commands
-            .insert(&[copy_for(shared, event, handler, pending)?])
-            .await?;
-        let gain = doc! { "$push": { "hs": handler.as_str() } };
-        commands
-            .update(vec![(doc! { "_id": event_id(event) }, gain)])
+            .update(id_parts(gains).into_iter().map(gain).collect())
             .await
+    }
+
+    pub(super) async fn discard_pending(
+        &self,
+        commands: &mut Commands<'_>,
+        deliveries: &[Delivery],
+    ) -> Result<usize> {
+        let found = self
+            .unchanged(commands, deliveries.iter().collect())
+            .await?;
+        let pending = found
+            .into_iter()
+            .flatten()
+            .filter(|row| row.bucket.is_some() && row.died_at.is_none());
+        remove(commands, pending.collect()).await
     }
 
     async fn pending(

@@ -33,6 +33,7 @@ mod queues;
 mod reports;
 mod sessions;
 mod step;
+mod subscriptions;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -109,7 +110,7 @@ impl AdminStore for Inner {
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        self.make_step(step).boxed()
+        self.make_step(step, None).boxed()
     }
 
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {

@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use mongodb::bson::{RawDocument, doc, oid::ObjectId};
 use relaybus::Result;
 use relaybus::store::operate::{Change, Record, Step};
+use relaybus::store::subscriptions::SubscriptionChange;
 use relaybus::store::{AfterCrash, StoreTransaction};
 
 use crate::mongodb::connection::commands::{Commands, Query};
@@ -18,6 +19,7 @@ use crate::mongodb::error::{DUPLICATE, code_in, may_run_again};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::purge::Place;
 use crate::mongodb::wakeups::{ANYTHING, bell};
+use crate::rejections::unknown_change;
 
 /// What a change has done.
 struct Done {
@@ -27,14 +29,19 @@ struct Done {
 }
 
 impl Inner {
-    pub(super) async fn make_step(&self, step: &Step) -> Result<Record> {
+    /// Applies `instead` if it is given, and otherwise the step's own change.
+    pub(super) async fn make_step(
+        &self,
+        step: &Step,
+        instead: Option<&SubscriptionChange>,
+    ) -> Result<Record> {
         if step.steps_before == 0 {
             // An insert would create a collection, without the index that lets a step happen once.
             self.verify().await?;
         }
         let mut tries = Tries::within(PATIENCE);
         loop {
-            match self.try_step(step).await {
+            match self.try_step(step, instead).await {
                 Err(error)
                     if (may_run_again(&error) || code_in(&error) == Some(DUPLICATE))
                         && tries.again().await => {}
@@ -43,7 +50,7 @@ impl Inner {
         }
     }
 
-    async fn try_step(&self, step: &Step) -> Result<Record> {
+    async fn try_step(&self, step: &Step, instead: Option<&SubscriptionChange>) -> Result<Record> {
         let mut transaction = self.begin_own(None).await?;
         let mut commands = self
             .server
@@ -53,7 +60,7 @@ impl Inner {
         let mut record = record_in(&commands.ask(vec![own]).await?.pop().unwrap_or_default());
         let mut done = None;
         if !record.is_finished && record.steps == step.steps_before {
-            let done = done.insert(self.change(&mut commands, step).boxed().await?);
+            let done = done.insert(self.change(&mut commands, step, instead).boxed().await?);
             record.body.clone_from(&step.body);
             record.steps = record.steps.saturating_add(1);
             record.count = record.count.saturating_add(done.hits);
@@ -81,14 +88,38 @@ impl Inner {
         Ok(record)
     }
 
-    async fn change(&self, commands: &mut Commands<'_>, step: &Step) -> Result<Done> {
+    async fn change(
+        &self,
+        commands: &mut Commands<'_>,
+        step: &Step,
+        instead: Option<&SubscriptionChange>,
+    ) -> Result<Done> {
         let now = step.now;
+        if let Some(change) = instead {
+            let hits = match change {
+                SubscriptionChange::Deliver(handler, events) => {
+                    self.deliver(commands, handler, events, now).await?
+                }
+                SubscriptionChange::DiscardPending(deliveries) => {
+                    self.discard_pending(commands, deliveries).await?
+                }
+                _ => return Err(unknown_change()),
+            };
+            return Ok(Done {
+                hits: hits as u64,
+                has_more: false,
+                purged_to: None,
+            });
+        }
         let hits = match &step.change {
             Change::Requeue(letters) => self.revive(commands, letters, now).await?,
             Change::Discard(letters) => self.discard(commands, letters).await?,
             Change::RunNow(delivery) => self.run_now(commands, delivery, now).await?,
             Change::GiveUp(delivery, error) => self.give_up(commands, delivery, error, now).await?,
-            Change::Deliver(id) => self.deliver(commands, id, now).await?,
+            Change::Deliver(id) => {
+                let event = std::slice::from_ref(id.event_id());
+                self.deliver(commands, id.handler(), event, now).await?
+            }
             Change::Pause(pause) => self.pause(commands, pause).await?,
             Change::Resume(target) => self.resume(commands, target).await?,
             Change::HandOver { from, to, limit } => {

@@ -3,9 +3,8 @@
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 
-use relaybus::Result;
-use relaybus::store::{AppendOutcome, lane_of};
-use relaybus::{clock::Timestamp, event::EventType};
+use relaybus::store::{AppendOutcome, StoredCopy, lane_of};
+use relaybus::{Error, Result, clock::Timestamp};
 
 use super::rows::Row;
 use crate::postgres::args::key_number;
@@ -27,6 +26,7 @@ impl Inner {
     ) -> Result<()> {
         let failed = |error: RunError| error.into_error(STORING);
         let mut ids: Vec<&[u8]> = known.iter().map(|&place| rows[place].id).collect();
+        ids.extend(known.iter().filter_map(|&place| rows[place].alias));
         ids.sort_unstable();
         ids.dedup();
         let ids = ids.into_iter().map(|id| Some(Cow::Borrowed(id)));
@@ -37,6 +37,9 @@ impl Inner {
             PgColumn::Int8,
             PgColumn::Text,
             PgColumn::Text,
+            PgColumn::Text,
+            PgColumn::Text,
+            PgColumn::Int8,
         ];
         let answer = handle
             .run(&self.sql.lock_known, &values, &columns, self.prepared())
@@ -45,13 +48,19 @@ impl Inner {
         let mut there: HashMap<Vec<u8>, Known> =
             answer.rows.into_iter().filter_map(Known::read).collect();
         let mut added = Added::default();
+        let mut taken: Vec<usize> = Vec::new();
         for &place in known {
             let row = &rows[place];
+            if row.alias.is_some_and(|alias| there.contains_key(alias)) {
+                taken.push(place);
+                continue;
+            }
             let Some(known) = there.get_mut(row.id) else {
                 continue;
             };
-            if let Some(conflict) = row.event.conflict_with(&known.event_type) {
-                return Err(conflict);
+            if row.event.needs_alias(&known.copy())? {
+                taken.push(place);
+                continue;
             }
             let before = added.handlers.len();
             for &handler in row.handlers {
@@ -63,6 +72,9 @@ impl Inner {
             outcomes[place] = Some(AppendOutcome::Known {
                 added: added.handlers.len() - before,
             });
+        }
+        if !taken.is_empty() {
+            return Err(Error::event_id_taken(taken));
         }
         if added.handlers.is_empty() {
             return Ok(());
@@ -89,35 +101,49 @@ impl Inner {
 
 /// What an event that is there has.
 struct Known {
-    event_type: EventType,
     handlers: Vec<i16>,
     sequence: Option<i64>,
     key: Option<String>,
+    event_type: String,
+    source: String,
+    payload: String,
+    occurred_at: Timestamp,
 }
 
 impl Known {
     fn read(row: Vec<PgValue<'static>>) -> Option<(Vec<u8>, Self)> {
-        match <[PgValue<'static>; 5]>::try_from(row).ok()? {
-            [
-                PgValue::Bytes(Some(id)),
-                PgValue::Int2s(handlers),
-                PgValue::Int8(sequence),
-                PgValue::Text(key),
-                PgValue::Text(Some(event_type)),
-            ] => {
-                let event_type = EventType::stored(event_type.into_owned());
-                Some((
-                    id.into_owned(),
-                    Self {
-                        event_type,
-                        handlers,
-                        sequence,
-                        key: key.map(Cow::into_owned),
-                    },
-                ))
-            }
-            _ => None,
-        }
+        let [
+            PgValue::Bytes(Some(id)),
+            PgValue::Int2s(handlers),
+            PgValue::Int8(sequence),
+            PgValue::Text(key),
+            PgValue::Text(Some(event_type)),
+            PgValue::Text(Some(source)),
+            PgValue::Text(Some(payload)),
+            PgValue::Int8(occurred_at),
+        ] = <[PgValue<'static>; 8]>::try_from(row).ok()?
+        else {
+            return None;
+        };
+        let known = Self {
+            handlers,
+            sequence,
+            key: key.map(Cow::into_owned),
+            event_type: event_type.into_owned(),
+            source: source.into_owned(),
+            payload: payload.into_owned(),
+            occurred_at: occurred_at.map_or(Timestamp::MAX, Timestamp::from_micros),
+        };
+        Some((id.into_owned(), known))
+    }
+
+    fn copy(&self) -> StoredCopy<'_> {
+        StoredCopy::new(
+            &self.event_type,
+            &self.source,
+            &self.payload,
+            self.occurred_at,
+        )
     }
 }
 

@@ -161,7 +161,11 @@ impl Inner {
             Vec::new()
         };
         // They find that nobody tells them, and go on alone.
-        others.retain(|other| !self.held_keys.meets(&other.parcel.batch));
+        others.retain(|other| {
+            let other = &other.parcel.batch;
+            !self.held_keys.meets(other)
+                && other.subscriptions_version == batch.subscriptions_version
+        });
         let batches =
             || std::iter::once(batch).chain(others.iter().map(|other| &other.parcel.batch));
         let events: Vec<&NewEvent> = batches().flat_map(|batch| &batch.events).collect();

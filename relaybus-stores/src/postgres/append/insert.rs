@@ -8,7 +8,9 @@ use std::collections::HashSet;
 use super::key_locks::KeyLocks;
 use super::rows::{Row, slots_of, values_of};
 use crate::postgres::connection::handle::{PgAnswer, PgColumn, PgHandle, RunError, number};
+use crate::postgres::connection::values::Values;
 use crate::postgres::inner::Inner;
+use crate::statements::Statement;
 
 impl Inner {
     /// Inserts events; which of them were not there before.
@@ -21,6 +23,9 @@ impl Inner {
         if rows.is_empty() {
             return Ok(Stored::All(0));
         }
+        // The statements for fresh ids only report their deliveries, so they cannot tell whether events without any
+        // were stored.
+        let fresh = fresh && rows.iter().any(|row| !row.handlers.is_empty());
         let slots = slots_of(rows);
         let locks = KeyLocks::of(handle, slots.len());
         if slots.is_empty() || locks != KeyLocks::Many {
@@ -30,25 +35,17 @@ impl Inner {
             if slots.is_empty() || stored.len() > 0 {
                 return Ok(stored);
             }
-            // They were there, or a transaction has many keys.
+            // They were there, the subscriptions have changed, or a transaction has many keys.
         }
-        let values = values_of(rows, self.lock_class, Some((slots, locks)));
+        let values = values_of(rows, self.lock_class, Some((slots, locks)), fresh);
         if fresh {
-            handle
-                .run(
-                    &self.sql.append_batch_fresh_of_many_keys,
-                    &values,
-                    &[],
-                    self.prepared(),
-                )
-                .await?;
-            return Ok(Stored::All(rows.len()));
+            let text = &self.sql.append_batch_fresh_of_many_keys;
+            return self
+                .insert_all_or_none(handle, text, &values, rows.len())
+                .await;
         }
         let text = &self.sql.append_batch_of_many_keys;
-        let answer = handle
-            .run(text, &values, &[PgColumn::Int8], self.prepared())
-            .await?;
-        Ok(Stored::places(answer))
+        self.insert_some(handle, text, &values).await
     }
 
     async fn insert_with_few_keys(
@@ -67,53 +64,48 @@ impl Inner {
                 (Some(_), true) => &self.sql.append_one_keyed_fresh,
                 (Some(_), false) => &self.sql.append_one_keyed,
             };
-            let answer = handle
-                .run(
-                    text,
-                    &row.values(self.lock_class, locks),
-                    &[],
-                    self.prepared(),
-                )
-                .await?;
-            return Ok(if answer.affected > 0 {
-                Stored::All(1)
-            } else {
-                Stored::Some(HashSet::new())
-            });
+            let values = row.values(self.lock_class, locks, fresh);
+            return self.insert_all_or_none(handle, text, &values, 1).await;
         }
         if fresh && rows.iter().all(|row| row.own_key().is_none()) {
-            let values = values_of(rows, self.lock_class, None);
-            handle
-                .run(&self.sql.append_batch_fresh, &values, &[], self.prepared())
-                .await?;
-            return Ok(Stored::All(rows.len()));
+            let values = values_of(rows, self.lock_class, None, true);
+            let text = &self.sql.append_batch_fresh;
+            return self
+                .insert_all_or_none(handle, text, &values, rows.len())
+                .await;
         }
-        let values = values_of(rows, self.lock_class, Some((slots.to_vec(), locks)));
-        // Deliveries tell whether something was stored.
-        if fresh && rows.iter().any(|row| !row.handlers.is_empty()) {
-            let answer = handle
-                .run(
-                    &self.sql.append_batch_fresh_keyed,
-                    &values,
-                    &[],
-                    self.prepared(),
-                )
-                .await?;
-            return Ok(if answer.affected > 0 {
-                Stored::All(rows.len())
-            } else {
-                Stored::Some(HashSet::new())
-            });
+        let values = values_of(rows, self.lock_class, Some((slots.to_vec(), locks)), fresh);
+        if fresh {
+            let text = &self.sql.append_batch_fresh_keyed;
+            return self
+                .insert_all_or_none(handle, text, &values, rows.len())
+                .await;
         }
-        let answer = handle
-            .run(
-                &self.sql.append_batch,
-                &values,
-                &[PgColumn::Int8],
-                self.prepared(),
-            )
-            .await?;
-        Ok(Stored::places(answer))
+        self.insert_some(handle, &self.sql.append_batch, &values)
+            .await
+    }
+
+    /// Runs a statement whose deliveries show whether it has stored its events.
+    async fn insert_all_or_none(
+        &self,
+        handle: &mut PgHandle<'_>,
+        text: &Statement,
+        values: &Values<'_>,
+        events: usize,
+    ) -> std::result::Result<Stored, RunError> {
+        let answer = handle.run(text, values, &[], self.prepared()).await?;
+        Ok(Stored::All(if answer.affected > 0 { events } else { 0 }))
+    }
+
+    /// Runs a statement that returns the places of the events that it has stored.
+    async fn insert_some(
+        &self,
+        handle: &mut PgHandle<'_>,
+        text: &Statement,
+        values: &Values<'_>,
+    ) -> std::result::Result<Stored, RunError> {
+        let answer = handle.run(text, values, &[PgColumn::Int8], self.prepared());
+        Ok(Stored::places(answer.await?))
     }
 }
 

@@ -9,6 +9,8 @@
 //! - *A batch is all or nothing.* Events that cannot be stored are rejected before the first statement. A conflict
 //!   with an event of a different type is only detected after an insert was skipped, so a batch that may have such
 //!   a conflict sets a savepoint and rolls back to it.
+//! - *No event misses a subscription.* The inserting statement stores nothing unless the publisher's version of the
+//!   subscriptions is current. It reads the version after it has locked the keys.
 //!
 //! Races:
 //! - *Two appends with the same id.* The second waits for the first transaction to end, and then either finds the
@@ -41,6 +43,7 @@ use crate::postgres::connection::transaction::unusable;
 use crate::postgres::connection::values::{PgValue, Values};
 use crate::postgres::error::STORING;
 use crate::postgres::inner::Inner;
+use crate::rejections::is_rejected_append;
 
 /// How often an append starts over when others delete or extend what it was about to extend.
 const ATTEMPTS: usize = 16;
@@ -129,6 +132,7 @@ impl Inner {
             };
             all.push(Names {
                 id: encode_id(event.envelope.id.as_str()),
+                alias: event.alias.as_ref().map(|alias| encode_id(alias.as_str())),
                 handlers,
             });
         }
@@ -158,7 +162,7 @@ impl Inner {
         let stored = self.append_through(handle, rows, true).await;
         match &stored {
             Ok(_) => {}
-            Err(Error::EventIdConflict { .. }) => {
+            Err(error) if is_rejected_append(error) => {
                 handle
                     .run(&self.sql.undo_batch, &Values::default(), &[], prepared)
                     .await
@@ -205,7 +209,8 @@ impl Inner {
                     known.push(place);
                 }
             }
-            if !known.is_empty() {
+            let may_be_outdated = stored.len() == 0 && sent.iter().any(|row| row.version.is_some());
+            if !(known.is_empty() || fresh && may_be_outdated) {
                 known.sort_unstable();
                 self.add_handlers(handle, rows, &known, &mut outcomes)
                     .await?;
@@ -214,6 +219,10 @@ impl Inner {
                 return Ok(Appended {
                     outcomes: outcomes.into_iter().flatten().collect(),
                 });
+            }
+            // An event was neither stored nor found. If a purge caused that, the bus reloads for nothing.
+            if may_be_outdated {
+                return Err(Error::subscriptions_changed(Vec::new()));
             }
         }
         Err(Error::store_retryable(

@@ -35,6 +35,7 @@ pub(crate) type Numbers = SmallVec<[i16; 4]>;
 /// What an event is stored under: its id, and the numbers of its handlers.
 pub(crate) struct Names {
     pub(crate) id: Vec<u8>,
+    pub(crate) alias: Option<Vec<u8>>,
     pub(crate) handlers: Numbers,
 }
 
@@ -43,6 +44,9 @@ pub(crate) struct Names {
 pub(crate) struct Row<'e> {
     pub(crate) event: &'e NewEvent,
     pub(crate) id: &'e [u8],
+    pub(crate) alias: Option<&'e [u8]>,
+    /// The version of the subscriptions, which is the same for all rows of a statement.
+    pub(crate) version: Option<i64>,
     pub(crate) handlers: &'e Numbers,
     pub(crate) now: Timestamp,
     /// Whether that is the truth, and not the server's clock.
@@ -55,6 +59,8 @@ impl<'e> Row<'e> {
         Self {
             event,
             id: &names.id,
+            alias: names.alias.as_deref(),
+            version: batch.subscriptions_version,
             handlers: &names.handlers,
             now: batch.now,
             is_given,
@@ -153,11 +159,11 @@ impl<'e> Row<'e> {
     }
 
     /// What the texts for one event take.
-    pub(crate) fn values(&self, lock_class: i32, locks: KeyLocks) -> Values<'e> {
+    pub(crate) fn values(&self, lock_class: i32, locks: KeyLocks, fresh: bool) -> Values<'e> {
         let envelope = &self.event.envelope;
         let correlation = self.correlation().map(Cow::Owned);
         let causation = self.causation().map(Cow::Owned);
-        let mut values = Values::with_capacity(17);
+        let mut values = Values::with_capacity(19);
         values.push("id", PgValue::Bytes(Some(Cow::Borrowed(self.id))));
         values.push("now", PgValue::Time(self.stored()));
         values.push("occurred", PgValue::Time(self.occurred()));
@@ -177,6 +183,10 @@ impl<'e> Row<'e> {
             values.push("slot", PgValue::Int4(key_slot(number)));
             values.push("key_locks", PgValue::Int4(locks as i32));
         }
+        values.push("version", PgValue::Int8(self.version));
+        if !fresh {
+            values.push("alias", PgValue::Bytes(self.alias.map(Cow::Borrowed)));
+        }
         values
     }
 }
@@ -187,11 +197,14 @@ pub(crate) fn values_of<'e>(
     rows: &[Row<'e>],
     lock_class: i32,
     keys: Option<(Vec<i32>, KeyLocks)>,
+    fresh: bool,
 ) -> Values<'e> {
     let due = rows.first().map_or(Timestamp::EPOCH, Row::due);
     let deliveries = Deliveries::of(rows, due);
-    let mut values = Values::with_capacity(28);
+    let mut values = Values::with_capacity(31);
     push_events(&mut values, rows);
+    let event_dues = unless_all(rows, &Some(due), |row| Some(row.due()));
+    values.push("event_dues", PgValue::Times(event_dues));
     values.push("event_ids", PgValue::BytesList(deliveries.ids));
     values.push("lanes", PgValue::Int2s(deliveries.lanes));
     values.push("due_times", PgValue::Times(deliveries.due));
@@ -207,6 +220,17 @@ pub(crate) fn values_of<'e>(
         values.push("lock_class", PgValue::Int4(lock_class));
         values.push("slots", PgValue::Int4s(slots));
         values.push("key_locks", PgValue::Int4(locks as i32));
+    }
+    values.push(
+        "version",
+        PgValue::Int8(rows.first().and_then(|row| row.version)),
+    );
+    if !fresh {
+        let aliases = rows
+            .iter()
+            .filter_map(|row| row.alias)
+            .map(|alias| Some(Cow::Borrowed(alias)));
+        values.push("aliases", PgValue::BytesList(aliases.collect()));
     }
     values
 }

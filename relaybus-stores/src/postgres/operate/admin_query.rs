@@ -37,6 +37,8 @@ pub(super) struct AdminQuery<'a> {
     statement: &'a Statement,
     binds: Binds,
     limit: Duration,
+    /// Planner settings that follow [`BY_INDEXES`].
+    settings: &'static str,
 }
 
 impl<'a> AdminQuery<'a> {
@@ -46,7 +48,14 @@ impl<'a> AdminQuery<'a> {
             statement,
             binds,
             limit: SHORT,
+            settings: "",
         }
+    }
+
+    /// Lets the planner use a BRIN index, which only a bitmap scan can read.
+    pub(super) fn with_bitmap_scan(self) -> Self {
+        let settings = "; SET LOCAL enable_bitmapscan = on";
+        Self { settings, ..self }
     }
 
     /// Gives it the time to read that far.
@@ -73,10 +82,10 @@ impl<'a> AdminQuery<'a> {
     async fn rows(self, store: &Inner) -> Result<Vec<PgRow>> {
         let pool = store.work().await?.clone();
         let seat = seat(&store.questions, self.what).await?;
-        let millis = self.limit.as_millis();
+        let (millis, settings) = (self.limit.as_millis(), self.settings);
         let begin = format!(
             "{BEGIN}; SET LOCAL statement_timeout = {millis}; \
-             SET LOCAL idle_in_transaction_session_timeout = {millis}; {BY_INDEXES}"
+             SET LOCAL idle_in_transaction_session_timeout = {millis}; {BY_INDEXES}{settings}"
         );
         let query = query(self.statement, self.binds).persistent(false);
         let patience = self.limit + SERVER_TIMEOUT;

@@ -1,35 +1,49 @@
-//! Creates a delivery of a stored event for a handler that never had one, with the same statements as a duplicate
+//! Creates deliveries of stored events for a handler that never had them, with the same statements as a duplicate
 //! publish.
 
 use relaybus::store::lane_of;
 use relaybus::{clock::Timestamp, event::EventId};
 use sqlx::Row;
 
-use crate::postgres::args::{Binds, Time, encode_id, key_number};
+use crate::postgres::args::{Binds, Time, decode_id, encode_id, key_number};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::sql::Sql;
 
-/// How many were added.
+/// Returns how many were added.
 pub(super) async fn deliver(
     sql: &Sql,
     connection: &mut SessionConnection,
-    event: &EventId,
+    events: &[EventId],
     handler: i16,
     now: Timestamp,
 ) -> sqlx::Result<usize> {
-    let id = || Binds::default().bind("ids", vec![encode_id(event.as_str())]);
-    let Some(row) = connection.rows(&sql.lock_known, id()).await?.pop() else {
+    if events.is_empty() {
         return Ok(0);
-    };
-    let sequence: Option<i64> = row.try_get("sequence")?;
-    let key: Option<&str> = sequence.and(row.try_get("key")?);
-    let lane = lane_of(key.unwrap_or(event.as_str()));
-    let binds = id()
-        .bind("handlers", vec![handler])
-        .bind("sequences", vec![sequence])
-        .bind("key_numbers", vec![key.map(key_number)])
-        .bind("lanes", vec![i16::from(lane)])
-        .bind("due_times", vec![Time::from(now)])
+    }
+    let wanted: Vec<Vec<u8>> = events.iter().map(|id| encode_id(id.as_str())).collect();
+    let found = Binds::default().bind("ids", wanted);
+    let (mut ids, mut sequences, mut keys) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut lanes, mut due_times) = (Vec::new(), Vec::new());
+    for row in connection.rows(&sql.lock_events, found).await? {
+        let id: Vec<u8> = row.try_get("id")?;
+        let sequence: Option<i64> = row.try_get("sequence")?;
+        let key: Option<&str> = sequence.and(row.try_get("key")?);
+        let delayed_until: Option<Time> = row.try_get_unchecked("due_at")?;
+        let text = decode_id(&id).unwrap_or_default();
+        lanes.push(i16::from(lane_of(key.unwrap_or(&text))));
+        keys.push(key.map(key_number));
+        due_times.push(delayed_until.map_or(now.into(), |due_at| due_at.max(now.into())));
+        sequences.push(sequence);
+        ids.push(id);
+    }
+    let handlers: Vec<i16> = vec![handler; ids.len()];
+    let binds = Binds::default()
+        .bind("ids", ids)
+        .bind("handlers", handlers)
+        .bind("sequences", sequences)
+        .bind("key_numbers", keys)
+        .bind("lanes", lanes)
+        .bind("due_times", due_times)
         .bind("due", None::<Time>)
         .bind("now", Time::from(now));
     Ok(connection.rows(&sql.add_handlers, binds).await?.len())

@@ -88,12 +88,12 @@ fn ranges_of(prefix: &str) -> Binds {
         .bind("counted", rows::bigint(COUNTED))
 }
 
-fn place_of(id: &[u8]) -> String {
+pub(super) fn place_of(id: &[u8]) -> String {
     let digits: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("e_{digits}")
 }
 
-fn id_at(place: &str) -> Option<Vec<u8>> {
+pub(super) fn id_at(place: &str) -> Option<Vec<u8>> {
     let digits = place.strip_prefix("e_")?;
     let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
     (0..digits.len()).step_by(2).map(byte).collect()

@@ -42,6 +42,7 @@ mod reports;
 mod rows;
 mod sessions;
 mod step;
+mod subscriptions;
 
 use std::ops::Range;
 
@@ -112,7 +113,7 @@ impl AdminStore for Inner {
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        self.answer(step::make(self, step))
+        self.answer(step::make(self, step, None))
     }
 
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use relaybus::store::operate::{Change, Delivery, ErrorId, Record, Step};
+use relaybus::store::subscriptions::SubscriptionChange;
 use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
@@ -21,6 +22,7 @@ use crate::postgres::background::{instant, passed_since, pause};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::error::{sqlstate, store_error};
 use crate::postgres::inner::Inner;
+use crate::rejections::unknown_change;
 
 const ACTING: &str = "apply an admin action";
 /// An operator's process that is stopped in the middle of a step must not keep its locks.
@@ -55,13 +57,18 @@ fn record(row: &PgRow) -> sqlx::Result<Record> {
     })
 }
 
-pub(super) async fn make(store: &Inner, step: &Step) -> Result<Record> {
+/// Applies `instead` if it is given, and otherwise the step's own change.
+pub(super) async fn make(
+    store: &Inner,
+    step: &Step,
+    instead: Option<&SubscriptionChange>,
+) -> Result<Record> {
     let failed = |error| store_error(ACTING, error);
     if store.work().await?.is_closed() {
         return Err(failed(sqlx::Error::PoolClosed));
     }
     let _seat = seat(&store.steps, ACTING).await?;
-    let mut making = Making::new(store, step).await?;
+    let mut making = Making::new(store, step, instead).await?;
     let began = instant();
     while passed_since(began) < SHORT {
         match making.attempt().await {
@@ -89,6 +96,7 @@ pub(super) async fn make(store: &Inner, step: &Step) -> Result<Record> {
 struct Making<'a> {
     store: &'a Inner,
     step: &'a Step,
+    instead: Option<&'a SubscriptionChange>,
     connection: SessionConnection,
     numbers: HashMap<HandlerId, i16>,
     /// Of a purge, in seconds.
@@ -96,8 +104,12 @@ struct Making<'a> {
 }
 
 impl<'a> Making<'a> {
-    async fn new(store: &'a Inner, step: &'a Step) -> Result<Self> {
-        let named = match &step.change {
+    async fn new(
+        store: &'a Inner,
+        step: &'a Step,
+        instead: Option<&'a SubscriptionChange>,
+    ) -> Result<Self> {
+        let mut named = match &step.change {
             Change::Deliver(id) => vec![id.handler().clone()],
             Change::Pause(pause) => vec![pause.target.handler.clone()],
             Change::HandOver { from, to, .. } if store.known_handler(from).await?.is_some() => {
@@ -105,6 +117,11 @@ impl<'a> Making<'a> {
             }
             _ => Vec::new(),
         };
+        match instead {
+            Some(SubscriptionChange::Deliver(handler, _)) => named.push(handler.clone()),
+            Some(SubscriptionChange::DiscardPending(_)) | None => {}
+            Some(_) => return Err(unknown_change()),
+        }
         let (limit, slack) = match step.change {
             Change::Purge(_) => (LONG, store.slack_seconds().await?),
             _ => (SHORT, 0.0),
@@ -116,6 +133,7 @@ impl<'a> Making<'a> {
         Ok(Self {
             store,
             step,
+            instead,
             numbers: store.handler_numbers(named.iter()).await?,
             connection: SessionConnection::new(store.login.clone(), limit, Arc::clone(&store.way)),
             slack,
@@ -157,6 +175,17 @@ impl<'a> Making<'a> {
         let sql = &store.sql;
         // No handler has the number 0.
         let number = |handler: &HandlerId| self.numbers.get(handler).copied().unwrap_or(0);
+        match self.instead {
+            Some(SubscriptionChange::Deliver(handler, events)) => {
+                let hits = deliver(sql, connection, events, number(handler), now);
+                return Ok(Some((hits.await?, false)));
+            }
+            Some(SubscriptionChange::DiscardPending(deliveries)) => {
+                let hits = connection.rows(&sql.discard_pending, discard_binds(deliveries));
+                return Ok(Some((hits.await?.len(), false)));
+            }
+            _ => {}
+        }
         let (statement, binds) = match &self.step.change {
             Change::Requeue(letters) => {
                 let due: Vec<Time> = letters.iter().map(|(_, at)| Time::from(*at)).collect();
@@ -174,7 +203,8 @@ impl<'a> Making<'a> {
             Change::Pause(pause) => (&sql.pause, pauses::pause_binds(pause)),
             Change::Resume(target) => (&sql.resume, pauses::target_binds(target)),
             Change::Deliver(id) => {
-                let hits = deliver(sql, connection, id.event_id(), number(id.handler()), now);
+                let event = std::slice::from_ref(id.event_id());
+                let hits = deliver(sql, connection, event, number(id.handler()), now);
                 return Ok(Some((hits.await?, false)));
             }
             Change::HandOver { from, to, limit } => {
@@ -201,6 +231,20 @@ fn dead_binds<'d>(letters: impl Iterator<Item = &'d Delivery>) -> Binds {
     let columns = letters.map(|letter| (letter.position, claims_column(letter.claims)));
     let (ids, claims): (Vec<_>, Vec<_>) = columns.unzip();
     Binds::default().bind("ids", ids).bind("claims", claims)
+}
+
+fn discard_binds(deliveries: &[Delivery]) -> Binds {
+    let handler = deliveries
+        .first()
+        .map_or("", |first| first.id.handler().as_str());
+    let places = deliveries
+        .iter()
+        .map(|one| (Time::from(one.due_at), one.position));
+    let (due_times, ids): (Vec<Time>, Vec<i64>) = places.unzip();
+    Binds::default()
+        .bind("handler", handler)
+        .bind("due_times", due_times)
+        .bind("ids", ids)
 }
 
 fn pending_binds(delivery: &Delivery, now: Timestamp) -> Binds {

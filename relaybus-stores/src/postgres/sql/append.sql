@@ -6,62 +6,79 @@
 -- A delivery without a key that may be due at another time than that gets `updated_at`, by which `operate/locate.rs` finds it.
 -- `key_locks` tells how many keys the transaction has: 0 few, 1 the server counts them, 2 many. `append/key_locks.rs` has the whole
 -- protocol of keys. Its steps are MATERIALIZED: the planner must neither leave out a lock whose row nobody reads nor run it later.
+-- Every statement stores all or nothing of what `may_store` guards. `version` is that of the publisher's subscriptions, or null.
 
 -- name: append_one
--- An event that is in no key's order. The deliveries of a new id need not wait for its row.
--- binds: id now occurred handlers type source correlation causation headers payload due lane key
+-- An event that is in no key's order.
+-- binds: id now occurred handlers type source correlation causation headers payload due lane key version alias
 WITH e AS (
-  INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload, key)
-  VALUES (:id, coalesce(:now::timestamptz, statement_timestamp()), :occurred, :handlers, :type, :source, :correlation, :causation,
-    :headers::json, :payload::json, :key){^fresh}
-  ON CONFLICT (id) DO NOTHING RETURNING id{/fresh}
+  INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload, key{#revised}, due_at{/revised})
+  SELECT :id, coalesce(:now::timestamptz, statement_timestamp()), :occurred, :handlers, :type, :source, :correlation, :causation,
+    :headers::json, :payload::json, :key{#revised}, {>delayed_until}{/revised} WHERE {>may_store_one}{^fresh}
+  ON CONFLICT (id) DO NOTHING{/fresh} RETURNING 1
 )
 INSERT INTO {deliveries} (id, available_at, lane, handler, event_id, size, updated_at)
-SELECT nextval({numbers_literal}), {>available_at}, :lane, h, {#fresh}:id{/fresh}{^fresh}id{/fresh}, {>size},
+SELECT nextval({numbers_literal}), {>available_at}, :lane, h, :id, {>size},
   CASE WHEN :due::timestamptz <> coalesce(:now::timestamptz, 'epoch') THEN statement_timestamp() END
-FROM {#fresh}unnest(:handlers::smallint[]) AS h{/fresh}{^fresh}(SELECT id, unnest(:handlers::smallint[]) AS h FROM e) e{/fresh}
+FROM (SELECT unnest(:handlers::smallint[]) AS h FROM e) e
 
 -- name: append_one_keyed
 -- An event in the order of its key. Stores nothing while the transaction or another one has many keys.
 -- binds: id now occurred handlers type source correlation causation headers payload due lane key key_number lock_class slot key_locks
+-- binds: version alias
 WITH locks AS MATERIALIZED (
   SELECT pg_advisory_xact_lock(:lock_class::int, :slot::int) AS slot
   WHERE CASE :key_locks::int WHEN 1 THEN set_config('relaybus.keys', ({>keys_so_far} + 1)::text, true)::int <= {most_key_locks} ELSE true END
 ), s AS MATERIALIZED (
-  SELECT nextval({numbers_literal}) AS number FROM locks WHERE {>nobody_has_many}
+  SELECT nextval({numbers_literal}) AS number FROM locks WHERE {>nobody_has_many} AND {>may_store_one}
 ), e AS (
-  INSERT INTO {events} (id, created_at, occurred_at, sequence, handlers, type, source, key, correlation_id, causation_id, headers, payload)
+  INSERT INTO {events} (id, created_at, occurred_at, sequence, handlers, type, source, key, correlation_id, causation_id, headers, payload{#revised}, due_at{/revised})
   SELECT :id, coalesce(:now::timestamptz, statement_timestamp()), :occurred, s.number, :handlers, :type, :source, :key, :correlation, :causation,
-    :headers::json, :payload::json FROM s{^fresh}
+    :headers::json, :payload::json{#revised}, {>delayed_until}{/revised} FROM s{^fresh}
   ON CONFLICT (id) DO NOTHING RETURNING id{/fresh}
 )
 INSERT INTO {deliveries} (id, available_at, sequence, key, lane, handler, event_id, size)
 SELECT nextval({numbers_literal}), {>available_at}, s.number, :key_number, :lane, h, {#fresh}:id{/fresh}{^fresh}e.id{/fresh}, {>size}
 FROM s, {^fresh}e, {/fresh}unnest(:handlers::smallint[]) AS h
 
+-- name: is_current
+-- Whether the publisher's subscriptions are current. Tables without the sequence have none.
+(:version::bigint IS NULL OR {#revised}pg_sequence_last_value({subscriptions_version_literal}) = :version::bigint{/revised}{^revised}to_regclass('{subscriptions_version}') IS NULL{/revised})
+
+-- name: may_store_one
+{>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM {events} WHERE id = :alias::bytea){/fresh}
+
+-- name: may_store
+-- One lookup for each alias: a join could be planned as a scan while the table is small.
+{>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM unnest(:aliases::bytea[]) a WHERE (SELECT true FROM {events} x WHERE x.id = a)){/fresh}
+
+-- name: delayed_until
+CASE WHEN :due::timestamptz <> coalesce(:now::timestamptz, 'epoch') THEN {>available_at} END
+
 -- name: append_batch
 -- Many events: an array for each column. One that would hold the same in every row is empty, and `type`, `source`, `same_handlers`,
 -- `due` or null stands for it. `handlers` are those of all deliveries; `firsts` and `lasts` tell which of them an event has.
 -- `event_ids`, `lanes`, `due_times`, `sizes`, `key_numbers` and `places` (of their events in the batch) are columns of the deliveries.
 -- A text without `fresh` answers with the places of the events that it stored.
--- binds: now ids stored occurred types sources correlations causations headers payloads firsts lasts handlers type source same_handlers
--- binds: event_ids lanes due_times due sizes keys unordered key_numbers places lock_class slots key_locks
-WITH {#keyed}{^many}{>lock_few_keys}{/many}{#many}{>lock_many_keys}{/many}, s AS MATERIALIZED (
+-- binds: now ids stored occurred types sources correlations causations headers payloads firsts lasts handlers type source same_handlers event_dues
+-- binds: event_ids lanes due_times due sizes keys unordered key_numbers places lock_class slots key_locks version aliases
+WITH {^keyed}s AS MATERIALIZED (SELECT 1 WHERE {>may_store}), {/keyed}{#keyed}{^many}{>lock_few_keys}{/many}{#many}{>lock_many_keys}{/many}, s AS MATERIALIZED (
   SELECT array_agg(number) AS numbers FROM (
     -- 0 for none: in an array with a null, each look for an element passes all before it.
     SELECT CASE WHEN k.key IS NOT NULL AND k.unordered IS DISTINCT FROM 1 THEN nextval({numbers_literal}) ELSE 0 END AS number
     FROM (SELECT unnest(:keys::text[]) AS key, unnest(:unordered::smallint[]) AS unordered) k, open) n HAVING count(*) > 0
 ), {/keyed}e AS (
-  INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload{#keyed}, sequence, key{/keyed})
+  INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload{#keyed}, sequence, key{/keyed}{#revised}, due_at{/revised})
   SELECT id, coalesce(created, :now::timestamptz, statement_timestamp()), occurred,
     CASE WHEN first IS NULL THEN :same_handlers::smallint[] ELSE (:handlers::smallint[])[first:last] END,
-    coalesce(type, :type::text), coalesce(source, :source::text), correlation, causation, headers, payload{#keyed}, nullif(sequence, 0), key{/keyed}
+    coalesce(type, :type::text), coalesce(source, :source::text), correlation, causation, headers, payload{#keyed}, nullif(sequence, 0), key{/keyed}{#revised},
+    CASE WHEN coalesce(due, :due::timestamptz) <> coalesce(created, :now::timestamptz, 'epoch') THEN {>available_at_by_column} END{/revised}
   FROM (
     SELECT unnest(:ids::bytea[]) AS id, unnest(:stored::timestamptz[]) AS created, unnest(:occurred::timestamptz[]) AS occurred,
-      unnest(:types::text[]) AS type, unnest(:sources::text[]) AS source,
+      unnest(:types::text[]) AS type, unnest(:sources::text[]) AS source, unnest(:event_dues::timestamptz[]) AS due,
       unnest(:correlations::bytea[]) AS correlation, unnest(:causations::bytea[]) AS causation,
       unnest(:headers::json[]) AS headers, unnest(:payloads::json[]) AS payload, unnest(:firsts::int[]) AS first, unnest(:lasts::int[]) AS last{#keyed},
-      unnest(s.numbers) AS sequence, unnest(:keys::text[]) AS key FROM s{/keyed}
+      unnest(s.numbers) AS sequence, unnest(:keys::text[]) AS key{/keyed} FROM s
   ) t{^fresh}
   -- Two batches with the same ids wait for each other in one order.
   ORDER BY id ON CONFLICT (id) DO NOTHING RETURNING id{/fresh}
@@ -75,8 +92,8 @@ FROM ({^fresh}
   SELECT unnest(:event_ids::bytea[]) AS id, unnest(:lanes::smallint[]) AS lane, unnest(:due_times::timestamptz[]) AS due,
     unnest(:handlers::smallint[]) AS handler, unnest(:sizes::int[]) AS size{#keyed},
     unnest(:key_numbers::bigint[]) AS key, s.numbers[unnest(:places::int[])] AS sequence{/keyed}{^fresh},
-    generate_subscripts(:event_ids::bytea[], 1) AS ord{/fresh}{#keyed}
-  FROM s{/keyed}{^fresh}
+    generate_subscripts(:event_ids::bytea[], 1) AS ord{/fresh}
+  FROM s{^fresh}
   ) n JOIN e ON e.id = n.id ORDER BY n.ord{/fresh}
 ) x{^fresh}
 )
@@ -90,7 +107,7 @@ few AS MATERIALIZED (
 ), locks AS MATERIALIZED (
   SELECT count(*) AS held FROM (SELECT pg_advisory_xact_lock(:lock_class::int, slot) FROM few, (SELECT unnest(:slots::int[]) AS slot) s WHERE few) y
 ), open AS MATERIALIZED (
-  SELECT 1 FROM few, locks WHERE few AND CASE WHEN cardinality(:slots::int[]) = 0 THEN true ELSE {>nobody_has_many} END
+  SELECT 1 FROM few, locks WHERE few AND CASE WHEN cardinality(:slots::int[]) = 0 THEN true ELSE {>nobody_has_many} END AND {>may_store}
 )
 
 -- name: lock_many_keys
@@ -111,7 +128,7 @@ many AS MATERIALIZED (
   INSERT INTO {busy_keys} (slot, owner) SELECT slot, pg_current_xact_id() FROM passed WHERE waited IS NOT NULL ORDER BY slot
   ON CONFLICT (slot) DO UPDATE SET owner = EXCLUDED.owner RETURNING 1
 ), open AS MATERIALIZED (
-  SELECT count(*) AS keys FROM held
+  SELECT count(*) AS keys FROM held HAVING {>may_store}
 )
 
 -- name: keys_so_far
@@ -140,9 +157,11 @@ CASE WHEN :now::timestamptz IS NOT NULL THEN coalesce(due, :due::timestamptz)
 -- stay as small as they are.
 nullif(greatest(pg_column_size(:payload::json) + coalesce(pg_column_size(:headers::json), 0), 4096), 4096)
 
--- name: lock_known
--- Events that are there. In the order of their ids, as everybody locks them.
-SELECT id, handlers, sequence, key, type FROM {events} WHERE id = ANY(:ids::bytea[]) ORDER BY id FOR UPDATE
+-- name: lock_events
+-- Events that are there. In the order of their ids, as everybody locks them. `copies` adds what tells duplicates apart.
+SELECT id, handlers, sequence, key, {#copies}type, source, payload::text,
+  CASE WHEN isfinite(coalesce(occurred_at, created_at)) THEN (extract(epoch FROM coalesce(occurred_at, created_at)) * 1000000)::bigint END
+  {/copies}{^copies}{^revised}NULL::timestamptz AS {/revised}due_at {/copies}FROM {events} WHERE id = ANY(:ids::bytea[]) ORDER BY id FOR UPDATE
 
 -- name: add_handlers
 -- Deliveries for handlers that events never had. An event to which somebody else has added one of them meanwhile gets none.

@@ -36,6 +36,7 @@ mod reports;
 mod rows;
 mod sessions;
 mod step;
+mod subscriptions;
 
 use std::ops::Range;
 
@@ -109,7 +110,7 @@ impl AdminStore for Inner {
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        Box::pin(step::step(self, step))
+        Box::pin(step::step(self, step, None))
     }
 
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {

@@ -1,13 +1,16 @@
 //! One transaction of an action: take its record, make the change, count it.
 
 use relaybus::store::operate::{Change, Delivery, ErrorId, Record, Step};
+use relaybus::store::subscriptions::SubscriptionChange;
 use relaybus::store::{StoreTransaction, TransactionOptions};
-use relaybus::{Result, clock::Timestamp};
+use relaybus::{Result, clock::Timestamp, event::EventId, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 
+use super::cursor::hex;
 use super::hand_over::hand_over;
 use super::pauses::{pause_binds, target_binds};
+use crate::rejections::unknown_change;
 use crate::sqlite::args::{Binds, JsonText, encode_id, integer, json_array};
 use crate::sqlite::connection::call::{Call, changes, first_row, run};
 use crate::sqlite::inner::Inner;
@@ -19,7 +22,12 @@ struct Changed {
     has_more: bool,
 }
 
-pub(super) async fn step(store: &Inner, step: &Step) -> Result<Record> {
+/// Applies `instead` if it is given, and otherwise the step's own change.
+pub(super) async fn step(
+    store: &Inner,
+    step: &Step,
+    instead: Option<&SubscriptionChange>,
+) -> Result<Record> {
     store.recheck_file()?;
     let sql = &store.sql.operate;
     let failed = |error| store.error("apply an admin action", error);
@@ -39,8 +47,17 @@ pub(super) async fn step(store: &Inner, step: &Step) -> Result<Record> {
         transaction.rollback().await?;
         return Ok(before);
     }
-    let changed = change(store, &mut transaction, step, &mut deletes);
-    let changed = changed.await.map_err(failed)?;
+    let changed = match instead {
+        None => change(store, &mut transaction, step, &mut deletes).await,
+        Some(SubscriptionChange::Deliver(handler, events)) => {
+            deliver(store, &mut transaction, handler, events, step.now).await
+        }
+        Some(SubscriptionChange::DiscardPending(deliveries)) => {
+            discard_pending(store, &mut transaction, deliveries).await
+        }
+        Some(_) => return Err(unknown_change()),
+    };
+    let changed = changed.map_err(failed)?;
     let binds = Binds::default()
         .with("hits", integer(changed.hits))
         .with("finished", step.is_last && !changed.has_more)
@@ -81,11 +98,8 @@ async fn change(
             (&sql.give_up, binds, 0..1)
         }
         Change::Deliver(id) => {
-            let binds = Binds::default()
-                .with("to", id.handler().as_str())
-                .with("now", now.as_micros())
-                .with("id", encode_id(id.event_id().as_str()));
-            (&sql.deliver, binds, 1..2)
+            let event = std::slice::from_ref(id.event_id());
+            return deliver(store, connection, id.handler(), event, now).await;
         }
         Change::Pause(pause) => (&sql.pause, pause_binds(pause), 0..1),
         Change::Resume(target) => (&sql.resume, target_binds(target), 0..1),
@@ -105,6 +119,57 @@ async fn change(
     let outcomes = run(connection, Call::new(statement, binds)).await?;
     Ok(Changed {
         hits: telling.map(|place| changes(&outcomes, place)).sum(),
+        has_more: false,
+    })
+}
+
+async fn deliver(
+    store: &Inner,
+    connection: &mut SqliteConnection,
+    handler: &HandlerId,
+    events: &[EventId],
+    now: Timestamp,
+) -> sqlx::Result<Changed> {
+    let quoted = |id: &EventId| format!("\"{}\"", hex(&encode_id(id.as_str())));
+    let binds = Binds::default()
+        .with("to", handler.as_str())
+        .with("now", now.as_micros())
+        .with("ids", json_array(events.iter().map(quoted)));
+    let outcomes = run(connection, Call::new(&store.sql.operate.deliver, binds)).await?;
+    Ok(Changed {
+        hits: changes(&outcomes, 1),
+        has_more: false,
+    })
+}
+
+async fn discard_pending(
+    store: &Inner,
+    connection: &mut SqliteConnection,
+    deliveries: &[Delivery],
+) -> sqlx::Result<Changed> {
+    let mut hits: u64 = 0;
+    for delivery in deliveries {
+        let (handler, key) = (
+            delivery.id.handler().as_str(),
+            delivery.key.as_ref().map(|key| key.as_str()),
+        );
+        let binds = Binds::default()
+            .with("handler", handler)
+            .with("due_at", delivery.due_at.as_micros())
+            .with("seq", delivery.position)
+            .with("claims", delivery.claims)
+            .with("key", key)
+            .with("keys.handler", handler)
+            .with("keys.key", key);
+        let outcomes = run(
+            connection,
+            Call::new(&store.sql.operate.discard_pending, binds),
+        )
+        .await?;
+        hits += changes(&outcomes, 0) + changes(&outcomes, 1);
+    }
+    Ok(Changed {
+        hits,
         has_more: false,
     })
 }

@@ -5,25 +5,33 @@
 -- Events of new ids. The text has room for a power of two; a row of nulls is no event.
 {#begin}BEGIN IMMEDIATE;
 {/begin}INSERT INTO {new_events} (id, created_at, occurred_at, type, source, key, correlation, causation, payload, headers, handlers, due_at, unordered)
-SELECT * FROM (VALUES {#rows ", "}(:rows.id, :rows.created_at, :rows.occurred_at, :rows.type, :rows.source, :rows.key, :rows.correlation,
+SELECT column1, CASE WHEN {>is_current} THEN column2 END, column3, column4, column5, column6, column7, column8, column9, column10,
+  column11, column12, column13 FROM (VALUES {#rows ", "}(:rows.id, :rows.created_at, :rows.occurred_at, :rows.type, :rows.source, :rows.key, :rows.correlation,
   :rows.causation, :rows.payload, :rows.headers, :rows.handlers, :rows.due_at, :rows.unordered){/rows}) WHERE column1 IS NOT NULL;
 {#commit}COMMIT;{/commit}
 
+-- name: is_current
+-- Whether the publisher's subscriptions are current, or need no check. If not, `created_at` becomes null. That fails the
+-- statement, which reports it without an extra result row, and leaves the transaction usable.
+coalesce(:version = ({>subscriptions_version}), 1)
+
 -- name: receive
 -- One event whose id may be known, unless it is that of another type of event. The first statement takes the write lock before
--- anything is read, the second tells what is there.
--- binds: rows.id rows.created_at rows.occurred_at rows.type rows.source rows.key rows.correlation rows.causation rows.payload
--- binds: rows.headers rows.handlers rows.due_at rows.unordered other_names
+-- anything is read, the second tells what is there. With an `alias`, nothing is written if either id is there: the caller
+-- compares the events first.
+-- binds: version rows.id rows.created_at rows.occurred_at rows.type rows.source rows.key rows.correlation rows.causation rows.payload
+-- binds: rows.headers rows.handlers rows.due_at rows.unordered other_names alias
 {#begin}BEGIN IMMEDIATE;
 {/begin}{#rows}DELETE FROM {sessions} WHERE id = -1;
 SELECT (SELECT count(*) FROM json_each(:rows.handlers) h
-  WHERE NOT EXISTS (SELECT 1 FROM json_each(e.handlers) k WHERE k.value = h.value)), e.type
-FROM {events} e WHERE e.id = :rows.id;
+  WHERE NOT EXISTS (SELECT 1 FROM json_each(e.handlers) k WHERE k.value = h.value)),
+  e.type, coalesce(e.source, ''), e.payload, coalesce(e.occurred_at, e.created_at), e.id IS :alias AS is_alias
+FROM {events} e WHERE e.id IN (:rows.id, :alias) ORDER BY is_alias DESC LIMIT 1;
 INSERT INTO {known_events} (id, created_at, occurred_at, type, source, key, correlation, causation, payload, headers, handlers, due_at, unordered)
-SELECT :rows.id, :rows.created_at, :rows.occurred_at, :rows.type, :rows.source, :rows.key, :rows.correlation, :rows.causation,
-  :rows.payload, :rows.headers, :rows.handlers, :rows.due_at, :rows.unordered
-WHERE NOT EXISTS (SELECT 1 FROM {events} WHERE id = :rows.id AND type <> :rows.type
-  AND type NOT IN (SELECT value FROM json_each(:other_names)));
+SELECT :rows.id, CASE WHEN {>is_current} THEN :rows.created_at END, :rows.occurred_at, :rows.type, :rows.source, :rows.key,
+  :rows.correlation, :rows.causation, :rows.payload, :rows.headers, :rows.handlers, :rows.due_at, :rows.unordered
+WHERE NOT EXISTS (SELECT 1 FROM {events} WHERE id IN (:rows.id, :alias) AND (:alias IS NOT NULL
+  OR type <> :rows.type AND type NOT IN (SELECT value FROM json_each(:other_names))));
 {/rows}{#commit}COMMIT;{/commit}
 
 -- name: begin_batch

@@ -50,9 +50,13 @@ DELETE FROM {waiting} WHERE {>follower} AND {>in_no_run};
     WHERE r.handler = :handler AND r.key = :key AND r.session IS NOT NULL AND r.claims = 0))
 
 -- name: deliver
+-- `ids` is a JSON list of event ids in hexadecimal.
 INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, moved)
-SELECT :to, :now, seq, 0, 0, CASE WHEN unordered IS NULL THEN key END, 1 FROM {events} WHERE id = :id AND {>never_had};
-UPDATE {events} SET handlers = json_insert(handlers, '$[#]', :to) WHERE id = :id AND {>never_had};
+SELECT :to, max(:now, coalesce(due_at, :now)), seq, 0, 0, CASE WHEN unordered IS NULL THEN key END, 1 FROM {events} WHERE {>lacking};
+UPDATE {events} SET handlers = json_insert(handlers, '$[#]', :to) WHERE {>lacking};
+
+-- name: lacking
+id IN (SELECT unhex(value) FROM json_each(:ids)) AND {>never_had}
 
 -- name: never_had
 NOT EXISTS (SELECT 1 FROM json_each(handlers) WHERE value = :to)

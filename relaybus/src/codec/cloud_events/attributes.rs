@@ -94,7 +94,7 @@ impl<'m> Attributes<'m> {
             })?),
         };
         let mut event = message.event(&id, &event_type, payload, occurred_at)?;
-        event.source = source.into();
+        event.set_source(source);
         if let Some(subject) = non_empty(self.subject) {
             let key = OrderingKey::new(subject).map_err(reason_of)?;
             event.key = Some(key);

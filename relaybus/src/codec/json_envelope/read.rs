@@ -53,7 +53,7 @@ pub(super) fn decode(
         event.key = key.map(OrderingKey::new).transpose().map_err(reason_of)?;
     }
     if let Some(source) = found.text(Part::Source)? {
-        event.source = source.into();
+        event.set_source(source);
     }
     if let Some(correlation) = found.text(Part::CorrelationId)? {
         event.correlation_id = correlation.into();

@@ -90,7 +90,7 @@ impl AdminStore for MemoryStore {
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
         Box::pin(async move {
-            let record = self.shared.lock().step(step);
+            let record = self.shared.lock().step(step, None);
             self.shared.watchers.wake();
             Ok(record)
         })
@@ -154,7 +154,7 @@ impl AdminStore for MemoryStore {
 }
 
 impl MemoryStore {
-    fn answer<'a, T>(
+    pub(super) fn answer<'a, T>(
         &'a self,
         ask: impl FnOnce(&mut State) -> Result<T> + Send + 'a,
     ) -> Answer<'a, T> {

@@ -5,13 +5,19 @@ use crate::handler_id::HandlerId;
 use crate::memory::admin::public_status;
 use crate::memory::state::{Place, State, Status};
 use crate::store::operate::{Change, Delivery, ErrorId, Pause, PauseTarget, Record, Step};
+use crate::store::subscriptions::SubscriptionChange;
 use crate::store::{DeliveryId, DeliveryStatus};
 
 /// Whether a change found its row.
 type Hit = Option<()>;
 
 impl State {
-    pub(super) fn step(&mut self, step: &Step) -> Record {
+    /// Applies `instead` if it is given, and otherwise the step's own change.
+    pub(in crate::memory) fn step(
+        &mut self,
+        step: &Step,
+        instead: Option<&SubscriptionChange>,
+    ) -> Record {
         let mut record = self.records.remove(&step.plan).unwrap_or_else(|| Record {
             number: self.records.len() as u64 + 1,
             body: String::new(),
@@ -20,7 +26,10 @@ impl State {
             is_finished: false,
         });
         if !record.is_finished && record.steps == step.steps_before {
-            let (hits, has_more) = self.change(&step.change, step.now);
+            let (hits, has_more) = match instead {
+                Some(change) => (self.change_for_subscription(change, step.now), false),
+                None => self.change(&step.change, step.now),
+            };
             record.count += hits;
             record.steps = record.steps.saturating_add(1);
             record.body.clone_from(&step.body);
@@ -64,6 +73,26 @@ impl State {
             Change::EndSession(owner) => self.end_session(owner, now),
         };
         (u64::from(hit.is_some()), false)
+    }
+
+    fn change_for_subscription(&mut self, change: &SubscriptionChange, now: Timestamp) -> u64 {
+        let hits = match change {
+            SubscriptionChange::Deliver(handler, events) => events
+                .iter()
+                .filter_map(|event| {
+                    self.deliver(&DeliveryId::new(handler.clone(), event.clone()), now)
+                })
+                .count(),
+            SubscriptionChange::DiscardPending(deliveries) => deliveries
+                .iter()
+                .filter_map(|seen| {
+                    let place = self.as_seen(seen, DeliveryStatus::Pending)?;
+                    self.set_status(place, None, |_| {});
+                    Some(())
+                })
+                .count(),
+        };
+        hits as u64
     }
 
     /// Where a delivery is that has this status and has not changed since it was read.
@@ -112,8 +141,11 @@ impl State {
         Some(())
     }
 
-    fn deliver(&mut self, id: &DeliveryId, due_at: Timestamp) -> Hit {
+    fn deliver(&mut self, id: &DeliveryId, now: Timestamp) -> Hit {
         let position = *self.ids.get(id.event_id())?;
+        let row = self.events.get(&position)?;
+        let is_delayed = row.due_at > row.stored_at;
+        let due_at = if is_delayed { row.due_at.max(now) } else { now };
         let queue = self.queue_of(id.handler());
         self.add_unless_had(Place { queue, position }, due_at)
     }

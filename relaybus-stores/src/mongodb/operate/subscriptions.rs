@@ -1,0 +1,205 @@
+//! Durable subscriptions on MongoDB. [`relaybus::store::subscriptions`] describes the protocol.
+//!
+//! Each subscription is a document in `meta`: `{ _id: { h: <handler>, t: <type> }, ready, seen }`.
+
+use futures_util::{FutureExt, TryStreamExt};
+use mongodb::bson::{Bson, Document, RawDocument, doc};
+use mongodb::options::{ReadConcern, ReadPreference, SelectionCriteria};
+use relaybus::event::EventType;
+use relaybus::store::operate::{Answer, Page, Record, Step};
+use relaybus::store::subscriptions::{
+    EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
+};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+
+use super::cursor::Stretch;
+use crate::mongodb::connection::commands::Query;
+use crate::mongodb::connection::server::PATIENCE;
+use crate::mongodb::documents::{Row, number_at};
+use crate::mongodb::error::{UNAUTHORIZED, code_in};
+use crate::mongodb::inner::Inner;
+
+impl SubscriptionStore for Inner {
+    fn version(&self) -> Answer<'_, i64> {
+        self.subscriptions_version.read().boxed()
+    }
+
+    fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
+        Box::pin(async {
+            let all = Query::on(&self.server.meta, doc! { "_id": { "$type": "object" } });
+            match self
+                .server
+                .to("read the subscriptions")
+                .ask(vec![all])
+                .await
+            {
+                Ok(found) => Ok(found.iter().filter_map(|one| subscription(one)).collect()),
+                Err(error) if code_in(&error) == Some(UNAUTHORIZED) => Ok(Vec::new()),
+                Err(error) => Err(error),
+            }
+        })
+    }
+
+    fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+        self.change_all("update", subscriptions, |one| {
+            let new = doc! { "$setOnInsert": { "ready": false, "seen": one.seen_at.as_micros() } };
+            doc! { "u": new, "upsert": true }
+        })
+    }
+
+    fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+        self.change_all("update", subscriptions, |one| {
+            doc! { "u": { "$set": { "ready": true, "seen": one.seen_at.as_micros() } } }
+        })
+    }
+
+    fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+        self.change_all("delete", subscriptions, |_| doc! { "limit": 1 })
+    }
+
+    fn advance_version(&self) -> Answer<'_, ()> {
+        self.subscriptions_version.advance().boxed()
+    }
+
+    fn open_transactions(&self) -> Answer<'_, Vec<String>> {
+        Box::pin(async {
+            match self.writing_transactions(true).await {
+                // Without the `inprog` privilege, a user sees only its own transactions.
+                Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {
+                    self.writing_transactions(false).await
+                }
+                found => found,
+            }
+        })
+    }
+
+    fn scan_events<'a>(
+        &'a self,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<EventSummary>> {
+        self.in_turn(self.summaries(i64::MIN, 1, after, limit))
+    }
+
+    fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
+        self.in_turn(async move {
+            Ok(self
+                .summaries(since.as_micros(), -1, None, limit)
+                .await?
+                .items)
+        })
+    }
+
+    fn apply_change<'a>(
+        &'a self,
+        step: &'a Step,
+        change: &'a SubscriptionChange,
+    ) -> Answer<'a, Record> {
+        self.make_step(step, Some(change)).boxed()
+    }
+}
+
+impl Inner {
+    /// Sends one statement for each subscription. `statement` returns all its fields except the filter.
+    fn change_all<'a>(
+        &'a self,
+        command: &'static str,
+        subscriptions: &[Subscription],
+        statement: impl Fn(&Subscription) -> Document,
+    ) -> Answer<'a, ()> {
+        let statements = subscriptions.iter().map(|one| {
+            let mut statement = statement(one);
+            let id = doc! { "h": one.handler.as_str(), "t": one.event_type.as_str() };
+            statement.insert("q", doc! { "_id": id });
+            statement
+        });
+        let statements: Vec<Document> = statements.collect();
+        Box::pin(async move {
+            let mut commands = self.server.to("change the subscriptions");
+            commands
+                .each(command, &self.server.meta, statements)
+                .await
+                .map(drop)
+        })
+    }
+
+    /// The server does not say which collections an idle transaction has written, so this lists those of all
+    /// databases.
+    async fn writing_transactions(&self, all_users: bool) -> Result<Vec<String>> {
+        let pipeline = [
+            doc! { "$currentOp": { "allUsers": all_users, "idleSessions": true } },
+            doc! { "$match": { "transaction": { "$exists": true }, "$or": [{ "active": true }, { "locks.Global": "w" }] } },
+            doc! { "$project": { "session": "$lsid.id", "number": "$transaction.parameters.txnNumber" } },
+        ];
+        let admin = self.server.db.client().database("admin");
+        let listed = async {
+            let primary = SelectionCriteria::ReadPreference(ReadPreference::Primary);
+            let cursor = admin.aggregate(pipeline).selection_criteria(primary);
+            cursor
+                .read_concern(ReadConcern::local())
+                .await?
+                .try_collect()
+                .await
+        };
+        let found: Vec<Document> = self
+            .server
+            .call("list the open transactions", PATIENCE, listed.boxed())
+            .await?;
+        let name = |found: &Document| {
+            let session = match found.get("session") {
+                Some(Bson::Binary(id)) => id.to_uuid().map(|id| id.to_string()).ok(),
+                _ => None,
+            };
+            format!(
+                "the transaction {} of the MongoDB session {} (see `db.currentOp()`)",
+                found.get_i64("number").unwrap_or(0),
+                session.unwrap_or_default()
+            )
+        };
+        Ok(found.iter().map(name).collect())
+    }
+
+    /// The events that were stored from `since` on. `direction` is 1 for the oldest first, and -1 for the newest.
+    async fn summaries(
+        &self,
+        since: i64,
+        direction: i64,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<EventSummary>> {
+        let by_age = Stretch {
+            index: "age",
+            filter: doc! { "at": { "$gte": since } },
+            order: &["at", "n"],
+            direction,
+        };
+        let page = self
+            .page_of(vec![by_age], &["p", "hd"], after, limit)
+            .await?;
+        Ok(Page {
+            items: page.items.into_iter().filter_map(summary).collect(),
+            next: page.next,
+        })
+    }
+}
+
+fn subscription(document: &RawDocument) -> Option<Subscription> {
+    let id = document.get_document("_id").ok()?;
+    let mut subscription = Subscription::new(
+        HandlerId::stored(id.get_str("h").ok()?.to_owned()),
+        EventType::stored(id.get_str("t").ok()?.to_owned()),
+        Timestamp::from_micros(number_at(document, "seen")?),
+    );
+    subscription.is_ready = document.get_bool("ready").unwrap_or(false);
+    Some(subscription)
+}
+
+fn summary(row: Row) -> Option<EventSummary> {
+    let event_type = EventType::stored(row.event_type);
+    Some(EventSummary::new(
+        row.event_id?,
+        event_type,
+        row.stored_at?,
+        row.handlers,
+    ))
+}

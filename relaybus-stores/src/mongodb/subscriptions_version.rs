@@ -1,0 +1,118 @@
+//! The version of the durable subscriptions, as this process last read it.
+//!
+//! An insert cannot read another document, and a transaction would read an old snapshot. So a publisher trusts a
+//! version for [`LIFETIME`] after it sent the read, and whoever advances the version waits that long. While a process
+//! publishes, a task renews the version in the background, so a publish does not wait for it.
+//!
+//! A publish checks the version before its write and again after it, because the write may have stalled. If the second
+//! check fails, the bus adds the missing deliveries before the publish returns.
+
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+use mongodb::bson::{doc, oid::ObjectId};
+use relaybus::Result;
+use relaybus::store::{AppendBatch, stable_hash};
+
+use super::connection::lock;
+use super::connection::server::Server;
+use super::documents::number_at;
+use super::error::{UNAUTHORIZED, code_in};
+use crate::background::{detach, instant, passed_since, pause};
+
+const LIFETIME: Duration = Duration::from_secs(2);
+/// Covers clocks that run at slightly different rates.
+const MARGIN: Duration = Duration::from_millis(20);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// The renewals end when the process has not published for this long.
+const IDLE: Duration = Duration::from_secs(60);
+/// The `_id` of the document in `meta`.
+const ID: &str = "subscriptions";
+
+#[derive(Debug)]
+pub(super) struct SubscriptionsVersion {
+    server: Arc<Server>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// When the last read was sent, and its result.
+    read: Option<(Instant, i64)>,
+    /// When the last publish began. It is set for as long as the task renews the version.
+    published_at: Option<Instant>,
+}
+
+impl SubscriptionsVersion {
+    pub(super) fn new(server: Arc<Server>) -> Arc<Self> {
+        let state = Mutex::default();
+        Arc::new(Self { server, state })
+    }
+
+    /// Whether the handlers of the batch were chosen from subscriptions that may still be trusted.
+    pub(super) async fn is_current(self: &Arc<Self>, batch: &AppendBatch) -> Result<bool> {
+        let Some(version) = batch.subscriptions_version else {
+            return Ok(true);
+        };
+        let (read, is_renewed) = {
+            let mut state = lock(&self.state);
+            (state.read, state.published_at.replace(instant()).is_some())
+        };
+        if !is_renewed {
+            detach(renew(Arc::downgrade(self)));
+        }
+        match read {
+            Some((sent, current)) if passed_since(sent) < LIFETIME => Ok(current == version),
+            _ => Ok(self.read().await? == version),
+        }
+    }
+
+    pub(super) async fn read(&self) -> Result<i64> {
+        let sent = instant();
+        let mut commands = self.server.to("read the subscriptions");
+        let found = commands.by_ids(&self.server.meta, vec![ID.into()], doc! {});
+        let version: i64 = match found.await {
+            Ok(found) => found
+                .first()
+                .and_then(|one| number_at(one, "version"))
+                .unwrap_or(0),
+            // A role with privileges on each collection of release 0.2.0 keeps working, without subscriptions.
+            Err(error) if code_in(&error) == Some(UNAUTHORIZED) => 0,
+            Err(error) => return Err(error),
+        };
+        let mut state = lock(&self.state);
+        if state.read.is_none_or(|(earlier, _)| earlier <= sent) {
+            state.read = Some((sent, version));
+        }
+        Ok(version)
+    }
+
+    /// Sets a random version, so that a restored database is unlikely to reach one that a publisher has cached. Then
+    /// waits until no publisher trusts an earlier one.
+    pub(super) async fn advance(&self) -> Result {
+        let version = (stable_hash(&ObjectId::new().to_hex()) | 1).cast_signed();
+        let update =
+            doc! { "q": { "_id": ID }, "u": { "$set": { "version": version } }, "upsert": true };
+        let mut commands = self.server.to("change the subscriptions");
+        commands
+            .each("update", &self.server.meta, vec![update])
+            .await?;
+        pause(LIFETIME + MARGIN).await;
+        Ok(())
+    }
+}
+
+async fn renew(version: Weak<SubscriptionsVersion>) {
+    loop {
+        pause(RENEWAL_INTERVAL).await;
+        let Some(version) = version.upgrade() else {
+            return;
+        };
+        let is_idle = |published_at: &mut Instant| passed_since(*published_at) > IDLE;
+        if lock(&version.state).published_at.take_if(is_idle).is_some() {
+            return;
+        }
+        // After a failure, the next publish reads the version itself and reports the error.
+        let _ = version.read().await;
+    }
+}

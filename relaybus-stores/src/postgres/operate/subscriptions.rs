@@ -1,0 +1,194 @@
+//! Durable subscriptions on PostgreSQL. [`relaybus::store::subscriptions`] describes the protocol.
+//!
+//! A publisher holds a `RowExclusiveLock` on the events table from before it reads the version until its transaction
+//! ends. So every transaction that has read an earlier version appears in `pg_locks`.
+
+use relaybus::event::{EventId, EventType};
+use relaybus::store::operate::{Answer, Page, Record, Step};
+use relaybus::store::subscriptions::{
+    EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
+};
+use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+
+use super::admin_query::AdminQuery;
+use super::events::{id_at, place_of};
+use super::{rows, step};
+use crate::postgres::args::{Binds, Time, decode_id};
+use crate::postgres::error::store_error;
+use crate::postgres::inner::Inner;
+use crate::statements::Statement;
+
+const READING: &str = "read the subscriptions";
+const CHANGING: &str = "change the subscriptions";
+const SCANNING: &str = "read events";
+
+impl SubscriptionStore for Inner {
+    fn version(&self) -> Answer<'_, i64> {
+        self.answer(async {
+            if !self.has_subscriptions_table().await? {
+                return Ok(0);
+            }
+            let read = |row: &PgRow| row.try_get::<Option<i64>, _>(0);
+            let found = self.read_all(&self.sql.subscriptions_version, read).await?;
+            // From version 18 on, the server returns null instead of an error if the privilege is missing.
+            found.first().copied().flatten().ok_or_else(|| {
+                Error::configuration(format!(
+                    "the sequence {} has no readable value: grant `USAGE` on it to this role, or call `nextval` on it once if it was reset",
+                    self.names.table("subscriptions_version")
+                ))
+            })
+        })
+    }
+
+    fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
+        self.answer(async {
+            if !self.has_subscriptions_table().await? {
+                return Ok(Vec::new());
+            }
+            self.read_all(&self.sql.all_subscriptions, subscription)
+                .await
+        })
+    }
+
+    fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+        self.answer(self.change_all(&self.sql.add_subscriptions, subscriptions))
+    }
+
+    fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+        self.answer(self.change_all(&self.sql.confirm_subscriptions, subscriptions))
+    }
+
+    fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+        self.answer(self.change_all(&self.sql.remove_subscriptions, subscriptions))
+    }
+
+    fn advance_version(&self) -> Answer<'_, ()> {
+        self.answer(async {
+            if self.has_subscriptions_table().await? {
+                self.ask(CHANGING, &self.sql.advance_version, Binds::default())
+                    .await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn open_transactions(&self) -> Answer<'_, Vec<String>> {
+        self.answer(self.read_all(&self.sql.open_transactions, |row| {
+            let name: &str = row.try_get("virtualtransaction")?;
+            Ok(match row.try_get::<Option<i32>, _>("pid")? {
+                Some(pid) => {
+                    format!("the transaction {name} of the PostgreSQL backend with pid {pid}")
+                }
+                None => format!("the prepared transaction {name} (see `pg_prepared_xacts`)"),
+            })
+        }))
+    }
+
+    fn scan_events<'a>(
+        &'a self,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<EventSummary>> {
+        self.answer(async move {
+            let after: Vec<u8> = match after {
+                Some(text) => id_at(text).ok_or_else(|| rows::not_a_place(text))?,
+                None => Vec::new(),
+            };
+            let binds = Binds::default()
+                .bind("after", after)
+                .bind("limit", rows::bigint(limit.max(1)));
+            let found = AdminQuery::new(SCANNING, &self.sql.scan_events, binds)
+                .ask(self, summary)
+                .await?;
+            let last = found.last().filter(|_| found.len() >= limit);
+            Ok(Page {
+                next: last.map(|(id, _)| place_of(id)),
+                items: found.into_iter().filter_map(|(_, event)| event).collect(),
+            })
+        })
+    }
+
+    fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
+        self.answer(async move {
+            let binds = Binds::default()
+                .bind("since", Time::from(since))
+                .bind("limit", rows::bigint(limit));
+            let query =
+                AdminQuery::new(SCANNING, &self.sql.recent_events, binds).with_bitmap_scan();
+            let found = query.ask(self, summary).await?;
+            Ok(found.into_iter().filter_map(|(_, event)| event).collect())
+        })
+    }
+
+    fn apply_change<'a>(
+        &'a self,
+        step: &'a Step,
+        change: &'a SubscriptionChange,
+    ) -> Answer<'a, Record> {
+        self.answer(step::make(self, step, Some(change)))
+    }
+}
+
+impl Inner {
+    /// Another process may have upgraded the tables since this one last looked.
+    async fn has_subscriptions_table(&self) -> Result<bool> {
+        Ok(self.sql.has_additions() || self.look_for_additions().await?)
+    }
+
+    async fn read_all<T>(
+        &self,
+        statement: &Statement,
+        read: impl Fn(&PgRow) -> sqlx::Result<T>,
+    ) -> Result<Vec<T>> {
+        let rows = self.read(READING, statement).await?;
+        let read: sqlx::Result<Vec<T>> = rows.iter().map(read).collect();
+        read.map_err(|error| store_error(READING, error))
+    }
+
+    async fn change_all(&self, statement: &Statement, subscriptions: &[Subscription]) -> Result {
+        if subscriptions.is_empty() {
+            return Ok(());
+        }
+        let names: Vec<HandlerId> = subscriptions
+            .iter()
+            .map(|one| one.handler.clone())
+            .collect();
+        let numbers = self.handler_numbers(names.iter()).await?;
+        let handlers: Vec<i16> = names
+            .iter()
+            .filter_map(|name| numbers.get(name).copied())
+            .collect();
+        let types: Vec<&str> = subscriptions
+            .iter()
+            .map(|one| one.event_type.as_str())
+            .collect();
+        let seen: Vec<Time> = subscriptions.iter().map(|one| one.seen_at.into()).collect();
+        let binds = Binds::default()
+            .bind("types", types)
+            .bind("handlers", handlers)
+            .bind("seen", seen);
+        self.ask(CHANGING, statement, binds).await.map(drop)
+    }
+}
+
+fn subscription(row: &PgRow) -> sqlx::Result<Subscription> {
+    let mut subscription = Subscription::new(
+        HandlerId::stored(row.try_get("handler")?),
+        EventType::stored(row.try_get::<String, _>("type")?),
+        rows::time(row, "seen_at")?,
+    );
+    subscription.is_ready = row.try_get("ready")?;
+    Ok(subscription)
+}
+
+/// The stored id, and the event unless another program wrote an id that cannot be decoded.
+fn summary(row: &PgRow) -> sqlx::Result<(Vec<u8>, Option<EventSummary>)> {
+    let id: Vec<u8> = row.try_get("id")?;
+    let event_type = EventType::stored(row.try_get::<String, _>("type")?);
+    let (stored_at, handlers) = (rows::time(row, "created_at")?, rows::handlers(row)?);
+    let event = decode_id(&id)
+        .map(|id| EventSummary::new(EventId::stored(id), event_type, stored_at, handlers));
+    Ok((id, event))
+}

@@ -1,0 +1,65 @@
+-- Durable subscriptions. Their version is a sequence, which even an old snapshot reads at its current value.
+
+-- name: subscriptions_version
+SELECT pg_sequence_last_value({subscriptions_version_literal})
+
+-- name: advance_version
+-- By a random amount, so that a restored sequence is unlikely to reach a version that a publisher has cached. The server
+-- logs every 32nd value, so the change also survives a crash.
+SELECT max(nextval({subscriptions_version_literal})) FROM generate_series(1, 33 + (random() * 4000)::int)
+
+-- name: all_subscriptions
+SELECT h.name AS handler, s.type, s.ready, s.seen_at FROM {subscriptions} s JOIN {handlers} h ON h.id = s.handler
+
+-- name: given_subscriptions
+unnest(:types::text[], :handlers::smallint[], :seen::timestamptz[]) AS g(type, handler, seen_at)
+
+-- name: locked_subscriptions
+-- In one order, because workers with the same handlers update the same rows.
+SELECT s.type, s.handler, g.seen_at FROM {subscriptions} s JOIN {>given_subscriptions} ON s.type = g.type COLLATE "C" AND s.handler = g.handler
+ORDER BY s.type, s.handler FOR UPDATE OF s
+
+-- name: note_change
+-- The function `publish` finds out from this row that its snapshot is too old.
+UPDATE {meta} SET value = value + 1 WHERE name = 'subscriptions' AND (SELECT count(*) FROM changed) > 0
+
+-- name: add_subscriptions
+WITH changed AS (
+  INSERT INTO {subscriptions} (type, handler, seen_at) SELECT * FROM {>given_subscriptions} ORDER BY 1, 2 ON CONFLICT DO NOTHING RETURNING 1
+)
+{>note_change}
+
+-- name: confirm_subscriptions
+UPDATE {subscriptions} t SET ready = true, seen_at = l.seen_at FROM ({>locked_subscriptions}) l WHERE t.type = l.type AND t.handler = l.handler
+
+-- name: remove_subscriptions
+WITH changed AS (
+  DELETE FROM {subscriptions} t USING ({>locked_subscriptions}) l WHERE t.type = l.type AND t.handler = l.handler RETURNING 1
+)
+{>note_change}
+
+-- name: open_transactions
+-- Every role can read `pg_locks`. A prepared transaction has no pid.
+SELECT virtualtransaction, pid FROM pg_locks
+WHERE locktype = 'relation' AND relation = to_regclass('{events}') AND mode = 'RowExclusiveLock'
+  AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+
+-- name: event_summary
+SELECT e.id, e.type, e.created_at, ARRAY(SELECT h.name FROM {handlers} h WHERE h.id = ANY(e.handlers)) AS handlers FROM {events} e
+
+-- name: scan_events
+{>event_summary} WHERE e.id > :after ORDER BY e.id LIMIT :limit
+
+-- name: recent_events
+{>event_summary} WHERE e.created_at >= :since LIMIT :limit
+
+-- name: discard_pending
+-- binds: handler due_times ids
+DELETE FROM {deliveries} WHERE ctid = ANY(ARRAY(
+  SELECT x.ctid FROM unnest(:due_times::timestamptz[], :ids::bigint[]) AS w(due_at, id) CROSS JOIN LATERAL (
+    ({>pending_at_place} AND d.key IS NULL ORDER BY d.id) UNION ALL ({>pending_at_place} AND d.key IS NOT NULL ORDER BY d.id) LIMIT 1) x
+  WHERE w.id <> ALL(ARRAY(SELECT unnest(in_flight) FROM {sessions})))) RETURNING 1
+
+-- name: pending_at_place
+SELECT d.ctid FROM {deliveries} d
+WHERE d.handler = {>handler_number} AND d.available_at = w.due_at AND d.id BETWEEN w.id AND w.id AND NOT d.dead

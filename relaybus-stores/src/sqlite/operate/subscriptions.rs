@@ -1,0 +1,151 @@
+//! Durable subscriptions on SQLite. [`relaybus::store::subscriptions`] describes the protocol.
+//!
+//! An append reads the version while it holds the only write lock, and keeps that lock until its transaction ends.
+//! Advancing the version needs the same lock, so afterwards no open transaction has read an earlier version.
+
+use relaybus::event::{EventId, EventType};
+use relaybus::store::operate::{Answer, Page, Record, Step};
+use relaybus::store::subscriptions::{
+    EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
+};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use sqlx::Row;
+use sqlx::sqlite::SqliteRow;
+
+use super::cursor::{Cursor, page_of, rows_for};
+use super::rows::handlers;
+use super::step::step;
+use crate::ids::decode_id;
+use crate::sqlite::args::{Binds, JsonText, integer, json_array};
+use crate::sqlite::connection::call::{first_row, rows};
+use crate::sqlite::inner::Inner;
+use crate::statements::Statement;
+
+const CHANGING: &str = "change the subscriptions";
+/// The beginning of a subscription's name in `meta`. An event type has no spaces.
+const PREFIX: &str = "subscription ";
+/// The name of the scan in its cursors.
+const SCAN: &str = "s";
+
+impl SubscriptionStore for Inner {
+    fn version(&self) -> Answer<'_, i64> {
+        Box::pin(async {
+            let found = self
+                .read(&self.sql.operate.subscriptions_version, Binds::default())
+                .await?;
+            self.column(first_row(&found).map_or(Ok(0), |row| row.try_get(0)))
+        })
+    }
+
+    fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
+        Box::pin(async {
+            let found = self
+                .read(&self.sql.operate.all_subscriptions, Binds::default())
+                .await?;
+            self.column(rows(&found).iter().map(subscription).collect())
+        })
+    }
+
+    fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+        Box::pin(self.change_all(&self.sql.operate.add_subscriptions, subscriptions))
+    }
+
+    fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+        Box::pin(self.change_all(&self.sql.operate.confirm_subscriptions, subscriptions))
+    }
+
+    fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+        Box::pin(self.change_all(&self.sql.operate.remove_subscriptions, subscriptions))
+    }
+
+    fn advance_version(&self) -> Answer<'_, ()> {
+        Box::pin(async {
+            let advance = &self.sql.operate.advance_version;
+            self.write_one(CHANGING, advance, Binds::default())
+                .await
+                .map(drop)
+        })
+    }
+
+    fn open_transactions(&self) -> Answer<'_, Vec<String>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn scan_events<'a>(
+        &'a self,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<EventSummary>> {
+        Box::pin(async move {
+            let seq = Cursor::read(SCAN, after)?.map_or(i64::MIN, |after| after.seq);
+            let binds = Binds::default()
+                .with("seq", seq)
+                .with("limit", rows_for(limit.max(1)));
+            let read = |row: &SqliteRow| {
+                let cursor = Cursor {
+                    seq: row.try_get("seq")?,
+                    ..Cursor::default()
+                };
+                Ok((summary(row)?, cursor))
+            };
+            let found = self.ask(&self.sql.operate.scan_events, binds, read).await?;
+            let Page { items, next } = page_of(SCAN, found, limit.max(1));
+            let items = items.into_iter().flatten().collect();
+            Ok(Page { items, next })
+        })
+    }
+
+    fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
+        Box::pin(async move {
+            let binds = Binds::default()
+                .with("limit", integer(limit))
+                .with("since", since.as_micros());
+            let found = self
+                .ask(&self.sql.operate.recent_events, binds, summary)
+                .await?;
+            Ok(found.into_iter().flatten().collect())
+        })
+    }
+
+    fn apply_change<'a>(
+        &'a self,
+        own: &'a Step,
+        change: &'a SubscriptionChange,
+    ) -> Answer<'a, Record> {
+        Box::pin(step(self, own, Some(change)))
+    }
+}
+
+impl Inner {
+    async fn change_all(&self, statement: &Statement, subscriptions: &[Subscription]) -> Result {
+        let rows = subscriptions.iter().map(|one| {
+            let name = format!("{PREFIX}{} {}", one.event_type, one.handler);
+            format!("[{},{}]", JsonText(&name), one.seen_at.as_micros())
+        });
+        let binds = Binds::default().with("rows", json_array(rows));
+        self.write_one(CHANGING, statement, binds).await.map(drop)
+    }
+}
+
+fn subscription(row: &SqliteRow) -> sqlx::Result<Subscription> {
+    let name: &str = row.try_get(0)?;
+    let (event_type, handler) = name
+        .strip_prefix(PREFIX)
+        .and_then(|rest| rest.split_once(' '))
+        .ok_or_else(|| sqlx::Error::Decode("the subscription's name has no handler".into()))?;
+    let mut subscription = Subscription::new(
+        HandlerId::stored(handler.to_owned()),
+        EventType::stored(event_type.to_owned()),
+        Timestamp::from_micros(row.try_get(2)?),
+    );
+    subscription.is_ready = row.try_get(1)?;
+    Ok(subscription)
+}
+
+/// Returns `None` if another program wrote an id that cannot be decoded.
+fn summary(row: &SqliteRow) -> sqlx::Result<Option<EventSummary>> {
+    let event_type = EventType::stored(row.try_get::<String, _>("type")?);
+    let stored_at = Timestamp::from_micros(row.try_get("created_at")?);
+    let (id, handlers) = (decode_id(row.try_get("id")?), handlers(row)?);
+    Ok(id.map(|id| EventSummary::new(EventId::stored(id), event_type, stored_at, handlers)))
+}

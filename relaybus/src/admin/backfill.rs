@@ -1,0 +1,264 @@
+//! The backfill action: delivers stored events to a handler that never had them.
+//!
+//! The action pauses the handler, scans the events, and resumes the handler. An added delivery keeps its event's place
+//! in the order of its key, so the order of the scan does not matter while the handler is paused.
+//!
+//! # Interleavings
+//!
+//! - *An event commits behind the scan.* The scan starts only when the handler's subscriptions are in effect, so that
+//!   event already has its delivery.
+//! - *A worker has not yet noticed the pause.* The scan waits for two of its poll intervals.
+//! - *An operator resumes the handler.* That is rejected until the backfill has finished or has been abandoned.
+//! - *The process dies.* The cursor is in the action's record, and any worker with the handler continues from there.
+
+use std::time::Duration;
+
+use super::access::Actor;
+use super::act::{NOTHING, NextChange};
+use super::action::Action;
+use super::handle::Admin;
+use super::plan::Plan;
+use super::records::{Progress, Stage};
+use super::selection::BATCH;
+use super::words::time;
+use crate::clock::Timestamp;
+use crate::engine::DEFAULT_POLL_INTERVAL;
+use crate::error::{Error, Result};
+use crate::handler_id::HandlerId;
+use crate::reports::INTERVAL;
+use crate::store::operate::{Change, Pause, PauseTarget, Record};
+use crate::store::subscriptions::{EventSummary, Subscription, SubscriptionChange};
+use crate::store::{MAX_PAGE, announce, stable_hash};
+
+/// The longest wait for workers to notice the pause.
+const MAX_PAUSE_WAIT: Duration = Duration::from_secs(30);
+
+impl Admin {
+    /// Records a backfill for a handler that is about to subscribe for the first time, and pauses the handler.
+    pub(crate) async fn begin_backfill(
+        &self,
+        handler: &HandlerId,
+        since: Option<Timestamp>,
+        worker: &str,
+    ) -> Result {
+        // Workers that start together derive the same plan id, so they share one action.
+        let records = self.store()?.records(None, MAX_PAGE).await?;
+        let earlier = backfills_among(records).filter(|(_, _, of)| of == handler);
+        let earlier: Vec<Record> = earlier.map(|(record, ..)| record).collect();
+        if earlier.iter().any(|record| !record.is_finished) {
+            return Ok(());
+        }
+        let last = earlier.first().map_or(0, |record| record.number);
+        let mut plan = Plan::new(
+            format!("{:016x}{last:016x}", stable_hash(handler.as_str())),
+            self.now().await?,
+            Action::Backfill {
+                handler: handler.clone(),
+                since: since.map(|since| since.max(Timestamp::EPOCH)),
+            },
+        );
+        plan.count = None;
+        let now = plan.at;
+        let mut progress = Progress::new(
+            plan,
+            worker,
+            "the handler is new and declares a backfill",
+            now,
+        );
+        let change = self
+            .next_backfill_change(&mut progress, handler, since)
+            .await?;
+        self.step(&progress, 0, change).await.map(drop)
+    }
+
+    /// Runs the unfinished backfills of these handlers, except those that another process is working on.
+    pub(crate) async fn continue_backfills(&self, handlers: &[HandlerId], worker: &str) -> Result {
+        // A backfill keeps its handler paused, and the pauses are cheaper to read than the audit log.
+        let pauses = self.pauses().await?;
+        if !pauses
+            .iter()
+            .any(|pause| handlers.contains(&pause.target.handler))
+        {
+            return Ok(());
+        }
+        let now = self.now().await?;
+        for (record, progress, handler) in self.unfinished_backfills().await? {
+            let is_idle =
+                progress.stage == Stage::Paused || now.since(progress.updated_at) >= INTERVAL;
+            if is_idle && handlers.contains(&handler) {
+                let done = self
+                    .continue_action(record.number, &Actor::new(worker))
+                    .await?;
+                tracing::info!(%handler, outcome = done.outcome, "the backfill has finished");
+            }
+        }
+        Ok(())
+    }
+
+    /// The number of the handler's unfinished backfill, if it has one.
+    pub(super) async fn unfinished_backfill(&self, handler: &HandlerId) -> Result<Option<u64>> {
+        let all = self.unfinished_backfills().await?;
+        let found = all.iter().find(|(_, _, of)| of == handler);
+        Ok(found.map(|(record, ..)| record.number))
+    }
+
+    async fn unfinished_backfills(&self) -> Result<Vec<(Record, Progress, HandlerId)>> {
+        let mut records = self.store()?.records(None, MAX_PAGE).await?;
+        records.retain(|record| !record.is_finished);
+        Ok(backfills_among(records).collect())
+    }
+
+    pub(super) async fn plan_backfill(
+        &self,
+        plan: &mut Plan,
+        handler: &HandlerId,
+        since: Option<Timestamp>,
+    ) -> Result {
+        if let Some(number) = self.unfinished_backfill(handler).await? {
+            return Err(Error::configuration(format!(
+                "`{handler}` already has an unfinished backfill: wait for it, or run `relaybus actions continue {number}` or `relaybus actions abandon {number}`"
+            )));
+        }
+        let subscriptions = self.required_subscriptions(handler).await?;
+        let types: Vec<&str> = subscriptions
+            .iter()
+            .map(|one| one.event_type.as_str())
+            .collect();
+        plan.count = None;
+        plan.summary = match since {
+            Some(since) => format!(
+                "The events stored since {} that {handler} never had",
+                time(since, plan.at)
+            ),
+            None => format!("All stored events that {handler} never had"),
+        };
+        plan.notes.extend([
+            format!("only events of type {}", types.join(", ")),
+            format!("{handler} is paused until all stored events have been scanned"),
+            "events with the same key run in order, and delayed events keep their due times"
+                .to_owned(),
+        ]);
+        plan.warnings.push(format!(
+            "{handler} may already have run later events with the same ordering keys"
+        ));
+        self.warn_of_standstill(plan, handler).await
+    }
+
+    pub(super) async fn next_backfill_change(
+        &self,
+        progress: &mut Progress,
+        handler: &HandlerId,
+        since: Option<Timestamp>,
+    ) -> Result<NextChange> {
+        let target = PauseTarget {
+            handler: handler.clone(),
+            key: None,
+        };
+        let change = match progress.stage {
+            Stage::Paused => {
+                self.prepare_scan(progress, handler).await?;
+                progress.stage = Stage::Scanning;
+                NOTHING
+            }
+            Stage::Scanning => return self.scan(progress, handler, since).await,
+            Stage::Scanned => {
+                progress.stage = Stage::None;
+                progress.uncounted += u64::from(progress.owns_pause);
+                if progress.owns_pause {
+                    Change::Resume(target)
+                } else {
+                    NOTHING
+                }
+            }
+            _ => {
+                progress.stage = Stage::Paused;
+                Change::Pause(Pause {
+                    target,
+                    since: progress.at,
+                    actor: progress.actor.clone(),
+                    reason: "a backfill is adding past events".to_owned(),
+                })
+            }
+        };
+        Ok(NextChange::Admin(change))
+    }
+
+    /// Fixes the event types, and waits until neither publishers nor workers can interfere with the scan.
+    async fn prepare_scan(&self, progress: &mut Progress, handler: &HandlerId) -> Result {
+        let subscriptions = self.required_subscriptions(handler).await?;
+        if subscriptions.iter().any(|one| !one.is_ready) {
+            announce(self.subscription_store()?, self.clock.as_ref()).await?;
+        }
+        progress.types = subscriptions
+            .into_iter()
+            .map(|one| one.event_type)
+            .collect();
+        let workers = self.workers().await?;
+        let intervals = workers
+            .iter()
+            .filter(|worker| worker.runs(handler))
+            .map(|worker| match &worker.report {
+                Some(report) if report.started_at > progress.at => Duration::ZERO,
+                Some(report) => report.poll_interval,
+                None => DEFAULT_POLL_INTERVAL,
+            });
+        let wait = intervals
+            .max()
+            .unwrap_or_default()
+            .saturating_mul(2)
+            .min(MAX_PAUSE_WAIT);
+        let left = wait.saturating_sub(progress.updated_at.since(progress.at));
+        if !left.is_zero() {
+            self.clock.sleep(left).await;
+        }
+        Ok(())
+    }
+
+    async fn scan(
+        &self,
+        progress: &mut Progress,
+        handler: &HandlerId,
+        since: Option<Timestamp>,
+    ) -> Result<NextChange> {
+        let store = self.subscription_store()?;
+        let page = store.scan_events(progress.place.as_deref(), BATCH).await?;
+        progress.selected += page.items.len() as u64;
+        progress.place = page.next;
+        if progress.place.is_none() {
+            progress.stage = Stage::Scanned;
+        }
+        let is_missing = |event: &EventSummary| {
+            progress.types.contains(&event.event_type)
+                && since.is_none_or(|since| event.stored_at >= since)
+                && !event.handlers.contains(handler)
+        };
+        let missing = page
+            .items
+            .into_iter()
+            .filter(is_missing)
+            .map(|event| event.id);
+        let change = SubscriptionChange::Deliver(handler.clone(), missing.collect());
+        Ok(NextChange::Subscription(change))
+    }
+
+    async fn required_subscriptions(&self, handler: &HandlerId) -> Result<Vec<Subscription>> {
+        let subscriptions = self.subscriptions_of(handler, None).await?;
+        if subscriptions.is_empty() {
+            return Err(Error::configuration(format!(
+                "`{handler}` has no subscription, so its event types are not known: check the id with `relaybus subscriptions`, or start a worker that has this handler and `durable_subscriptions(true)`"
+            )));
+        }
+        Ok(subscriptions)
+    }
+}
+
+/// The backfills among the records, each with its handler.
+fn backfills_among(records: Vec<Record>) -> impl Iterator<Item = (Record, Progress, HandlerId)> {
+    records.into_iter().filter_map(|record| {
+        let progress = Progress::of(&record).ok()?;
+        let Action::Backfill { handler, .. } = progress.action.clone() else {
+            return None;
+        };
+        Some((record, progress, handler))
+    })
+}

@@ -1,0 +1,111 @@
+//! Chooses the handlers of a batch of events, and corrects the batch when the store rejects it.
+//!
+//! A store rejects a batch if the cached subscriptions are outdated, or if an id belongs to an event from another
+//! source. In both cases the caller's transaction stays usable, so the corrected batch is appended again.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use super::Engine;
+use super::subscribers::Origin;
+use crate::error::{Error, Result};
+use crate::event::EventType;
+use crate::handler_id::HandlerId;
+use crate::store::{AppendBatch, AppendOutcome, Appended};
+
+/// How often one batch is corrected before its error is returned.
+const MAX_CORRECTIONS: u32 = 16;
+
+/// The state of one append across its attempts.
+pub(crate) struct Appending<'e> {
+    engine: &'e Engine,
+    origin: Origin,
+    /// The handlers for event types that have neither a handler here nor a subscription.
+    fallback: Option<&'e HashMap<EventType, Arc<[HandlerId]>>>,
+    /// The events that an earlier attempt has stored.
+    stored: Vec<usize>,
+    corrections: u32,
+}
+
+impl<'e> Appending<'e> {
+    pub(crate) fn published(engine: &'e Engine) -> Self {
+        Self {
+            engine,
+            origin: Origin::Published,
+            fallback: None,
+            stored: Vec::new(),
+            corrections: 0,
+        }
+    }
+
+    pub(crate) fn received(
+        engine: &'e Engine,
+        fallback: &'e HashMap<EventType, Arc<[HandlerId]>>,
+    ) -> Self {
+        Self {
+            origin: Origin::Received,
+            fallback: Some(fallback),
+            ..Self::published(engine)
+        }
+    }
+
+    /// Sets the handlers of each event from the cached subscriptions.
+    pub(crate) fn address(&self, batch: &mut AppendBatch) {
+        let known = self.engine.subscribers.known();
+        batch.subscriptions_version = Some(known.version);
+        for event in &mut batch.events {
+            let event_type = &event.envelope.event_type;
+            event.handlers = known.handlers_of(&self.engine.handlers, event_type, self.origin);
+            if event.handlers.is_empty()
+                && let Some(handlers) = self.fallback.and_then(|all| all.get(event_type))
+            {
+                event.handlers = handlers.clone();
+            }
+        }
+    }
+
+    /// Whether no attempt has stored anything yet.
+    pub(crate) fn has_stored_nothing(&self) -> bool {
+        self.stored.is_empty()
+    }
+
+    /// Corrects the batch that the store rejected with `error`. Returns any other error unchanged.
+    pub(crate) async fn correct(&mut self, batch: &mut AppendBatch, error: Error) -> Result {
+        self.corrections += 1;
+        match error {
+            error if self.corrections > MAX_CORRECTIONS => Err(error),
+            Error::SubscriptionsChanged { stored } => {
+                // Appending a stored event again adds the deliveries that it lacks.
+                for &index in &stored {
+                    if let Some(event) = batch.events.get_mut(index) {
+                        event.fresh_id = false;
+                    }
+                }
+                self.stored.extend(stored);
+                self.engine.reload_subscriptions().await?;
+                self.address(batch);
+                Ok(())
+            }
+            Error::EventIdTaken { events } => events.into_iter().try_for_each(|index| {
+                let event = batch.events.get_mut(index);
+                event.map_or(Ok(()), |event| event.use_alias())
+            }),
+            error => Err(error),
+        }
+    }
+
+    /// The result of the whole append, given that of its last attempt.
+    pub(crate) fn finish(self, batch: &AppendBatch, mut appended: Appended) -> Appended {
+        for index in self.stored {
+            if let Some((outcome, event)) = appended
+                .outcomes
+                .get_mut(index)
+                .zip(batch.events.get(index))
+            {
+                let deliveries = event.handlers.len();
+                *outcome = AppendOutcome::Stored { deliveries };
+            }
+        }
+        appended
+    }
+}

@@ -1,0 +1,118 @@
+//! The bus's cached copy of the durable subscriptions, combined with its own handlers.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use super::handlers::Handlers;
+use crate::error::Result;
+use crate::event::EventType;
+use crate::handler_id::HandlerId;
+use crate::store::subscriptions::Subscription;
+use crate::store::{AnyStore, EventStore};
+
+/// Where an event comes from. Routes get published events only, so that no event returns to its broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Published,
+    Received,
+}
+
+/// The cache. It starts empty, with the version 0.
+#[derive(Debug, Default)]
+pub(crate) struct Subscribers {
+    known: RwLock<Arc<Known>>,
+    /// Held during a reload, so that concurrent publishers share one.
+    reloading: tokio::sync::Mutex<()>,
+    reloads_started: AtomicU64,
+}
+
+/// The subscriptions at one version.
+#[derive(Debug, Default)]
+pub(crate) struct Known {
+    /// The number of the reload that read them.
+    reload: u64,
+    pub(crate) version: i64,
+    pub(crate) subscriptions: Vec<Subscription>,
+    /// The bus's own and the subscribed handlers, for the types that have subscriptions.
+    published: HashMap<EventType, Arc<[HandlerId]>>,
+    received: HashMap<EventType, Arc<[HandlerId]>>,
+}
+
+impl Subscribers {
+    pub(crate) fn known(&self) -> Arc<Known> {
+        let known = self.known.read();
+        known.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns subscriptions that were read from the store after this call began.
+    pub(crate) async fn reload(&self, store: &AnyStore, own: &Handlers) -> Result<Arc<Known>> {
+        let Some(store) = store.subscription_store() else {
+            return Ok(self.known());
+        };
+        let started_before = self.reloads_started.load(Ordering::SeqCst);
+        let _reloading = self.reloading.lock().await;
+        let known = self.known();
+        if known.reload > started_before {
+            return Ok(known);
+        }
+        let reload = self.reloads_started.fetch_add(1, Ordering::SeqCst) + 1;
+        // The version comes first: a list that is newer than its version is merely reloaded once more.
+        let version = store.version().await?;
+        let subscriptions = store.subscriptions().await?;
+        let known = Arc::new(Known {
+            reload,
+            version,
+            published: combine(own, &subscriptions, Origin::Published),
+            received: combine(own, &subscriptions, Origin::Received),
+            subscriptions,
+        });
+        *self.known.write().unwrap_or_else(PoisonError::into_inner) = known.clone();
+        Ok(known)
+    }
+}
+
+impl Known {
+    /// The handlers that get a delivery of an event of this type.
+    pub(crate) fn handlers_of(
+        &self,
+        own: &Handlers,
+        event_type: &EventType,
+        origin: Origin,
+    ) -> Arc<[HandlerId]> {
+        let combined = match origin {
+            Origin::Published => self.published.get(event_type),
+            Origin::Received => self.received.get(event_type),
+        };
+        combined.map_or_else(|| own_handlers(own, event_type, origin), Arc::clone)
+    }
+}
+
+fn own_handlers(own: &Handlers, event_type: &EventType, origin: Origin) -> Arc<[HandlerId]> {
+    match origin {
+        Origin::Published => own.of(event_type),
+        Origin::Received => own.local_of(event_type),
+    }
+}
+
+fn combine(
+    own: &Handlers,
+    subscriptions: &[Subscription],
+    origin: Origin,
+) -> HashMap<EventType, Arc<[HandlerId]>> {
+    let mut combined: HashMap<EventType, Vec<HandlerId>> = HashMap::new();
+    for subscription in subscriptions {
+        if origin == Origin::Published || !subscription.handler.is_route() {
+            combined
+                .entry(subscription.event_type.clone())
+                .or_insert_with_key(|event_type| own_handlers(own, event_type, origin).to_vec())
+                .push(subscription.handler.clone());
+        }
+    }
+    let lists = combined.into_iter().map(|(event_type, mut handlers)| {
+        handlers.sort_unstable();
+        handlers.dedup();
+        (event_type, handlers.into())
+    });
+    lists.collect()
+}

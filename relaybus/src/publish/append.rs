@@ -1,0 +1,57 @@
+//! Appends a prepared batch: chooses its handlers, applies the policy for unrouted events, and repeats an append that
+//! the store rejected for a reason that the bus can correct.
+
+use super::target::Target;
+use crate::engine::{Appending, Engine, UnroutedEvents};
+use crate::error::{Error, Result};
+use crate::event::EventType;
+use crate::store::{AppendBatch, Appended, EventStore, HandleOf, NewEvent};
+
+pub(super) async fn append<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
+    engine: &Engine,
+    mut target: Target<'_, S, H>,
+    batch: &mut AppendBatch,
+) -> Result<Appended> {
+    let mut appending = Appending::published(engine);
+    appending.address(batch);
+    loop {
+        let is_unrouted = |event: &NewEvent| is_reported_as_unrouted(engine, event);
+        if batch.events.iter().any(is_unrouted) && appending.has_stored_nothing() {
+            // An outdated cache may lack the handler.
+            Box::pin(engine.reload_subscriptions()).await?;
+            appending.address(batch);
+            for event in batch.events.iter().filter(|event| is_unrouted(event)) {
+                report_unrouted(engine, &event.envelope.event_type)?;
+            }
+        }
+        match target.append(batch).await {
+            Ok(appended) => return Ok(appending.finish(batch, appended)),
+            Err(error) => Box::pin(appending.correct(batch, error)).await?,
+        }
+    }
+}
+
+fn is_reported_as_unrouted(engine: &Engine, event: &NewEvent) -> bool {
+    event.handlers.is_empty()
+        && match engine.options.unrouted {
+            UnroutedEvents::Warn => !engine.has_warned_unrouted(&event.envelope.event_type),
+            UnroutedEvents::Reject => true,
+        }
+}
+
+fn report_unrouted(engine: &Engine, event_type: &EventType) -> Result<()> {
+    match engine.options.unrouted {
+        UnroutedEvents::Warn => {
+            engine.warn_unrouted(event_type);
+            Ok(())
+        }
+        UnroutedEvents::Reject => {
+            let forgotten = engine
+                .forgotten_handler_of(event_type)
+                .map_or_else(String::new, |handler| format!(" ({handler})"));
+            Err(Error::configuration(format!(
+                "event `{event_type}` has no handler and no route{forgotten}: register one, or allow unrouted events with `.unrouted_events(..)` on the bus builder"
+            )))
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! The setting that gives a new handler past events.
+
+use std::time::Duration;
+
+/// Which past events a handler receives when it subscribes for the first time.
+///
+/// Set it with `#[consumer(.., backfill = "7d")]` or [`Handler::backfill`](crate::Handler::backfill). It requires
+/// [durable subscriptions](crate::bus::RelayBusBuilder::durable_subscriptions). Only events that retention has not yet
+/// deleted can be delivered.
+#[doc(alias("replay", "catch up"))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Backfill {
+    /// The events that were stored during this period before the handler subscribed.
+    Last(Duration),
+    /// All stored events.
+    All,
+}

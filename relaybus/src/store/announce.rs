@@ -1,0 +1,39 @@
+//! Makes a change of the subscriptions take effect for every publisher: steps 2 and 3 of the protocol in
+//! [`subscriptions`](super::subscriptions).
+
+use std::time::Duration;
+
+use super::subscriptions::SubscriptionStore;
+use crate::clock::Clock;
+use crate::error::{Error, Result};
+
+/// How long open transactions are waited for.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Advances the version, then waits for the transactions that may have published under an earlier one.
+pub(crate) async fn announce(store: &dyn SubscriptionStore, clock: &dyn Clock) -> Result {
+    store.advance_version().await?;
+    let deadline = clock.monotonic() + TIMEOUT;
+    // A transaction that is prepared for two-phase commit during the first wait reappears under another name.
+    for _ in 0..2 {
+        let mut waiting_for = store.open_transactions().await?;
+        if waiting_for.is_empty() {
+            break;
+        }
+        while let Some(blocker) = waiting_for.first() {
+            if clock.monotonic() >= deadline {
+                return Err(Error::store_retryable(
+                    format!(
+                        "the change of subscriptions has not reached every publisher, because {blocker} is still open after {TIMEOUT:?}: end that transaction, then try again"
+                    ),
+                    "timed out waiting for a transaction",
+                ));
+            }
+            clock.sleep(POLL_INTERVAL).await;
+            let open = store.open_transactions().await?;
+            waiting_for.retain(|transaction| open.contains(transaction));
+        }
+    }
+    Ok(())
+}

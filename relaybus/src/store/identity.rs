@@ -1,0 +1,187 @@
+//! Decides whether an event is a duplicate of the stored event with the same id.
+//!
+//! An event is identified by its source and its id, but stores use the id alone as the primary key. An event whose id
+//! belongs to a different event is therefore stored under an *alias*, `<id>@<hash of the source>`.
+//!
+//! | The store has | The event is |
+//! | --- | --- |
+//! | The alias | A duplicate of the event under the alias |
+//! | The id, from the same source | A duplicate, or a conflict if the types differ |
+//! | The id, from another source | New, and stored under the alias |
+//! | Neither | New, and stored under the id |
+//!
+//! The alias is looked up even if the id is free, because retention may have deleted only the first of two events.
+//! Stores do not rename events. They reject the batch with [`Error::EventIdTaken`], and the bus appends it again with
+//! the aliases.
+
+use std::collections::HashMap;
+
+use super::append::{AppendBatch, NewEvent};
+use super::lease::stable_hash;
+use crate::clock::Timestamp;
+use crate::envelope::{Envelope, Identity};
+use crate::error::{Error, Result};
+use crate::event::{EventId, EventType};
+
+/// The header that holds the original id of an event that is stored under an alias.
+pub const ORIGINAL_ID: &str = "relaybus-original-id";
+
+/// The fields of a stored event that decide whether a new event with the same id is a duplicate.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct StoredCopy<'a> {
+    /// The name of the event's type.
+    pub event_type: &'a str,
+    /// The event's source.
+    pub source: &'a str,
+    /// The event's payload, as JSON text.
+    pub payload: &'a str,
+    /// When the event occurred.
+    pub occurred_at: Timestamp,
+}
+
+impl<'a> StoredCopy<'a> {
+    /// Describes a stored event by the values of its columns.
+    #[must_use]
+    pub fn new(
+        event_type: &'a str,
+        source: &'a str,
+        payload: &'a str,
+        occurred_at: Timestamp,
+    ) -> Self {
+        Self {
+            event_type,
+            source,
+            payload,
+            occurred_at,
+        }
+    }
+
+    pub(crate) fn of(event: &'a Envelope) -> Self {
+        let (event_type, payload) = (event.event_type.as_str(), event.payload.as_str());
+        Self::new(event_type, &event.source, payload, event.occurred_at)
+    }
+}
+
+impl AppendBatch {
+    /// Compares the ids in the batch with the stored events and with each other. `stored` looks up a stored event by
+    /// an id or by a [`NewEvent::alias`].
+    ///
+    /// # Errors
+    /// [`Error::EventIdTaken`] if events must be stored under their aliases, and `RELAYBUS_EVENT_ID_CONFLICT` if an
+    /// id was reused for another event type.
+    pub fn check_ids<'s>(&'s self, stored: impl Fn(&EventId) -> Option<StoredCopy<'s>>) -> Result {
+        if self.events.iter().all(|event| event.fresh_id) {
+            return Ok(());
+        }
+        let mut earlier: HashMap<&EventId, StoredCopy<'s>> = HashMap::new();
+        let mut taken: Vec<usize> = Vec::new();
+        for (index, event) in self.events.iter().enumerate() {
+            let find = |id: &EventId| stored(id).or_else(|| earlier.get(id).copied());
+            let has_alias = event.alias.as_ref().and_then(find).is_some();
+            match find(&event.envelope.id) {
+                _ if has_alias => taken.push(index),
+                Some(copy) => taken.extend(event.needs_alias(&copy)?.then_some(index)),
+                None => drop(earlier.insert(&event.envelope.id, StoredCopy::of(&event.envelope))),
+            }
+        }
+        if taken.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::event_id_taken(taken))
+        }
+    }
+}
+
+impl NewEvent {
+    /// Compares this event with the stored event that has the same id. Returns `true` if they are different events, so
+    /// that this one must be stored under its [`alias`](NewEvent::alias), and `false` if this one is a duplicate.
+    ///
+    /// # Errors
+    /// `RELAYBUS_EVENT_ID_CONFLICT` if the same source has used the id for another event type.
+    pub fn needs_alias(&self, stored: &StoredCopy<'_>) -> Result<bool> {
+        let event = &self.envelope;
+        if self.alias.is_some() && is_another(event, stored) {
+            return Ok(true);
+        }
+        if event.event_type != stored.event_type
+            && let Some(conflict) =
+                self.conflict_with(&EventType::stored(stored.event_type.to_owned()))
+        {
+            return Err(conflict);
+        }
+        if self.is_received && !is_same_json(event.payload.as_str(), stored.payload) {
+            tracing::warn!(
+                event_id = ?event.id.as_str(),
+                source = ?event.source,
+                event_type = %event.event_type,
+                "a received event was dropped as a duplicate although its payload differs from the stored one: the sender must give each event its own id"
+            );
+        }
+        Ok(false)
+    }
+
+    /// Gives the event an alias, unless its id alone identifies it.
+    pub(crate) fn allow_alias(&mut self) {
+        let event = &self.envelope;
+        self.alias = match event.identity.0 {
+            Identity::Id => None,
+            Identity::SourceAndId => Some(alias_of(event.id.as_str(), &event.source)),
+            Identity::Position => {
+                let time = record_time(event.occurred_at).unwrap_or_default();
+                let content = format!("{time} {}", event.payload.as_str());
+                Some(alias_of(event.id.as_str(), &content))
+            }
+        };
+    }
+
+    /// Replaces the event's id with its alias, and keeps the id in a header.
+    pub(crate) fn use_alias(&mut self) -> Result {
+        if let Some(alias) = self.alias.take() {
+            let event = &mut self.envelope;
+            event.headers = event.headers.with([(ORIGINAL_ID, event.id.as_str())])?;
+            event.id = alias;
+        }
+        Ok(())
+    }
+}
+
+/// The id that `event` was published with, if it is stored under an alias.
+pub(crate) fn original_id(event: &Envelope) -> Option<EventId> {
+    if !event.id.as_str().contains('@') {
+        return None;
+    }
+    // Applications copy headers from one event to another, so the header alone proves nothing.
+    let original = event.headers.get(ORIGINAL_ID)?;
+    (alias_of(original, &event.source) == event.id).then(|| EventId::stored(original.to_owned()))
+}
+
+/// Aliases are stored, so this format never changes. The SQL function `relaybus_publish` repeats it.
+fn alias_of(id: &str, distinction: &str) -> EventId {
+    let hash = stable_hash(distinction);
+    EventId::new(format!("{id}@{hash:016x}"))
+        .unwrap_or_else(|_| EventId::stored(format!("{:016x}@{hash:016x}", stable_hash(id))))
+}
+
+fn is_another(event: &Envelope, stored: &StoredCopy<'_>) -> bool {
+    match event.identity.0 {
+        Identity::Id => false,
+        Identity::SourceAndId => *event.source != *stored.source,
+        Identity::Position => {
+            let times = record_time(event.occurred_at).zip(record_time(stored.occurred_at));
+            times.is_some_and(|(own, other)| own != other)
+                || !is_same_json(event.payload.as_str(), stored.payload)
+        }
+    }
+}
+
+/// Kafka's record times are whole milliseconds. A finer time is the time of arrival of a record without one, which
+/// changes with each redelivery.
+fn record_time(at: Timestamp) -> Option<i64> {
+    Some(at.as_micros()).filter(|micros| micros % 1_000 == 0)
+}
+
+fn is_same_json(one: &str, other: &str) -> bool {
+    let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
+    one == other || parse(one).is_some_and(|one| Some(one) == parse(other))
+}
