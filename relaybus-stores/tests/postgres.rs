@@ -75,6 +75,10 @@ mod shares;
 mod siblings;
 #[path = "postgres/signs.rs"]
 mod signs;
+#[path = "postgres/sql_publish.rs"]
+mod sql_publish;
+#[path = "postgres/subscriptions.rs"]
+mod subscriptions;
 #[path = "postgres/transactions.rs"]
 mod transactions;
 #[path = "postgres/upgrade.rs"]

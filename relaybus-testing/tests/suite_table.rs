@@ -14,6 +14,11 @@ const FILES: &[(&str, &str)] = &[
     ("dropped", include_str!("../src/store_suite/dropped.rs")),
     ("fidelity", include_str!("../src/store_suite/fidelity.rs")),
     ("history", include_str!("../src/store_suite/history.rs")),
+    ("identity", include_str!("../src/store_suite/identity.rs")),
+    (
+        "subscriptions",
+        include_str!("../src/store_suite/subscriptions.rs"),
+    ),
     ("inbox", include_str!("../src/store_suite/inbox.rs")),
     ("instances", include_str!("../src/store_suite/instances.rs")),
     ("lease", include_str!("../src/store_suite/lease.rs")),

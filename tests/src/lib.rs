@@ -2,6 +2,7 @@
 //!
 //! - `crash` runs workers and publishers as processes on one SQLite file, kills them at random, and
 //!   checks the same.
+//! - `deployment` is a service with an API process and two versions of a worker.
 //! - `exchange` lets two services talk through a broker that is harmed.
 //! - `pages` has the examples of the texts for readers.
 //! - `takeover` measures how long the deliveries of a killed worker wait.
@@ -19,6 +20,8 @@
 
 #[cfg(unix)]
 pub mod crash;
+#[cfg(unix)]
+pub mod deployment;
 #[cfg(all(unix, feature = "brokers"))]
 pub mod exchange;
 #[cfg(doctest)]

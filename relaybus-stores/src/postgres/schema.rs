@@ -199,7 +199,10 @@ impl Step {
     /// tables from DDL that it may not run.
     pub(super) fn is_applied_sql(self, names: &Names) -> Option<String> {
         match self {
-            Self::Alter(_) | Self::Addition(_) => None,
+            Self::Alter(_) => None,
+            Self::Addition(_) => {
+                Some(names.fill("SELECT to_regclass('{subscriptions_version}') IS NOT NULL"))
+            }
             Self::Index { name, .. } => {
                 Some(names.fill(&format!("SELECT {}", index_exists(name, "indisvalid"))))
             }

@@ -30,6 +30,7 @@ mod questions;
 mod revision;
 mod setup;
 mod steps;
+mod subscriptions;
 mod takeover;
 mod transactions;
 mod upgrade;

@@ -59,6 +59,17 @@ macro_rules! store_cases {
                 a_refused_batch_stores_nothing
                 racing_types_of_an_id_exclude_each_other
             }
+            identity {
+                an_id_of_another_source_needs_its_alias
+                a_stored_alias_is_found_when_the_id_is_free
+            }
+            subscriptions {
+                subscriptions_are_added_confirmed_and_removed
+                an_outdated_version_stores_nothing
+                events_are_scanned_and_sampled
+                added_deliveries_keep_order_and_delays
+                pending_deliveries_are_discarded
+            }
             claim {
                 nothing_is_claimed_from_an_empty_store
                 at_most_the_limit_is_claimed

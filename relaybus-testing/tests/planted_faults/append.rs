@@ -52,6 +52,7 @@ impl Mutant {
             Fault::SortsBatches => spoiled
                 .events
                 .sort_by(|a, b| a.envelope.id.cmp(&b.envelope.id)),
+            Fault::IgnoresVersions => spoiled.subscriptions_version = None,
             Fault::RoundsTimes => spoiled.now = to_millis(spoiled.now),
             _ => {}
         }
@@ -66,6 +67,7 @@ impl Mutant {
         let known = !notes.seen.insert(event.envelope.id.to_string());
         let envelope = &mut event.envelope;
         match self.fault {
+            Fault::IgnoresAliases => event.alias = None,
             Fault::IgnoresDelays => event.due_at = now,
             Fault::ForgetsIds | Fault::KeepsTheLastCopy if known => {
                 envelope.id = EventId::stored(format!("{}'", envelope.id));

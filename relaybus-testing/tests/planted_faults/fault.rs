@@ -19,7 +19,7 @@ macro_rules! faults {
 
 faults! {
     LosesTheLastEvent IgnoresDelays SortsBatches SplitsBatches ForgetsIds IgnoresAddedHandlers RevivesTheDead
-    KeepsTheLastCopy IgnoresTypes
+    KeepsTheLastCopy IgnoresTypes IgnoresVersions IgnoresAliases
     ReformatsPayloads SortsHeaders FoldsKeys CutsKeys TrimsIds DropsTheCause RoundsTimes
     StoresOutsideTheTransaction CommitsOnRollback LosesCommits CompletesOutsideTheTransaction DoesNotFenceTransactions
     SaysHeld IgnoresIsolation

@@ -46,6 +46,8 @@ macro_rules! planted_faults {
 planted_faults! {
     it_loses_the_last_event_of_a_batch: LosesTheLastEvent => append::a_large_batch_is_stored_completely;
     it_ignores_delays: IgnoresDelays => append::a_delayed_delivery_waits_for_its_time;
+    it_ignores_versions: IgnoresVersions => subscriptions::an_outdated_version_stores_nothing;
+    it_ignores_aliases: IgnoresAliases => identity::an_id_of_another_source_needs_its_alias;
     it_sorts_batches: SortsBatches => append::a_batch_keeps_the_order_of_publication;
     it_stores_batches_in_pieces: SplitsBatches => dropped::a_dropped_append_is_whole_or_nothing;
     it_forgets_ids: ForgetsIds => inbox::a_completed_handler_gets_nothing_again;

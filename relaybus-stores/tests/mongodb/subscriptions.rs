@@ -1,0 +1,98 @@
+//! The cached version of the subscriptions: what it costs a publish, and a write that stalls until it has expired.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use relaybus::store::EventStore;
+use relaybus::store::subscriptions::Subscription;
+use relaybus::{DispatcherOptions, Event, Handler, RelayBus};
+use relaybus_stores::MongoStore;
+use serde::{Deserialize, Serialize};
+
+use crate::kit::{Place, at, handler, until, url};
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("note.v1")]
+struct Note {}
+
+fn publisher(store: &MongoStore) -> RelayBus<MongoStore> {
+    let builder =
+        RelayBus::builder(store.clone()).dispatcher(DispatcherOptions::default().enabled(false));
+    builder
+        .handler(Handler::raw("own", [Note::TYPE], |_, _| async {}))
+        .build()
+        .unwrap()
+}
+
+#[tokio::test]
+async fn a_publish_sends_one_insert_while_the_version_is_renewed_in_the_background() {
+    let place = Place::new();
+    let (store, proxy) = place.proxied().await;
+    let bus = publisher(&store);
+    let reads = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&reads);
+    proxy.harm(move |_, command| {
+        let is_read = command
+            .get_str("find")
+            .is_ok_and(|name| name == "relaybus_meta");
+        counted.fetch_add(usize::from(is_read), Ordering::Relaxed);
+        None
+    });
+    for _ in 0..50 {
+        bus.publish_detached(Note {}).await.unwrap();
+    }
+    let (sent, read) = (proxy.names(), reads.load(Ordering::Relaxed));
+    assert_eq!(sent.len() - read, 50, "{sent:?}");
+    assert!(read < 50, "{read} reads");
+    until("it is renewed without a publish", async || {
+        reads.load(Ordering::Relaxed) > read + 1
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_write_that_stalls_across_a_registration_gains_the_new_handler() {
+    for in_transaction in [false, true] {
+        let place = Place::new();
+        let (store, proxy) = place.proxied().await;
+        let bus = publisher(&store);
+        let mut options = Some(place.options());
+        proxy.harm(move |name, _| {
+            let options = options.take_if(|_| name == "insert")?;
+            let register = async move {
+                let other = options.connect(url()).await.unwrap();
+                let subscriptions = other.subscription_store().unwrap();
+                let new = Subscription::new(handler("new"), Note::TYPE, at(0));
+                subscriptions.add_subscriptions(&[new]).await.unwrap();
+                subscriptions.advance_version().await.unwrap();
+            };
+            // This blocks the publisher's runtime, so the insert reaches the server only afterwards.
+            let mut runtime = tokio::runtime::Builder::new_current_thread();
+            let thread = std::thread::spawn(move || {
+                runtime.enable_all().build().unwrap().block_on(register)
+            });
+            thread.join().unwrap();
+            None
+        });
+        let receipt = if in_transaction {
+            let mut transaction = bus.begin().await.unwrap();
+            let receipt = bus
+                .publish(transaction.store_transaction(), Note {})
+                .id("1")
+                .await
+                .unwrap();
+            transaction.commit().await.unwrap();
+            receipt
+        } else {
+            bus.publish_detached(Note {}).await.unwrap()
+        };
+        let stored = store
+            .operate()
+            .unwrap()
+            .locate(&receipt.id)
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!((stored.deliveries.len(), receipt.is_known()), (2, false));
+    }
+}

@@ -1,0 +1,107 @@
+//! What durable subscriptions need from PostgreSQL: the place of the version check, and the additions to the tables.
+
+use relaybus::store::{AppendBatch, EventStore, HandleOf, StoreTransaction, TransactionOptions};
+use relaybus::{Error, Event, Handler, RelayBus};
+use relaybus_stores::PostgresStore;
+use serde::{Deserialize, Serialize};
+
+use crate::desk::{Desk, open};
+use crate::kit::{at, named, options};
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("note.v1")]
+struct Note {}
+
+/// Takes the tables back to those of release 0.2.0.
+const WITHOUT_ADDITIONS: &str = "DROP TABLE @subscriptions; DROP SEQUENCE @subscriptions_version; DROP FUNCTION @publish; \
+    ALTER TABLE @events DROP due_at; ALTER TABLE @deliveries DROP parked; DELETE FROM @meta WHERE name IN ('revision', 'subscriptions')";
+
+#[tokio::test]
+async fn a_publisher_checks_the_version_after_waiting_for_its_key() {
+    let desk = Desk::new().await;
+    let subscriptions = desk.store.subscription_store().unwrap();
+    let many: Vec<String> = (0..130).map(|number| format!("k{number}")).collect();
+    for (round, keys) in [&many[..1], &many[..2], &many[..]].into_iter().enumerate() {
+        let mut holder = desk
+            .store
+            .begin(&TransactionOptions::default())
+            .await
+            .unwrap();
+        let held = named(&[&format!("held {round}")], Some("k0"), at(0));
+        desk.store.append(holder.handle(), &held).await.unwrap();
+        let events = keys
+            .iter()
+            .flat_map(|key| named(&[&format!("{key} {round}")], Some(key), at(0)).events);
+        let mut batch = AppendBatch::new(events.collect(), at(0));
+        batch
+            .events
+            .iter_mut()
+            .for_each(|event| event.fresh_id = true);
+        batch.subscriptions_version = Some(subscriptions.version().await.unwrap());
+        let store = desk.store.clone();
+        let waiting = tokio::spawn(async move {
+            let mut transaction = store.begin(&TransactionOptions::default()).await?;
+            store.append(transaction.handle(), &batch).await
+        });
+        desk.blocked(1).await;
+        subscriptions.advance_version().await.unwrap();
+        assert_eq!(subscriptions.open_transactions().await.unwrap().len(), 2);
+        holder.commit().await.unwrap();
+        let answer = waiting.await.unwrap();
+        assert!(
+            matches!(answer, Err(Error::SubscriptionsChanged { .. })),
+            "{} keys: {answer:?}",
+            keys.len()
+        );
+        desk.until(0, "state LIKE 'idle in transaction%'").await;
+    }
+}
+
+/// The role has privileges only on the objects that existed before the upgrade, and cannot run DDL.
+#[tokio::test]
+async fn a_publisher_that_runs_on_older_tables_follows_their_upgrade() {
+    let desk = Desk::new().await;
+    let (schema, role) = (&desk.schema.name, format!("api_{}", desk.schema.name));
+    desk.run(&format!(
+        "{WITHOUT_ADDITIONS}; CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {schema} TO {role};
+         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO {role};
+         GRANT USAGE ON ALL SEQUENCES IN SCHEMA {schema} TO {role}"
+    ))
+    .await;
+    let restricted = || {
+        let store = PostgresStore::with_options(options().username(&role)).schema(schema);
+        RelayBus::builder(store.build().unwrap()).setup_store(false)
+    };
+    let api = restricted().build().unwrap();
+    api.start().await.unwrap();
+    api.publish_detached(Note {}).delay("1h").await.unwrap();
+    api.publish_detached(Note {})
+        .id("1")
+        .key("k")
+        .await
+        .unwrap();
+    let handler = Handler::raw("h", [Note::TYPE], |_, _| async {});
+    let worker = restricted()
+        .durable_subscriptions(true)
+        .handler(handler)
+        .build()
+        .unwrap();
+    let error = worker.start().await.unwrap_err();
+    assert!(
+        error.to_string().contains("run `relaybus setup`"),
+        "{error}"
+    );
+
+    open(&desk.schema).complete_setup().await.unwrap();
+    worker.start().await.unwrap();
+    worker.stop().await.unwrap();
+    api.publish_detached(Note {}).await.unwrap();
+    desk.run(&format!(
+        "SET ROLE {role}; SELECT @publish('note.v1', '{{}}', 'k')"
+    ))
+    .await;
+    assert_eq!(api.statistics().await.unwrap().pending, 2);
+    api.stop().await.unwrap();
+    desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
+        .await;
+}

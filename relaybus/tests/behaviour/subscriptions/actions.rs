@@ -1,0 +1,206 @@
+//! Unsubscribing, handing over and backfilling.
+
+use relaybus::admin::{Action, Actor, NeedKind, PauseTarget};
+use relaybus::event::EventType;
+use relaybus::{Backfill, EventBatch};
+
+use super::{PLACED, SHIPPED, Service, id, recording, started};
+use crate::kit::{pass, placed, secs, shipped};
+
+fn unsubscribe(event_type: Option<&'static str>, discard: bool) -> Action {
+    let event_type = event_type.map(EventType::from_static);
+    Action::Unsubscribe {
+        handler: id("h"),
+        event_type,
+        discard,
+    }
+}
+
+fn backfill(handler: &str) -> Action {
+    Action::Backfill {
+        handler: id(handler),
+        since: None,
+    }
+}
+
+fn whole(handler: &str) -> PauseTarget {
+    PauseTarget {
+        handler: id(handler),
+        key: None,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_handler_is_a_problem_until_it_is_unsubscribed() {
+    let service = Service::new();
+    let api = service.api();
+    service.subscribe("h", &[PLACED, SHIPPED]).await;
+    api.publish_detached(placed("o", 1)).await.unwrap();
+    api.publish_detached(shipped("o")).await.unwrap();
+    let need = api.admin().needs().await.unwrap().remove(0);
+    assert_eq!(
+        (need.kind, &*need.command),
+        (NeedKind::NoWorker, "relaybus unsubscribe h")
+    );
+    assert!(need.detail.contains("last seen"), "{need:?}");
+
+    let done = service.act(unsubscribe(Some(SHIPPED), true)).await.unwrap();
+    assert_eq!(
+        done.outcome,
+        "1 subscription removed and 1 delivery discarded"
+    );
+    api.publish_detached(shipped("o")).await.unwrap();
+    assert_eq!(
+        (service.pending().await, service.subscribed().await.len()),
+        (1, 1)
+    );
+    service.act(need.remedy.unwrap()).await.unwrap();
+    api.publish_detached(placed("o", 2)).await.unwrap();
+    assert_eq!(
+        (service.pending().await, service.subscribed().await.len()),
+        (1, 0)
+    );
+    service.act(unsubscribe(None, true)).await.unwrap();
+    assert_eq!(api.admin().needs().await.unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_what_no_worker_takes_can_be_unsubscribed() {
+    let service = Service::new();
+    service.subscribe("h", &[PLACED, SHIPPED]).await;
+    let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
+    pass(secs(1)).await;
+    for event_type in [None, Some(PLACED)] {
+        let error = service
+            .act(unsubscribe(event_type, false))
+            .await
+            .unwrap_err();
+        assert!(error.to_string().contains("still runs `h`"), "{error}");
+    }
+    service
+        .act(unsubscribe(Some(SHIPPED), false))
+        .await
+        .unwrap();
+    pass(secs(30)).await;
+    assert_eq!(service.subscribed().await, ["h order.placed.v1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hand_over_unsubscribes_the_old_id_even_without_deliveries() {
+    for events in [0, 3] {
+        let service = Service::new();
+        service.subscribe("old", &[PLACED]).await;
+        let batch: EventBatch = (0..events).map(|number| placed("o", number)).collect();
+        service.api().publish_all_detached(batch).await.unwrap();
+        service.subscribe("new", &[PLACED]).await;
+        let done = service
+            .act(Action::HandOver {
+                from: id("old"),
+                to: id("new"),
+            })
+            .await
+            .unwrap();
+        assert_eq!((done.count, done.is_finished), (events.into(), true));
+        assert_eq!(service.subscribed().await, ["new order.placed.v1"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_attribute_backfills_its_period_once_however_many_workers_start() {
+    let service = Service::new();
+    let api = service.api();
+    api.publish_detached(placed("too old", 0)).await.unwrap();
+    pass(secs(120)).await;
+    api.publish_detached(placed("o", 1)).await.unwrap();
+    api.publish_detached(shipped("of another type"))
+        .await
+        .unwrap();
+    api.publish_detached(placed("delayed", 2))
+        .delay("1h")
+        .await
+        .unwrap();
+    let worker = || {
+        let (handler, handled) = recording("h", &[PLACED]);
+        (
+            started(
+                service
+                    .durable()
+                    .handler(handler.backfill(Backfill::Last(secs(60)))),
+            ),
+            handled,
+        )
+    };
+    let ((one, first), (other, second)) = (worker(), worker());
+    let _workers = tokio::join!(one, other);
+    pass(secs(30)).await;
+    let (third, later) = worker();
+    let _third = third.await;
+    let handled = || first.count() + second.count() + later.count();
+    assert_eq!(handled(), 1);
+    pass(secs(3_600)).await;
+    assert_eq!(handled(), 2);
+    let actions = api.admin().actions(None, 10).await.unwrap();
+    let outcomes: Vec<&str> = actions.iter().map(|action| &*action.outcome).collect();
+    assert_eq!(outcomes, ["2 deliveries added after scanning 4 events"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backfill_keeps_an_operators_pause_and_rejects_what_it_cannot_do() {
+    let service = Service::new();
+    service
+        .api()
+        .publish_detached(placed("o", 1))
+        .await
+        .unwrap();
+    service.subscribe("h", &[PLACED]).await;
+    service.act(Action::Pause(whole("h"))).await.unwrap();
+    assert_eq!(service.act(backfill("h")).await.unwrap().count, 1);
+    assert_eq!(service.api().admin().pauses().await.unwrap().len(), 1);
+    for (handler, why) in [
+        ("typo", "no subscription"),
+        ("relaybus.transport:kafka:orders", "back to the broker"),
+    ] {
+        let error = service.act(backfill(handler)).await.unwrap_err();
+        assert!(error.to_string().contains(why), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unfinished_backfill_waits_for_workers_and_holds_its_pause() {
+    let service = Service::new();
+    let (api, admin) = (service.api(), service.api().admin());
+    api.publish_detached(placed("o", 1)).await.unwrap();
+    let (handler, handled) = recording("h", &[PLACED]);
+    let _worker = started(service.durable().handler(handler)).await;
+    pass(secs(1)).await;
+    tokio::select! {
+        _ = service.act(backfill("h")) => panic!("the scan did not wait for the worker to notice the pause"),
+        () = pass(secs(1)) => {}
+    }
+    for action in [Action::Resume(whole("h")), backfill("h")] {
+        let error = service.act(action).await.unwrap_err();
+        assert!(
+            error.to_string().contains("relaybus actions abandon 1"),
+            "{error}"
+        );
+    }
+    assert_eq!(
+        admin.needs().await.unwrap()[0].headline,
+        "h is paused for a backfill"
+    );
+    let abandoned = admin.abandon_action(1, &Actor::new("maria")).await.unwrap();
+    assert!(abandoned.outcome.contains("stays paused"), "{abandoned:?}");
+    service.act(Action::Resume(whole("h"))).await.unwrap();
+    pass(secs(30)).await;
+    assert_eq!(handled.count(), 0);
+}
+
+#[test]
+fn options_may_be_omitted_in_json() {
+    let read = |json: &str| serde_json::from_str::<Action>(json).unwrap();
+    assert_eq!(
+        read(r#"{"do":"unsubscribe","handler":"h"}"#),
+        unsubscribe(None, false)
+    );
+    assert_eq!(read(r#"{"do":"backfill","handler":"h"}"#), backfill("h"));
+}

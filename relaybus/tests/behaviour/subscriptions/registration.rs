@@ -1,0 +1,342 @@
+//! What `start` registers and waits for, and how publishers and receivers follow.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use relaybus::bus::UnroutedEvents;
+use relaybus::clock::Timestamp;
+use relaybus::event::{EventId, EventType, RawPayload};
+use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
+use relaybus::store::operate::{Answer, Page, Record, Step};
+use relaybus::store::subscriptions::{
+    EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
+};
+use relaybus::store::{DeliveryStatus, EventStore, forward_store};
+use relaybus::transport::ReceiveOutcome;
+use relaybus::{
+    Backfill, Envelope, Event, Handler, MemoryStore, RelayBus, Route, consumer, handlers,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{PLACED, SHIPPED, Service, id, recording, started};
+use crate::kit::{
+    Broker, Logged, Placed, deliveries, pass, placed, refusal, secs, shipped, start_time,
+};
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("crate.packed.v2", formerly = "crate.packed.v1")]
+struct Packed {}
+
+#[consumer(Packed, backfill = "7d")]
+async fn count_crates(_: Packed) {}
+
+fn received(event_type: &'static str) -> Envelope {
+    let (id, payload) = (EventId::new("r").unwrap(), RawPayload::stored("{}"));
+    Envelope::new(
+        id,
+        EventType::from_static(event_type),
+        "elsewhere",
+        payload,
+        start_time(),
+    )
+}
+
+#[tokio::test(start_paused = true)]
+async fn start_names_a_transaction_that_stays_open_and_resumes_after_it() {
+    let service = Service::new();
+    let api = service.api();
+    let mut open = api.begin().await.unwrap();
+    api.publish(open.store_transaction(), placed("o", 1))
+        .await
+        .unwrap();
+    let worker = service.durable().handler(recording("h", &[PLACED]).0);
+    let worker = worker.build().unwrap();
+
+    let error = worker.start().await.unwrap_err();
+    assert!(matches!(
+        error,
+        relaybus::Error::Store {
+            retryable: true,
+            ..
+        }
+    ));
+    assert!(
+        error.to_string().contains("transaction 1 is still open"),
+        "{error}"
+    );
+    assert!(!api.admin().subscriptions().await.unwrap()[0].is_ready);
+    worker
+        .start()
+        .await
+        .expect_err("a subscription that is not ready is announced again");
+
+    open.commit().await.unwrap();
+    worker.start().await.unwrap();
+    assert!(api.admin().subscriptions().await.unwrap()[0].is_ready);
+
+    let mut open = api.begin().await.unwrap();
+    api.publish(open.store_transaction(), placed("o", 2))
+        .await
+        .unwrap();
+    started(service.durable().handler(recording("h", &[PLACED]).0)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outdated_cache_neither_rejects_nor_warns_nor_ignores() {
+    let (service, log) = (Service::new(), Logged::capture());
+    let strict = started(service.builder().unrouted_events(UnroutedEvents::Reject)).await;
+    let (lenient, receiver) = (
+        started(service.builder()).await,
+        started(service.builder()).await,
+    );
+    strict.publish_detached(placed("o", 0)).await.unwrap_err();
+    service.subscribe("h", &[PLACED]).await;
+
+    strict.publish_detached(placed("o", 1)).await.unwrap();
+    lenient.publish_detached(placed("o", 2)).await.unwrap();
+    assert_eq!(
+        receiver.receive(received(PLACED)).await.unwrap(),
+        ReceiveOutcome::Accepted
+    );
+    assert_eq!(service.pending().await, 3);
+    assert_eq!(log.with("no handler"), [""; 0]);
+
+    for _ in 0..2 {
+        assert_eq!(
+            receiver.receive(received(SHIPPED)).await.unwrap(),
+            ReceiveOutcome::Ignored
+        );
+    }
+    assert_eq!(log.with("has no handler").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscribed_route_gets_published_events_but_not_received_ones() {
+    let (service, broker) = (Service::new(), Broker::new("kafka"));
+    let route = Route::to("kafka", "orders").event::<Placed>();
+    let (handler, handled) = recording("h", &[PLACED]);
+    let _worker = started(
+        service
+            .durable()
+            .transport(broker.shared())
+            .route(route)
+            .handler(handler),
+    )
+    .await;
+    let api = service.api();
+    api.receive(received(PLACED)).await.unwrap();
+    let published = api.publish_detached(placed("o", 1)).await.unwrap();
+    pass(secs(5)).await;
+    let sent: Vec<EventId> = broker
+        .sent()
+        .all()
+        .into_iter()
+        .map(|(_, event)| event.id)
+        .collect();
+    assert_eq!((sent, handled.count()), (vec![published.id], 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_worker_postpones_a_type_only_while_its_successor_is_seen() {
+    let service = Service::new();
+    let old = service
+        .durable()
+        .reports(false)
+        .handler(recording("h", &[PLACED]).0);
+    let old = started(old).await;
+    service.subscribe("h", &[PLACED, SHIPPED]).await;
+    service.api().publish_detached(shipped("o")).await.unwrap();
+
+    pass(secs(50)).await;
+    let waiting = &deliveries(&old).await[0];
+    assert_eq!(
+        (waiting.status, waiting.attempts),
+        (DeliveryStatus::Pending, 0)
+    );
+    pass(secs(20)).await;
+    assert_eq!(deliveries(&old).await[0].status, DeliveryStatus::Dead);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_registers_again_after_a_restore() {
+    let service = Service::new();
+    let (handler, handled) = recording("h", &[PLACED]);
+    let _worker = started(service.durable().handler(handler)).await;
+    let all = service.store.subscriptions().await.unwrap();
+    service.store.remove_subscriptions(&all).await.unwrap();
+    pass(secs(11)).await;
+    service
+        .api()
+        .publish_detached(placed("o", 1))
+        .await
+        .unwrap();
+    pass(secs(20)).await;
+    assert_eq!(handled.count(), 1);
+    let seen_at = service.store.subscriptions().await.unwrap()[0].seen_at;
+    assert_eq!(seen_at, start_time().after(secs(30)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn former_names_are_subscribed_and_a_default_id_is_warned_about() {
+    let (service, log) = (Service::new(), Logged::capture());
+    let without = refusal(service.builder().handlers(handlers![count_crates]));
+    assert!(without.contains("durable_subscriptions(true)"), "{without}");
+    let worker = started(service.durable().handlers(handlers![count_crates])).await;
+    assert_eq!(service.subscribed().await.len(), 2);
+    assert_eq!(log.with("Rust path").len(), 1);
+    let backfill = worker
+        .admin()
+        .actions(None, 1)
+        .await
+        .unwrap()
+        .remove(0)
+        .action;
+    assert!(
+        backfill
+            .command()
+            .ends_with("--since 2025-12-25T00:00:00.000000Z"),
+        "{backfill:?}"
+    );
+}
+
+#[test]
+fn a_raw_handler_needs_valid_types() {
+    let raw = |types: &[&str]| Handler::raw("h", types, |_, _| async {});
+    let builder = || RelayBus::builder(MemoryStore::new());
+    assert!(refusal(builder().handler(raw(&[]))).contains("no event types"));
+    assert!(refusal(builder().handler(raw(&["a b"]))).contains("in handler `h`"));
+    assert!(refusal(builder().handler(raw(&["a"]).backfill(Backfill::All))).contains("backfill"));
+    assert_eq!(
+        builder()
+            .handler(raw(&["a", "b", "a"]))
+            .build()
+            .unwrap()
+            .handlers()
+            .len(),
+        2
+    );
+}
+
+/// A store on which a whole registration happens between the two reads of the first reload.
+struct Interrupted {
+    inner: MemoryStore,
+    has_read: AtomicBool,
+    is_supported: bool,
+}
+
+impl Interrupted {
+    fn new(inner: MemoryStore, is_supported: bool) -> Self {
+        Self {
+            inner,
+            has_read: AtomicBool::new(false),
+            is_supported,
+        }
+    }
+
+    async fn register_once<T>(&self, read: T) -> relaybus::Result<T> {
+        if !self.has_read.swap(true, Ordering::Relaxed) {
+            let new = Subscription::new(id("new"), EventType::from_static(PLACED), start_time());
+            self.inner.add_subscriptions(&[new]).await?;
+            self.inner.advance_version().await?;
+        }
+        Ok(read)
+    }
+}
+
+impl EventStore for Interrupted {
+    type Family = Memory;
+    type Transaction = MemoryTransaction;
+    type Session = MemorySession;
+
+    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
+        self.is_supported.then_some(self)
+    }
+
+    forward_store!(inner, except subscription_store);
+}
+
+impl SubscriptionStore for Interrupted {
+    fn version(&self) -> Answer<'_, i64> {
+        Box::pin(async { self.register_once(self.inner.version().await?).await })
+    }
+
+    fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
+        Box::pin(async { self.register_once(self.inner.subscriptions().await?).await })
+    }
+
+    fn add_subscriptions<'a>(&'a self, all: &'a [Subscription]) -> Answer<'a, ()> {
+        self.inner.add_subscriptions(all)
+    }
+
+    fn confirm_subscriptions<'a>(&'a self, all: &'a [Subscription]) -> Answer<'a, ()> {
+        self.inner.confirm_subscriptions(all)
+    }
+
+    fn remove_subscriptions<'a>(&'a self, all: &'a [Subscription]) -> Answer<'a, ()> {
+        self.inner.remove_subscriptions(all)
+    }
+
+    fn advance_version(&self) -> Answer<'_, ()> {
+        self.inner.advance_version()
+    }
+
+    fn open_transactions(&self) -> Answer<'_, Vec<String>> {
+        self.inner.open_transactions()
+    }
+
+    fn scan_events<'a>(
+        &'a self,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<EventSummary>> {
+        self.inner.scan_events(after, limit)
+    }
+
+    fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
+        self.inner.recent_events(since, limit)
+    }
+
+    fn apply_change<'a>(
+        &'a self,
+        step: &'a Step,
+        change: &'a SubscriptionChange,
+    ) -> Answer<'a, Record> {
+        self.inner.apply_change(step, change)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reload_never_pairs_the_new_version_with_the_old_list() {
+    let service = Service::new();
+    let (handler, _) = recording("own", &[PLACED]);
+    let api =
+        started(RelayBus::builder(Interrupted::new(service.store.clone(), true)).handler(handler))
+            .await;
+    let id = api.publish_detached(placed("o", 1)).await.unwrap().id;
+    let stored = service
+        .store
+        .recent_events(Timestamp::EPOCH, 1)
+        .await
+        .unwrap();
+    assert_eq!((&stored[0].id, stored[0].handlers.len()), (&id, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_without_subscriptions_rejects_them_at_the_start() {
+    let builder = || {
+        RelayBus::builder(Interrupted::new(MemoryStore::new(), false))
+            .handler(recording("h", &[PLACED]).0)
+    };
+    started(builder())
+        .await
+        .publish_detached(placed("o", 1))
+        .await
+        .unwrap();
+    let error = builder()
+        .durable_subscriptions(true)
+        .build()
+        .unwrap()
+        .start()
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("subscription_store"), "{error}");
+}

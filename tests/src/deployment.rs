@@ -1,0 +1,219 @@
+//! A service with an API process that has no handlers, and two versions of a worker.
+//!
+//! Version 1 has the handler `ledger` for [`Opened`]. In version 2, `ledger` also takes [`Closed`], and the new handler
+//! `audit` takes both types with a backfill. The processes write what they publish and handle to one journal.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use relaybus::store::{AnyFamily, AnySession, AnyStore, EventStore, forward_store};
+use relaybus::{AnyTransaction, Backfill, BoxError, Envelope, Event, Handler, RelayBus, Result};
+use relaybus_stores::SqliteStore;
+use rustix::process::{Signal, getpid, kill_process};
+use serde::{Deserialize, Serialize};
+
+use crate::crash::{Journal, lines};
+
+/// The number of ordering keys. An event's key is its number modulo this.
+pub const KEYS: u32 = 10;
+
+/// The event type that both versions handle.
+#[derive(Event, Debug, Serialize, Deserialize)]
+#[event("account.opened.v1", key = key)]
+pub struct Opened {
+    key: u32,
+    number: u32,
+}
+
+/// The event type that only version 2 handles.
+#[derive(Event, Debug, Serialize, Deserialize)]
+#[event("account.closed.v1", key = key)]
+pub struct Closed {
+    key: u32,
+    number: u32,
+}
+
+/// The event with this number.
+#[must_use]
+pub fn opened(number: u32) -> Opened {
+    let key = number % KEYS;
+    Opened { key, number }
+}
+
+/// The event with this number, of the type that only version 2 handles.
+#[must_use]
+pub fn closed(number: u32) -> Closed {
+    let key = number % KEYS;
+    Closed { key, number }
+}
+
+/// The number of an event of either type.
+#[must_use]
+pub fn number_of(event: &Envelope) -> u32 {
+    serde_json::from_str::<Opened>(event.payload.as_str()).map_or(u32::MAX, |event| event.number)
+}
+
+/// Opens a store with connections of its own. `name` is the schema or the database, and `address` a URL or a path.
+///
+/// # Errors
+/// The store's error.
+pub async fn open(address: &str, name: &str) -> Result<AnyStore> {
+    #[cfg(feature = "postgres")]
+    if address.starts_with("postgres") {
+        let builder = relaybus_stores::PostgresStore::builder(address).schema(name);
+        return Ok(AnyStore::new(Arc::new(builder.max_connections(3).build()?)));
+    }
+    #[cfg(feature = "mongodb")]
+    if address.starts_with("mongodb") {
+        let options = relaybus_stores::mongodb::MongoOptions::new().database(name);
+        return Ok(AnyStore::new(Arc::new(options.connect(address).await?)));
+    }
+    let path = Path::new(address).join(name);
+    Ok(AnyStore::new(Arc::new(SqliteStore::open(path).await?)))
+}
+
+/// Starts a bus. On MongoDB, a registration also waits for the transactions of other tests, and may time out.
+///
+/// # Errors
+/// Any other error of `start`.
+pub async fn start<S: EventStore>(bus: &RelayBus<S>) -> Result {
+    loop {
+        match bus.start().await {
+            Err(error) if error.to_string().contains("of the MongoDB session") => {}
+            started => return started,
+        }
+    }
+}
+
+/// The numbers that the journal has under `label`, in the order in which they were written.
+#[must_use]
+pub fn numbers(journal: &Path, label: &str) -> Vec<u32> {
+    let number = |line: &String| {
+        let mut words = line.rsplit(' ');
+        let number: u32 = words.next()?.parse().ok()?;
+        (words.next()? == label).then_some(number)
+    };
+    lines(journal).iter().filter_map(number).collect()
+}
+
+/// The program: `<address> <name> <journal> <role> <number>`. The number is the first event of the role `api`, and the
+/// step of the backfill at which the role `v2` kills itself. It ends when its standard input does.
+///
+/// # Errors
+/// What its work ended with.
+pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
+    let [address, name, journal, role, number] = arguments else {
+        return Err(
+            "usage: deployment-member <address> <name> <journal> api|v1|v2 <number>".into(),
+        );
+    };
+    let (journal, number): (&Path, u32) = (journal.as_ref(), number.parse()?);
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    runtime
+        .worker_threads(2)
+        .enable_all()
+        .build()?
+        .block_on(async {
+            let store = open(address, name).await?;
+            let input = tokio::task::spawn_blocking(|| {
+                std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink())
+            });
+            if role == "api" {
+                return publish(store, journal, number, || input.is_finished()).await;
+            }
+            let worker = worker(
+                Doomed {
+                    inner: store,
+                    steps: number,
+                },
+                journal,
+                role == "v2",
+            )?;
+            start(&worker).await?;
+            Journal::open(journal)?.write(&format_args!("started {}", std::process::id()));
+            input.await??;
+            worker.stop().await?;
+            Ok(())
+        })
+}
+
+/// Publishes in transactions. Once version 2 has started, every third event has the new type.
+async fn publish(
+    store: AnyStore,
+    path: &Path,
+    first: u32,
+    is_over: impl Fn() -> bool,
+) -> Result<(), BoxError> {
+    let (bus, journal) = (
+        RelayBus::builder(store).source("api").build()?,
+        Journal::open(path)?,
+    );
+    start(&bus).await?;
+    for number in (first..).take_while(|_| !is_over()) {
+        let mut transaction = bus.begin().await?;
+        if number % 3 == 0 && path.with_extension("closing").exists() {
+            bus.publish(transaction.store_transaction(), closed(number))
+                .await?;
+        } else {
+            bus.publish(transaction.store_transaction(), opened(number))
+                .await?;
+        }
+        transaction.commit().await?;
+        journal.write(&format_args!("published {number}"));
+        // sleep: steady traffic that leaves processor time for the workers.
+        tokio::time::sleep(Duration::from_millis(25)).await;
+    }
+    Ok(())
+}
+
+fn worker(store: Doomed, journal: &Path, is_new: bool) -> Result<RelayBus<Doomed>, BoxError> {
+    let journal = Arc::new(Journal::open(journal)?);
+    let handler = |id: &'static str, types: &[relaybus::event::EventType]| {
+        let journal = Arc::clone(&journal);
+        Handler::raw(id, types, move |event, _| {
+            journal.write(&format_args!("{id} {}", number_of(&event)));
+            async {}
+        })
+    };
+    let builder = RelayBus::builder(store)
+        .source("worker")
+        .durable_subscriptions(true);
+    let builder = if is_new {
+        let both = [Opened::TYPE, Closed::TYPE];
+        builder
+            .handler(handler("ledger", &both))
+            .handler(handler("audit", &both).backfill(Backfill::All))
+    } else {
+        builder.handler(handler("ledger", &[Opened::TYPE]))
+    };
+    Ok(builder.build()?)
+}
+
+/// A store that kills its process as `kill -9` does, once an unfinished action has made `steps` steps. 0 means never.
+struct Doomed {
+    inner: AnyStore,
+    steps: u32,
+}
+
+impl EventStore for Doomed {
+    type Family = AnyFamily;
+    type Transaction = AnyTransaction;
+    type Session = AnySession;
+
+    /// An action asks for the time before each of its steps.
+    async fn server_time(&self) -> Result<Option<relaybus::clock::Timestamp>> {
+        if let Some(admin) = self.inner.operate().filter(|_| self.steps > 0) {
+            let records = admin.records(None, 1).await?;
+            if records
+                .iter()
+                .any(|record| !record.is_finished && record.steps >= self.steps)
+            {
+                kill_process(getpid(), Signal::KILL).unwrap();
+            }
+        }
+        self.inner.server_time().await
+    }
+
+    forward_store!(inner, except server_time);
+}

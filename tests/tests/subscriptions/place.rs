@@ -1,0 +1,107 @@
+//! An empty store for one test, and what the tests wait for and check.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use relaybus::MemoryStore;
+use relaybus::store::AnyStore;
+use relaybus_tests::deployment::{KEYS, open};
+use tempfile::TempDir;
+
+/// Everything that is waited for has happened by then, or never will.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+pub(crate) struct Place {
+    pub(crate) folder: TempDir,
+    pub(crate) address: String,
+    pub(crate) name: String,
+    memory: Option<MemoryStore>,
+}
+
+impl Place {
+    pub(crate) fn sqlite() -> Self {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let (folder, number) = (
+            tempfile::tempdir().unwrap(),
+            COUNT.fetch_add(1, Ordering::Relaxed),
+        );
+        Self {
+            address: folder.path().to_str().unwrap().to_owned(),
+            name: format!("deployment_{}_{number}", std::process::id()),
+            memory: None,
+            folder,
+        }
+    }
+
+    pub(crate) fn memory() -> Self {
+        let memory = Some(MemoryStore::new());
+        Self {
+            memory,
+            ..Self::sqlite()
+        }
+    }
+
+    #[cfg(feature = "postgres")]
+    pub(crate) fn postgres() -> Self {
+        Self::on(relaybus_servers::postgres::SERVICE)
+    }
+
+    #[cfg(feature = "mongodb")]
+    pub(crate) fn mongodb() -> Self {
+        Self::on(relaybus_servers::mongodb::SERVICE)
+    }
+
+    #[cfg(any(feature = "postgres", feature = "mongodb"))]
+    fn on(service: relaybus_servers::Service) -> Self {
+        let address =
+            relaybus_servers::variable(service.variable).or_else(|| service.status().unwrap());
+        let address = address.expect("no server: run `cargo xtask services up`");
+        Self {
+            address,
+            ..Self::sqlite()
+        }
+    }
+
+    /// The store as a new process would open it.
+    pub(crate) async fn open(&self) -> AnyStore {
+        match &self.memory {
+            Some(store) => AnyStore::new(Arc::new(store.clone())),
+            None => open(&self.address, &self.name).await.unwrap(),
+        }
+    }
+
+    pub(crate) async fn remove(self) {
+        #[cfg(feature = "postgres")]
+        if self.address.starts_with("postgres") {
+            let pool = sqlx::PgPool::connect(&self.address).await.unwrap();
+            let drop = sqlx::AssertSqlSafe(format!("DROP SCHEMA {} CASCADE", self.name));
+            // A bus that was dropped may still hold a lock; the leftover does no harm.
+            let _ = sqlx::raw_sql(drop).execute(&pool).await;
+        }
+        #[cfg(feature = "mongodb")]
+        if self.address.starts_with("mongodb") {
+            let client = mongodb::Client::with_uri_str(&self.address).await.unwrap();
+            let drop = mongodb::bson::doc! { "dropDatabase": 1, "maxTimeMS": 5_000 };
+            let _ = client.database(&self.name).run_command(drop).await;
+        }
+    }
+}
+
+pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+    let began = Instant::now();
+    while !is_so().await {
+        assert!(began.elapsed() < PATIENCE, "it never happened that {what}");
+        // sleep: other processes and servers tell nobody of their progress.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// The numbers of each key, in the given order.
+pub(crate) fn by_key(numbers: impl IntoIterator<Item = u32>) -> Vec<Vec<u32>> {
+    let mut keys: Vec<Vec<u32>> = vec![Vec::new(); KEYS as usize];
+    for number in numbers {
+        keys[(number % KEYS) as usize].push(number);
+    }
+    keys
+}

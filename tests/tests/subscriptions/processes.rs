@@ -1,0 +1,139 @@
+//! Deployments of real processes under traffic.
+
+use std::os::unix::process::ExitStatusExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitStatus, Stdio};
+
+use relaybus::store::EventStore;
+use relaybus::{EventBatch, RelayBus};
+use relaybus_tests::deployment::{numbers, opened};
+
+use crate::place::{Place, by_key, until};
+
+/// It is killed when this is dropped.
+struct Process(Child);
+
+impl Process {
+    fn spawn(place: &Place, role: &str, number: u32) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_deployment-member"));
+        command
+            .args([&place.address, &place.name])
+            .arg(journal(place))
+            .args([role, &number.to_string()]);
+        Self(command.stdin(Stdio::piped()).spawn().unwrap())
+    }
+
+    async fn worker(place: &Place, version: &str) -> Self {
+        let mut worker = Self::spawn(place, version, 0);
+        until("the worker has started", async || {
+            assert_eq!(worker.0.try_wait().unwrap(), None);
+            numbers(&journal(place), "started").contains(&worker.0.id())
+        })
+        .await;
+        worker
+    }
+
+    async fn ended(&mut self) -> ExitStatus {
+        until("the process has ended", async || {
+            self.0.try_wait().unwrap().is_some()
+        })
+        .await;
+        self.0.wait().unwrap()
+    }
+
+    async fn stop(mut self) {
+        drop(self.0.stdin.take());
+        assert!(self.ended().await.success());
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn journal(place: &Place) -> PathBuf {
+    place.folder.path().join("journal")
+}
+
+async fn traffic(place: &Place, events: usize) {
+    let published = || numbers(&journal(place), "published").len();
+    let wanted = published() + events;
+    until("the API has published", async || published() >= wanted).await;
+}
+
+/// Stops the API, waits until the workers have nothing left, and returns the number of events.
+async fn finish(place: &Place, api: Process, bus: &RelayBus) -> u32 {
+    api.stop().await;
+    until("the workers have nothing left", async || {
+        let left = bus.statistics().await.unwrap();
+        left.pending + left.processing == 0 && bus.admin().pauses().await.unwrap().is_empty()
+    })
+    .await;
+    numbers(&journal(place), "published").last().unwrap() + 1
+}
+
+async fn observer(place: &Place) -> RelayBus {
+    let store = place.open().await;
+    store.setup().await.unwrap();
+    RelayBus::builder(store).build().unwrap()
+}
+
+pub(crate) async fn a_rolling_deployment_with_a_kill_loses_nothing(place: &Place) {
+    let bus = observer(place).await;
+    let (killed, stopped) = (
+        Process::worker(place, "v1").await,
+        Process::worker(place, "v1").await,
+    );
+    let api = Process::spawn(place, "api", 0);
+    traffic(place, 30).await;
+    let first = Process::worker(place, "v2").await;
+    std::fs::write(journal(place).with_extension("closing"), "").unwrap();
+    traffic(place, 40).await;
+    drop(killed);
+    let second = Process::worker(place, "v2").await;
+    traffic(place, 40).await;
+    stopped.stop().await;
+    traffic(place, 20).await;
+
+    let events = finish(place, api, &bus).await;
+    for handler in ["ledger", "audit"] {
+        let mut handled = by_key(numbers(&journal(place), handler));
+        // The killed worker may have run an event whose completion it did not record.
+        handled.iter_mut().for_each(Vec::dedup);
+        assert_eq!(handled, by_key(0..events), "{handler}");
+    }
+    first.stop().await;
+    second.stop().await;
+}
+
+pub(crate) async fn a_backfill_that_is_killed_twice_delivers_each_event_once(place: &Place) {
+    let past: u32 =
+        std::env::var("RELAYBUS_BACKFILL_EVENTS").map_or(1_100, |text| text.parse().unwrap());
+    let bus = observer(place).await;
+    for first in (0..past).step_by(1_000) {
+        let events: EventBatch = (first..past.min(first + 1_000)).map(opened).collect();
+        bus.publish_all_detached(events).await.unwrap();
+    }
+    let api = Process::spawn(place, "api", past);
+    traffic(place, 1).await;
+    // Two steps precede the scan, which takes one step for 500 events.
+    for thirds in [1, 2] {
+        let mut doomed = Process::spawn(place, "v2", 2 + thirds * past.div_ceil(500) / 3);
+        assert_eq!(doomed.ended().await.signal(), Some(9));
+        let backfill = bus.admin().actions(None, 1).await.unwrap().remove(0);
+        assert!(!backfill.is_finished && backfill.count > 0, "{backfill:?}");
+        assert_eq!(numbers(&journal(place), "audit"), [0; 0]);
+    }
+    let worker = Process::worker(place, "v2").await;
+    until("the backfill has finished", async || {
+        bus.admin().pauses().await.unwrap().is_empty()
+    })
+    .await;
+
+    let events = finish(place, api, &bus).await;
+    assert_eq!(by_key(numbers(&journal(place), "audit")), by_key(0..events));
+    worker.stop().await;
+}

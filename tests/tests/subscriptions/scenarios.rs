@@ -1,0 +1,193 @@
+//! Scenarios with several buses in one process, each with its own connections and caches.
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use relaybus::admin::{Action, Actor, HandlerId};
+use relaybus::store::EventStore;
+use relaybus::{Event, EventBatch, Handler, RelayBus};
+use relaybus_tests::deployment::{Opened, number_of, opened, start};
+
+use crate::place::{Place, by_key, until};
+
+/// The numbers that one handler has handled, on any worker.
+#[derive(Clone, Default)]
+struct Handled(Arc<Mutex<Vec<u32>>>);
+
+impl Handled {
+    fn handler(&self, id: &str) -> Handler {
+        let handled = self.clone();
+        Handler::raw(id, [Opened::TYPE], move |event, _| {
+            handled.0.lock().unwrap().push(number_of(&event));
+            async {}
+        })
+    }
+
+    async fn expect(&self, numbers: std::ops::Range<u32>) {
+        until("all events are handled", async || {
+            self.0.lock().unwrap().len() >= numbers.len()
+        })
+        .await;
+        assert_eq!(by_key(self.0.lock().unwrap().clone()), by_key(numbers));
+    }
+}
+
+async fn bus(place: &Place, handlers: impl IntoIterator<Item = Handler>) -> RelayBus {
+    let builder = RelayBus::builder(place.open().await).durable_subscriptions(true);
+    handlers
+        .into_iter()
+        .fold(builder, |builder, handler| builder.handler(handler))
+        .build()
+        .unwrap()
+}
+
+async fn started(place: &Place, handlers: impl IntoIterator<Item = Handler>) -> RelayBus {
+    let bus = bus(place, handlers).await;
+    start(&bus).await.unwrap();
+    bus
+}
+
+async fn act(bus: &RelayBus, action: Action) -> u64 {
+    let admin = bus.admin();
+    let plan = admin.plan(action).await.unwrap();
+    loop {
+        match admin.act(plan.clone(), &Actor::new("test"), "").await {
+            Err(error) if error.to_string().contains("of the MongoDB session") => {}
+            done => return done.unwrap().count,
+        }
+    }
+}
+
+/// Publishes in each of the three ways in turn.
+async fn publish(bus: &RelayBus, number: u32) {
+    match number % 3 {
+        0 => drop(bus.publish_detached(opened(number)).await.unwrap()),
+        1 => drop(
+            bus.publish_detached(opened(number))
+                .id(number.to_string())
+                .await
+                .unwrap(),
+        ),
+        _ => {
+            let mut transaction = bus.begin().await.unwrap();
+            bus.publish(transaction.store_transaction(), opened(number))
+                .await
+                .unwrap();
+            transaction.commit().await.unwrap();
+        }
+    }
+}
+
+pub(crate) async fn every_event_arrives_from_any_publisher(place: &Place) {
+    let (ledger, audit) = (Handled::default(), Handled::default());
+    let api = started(place, []).await;
+    let old = started(place, [ledger.handler("ledger")]).await;
+    for number in 0..100 {
+        publish(&api, number).await;
+    }
+    ledger.expect(0..100).await;
+
+    let new = started(place, [ledger.handler("ledger"), audit.handler("audit")]).await;
+    for number in 100..200 {
+        publish(if number % 2 == 0 { &old } else { &new }, number).await;
+    }
+    audit.expect(100..200).await;
+
+    old.stop().await.unwrap();
+    new.stop().await.unwrap();
+    for number in 200..300 {
+        publish(&api, number).await;
+    }
+    let again = started(place, [ledger.handler("ledger"), audit.handler("audit")]).await;
+    ledger.expect(0..300).await;
+    audit.expect(100..300).await;
+    again.stop().await.unwrap();
+    api.stop().await.unwrap();
+}
+
+pub(crate) async fn start_waits_for_an_open_transaction(place: &Place) {
+    let api = started(place, []).await;
+    let worker = bus(place, [Handled::default().handler("ledger")]).await;
+    let mut open = api.begin().await.unwrap();
+    api.publish(open.store_transaction(), opened(0))
+        .await
+        .unwrap();
+    // On another task, as in another process: SQLite rejects a second write inside a transaction's own task.
+    let starting = tokio::spawn(async move { start(&worker).await.map(|()| worker) });
+    let mut starting = pin!(starting);
+    if api.store().capabilities().concurrent_writers {
+        until("the worker has subscribed", async || {
+            !api.admin().subscriptions().await.unwrap().is_empty()
+        })
+        .await;
+    }
+    // Longer than MongoDB's wait for the publishers' caches.
+    let early = tokio::time::timeout(Duration::from_secs(3), &mut starting).await;
+    assert!(
+        early.is_err(),
+        "`start` has returned before the transaction ended"
+    );
+    open.commit().await.unwrap();
+    starting.await.unwrap().unwrap().stop().await.unwrap();
+    api.stop().await.unwrap();
+}
+
+#[cfg(any(feature = "postgres", feature = "mongodb"))]
+pub(crate) async fn an_old_snapshot_sees_a_new_subscription(place: &Place) {
+    use relaybus::store::{IsolationLevel, StoreTransaction, TransactionOptions};
+
+    let (api, ledger) = (started(place, []).await, Handled::default());
+    let mut options = TransactionOptions::default();
+    options.isolation = Some(IsolationLevel::RepeatableRead);
+    let mut old = api.store().begin(&options).await.unwrap();
+    #[cfg(feature = "postgres")]
+    if let Ok(connection) = old.connection::<sqlx::PgConnection>() {
+        sqlx::raw_sql("SELECT 1").execute(connection).await.unwrap();
+    }
+    #[cfg(feature = "mongodb")]
+    if let Ok(session) = old.connection::<mongodb::ClientSession>() {
+        let orders = session
+            .client()
+            .database(&place.name)
+            .collection::<mongodb::bson::Document>("orders");
+        orders
+            .find_one(mongodb::bson::doc! {})
+            .session(session)
+            .await
+            .unwrap();
+    }
+    let worker = started(place, [ledger.handler("ledger")]).await;
+    api.publish(&mut old, opened(0)).await.unwrap();
+    old.commit().await.unwrap();
+    ledger.expect(0..1).await;
+    worker.stop().await.unwrap();
+    api.stop().await.unwrap();
+}
+
+pub(crate) async fn a_backfill_and_an_unsubscribe_cover_many_pages(place: &Place) {
+    let api = started(place, []).await;
+    let events: EventBatch = (0..600).map(opened).collect();
+    api.publish_all_detached(events).await.unwrap();
+    let worker = started(place, [Handled::default().handler("ledger")]).await;
+    worker.stop().await.unwrap();
+    let handler = HandlerId::new("ledger").unwrap();
+    for added in [600, 0] {
+        let backfill = Action::Backfill {
+            handler: handler.clone(),
+            since: None,
+        };
+        assert_eq!(act(&api, backfill).await, added);
+    }
+    assert_eq!(api.admin().pauses().await.unwrap(), []);
+    publish(&api, 600).await;
+    let unsubscribe = Action::Unsubscribe {
+        handler,
+        event_type: None,
+        discard: true,
+    };
+    assert_eq!(act(&api, unsubscribe).await, 601);
+    publish(&api, 601).await;
+    assert_eq!(api.statistics().await.unwrap().pending, 0);
+    api.stop().await.unwrap();
+}
