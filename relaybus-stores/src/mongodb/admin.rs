@@ -1,27 +1,25 @@
-//! What operators ask: lists, counts and requeueing.
+//! Lists deliveries and events.
 //!
 //! No document says that it is processing: that is what the sessions list. Whatever a caller gives
 //! reaches a query as a text in a filter, where it is never an operator or the name of a field.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use mongodb::bson::spec::BinarySubtype;
 use mongodb::bson::{Binary, Bson, Document, doc};
-use relaybus::event::{EventId, EventType};
-use relaybus::registry::HandlerId;
+use relaybus::event::EventType;
 use relaybus::store::{
     DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
-    EventPage, EventQuery, HandlerBacklog, Lease, MAX_PAGE, Requeued, Statistics,
+    EventPage, EventQuery, Lease, MAX_PAGE,
 };
 use relaybus::{Result, clock::Timestamp};
 
 use super::connection::commands::{Query, id_parts, rows};
-use super::documents::{Row, apart_id, bucket_of, due_field, event_id, id_of, lane, number_at};
+use super::documents::{Row, event_id, id_of};
 use super::inner::Inner;
 use super::lease::document::epoch_of;
 
 const LISTING: &str = "list what is stored";
-const COUNTING: &str = "count deliveries";
 
 type Processing = HashMap<DeliveryId, Lease>;
 
@@ -141,139 +139,6 @@ impl Inner {
         }
         Ok(EventPage::of(events, limit))
     }
-
-    pub(super) async fn requeue(
-        &self,
-        ids: &[DeliveryId],
-        now: Timestamp,
-    ) -> Result<Vec<Requeued>> {
-        let mut commands = self.server.to("requeue deliveries");
-        let both = ids
-            .iter()
-            .flat_map(|id| {
-                [
-                    event_id(id.event_id()),
-                    apart_id(id.event_id(), id.handler()),
-                ]
-            })
-            .collect();
-        let found = commands
-            .states(both)
-            .await?
-            .into_iter()
-            .filter(Row::is_unfinished);
-        let mut found: HashMap<_, _> = found
-            .filter_map(|row| Some((row.delivery_id()?, row)))
-            .collect();
-        let (mut answers, mut changes) = (Vec::new(), Vec::new());
-        for id in ids {
-            answers.push(
-                match found.get_mut(id).map(|row| (row.died_at.take(), row)) {
-                    None => Requeued::Unknown,
-                    Some((None, _)) => Requeued::NotDead,
-                    Some((Some(died_at), row)) => {
-                        let change = revival(id.event_id(), row, now, now);
-                        changes.push((
-                            row.position,
-                            (doc! { "_id": &row.id, "x": died_at.as_micros() }, change),
-                        ));
-                        Requeued::Requeued
-                    }
-                },
-            );
-        }
-        // A claim may come between two of a key.
-        changes.sort_by_key(|&(position, _)| position);
-        let changes = changes.into_iter().map(|(_, change)| change).collect();
-        commands.update(changes).await?;
-        Ok(answers)
-    }
-
-    pub(super) async fn statistics(&self, now: Timestamp) -> Result<Statistics> {
-        let processing = self.processing().await?;
-        let times = &["u", "d", "x", "z"][..3 + usize::from(self.options.history)];
-        let (mut statistics, mut oldest) = (Statistics::default(), Vec::new());
-        for (time, handler, count) in self.counts(times).await? {
-            match time.as_str() {
-                "x" => statistics.dead += count,
-                "z" => statistics.completed += count,
-                due => {
-                    statistics.pending += count;
-                    let held = processing
-                        .keys()
-                        .filter(|id| *id.handler() == handler)
-                        .count();
-                    let query = self
-                        .server
-                        .query(doc! { "h": handler.as_str(), due: { "$lte": now.as_micros() } });
-                    oldest.push(
-                        query
-                            .first(held + 1, doc! { due: 1 })
-                            .then(doc! { "$project": { "h": 1, due: 1 } }),
-                    );
-                }
-            }
-        }
-        statistics.processing = processing.len() as u64;
-        statistics.pending = statistics.pending.saturating_sub(statistics.processing);
-        let mut oldest = rows(self.server.to(COUNTING).ask(oldest).await?)?;
-        oldest.retain(|row| {
-            row.delivery_id()
-                .is_some_and(|id| !processing.contains_key(&id))
-        });
-        statistics.oldest_due_at = oldest
-            .iter()
-            .map(|row| Timestamp::from_micros(row.due))
-            .min();
-        Ok(statistics)
-    }
-
-    pub(super) async fn backlog(&self) -> Result<Vec<HandlerBacklog>> {
-        let mut backlog = BTreeMap::new();
-        for (_, handler, count) in self.counts(&["u", "d"]).await? {
-            *backlog.entry(handler).or_default() += count;
-        }
-        Ok(backlog
-            .into_iter()
-            .map(|(handler, unfinished)| HandlerBacklog {
-                handler,
-                unfinished,
-            })
-            .collect())
-    }
-
-    /// How many deliveries of each handler have each of these times.
-    async fn counts(&self, times: &[&str]) -> Result<Vec<(String, HandlerId, u64)>> {
-        let mut queries = Vec::new();
-        for &time in times {
-            let count = doc! { "_id": "$h", "count": { "$sum": 1 }, "time": { "$first": time } };
-            queries.push(
-                self.server
-                    .query(having(time))
-                    .then(doc! { "$group": count }),
-            );
-        }
-        let counts = self.server.to(COUNTING).ask(queries).await?;
-        let counts = counts.iter().filter_map(|count| {
-            let text = |name| count.get_str(name).ok().map(str::to_owned);
-            Some((
-                text("time")?,
-                HandlerId::stored(text("_id")?),
-                number_at(count, "count")?,
-            ))
-        });
-        Ok(counts.collect())
-    }
-}
-
-/// Makes a dead letter pending, with all its attempts.
-pub(super) fn revival(event: &EventId, row: &Row, due_at: Timestamp, now: Timestamp) -> Document {
-    let bucket = i32::from(bucket_of(lane(event, row.key.as_ref())));
-    let mut pending = doc! { due_field(row.key.as_ref()): due_at.as_micros(), "l": bucket };
-    if due_at > now {
-        pending.insert("y", true);
-    }
-    doc! { "$set": pending, "$unset": { "x": 1, "e": 1, "v": 1, "a": 1 }, "$inc": { "c": 1_i64 } }
 }
 
 fn conditions(query: &DeliveryQuery, state: Document) -> Vec<Document> {

@@ -60,10 +60,10 @@ use mongodb::options::ClientOptions;
 use mongodb::{Client, ClientSession, Database};
 use relaybus::store::operate::AdminStore;
 use relaybus::store::{
-    AppendBatch, Appended, Capabilities, Completed, DeliveryId, DeliveryPage, DeliveryQuery,
-    EventPage, EventQuery, EventStore, HandlerBacklog, Lease, LeaseState, PurgeRequest, Purged,
-    Requeued, SessionRequest, Settled, Settlement, Share, Statistics, StoreFault,
-    TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
+    AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery, EventPage,
+    EventQuery, EventStore, Lease, LeaseState, PurgeRequest, Purged, SessionRequest, Settled,
+    Settlement, Share, StoreFault, TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp,
+    WatchGuard,
 };
 use relaybus::{Result, clock::Timestamp};
 
@@ -313,18 +313,6 @@ impl EventStore for MongoStore {
 
     async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
         self.inner.list_events(query).await
-    }
-
-    async fn requeue(&self, ids: &[DeliveryId], now: Timestamp) -> Result<Vec<Requeued>> {
-        self.inner.requeue(ids, now).await
-    }
-
-    async fn statistics(&self, now: Timestamp) -> Result<Statistics> {
-        self.inner.statistics(now).await
-    }
-
-    async fn backlog(&self) -> Result<Vec<HandlerBacklog>> {
-        self.inner.backlog().await
     }
 
     async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {

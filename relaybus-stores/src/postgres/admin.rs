@@ -1,14 +1,11 @@
-//! Listing, counting and requeueing deliveries for operators.
+//! Lists deliveries and events.
 //!
 //! Lists are ordered by delivery number, which increases as deliveries are stored. Paging therefore never skips or
-//! repeats a delivery that exists for the whole time. Requeueing is a compare-and-set: it only changes deliveries
-//! that are dead letters at that moment.
-
-use std::collections::{HashMap, HashSet};
+//! repeats a delivery that exists for the whole time.
 
 use relaybus::store::{
     DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
-    EventPage, EventQuery, HandlerBacklog, MAX_PAGE, Requeued, Statistics,
+    EventPage, EventQuery, MAX_PAGE,
 };
 use relaybus::{
     Result,
@@ -24,8 +21,6 @@ use super::error::store_error;
 use super::event_columns::envelope;
 use super::inner::Inner;
 
-const REQUEUEING: &str = "requeue deliveries";
-const COUNTING: &str = "count deliveries";
 const LISTING: &str = "list deliveries";
 const LISTING_EVENTS: &str = "list events";
 
@@ -110,103 +105,6 @@ impl Inner {
             events.map_err(|error| store_error(LISTING_EVENTS, error))?,
             limit,
         ))
-    }
-
-    pub(super) async fn requeue(
-        &self,
-        ids: &[DeliveryId],
-        now: Timestamp,
-    ) -> Result<Vec<Requeued>> {
-        let failed = |error| store_error(REQUEUEING, error);
-        let mut numbers = HashMap::new();
-        for id in ids {
-            if !numbers.contains_key(id.handler()) {
-                numbers.insert(
-                    id.handler().clone(),
-                    self.known_handler(id.handler()).await?,
-                );
-            }
-        }
-        let wanted: Vec<(Vec<u8>, i16)> = ids
-            .iter()
-            .map(|id| {
-                (
-                    encode_id(id.event_id().as_str()),
-                    numbers.get(id.handler()).copied().flatten().unwrap_or(0),
-                )
-            })
-            .collect();
-        if wanted.is_empty() {
-            return Ok(Vec::new());
-        }
-        let events: Vec<&[u8]> = wanted.iter().map(|(event, _)| event.as_slice()).collect();
-        let handlers: Vec<i16> = wanted.iter().map(|(_, handler)| *handler).collect();
-        let binds = Binds::default()
-            .bind("events", events.as_slice())
-            .bind("handlers", handlers.as_slice())
-            .bind("now", Time::from(now));
-        let rows = self.ask(REQUEUEING, &self.sql.requeue, binds).await?;
-        let mut requeued = HashSet::new();
-        for row in &rows {
-            let ordinal: i64 = row.try_get_unchecked(0).map_err(failed)?;
-            requeued.insert(usize::try_from(ordinal - 1).unwrap_or(usize::MAX));
-        }
-        let mut unfinished = HashSet::new();
-        if requeued.len() < wanted.len() {
-            let left = self.deliveries_of(&events).await?;
-            unfinished.extend(left.into_iter().map(|delivery| delivery.id));
-        }
-        if !requeued.is_empty() {
-            self.wakeups.published();
-        }
-        let mut answered = HashSet::new();
-        let answers = ids
-            .iter()
-            .enumerate()
-            .map(|(place, one)| match requeued.contains(&place) {
-                // Named twice in one call, it is requeued once.
-                true if answered.insert(one) => Requeued::Requeued,
-                true => Requeued::NotDead,
-                false if unfinished.contains(one) => Requeued::NotDead,
-                false => Requeued::Unknown,
-            });
-        Ok(answers.collect())
-    }
-
-    pub(super) async fn statistics(&self, now: Timestamp) -> Result<Statistics> {
-        let failed = |error| store_error(COUNTING, error);
-        let rows = self
-            .ask(COUNTING, &self.sql.statistics, Binds::default())
-            .await?;
-        let row = rows
-            .first()
-            .ok_or_else(|| failed(sqlx::Error::RowNotFound))?;
-        let number = |place: usize| -> Result<u64> {
-            let count: i64 = row.try_get_unchecked(place).map_err(failed)?;
-            Ok(u64::try_from(count).unwrap_or(0))
-        };
-        let oldest: Option<Time> = row.try_get_unchecked(3).map_err(failed)?;
-        let mut statistics = Statistics::default();
-        (statistics.pending, statistics.processing) = (number(0)?, number(1)?);
-        (statistics.dead, statistics.completed) = (number(2)?, number(4)?);
-        statistics.oldest_due_at = oldest.map(Timestamp::from).filter(|at| *at <= now);
-        Ok(statistics)
-    }
-
-    pub(super) async fn backlog(&self) -> Result<Vec<HandlerBacklog>> {
-        let failed = |error| store_error(COUNTING, error);
-        let rows = self
-            .ask(COUNTING, &self.sql.backlog, Binds::default())
-            .await?;
-        let read = rows.iter().map(|row| {
-            let name: String = row.try_get_unchecked(0).map_err(failed)?;
-            let unfinished: i64 = row.try_get_unchecked(1).map_err(failed)?;
-            Ok(HandlerBacklog {
-                handler: HandlerId::stored(name),
-                unfinished: u64::try_from(unfinished).unwrap_or(0),
-            })
-        });
-        read.collect()
     }
 }
 

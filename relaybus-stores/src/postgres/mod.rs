@@ -75,10 +75,10 @@ use std::sync::Arc;
 
 use relaybus::store::operate::AdminStore;
 use relaybus::store::{
-    AppendBatch, Appended, Capabilities, Completed, DeliveryId, DeliveryPage, DeliveryQuery,
-    EventPage, EventQuery, HandlerBacklog, IsolationLevel, Lease, LeaseState, PurgeRequest, Purged,
-    Requeued, SessionRequest, Settled, Settlement, Share, Statistics, StoreFault,
-    TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
+    AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery, EventPage,
+    EventQuery, IsolationLevel, Lease, LeaseState, PurgeRequest, Purged, SessionRequest, Settled,
+    Settlement, Share, StoreFault, TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp,
+    WatchGuard,
 };
 use relaybus::{Error, Result, clock::Timestamp, store::EventStore};
 use sqlx::PgPool;
@@ -340,18 +340,6 @@ impl EventStore for PostgresStore {
 
     async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
         self.located(self.inner.list_events(query).await)
-    }
-
-    async fn requeue(&self, ids: &[DeliveryId], now: Timestamp) -> Result<Vec<Requeued>> {
-        self.located(self.inner.requeue(ids, now).await)
-    }
-
-    async fn statistics(&self, now: Timestamp) -> Result<Statistics> {
-        self.located(self.inner.statistics(now).await)
-    }
-
-    async fn backlog(&self) -> Result<Vec<HandlerBacklog>> {
-        self.located(self.inner.backlog().await)
     }
 
     async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {

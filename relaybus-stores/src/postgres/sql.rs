@@ -166,9 +166,6 @@ statements! {
         list;
         list_dead;
         events_listed;
-        requeue;
-        statistics;
-        backlog;
         purge_candidates;
         purge_delete;
         purge_dead;
@@ -187,7 +184,7 @@ statements! {
         chain;
         dead_groups;
         count_dead;
-        event_keys;
+        count_completed;
         deliveries_of;
         events_by_id;
         events_between;

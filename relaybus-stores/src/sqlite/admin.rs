@@ -1,13 +1,12 @@
-//! What operators ask: lists, counts, requeueing.
+//! Lists deliveries and events.
 //!
 //! These read outside any lock and may read whole tables: they are not on the way of an event.
 //! Paging is by event number and handler, which a delivery keeps through all its states, so a page
-//! neither skips nor repeats one that is there throughout. Requeueing compares the state inside its
-//! transaction: only what is dead then changes.
+//! neither skips nor repeats one that is there throughout.
 
 use relaybus::store::{
     DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
-    EventPage, EventQuery, HandlerBacklog, LeaseToken, MAX_PAGE, Requeued, Statistics, lane_of,
+    EventPage, EventQuery, LeaseToken, MAX_PAGE, lane_of,
 };
 use relaybus::{
     Envelope, Result,
@@ -19,13 +18,10 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::args::{Binds, decode_id, encode_id};
-use super::connection::call::{Call, rows};
+use super::connection::call::rows;
 use super::inner::Inner;
 use super::sql::statuses;
 use crate::statements::Statement;
-
-/// Deliveries that one transaction requeues.
-const IDS_A_CALL: usize = 64;
 
 impl Inner {
     /// The list of a status with the filters that were asked for.
@@ -96,94 +92,6 @@ impl Inner {
         let rows = rows(&outcomes);
         let events: Result<Vec<_>> = rows.iter().map(|row| self.column(event(row))).collect();
         Ok(EventPage::of(events?, limit))
-    }
-
-    pub(super) async fn statistics(&self, now: Timestamp) -> Result<Statistics> {
-        let binds = Binds::default().with("now", now.as_micros());
-        let outcomes = self.read(&self.sql.fixed.statistics, binds).await?;
-        let number = |statement: usize, column: usize| -> Result<Option<i64>> {
-            let row = outcomes
-                .get(statement)
-                .and_then(|outcome| outcome.rows.first());
-            row.map_or(Ok(None), |row| self.column(row.try_get_unchecked(column)))
-        };
-        let count = |value: Option<i64>| u64::try_from(value.unwrap_or(0)).unwrap_or(0);
-        let mut statistics = Statistics::default();
-        statistics.pending = count(number(0, 0)?) + count(number(1, 0)?);
-        statistics.processing = count(number(0, 1)?);
-        statistics.dead = count(number(2, 0)?);
-        statistics.completed = if self.sql.history() {
-            count(number(3, 0)?)
-        } else {
-            0
-        };
-        let oldest = [number(0, 2)?, number(1, 1)?].into_iter().flatten().min();
-        statistics.oldest_due_at = oldest.map(Timestamp::from_micros);
-        Ok(statistics)
-    }
-
-    pub(super) async fn backlog(&self) -> Result<Vec<HandlerBacklog>> {
-        let outcomes = self.read(&self.sql.fixed.backlog, Binds::default()).await?;
-        let entry = |row: &SqliteRow| -> Result<HandlerBacklog> {
-            let unfinished: i64 = self.column(row.try_get_unchecked(1))?;
-            Ok(HandlerBacklog {
-                handler: HandlerId::stored(self.column(row.try_get(0))?),
-                unfinished: u64::try_from(unfinished).unwrap_or(0),
-            })
-        };
-        rows(&outcomes).iter().map(entry).collect()
-    }
-
-    pub(super) async fn requeue(
-        &self,
-        ids: &[DeliveryId],
-        now: Timestamp,
-    ) -> Result<Vec<Requeued>> {
-        let mut requeued = Vec::with_capacity(ids.len());
-        for chunk in ids.chunks(IDS_A_CALL) {
-            let calls = chunk.iter().map(|id| {
-                let binds = Binds::default()
-                    .with("id", encode_id(id.event_id().as_str()))
-                    .with("handler", id.handler().as_str())
-                    .with("now", now.as_micros());
-                Call::new(&self.sql.fixed.requeue, binds)
-            });
-            let calls: Vec<Call> = calls.collect();
-            let answers = self.write_together("requeue deliveries", calls).await?;
-            for (id, outcomes) in chunk.iter().zip(&answers) {
-                let row = rows(outcomes).first();
-                requeued.push(match row {
-                    None => Requeued::Unknown,
-                    Some(row) if self.column::<bool>(row.try_get_unchecked(2))? => {
-                        Requeued::Requeued
-                    }
-                    Some(row) => self.not_dead(id, row).await?,
-                });
-            }
-        }
-        if requeued.contains(&Requeued::Requeued) {
-            self.watchers.wake();
-        }
-        Ok(requeued)
-    }
-
-    async fn not_dead(&self, id: &DeliveryId, row: &SqliteRow) -> Result<Requeued> {
-        let (seq, key): (i64, Option<String>) = (
-            self.column(row.try_get_unchecked(0))?,
-            self.column(row.try_get_unchecked(1))?,
-        );
-        let binds = Binds::default().with("handler", id.handler().as_str());
-        let (statement, binds) = match key {
-            Some(key) => (&self.sql.fixed.unfinished, binds.with("key", key)),
-            None => (&self.sql.fixed.unfinished_unkeyed, binds),
-        };
-        let outcomes = self.read(statement, binds.with("seq", seq)).await?;
-        let there = !rows(&outcomes).is_empty();
-        Ok(if there {
-            Requeued::NotDead
-        } else {
-            Requeued::Unknown
-        })
     }
 }
 

@@ -92,11 +92,10 @@ use std::sync::{Arc, Mutex};
 
 use relaybus::store::operate::AdminStore;
 use relaybus::store::{
-    AppendBatch, Appended, Capabilities, Completed, Database, DeliveryId, DeliveryPage,
-    DeliveryQuery, EventPage, EventQuery, HandlerBacklog, IsolationLevel, Lease, LeaseState,
-    PurgeRequest, Purged, Requeued, SessionRequest, Settled, Settlement, Share, Statistics,
-    StoreFault, StoreTransaction, TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp,
-    WatchGuard, Watchers,
+    AppendBatch, Appended, Capabilities, Completed, Database, DeliveryPage, DeliveryQuery,
+    EventPage, EventQuery, IsolationLevel, Lease, LeaseState, PurgeRequest, Purged, SessionRequest,
+    Settled, Settlement, Share, StoreFault, StoreTransaction, TransactionOptions, Turn,
+    TurnRequest, TypeRef, WakeUp, WatchGuard, Watchers,
 };
 use relaybus::{Result, clock::Timestamp, store::EventStore};
 use sqlx::Row;
@@ -460,19 +459,6 @@ impl EventStore for SqliteStore {
 
     async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
         self.inner.list_events(query).await
-    }
-
-    async fn requeue(&self, ids: &[DeliveryId], now: Timestamp) -> Result<Vec<Requeued>> {
-        self.inner.requeue(ids, now).await
-    }
-
-    async fn statistics(&self, now: Timestamp) -> Result<Statistics> {
-        self.inner.recheck_file()?;
-        self.inner.statistics(now).await
-    }
-
-    async fn backlog(&self) -> Result<Vec<HandlerBacklog>> {
-        self.inner.backlog().await
     }
 
     async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {

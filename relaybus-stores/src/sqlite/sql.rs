@@ -28,7 +28,6 @@ const FILES: [&str; 12] = [
 statements! {
     /// The statements whose text never varies.
     Fixed {
-        backlog;
         begin;
         begin_batch;
         bring_forward;
@@ -53,13 +52,9 @@ statements! {
         purge_dead;
         purge_event;
         purge_old_dead;
-        requeue;
         rows_of_session;
         sessions_of_another_clock;
-        statistics;
         undo_batch;
-        unfinished;
-        unfinished_unkeyed;
         write_lock;
     }
 }
@@ -87,6 +82,7 @@ statements! {
     /// Those of operators.
     Operate {
         chain;
+        count_completed;
         count_dead;
         sessions_with;
         count_heads;

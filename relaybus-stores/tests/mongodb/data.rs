@@ -91,14 +91,14 @@ async fn the_largest_event_runs_and_a_larger_one_is_refused_before_any_command()
 async fn ids_of_more_bytes_than_a_command_has_are_sent_in_parts() {
     let place = Place::new();
     let store = place.store().await;
-    let ids: Vec<_> = (0..9_000)
-        .map(|n| format!("h#{n:01000}").parse().unwrap())
+    let ids: Vec<EventId> = (0..9_000)
+        .map(|n| EventId::new(format!("{n:01000}")).unwrap())
         .collect();
-    append(&*store, [event(&format!("{:01000}", 8_999))], at(0)).await;
-    assert_eq!(
-        store.requeue(&ids, at(0)).await.unwrap()[8_998..],
-        [Requeued::Unknown, Requeued::NotDead]
-    );
+    append(&*store, [event(ids[8_999].as_str())], at(0)).await;
+    let search = relaybus::store::operate::EventSearch::Ids(&ids);
+    let found = store.operate().unwrap().events(search, ids.len()).await;
+    let found = found.unwrap().items;
+    assert_eq!((found.len(), &found[0].envelope.id), (1, &ids[8_999]));
 }
 
 /// `RELAYBUS_MONGODB_CROWD` makes them more.

@@ -7,7 +7,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Row};
 use crate::kit::Fixture;
 
 /// Texts that walk over whole tables, each with the reason. None is on the way of an event.
-const WALKS: [(&str, &str); 17] = [
+const WALKS: [(&str, &str); 15] = [
     (
         "orphans",
         "a takeover reads what the dead session held, outside the lock",
@@ -28,11 +28,9 @@ const WALKS: [(&str, &str); 17] = [
         "purge_candidates",
         "walks the events from the last purge's end, a limited number",
     ),
-    ("statistics", "counts for an operator"),
-    ("backlog", "counts for an operator"),
     (
-        "unfinished_unkeyed",
-        "requeueing a delivery that is not dead",
+        "count_completed",
+        "an exact count of the completion history",
     ),
     ("look_around", "the newest event, by its end"),
     (

@@ -329,7 +329,8 @@ impl<S: EventStore> RelayBus<S> {
     }
 
     /// Moves dead letters back to the pending state and resets their attempt count. Returns one result per id.
-    /// Deliveries that are not dead letters are left unchanged.
+    /// Deliveries that are not dead letters are left unchanged. The audit log records the requeue with the actor
+    /// `application`. To record another actor and a reason, use [`RelayBus::admin`].
     ///
     /// # Errors
     /// Returns the store's error.
@@ -346,7 +347,7 @@ impl<S: EventStore> RelayBus<S> {
         })
     }
 
-    /// Counts the deliveries in the store by status.
+    /// Counts the deliveries in the store by status. The counts are exact, so a large backlog takes longer.
     ///
     /// # Errors
     /// Returns the store's error.

@@ -3,7 +3,8 @@
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
-use crate::store::{Capabilities, EventStore};
+use crate::store::operate::Counting;
+use crate::store::{Capabilities, EventStore, HandlerBacklog};
 
 /// Tells the policies that are in force: what a handler gets is put together from the
 /// bus's and its own.
@@ -61,7 +62,7 @@ pub(super) fn warn_about_connections(engine: &Engine, capabilities: Capabilities
 /// Deliveries of handlers that this process does not have are left alone for a process that has
 /// them. When nobody has, an operator must hear of it.
 pub(super) async fn warn_about_unknown_handlers(engine: &Engine) -> Result<()> {
-    for backlog in engine.store.backlog().await? {
+    for backlog in bounded_backlog(engine).await? {
         if !engine.handlers.by_id.contains_key(&backlog.handler) {
             tracing::warn!(
                 handler = %backlog.handler,
@@ -72,6 +73,21 @@ pub(super) async fn warn_about_unknown_handlers(engine: &Engine) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the handlers that have pending deliveries. Counting is bounded, so that a large backlog does not delay the
+/// start.
+async fn bounded_backlog(engine: &Engine) -> Result<Vec<HandlerBacklog>> {
+    let Some(admin) = engine.store.operate() else {
+        return engine.store.backlog().await;
+    };
+    let mut queues = admin.queues(Counting::Bounded, engine.now()).await?;
+    queues.sort_unstable_by(|one, other| one.handler.cmp(&other.handler));
+    let backlog = queues.into_iter().map(|queue| HandlerBacklog {
+        unfinished: (queue.waiting + queue.later).number(),
+        handler: queue.handler,
+    });
+    Ok(backlog.filter(|backlog| backlog.unfinished > 0).collect())
 }
 
 /// The handler that may have had this id before: one with the same last part, as after a move

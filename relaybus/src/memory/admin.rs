@@ -1,4 +1,4 @@
-//! What operators ask: lists, counts, requeueing and purging.
+//! Lists deliveries and events, and purges them.
 //!
 //! These walk the events from the oldest, under the mutex: a page costs what it passes over, and a
 //! cursor skips all before it.
@@ -7,13 +7,11 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::state::{Counts, Delivery, EventRow, Place, State, Status};
-use crate::clock::Timestamp;
+use super::state::{Delivery, EventRow, Place, State, Status};
 use crate::envelope::{Envelope, RawPayload};
 use crate::store::{
     DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
-    EventPage, EventQuery, HandlerBacklog, LeaseToken, MAX_PAGE, PurgeRequest, Purged, Requeued,
-    Statistics,
+    EventPage, EventQuery, LeaseToken, MAX_PAGE, PurgeRequest, Purged,
 };
 
 impl State {
@@ -131,66 +129,11 @@ impl State {
         }
     }
 
-    /// Makes a dead delivery pending, due now, with a fresh budget of attempts.
-    pub(super) fn requeue(&mut self, id: &DeliveryId, now: Timestamp) -> Requeued {
-        let Some(place) = self.place_of(id) else {
-            return Requeued::Unknown;
-        };
-        match self.delivery(place).map(|(_, delivery)| delivery.status) {
-            Some(Status::Dead { .. }) => {
-                self.set_status(place, Some(Status::Pending), |delivery| {
-                    delivery.attempts = 0;
-                    delivery.due_at = now;
-                });
-                Requeued::Requeued
-            }
-            Some(Status::Pending | Status::Processing { .. }) => Requeued::NotDead,
-            Some(Status::Completed { .. }) | None => Requeued::Unknown,
-        }
-    }
-
     pub(super) fn place_of(&self, id: &DeliveryId) -> Option<Place> {
         Some(Place {
             queue: *self.names.get(id.handler())?,
             position: *self.ids.get(id.event_id())?,
         })
-    }
-
-    pub(super) fn statistics(&self, now: Timestamp) -> Statistics {
-        let mut statistics = Statistics::default();
-        for queue in &self.queues {
-            let Counts {
-                pending,
-                processing,
-                completed,
-                dead,
-            } = queue.counts;
-            statistics.pending += pending;
-            statistics.processing += processing;
-            statistics.completed += completed;
-            statistics.dead += dead;
-        }
-        let listed = self
-            .queues
-            .iter()
-            .filter_map(|queue| queue.due.first())
-            .map(|&(due_at, _)| due_at);
-        let chains = self.queues.iter().flat_map(|queue| queue.keys.values());
-        let waiting = chains.flat_map(|chain| chain.pending.values()).copied();
-        statistics.oldest_due_at = listed.chain(waiting).min().filter(|&due_at| due_at <= now);
-        statistics
-    }
-
-    pub(super) fn backlog(&self) -> Vec<HandlerBacklog> {
-        let unfinished = self.queues.iter().map(|queue| HandlerBacklog {
-            handler: queue.handler.clone(),
-            unfinished: queue.counts.pending + queue.counts.processing,
-        });
-        let mut backlog: Vec<HandlerBacklog> = unfinished
-            .filter(|handler| handler.unfinished > 0)
-            .collect();
-        backlog.sort_unstable_by(|one, other| one.handler.cmp(&other.handler));
-        backlog
     }
 
     /// Deletes dead deliveries and completion records past their cutoffs, then the events that have

@@ -79,10 +79,10 @@ use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::store::operate::AdminStore;
 use crate::store::{
-    AfterCrash, AppendBatch, Appended, Capabilities, Completed, DeliveryId, DeliveryPage,
-    DeliveryQuery, EventPage, EventQuery, EventStore, Family, HandlerBacklog, Lease, LeaseState,
-    PurgeRequest, Purged, Requeued, SessionRequest, Settled, Settlement, Statistics,
-    TransactionOptions, Turn, TurnRequest, TypeRef, Verdict, WakeUp, WatchGuard, Watchers,
+    AfterCrash, AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery,
+    EventPage, EventQuery, EventStore, Family, Lease, LeaseState, PurgeRequest, Purged,
+    SessionRequest, Settled, Settlement, TransactionOptions, Turn, TurnRequest, TypeRef, Verdict,
+    WakeUp, WatchGuard, Watchers,
 };
 
 /// The handle family of the in-memory store. Its only handle type is [`MemoryTransaction`].
@@ -349,24 +349,6 @@ impl EventStore for MemoryStore {
 
     async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
         Ok(self.shared.lock().list_events(query))
-    }
-
-    async fn requeue(&self, ids: &[DeliveryId], now: Timestamp) -> Result<Vec<Requeued>> {
-        let mut state = self.shared.lock();
-        let requeued: Vec<Requeued> = ids.iter().map(|id| state.requeue(id, now)).collect();
-        drop(state);
-        if requeued.contains(&Requeued::Requeued) {
-            self.shared.watchers.wake();
-        }
-        Ok(requeued)
-    }
-
-    async fn statistics(&self, now: Timestamp) -> Result<Statistics> {
-        Ok(self.shared.lock().statistics(now))
-    }
-
-    async fn backlog(&self) -> Result<Vec<HandlerBacklog>> {
-        Ok(self.shared.lock().backlog())
     }
 
     async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {

@@ -69,6 +69,7 @@ mod any;
 mod append;
 mod claim;
 mod database;
+mod defaults;
 mod fault;
 mod forward;
 mod handle;
@@ -356,18 +357,55 @@ pub trait EventStore: Send + Sync + 'static {
 
     /// Makes dead letters pending again and resets their attempt counts. Returns one result per id. Deliveries that
     /// are not dead letters are left unchanged.
+    ///
+    /// The default implementation uses [`operate`](Self::operate). It writes one audit log entry for each handler and
+    /// for every 500 dead letters, with the actor `application`.
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION` if `operate` returns `None`.
     fn requeue<'a>(
         &'a self,
         ids: &'a [DeliveryId],
         now: Timestamp,
-    ) -> impl Future<Output = Result<Vec<Requeued>>> + Send + 'a;
+    ) -> impl Future<Output = Result<Vec<Requeued>>> + Send + 'a {
+        async move {
+            let admin = defaults::required(self.operate(), self.name(), "requeue")?;
+            // A caller whose clock is ahead of the store's must not delay the deliveries.
+            let now = self.server_time().await?.map_or(now, |time| time.min(now));
+            defaults::requeue(admin, ids, now).await
+        }
+    }
 
-    /// Returns the number of deliveries in each status, and the due time of the oldest due delivery.
-    fn statistics(&self, now: Timestamp) -> impl Future<Output = Result<Statistics>> + Send;
+    /// Returns the exact number of deliveries in each status, and the due time of the oldest due delivery.
+    ///
+    /// The default implementation uses [`operate`](Self::operate), and takes time in proportion to the backlog.
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION` if `operate` returns `None`.
+    fn statistics(&self, now: Timestamp) -> impl Future<Output = Result<Statistics>> + Send {
+        async move {
+            let admin = defaults::required(self.operate(), self.name(), "statistics")?;
+            let mut statistics = defaults::statistics(admin, now).await?;
+            if self.capabilities().completion_history {
+                statistics.completed = admin.count_completed().await?;
+            }
+            Ok(statistics)
+        }
+    }
 
-    /// Returns the number of unfinished deliveries of every handler that has any, including handlers that are not
+    /// Returns the exact number of unfinished deliveries of every handler that has any, including handlers that are not
     /// registered in this process.
-    fn backlog(&self) -> impl Future<Output = Result<Vec<HandlerBacklog>>> + Send;
+    ///
+    /// The default implementation uses [`operate`](Self::operate), and takes time in proportion to the backlog.
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION` if `operate` returns `None`.
+    fn backlog(&self) -> impl Future<Output = Result<Vec<HandlerBacklog>>> + Send {
+        async move {
+            let admin = defaults::required(self.operate(), self.name(), "backlog")?;
+            defaults::backlog(admin).await
+        }
+    }
 
     /// Deletes rows whose retention period has ended, up to approximately `limit` rows. Call it again while the
     /// result's `more` is `true`.
@@ -394,7 +432,8 @@ pub trait EventStore: Send + Sync + 'static {
 
     /// Returns the interface through which [`Admin`](crate::admin::Admin) queries and changes the store.
     ///
-    /// The default returns `None`. Such a store delivers events, but does not support the admin API.
+    /// The default returns `None`. Such a store delivers events, but does not support the admin API, and
+    /// must implement `requeue`, `statistics` and `backlog` itself.
     fn operate(&self) -> Option<&dyn operate::AdminStore> {
         None
     }

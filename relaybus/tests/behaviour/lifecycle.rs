@@ -207,7 +207,7 @@ async fn a_start_that_failed_can_be_repeated() {
         Broker::new("rabbitmq"),
     );
     store.once("setup", Fault::Fail);
-    store.once("backlog", Fault::Fail);
+    store.once("server_time", Fault::Fail);
     rabbit.refuse_subscriptions(2);
     let bus = builder(store.clone())
         .transport(kafka.shared())

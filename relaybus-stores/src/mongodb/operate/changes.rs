@@ -10,7 +10,6 @@ use relaybus::store::DeliveryId;
 use relaybus::store::operate::Delivery;
 use relaybus::{Result, clock::Timestamp};
 
-use crate::mongodb::admin::revival;
 use crate::mongodb::connection::commands::{Commands, id_parts};
 use crate::mongodb::documents::{
     Row, apart_id, bucket_of, due_field, event_id, lane, without_delivery,
@@ -164,6 +163,16 @@ impl Inner {
             .map(|one| free.remove(&(one.id.clone(), one.position, one.claims)))
             .collect())
     }
+}
+
+/// Makes a dead letter pending, with all its attempts.
+fn revival(event: &EventId, row: &Row, due_at: Timestamp, now: Timestamp) -> Document {
+    let bucket = i32::from(bucket_of(lane(event, row.key.as_ref())));
+    let mut pending = doc! { due_field(row.key.as_ref()): due_at.as_micros(), "l": bucket };
+    if due_at > now {
+        pending.insert("y", true);
+    }
+    doc! { "$set": pending, "$unset": { "x": 1, "e": 1, "v": 1, "a": 1 }, "$inc": { "c": 1_i64 } }
 }
 
 /// Deletes deliveries, and never an event.

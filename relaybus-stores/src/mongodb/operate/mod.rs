@@ -92,6 +92,10 @@ impl AdminStore for Inner {
         self.in_turn(self.count("errors", dead::within(range), counting))
     }
 
+    fn count_completed(&self) -> Answer<'_, u64> {
+        self.in_turn(self.read_completed())
+    }
+
     fn events<'a>(
         &'a self,
         search: EventSearch<'a>,

@@ -70,6 +70,9 @@ impl Inner {
         let mut queue = Queue::new(handler);
         queue.waiting = Count::up_to(due.saturating_sub(held_due), most);
         queue.later = Count::up_to(later.saturating_sub(held.len() as u64 - held_due), most);
+        if counting == Counting::Exact {
+            queue.processing = held.len() as u64;
+        }
         queue.dead = Count::up_to(dead, most);
         queue.oldest_due_at = least_but(oldest.iter().map(|row| row.due), held);
         Ok(queue)
@@ -99,6 +102,14 @@ impl Inner {
             }
         }
         Ok(handlers)
+    }
+
+    pub(super) async fn read_completed(&self) -> Result<u64> {
+        if !self.options.history {
+            return Ok(0);
+        }
+        let count = self.count("history", having("z"), Counting::Exact);
+        Ok(count.await?.number())
     }
 
     pub(super) async fn count(

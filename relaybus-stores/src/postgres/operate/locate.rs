@@ -31,16 +31,6 @@ pub(super) async fn event(store: &Inner, id: &EventId) -> Result<Option<Located>
     Ok(Some(Located { event, deliveries }))
 }
 
-impl Inner {
-    /// What is left of the deliveries of events, whose ids are as they are stored.
-    pub(crate) async fn deliveries_of(&self, events: &[&[u8]]) -> Result<Vec<Delivery>> {
-        let binds = Binds::default().bind("events", events);
-        let keys = AdminQuery::new(LOOKING, &self.sql.event_keys, binds)
-            .ask(self, |row| Ok((row.try_get("id")?, rows::key(row)?)));
-        deliveries(self, keys.await?).await
-    }
-}
-
 async fn deliveries(
     store: &Inner,
     events: Vec<(Vec<u8>, Option<OrderingKey>)>,

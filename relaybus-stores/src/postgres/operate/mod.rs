@@ -95,6 +95,10 @@ impl AdminStore for Inner {
         self.answer(dead::count(self, range, counting))
     }
 
+    fn count_completed(&self) -> Answer<'_, u64> {
+        self.answer(queues::completed(self))
+    }
+
     fn events<'a>(
         &'a self,
         search: EventSearch<'a>,

@@ -13,16 +13,26 @@ pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> 
     let counted = counting.limit();
     let binds = Binds::default()
         .bind("now", Time::from(now))
-        .bind("counted", rows::bigint(counted));
+        .bind("counted", rows::bigint(counted))
+        .bind("exact", counting == Counting::Exact);
     let question = AdminQuery::new("count deliveries", &store.sql.queues, binds);
     let queues = question.reading(counting).ask(store, |row| {
         let mut queue = Queue::new(rows::handler(row, "name")?);
         queue.waiting = rows::count(row, "waiting", counted)?;
         queue.later = rows::count(row, "later", counted)?;
+        queue.processing = rows::number(row, "processing")?;
         queue.dead = rows::count(row, "dead", counted)?;
         let oldest: Option<Time> = row.try_get_unchecked("oldest")?;
         queue.oldest_due_at = oldest.map(Timestamp::from);
         Ok((row.try_get("unfinished")? || !queue.dead.is_zero()).then_some(queue))
     });
     Ok(queues.await?.into_iter().flatten().collect())
+}
+
+pub(super) async fn completed(store: &Inner) -> Result<u64> {
+    let statement = &store.sql.count_completed;
+    let query = AdminQuery::new("count deliveries", statement, Binds::default());
+    let query = query.reading(Counting::Exact);
+    let counts = query.ask(store, |row| rows::number(row, "completed"));
+    Ok(counts.await?.pop().unwrap_or(0))
 }

@@ -22,14 +22,21 @@ FROM found d LEFT JOIN LATERAL (SELECT f.created_at, f.type, f.key FROM {events}
 -- name: pending_times
 SELECT d.available_at FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND {>is_not_held}
 
+-- name: claimed
+SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND NOT ({>is_not_held})
+
 -- name: queues
--- binds: now counted
+-- binds: now counted exact
 SELECT h.name, w.waiting, w.oldest,
   (SELECT count(*) FROM (
     ({>pending_times} AND d.key IS NULL AND d.available_at > :now::timestamptz ORDER BY 1) UNION ALL
     ({>pending_times} AND d.key IS NOT NULL AND d.available_at > :now ORDER BY 1) LIMIT :counted::bigint) x) AS later,
   (SELECT count(*) FROM (
     SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND d.dead > false ORDER BY coalesce(d.error_id, 0) LIMIT :counted) x) AS dead,
+  CASE WHEN :exact::boolean AND EXISTS (SELECT 1 FROM {sessions} s WHERE h.id = ANY(s.handlers) AND cardinality(s.in_flight) > 0) THEN (
+    SELECT count(*) FROM (
+      ({>claimed} AND d.key IS NULL ORDER BY d.available_at) UNION ALL
+      ({>claimed} AND d.key IS NOT NULL ORDER BY d.available_at)) x) ELSE 0 END AS processing,
   w.waiting > 0 OR EXISTS (
     (SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.key IS NULL ORDER BY d.available_at DESC LIMIT 1) UNION ALL
     (SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.key IS NOT NULL ORDER BY d.available_at DESC LIMIT 1)) AS unfinished
@@ -124,8 +131,8 @@ WITH found AS (
   ORDER BY coalesce(d.sequence, d.id), d.id LIMIT :limit
 ), {>shown}
 
--- name: event_keys
-SELECT w.id, (SELECT e.key FROM {events} e WHERE e.id = w.id) AS key FROM unnest(:events::bytea[]) AS w(id)
+-- name: count_completed
+SELECT {#history}(SELECT count(*) FROM {completed}){/history}{^history}0::bigint{/history} AS completed
 
 -- name: deliveries_of
 -- The three places of `operate/locate.rs`.

@@ -92,6 +92,10 @@ impl AdminStore for Inner {
         Box::pin(dead::count(self, range, counting))
     }
 
+    fn count_completed(&self) -> Answer<'_, u64> {
+        Box::pin(queues::completed(self))
+    }
+
     fn events<'a>(
         &'a self,
         search: EventSearch<'a>,

@@ -16,9 +16,16 @@ pub(super) async fn queues(
     let most = counting.limit();
     let binds = Binds::default()
         .with("now", now.as_micros())
-        .with("most", integer(most));
+        .with("most", integer(most))
+        .with("exact", counting == Counting::Exact);
     let read = |row: &SqliteRow| queue(row, most, now);
     store.ask(&store.sql.operate.queues, binds, read).await
+}
+
+pub(super) async fn completed(store: &Inner) -> Result<u64> {
+    let statement = &store.sql.operate.count_completed;
+    let counts = store.ask(statement, Binds::default(), |row| row.try_get(0));
+    Ok(counts.await?.pop().unwrap_or(0))
 }
 
 fn queue(row: &SqliteRow, most: u64, now: Timestamp) -> sqlx::Result<Queue> {
@@ -34,6 +41,7 @@ fn queue(row: &SqliteRow, most: u64, now: Timestamp) -> sqlx::Result<Queue> {
     let mut queue = Queue::new(HandlerId::stored(row.try_get("handler")?));
     queue.waiting = count("due")? + of_followers(followers - later);
     queue.later = count("later")? + of_followers(later);
+    queue.processing = row.try_get("processing")?;
     queue.dead = count("dead")?;
     let oldest: [Option<i64>; 2] = [row.try_get("oldest")?, row.try_get("oldest_follower")?];
     let oldest = oldest.into_iter().flatten().min();

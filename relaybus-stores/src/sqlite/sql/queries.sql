@@ -113,13 +113,17 @@ busy (handler) AS (SELECT (SELECT min(handler) FROM {ready})
 counted AS MATERIALIZED (SELECT handler,
   (SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = h.handler AND due_at <= :now AND session IS NULL LIMIT :most + 0)) AS due,
   (SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = h.handler AND due_at > :now AND session IS NULL LIMIT :most + 0)) AS later,
+  CASE WHEN :exact THEN (SELECT count(*) FROM {ready} WHERE handler = h.handler AND session IS NOT NULL) ELSE 0 END AS processing,
   (SELECT count(*) FROM (SELECT 1 FROM {dead} WHERE handler = h.handler LIMIT :most + 0)) AS dead,
   (SELECT due_at FROM {ready} WHERE handler = h.handler AND due_at <= :now AND session IS NULL ORDER BY due_at LIMIT 1) AS oldest,
   (SELECT json_array(count(*), count(*) FILTER (WHERE due_at > :now), min(due_at))
     FROM (SELECT due_at FROM {waiting} WHERE handler = h.handler LIMIT :most + 0)) AS behind
   FROM (SELECT handler FROM busy UNION SELECT handler FROM bereaved) h WHERE handler IS NOT NULL)
-SELECT handler, due, later, dead, oldest, behind ->> 0 AS followers, behind ->> 1 AS later_followers, behind ->> 2 AS oldest_follower
+SELECT handler, due, later, processing, dead, oldest, behind ->> 0 AS followers, behind ->> 1 AS later_followers, behind ->> 2 AS oldest_follower
 FROM counted;
+
+-- name: count_completed
+SELECT count(*) FROM {completed_deliveries};
 
 -- name: chain
 -- binds: handler key seq most

@@ -63,6 +63,8 @@ pub async fn queues_count_what_waits_is_later_and_is_dead<F: StoreFactory>(f: &F
     for counting in [Counting::Bounded, Counting::Exact] {
         let mut queues = rig.admin().queues(counting, at(5)).await.unwrap();
         queues.sort_by_key(|queue| queue.handler.clone());
+        // `statistics_count_by_status` checks this count. A store with its own `statistics` need not provide it.
+        queues.iter_mut().for_each(|queue| queue.processing = 0);
         assert_eq!(queues, right, "{counting:?}");
     }
     let description = rig.admin().description();

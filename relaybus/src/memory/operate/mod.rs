@@ -29,8 +29,8 @@ impl AdminStore for MemoryStore {
         "in memory".to_owned()
     }
 
-    fn queues(&self, _counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
-        self.answer(move |state| Ok(state.count_queues(now)))
+    fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
+        self.answer(move |state| Ok(state.count_queues(counting, now)))
     }
 
     fn page<'a>(
@@ -61,6 +61,10 @@ impl AdminStore for MemoryStore {
 
     fn count_dead<'a>(&'a self, range: &'a DeadRange, _counting: Counting) -> Answer<'a, Count> {
         self.answer(move |state| Ok(state.count_dead(range)))
+    }
+
+    fn count_completed(&self) -> Answer<'_, u64> {
+        self.answer(|state| Ok(state.queues.iter().map(|own| own.counts.completed).sum()))
     }
 
     fn events<'a>(

@@ -7,22 +7,24 @@ use crate::clock::Timestamp;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::memory::state::{self, Place, State};
-use crate::store::operate::{Chain, Count, DeadGroup, DeadRange, Delivery, Located, Queue};
+use crate::store::operate::{
+    Chain, Count, Counting, DeadGroup, DeadRange, Delivery, Located, Queue,
+};
 
 impl State {
-    pub(super) fn count_queues(&self, now: Timestamp) -> Vec<Queue> {
+    pub(super) fn count_queues(&self, counting: Counting, now: Timestamp) -> Vec<Queue> {
         let in_use = |queue: &&state::Queue| {
             queue.counts.pending + queue.counts.processing + queue.counts.dead > 0
         };
         self.queues
             .iter()
             .filter(in_use)
-            .map(|queue| self.count_queue(queue, now))
+            .map(|queue| self.count_queue(queue, counting, now))
             .collect()
     }
 
     /// Workers ask this again and again, so it walks what is pending and not the events.
-    fn count_queue(&self, queue: &state::Queue, now: Timestamp) -> Queue {
+    fn count_queue(&self, queue: &state::Queue, counting: Counting, now: Timestamp) -> Queue {
         let has_no_key = |position| {
             self.events
                 .get(position)
@@ -42,6 +44,10 @@ impl State {
             handler: queue.handler.clone(),
             waiting: Count::Exact(due.len() as u64),
             later: Count::Exact(queue.counts.pending - due.len() as u64),
+            processing: match counting {
+                Counting::Exact => queue.counts.processing,
+                Counting::Bounded | Counting::Any => 0,
+            },
             dead: Count::Exact(queue.counts.dead),
             oldest_due_at: due.into_iter().min(),
         }

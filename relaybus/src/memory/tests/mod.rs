@@ -20,7 +20,10 @@ use super::*;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::{ClaimRequest, Claimed, HandlerSlots, NewEvent, Run, RunPart};
+use crate::store::{
+    ClaimRequest, Claimed, DeliveryId, HandlerBacklog, HandlerSlots, NewEvent, Requeued, Run,
+    RunPart,
+};
 
 /// The answer of a store call: none of them ever waits.
 fn done<T>(call: impl Future<Output = T>) -> T {

@@ -40,7 +40,7 @@ use std::ops::Range;
 pub use futures_util::future::BoxFuture;
 
 use crate::clock::Timestamp;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 
@@ -87,6 +87,17 @@ pub trait AdminStore: Send + Sync {
 
     /// Counts the dead letters in `range`.
     fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count>;
+
+    /// Counts the entries of the completion history exactly. It is called only on a store that has
+    /// [`Capabilities::completion_history`](super::Capabilities::completion_history).
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
+    fn count_completed(&self) -> Answer<'_, u64> {
+        Box::pin(std::future::ready(Err(Error::configuration(
+            "the store cannot count its completion history: implement `AdminStore::count_completed` for it",
+        ))))
+    }
 
     /// Returns up to `limit` events that match `search`.
     fn events<'a>(&'a self, search: EventSearch<'a>, limit: usize)

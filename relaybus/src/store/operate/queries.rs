@@ -21,6 +21,10 @@ pub struct Queue {
     pub waiting: Count,
     /// Pending deliveries that are not due yet.
     pub later: Count,
+    /// The number of deliveries that workers have claimed. A store counts them only for
+    /// [`Counting::Exact`](super::Counting::Exact), and otherwise leaves this at 0. The field is not serialized.
+    #[serde(skip)]
+    pub processing: u64,
     /// Deliveries in the dead-letter queue.
     pub dead: Count,
     /// The due time of the oldest delivery in `waiting`. If the `waiting` count is not exact, the store may have
@@ -36,6 +40,7 @@ impl Queue {
             handler,
             waiting: Count::default(),
             later: Count::default(),
+            processing: 0,
             dead: Count::default(),
             oldest_due_at: None,
         }

@@ -189,6 +189,50 @@ async fn only_dead_letters_are_requeued_with_all_their_attempts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_requeue_by_id_is_recorded_in_the_audit_log() {
+    let bus = with_dead_letters(MemoryStore::new()).await;
+    let dead = DeliveryQuery::all().status(DeliveryStatus::Dead);
+    let dead = bus.list_deliveries(&dead).await.unwrap().deliveries;
+    let ids = [dead[0].id.clone()];
+    bus.requeue(&ids).await.unwrap();
+    assert_eq!(bus.requeue(&ids).await.unwrap(), [Requeued::NotDead]);
+    let records = bus.admin().actions(None, 10).await.unwrap();
+    assert_eq!(records.len(), 1, "the second call changed nothing");
+    let record = &records[0];
+    assert_eq!(
+        (record.actor.as_str(), record.outcome.as_str()),
+        ("application", "1 requeued")
+    );
+    assert!(record.is_finished && record.tried == ids);
+    assert!(record.action.command().contains(&ids[0].to_string()));
+}
+
+#[tokio::test]
+async fn the_default_counts_and_requeue_need_an_admin_interface() {
+    use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
+    use relaybus::store::{EventStore, forward_store};
+
+    struct Plain(MemoryStore);
+    impl EventStore for Plain {
+        type Family = Memory;
+        type Transaction = MemoryTransaction;
+        type Session = MemorySession;
+        forward_store!(0, except operate, requeue, statistics, backlog);
+    }
+
+    let store = Plain(MemoryStore::new());
+    let errors = [
+        store.requeue(&[], start_time()).await.unwrap_err(),
+        store.statistics(start_time()).await.unwrap_err(),
+        store.backlog().await.unwrap_err(),
+    ];
+    for error in errors {
+        assert_eq!(error.code(), "RELAYBUS_CONFIGURATION");
+        assert!(error.to_string().contains("`EventStore::operate`"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_requeue_wakes_the_dispatcher() {
     let bus = with_dead_letters(MemoryStore::new()).await;
     bus.start().await.unwrap();
