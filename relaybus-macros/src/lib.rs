@@ -111,6 +111,8 @@ pub fn derive_event(input: TokenStream) -> TokenStream {
 /// - `order = "strict"` (the default) or `"replay"`: with `"strict"`, the next event with the same ordering key waits
 ///   until the previous event's completion is stored durably. With `"replay"` it does not wait, so after a crash
 ///   several events of that key may be handled again, in order.
+/// - `on_dead = "release"` (the default) or `"park"`: with `"park"`, a dead letter blocks the later events of its
+///   ordering key until an operator requeues or discards it.
 /// - `companion = Name`: the macro generates a type with the same name as the function, which `handlers![..]` uses.
 ///   This argument renames that type if another type or module already has the name.
 /// - `crate = path`: the path to relaybus, if you use it through a crate that re-exports it.
@@ -174,7 +176,7 @@ pub fn consumer(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// ```
 ///
 /// The handler ids are `<prefix>.on_<event>`, where `prefix` defaults to the name of the implementing type. `retry`,
-/// `timeout`, `concurrency` and `order` work as for [`consumer`] and apply to every method. Implement
+/// `timeout`, `concurrency`, `order` and `on_dead` work as for [`consumer`] and apply to every method. Implement
 /// `OrderEventsTxHandlers<H>` instead to run each method in a transaction. If the same type handles a second catalog,
 /// give the second block a companion, such as `companion = ShippingReturns`.
 #[proc_macro_attribute]

@@ -51,6 +51,10 @@ mod merged;
 mod numbers;
 #[path = "postgres/operators.rs"]
 mod operators;
+#[path = "postgres/parked.rs"]
+mod parked;
+#[path = "shared/parked_keys.rs"]
+mod parked_keys;
 #[path = "postgres/passed.rs"]
 mod passed;
 #[path = "postgres/plans.rs"]

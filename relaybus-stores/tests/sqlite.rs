@@ -36,6 +36,10 @@ mod finalize;
 mod kit;
 #[path = "sqlite/operators.rs"]
 mod operators;
+#[path = "sqlite/parked.rs"]
+mod parked;
+#[path = "shared/parked_keys.rs"]
+mod parked_keys;
 #[path = "sqlite/peers.rs"]
 mod peers;
 #[path = "sqlite/plans.rs"]

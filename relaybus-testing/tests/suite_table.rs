@@ -24,6 +24,7 @@ const FILES: &[(&str, &str)] = &[
             include_str!("../src/store_suite/operate/explain.rs"),
             include_str!("../src/store_suite/operate/hand_over.rs"),
             include_str!("../src/store_suite/operate/lists.rs"),
+            include_str!("../src/store_suite/operate/parked.rs"),
             include_str!("../src/store_suite/operate/pauses.rs"),
             include_str!("../src/store_suite/operate/questions.rs"),
             include_str!("../src/store_suite/operate/records.rs"),

@@ -126,7 +126,11 @@ impl Tables {
                 held.behind.to_string(),
                 held.first.attempts.to_string(),
                 held.first.id.to_string(),
-                time(held.first.due_at, self.now),
+                if held.first.is_parked {
+                    "parked".to_owned()
+                } else {
+                    time(held.first.due_at, self.now)
+                },
                 or_dash(held.first.error.as_ref().map(|error| &error.message)),
             ]
         });

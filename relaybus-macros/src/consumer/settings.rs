@@ -17,6 +17,7 @@ pub(crate) struct Settings {
     timeout: Option<Timeout>,
     concurrency: Option<usize>,
     replay: bool,
+    parks: bool,
 }
 
 #[derive(Default)]
@@ -49,6 +50,7 @@ impl Settings {
             timeout: timeout(arguments, diag),
             concurrency: arguments.count("concurrency", diag),
             replay: choice(arguments, "order", &["strict", "replay"], diag) == Some("replay"),
+            parks: choice(arguments, "on_dead", &["release", "park"], diag) == Some("park"),
         }
     }
 
@@ -58,6 +60,7 @@ impl Settings {
             && self.timeout.is_none()
             && self.concurrency.is_none()
             && !self.replay
+            && !self.parks
         {
             return quote!(__relaybus::ConsumerOptions::NONE);
         }
@@ -75,7 +78,10 @@ impl Settings {
         } else {
             quote!(Strict)
         };
-        quote!(__relaybus::ConsumerOptions::new(#retry, #timeout, #concurrency, __relaybus::Order::#order))
+        let on_dead = self
+            .parks
+            .then(|| quote!(.on_dead(__relaybus::OnDead::Park)));
+        quote!(__relaybus::ConsumerOptions::new(#retry, #timeout, #concurrency, __relaybus::Order::#order) #on_dead)
     }
 }
 

@@ -7,15 +7,15 @@ use std::collections::HashMap;
 
 use mongodb::bson::spec::BinarySubtype;
 use mongodb::bson::{Binary, Bson, Document, doc};
+use relaybus::Result;
 use relaybus::event::EventType;
 use relaybus::store::{
     DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
     EventPage, EventQuery, Lease, MAX_PAGE,
 };
-use relaybus::{Result, clock::Timestamp};
 
 use super::connection::commands::{Query, id_parts, rows};
-use super::documents::{Row, event_id, id_of};
+use super::documents::{PARKED, Row, event_id, id_of};
 use super::inner::Inner;
 use super::lease::document::epoch_of;
 
@@ -81,7 +81,10 @@ impl Inner {
                 .collect(),
             Some(DeliveryStatus::Pending) => {
                 limit += processing.len();
-                vec![having("u"), having("d")]
+                vec![
+                    having("u"),
+                    doc! { "h": { "$gte": "" }, "d": { "$gte": i64::MIN, "$ne": PARKED } },
+                ]
             }
             Some(DeliveryStatus::Processing) => {
                 let parts = id_parts(processing.values().map(id_of).collect()).into_iter();
@@ -170,17 +173,20 @@ fn conditions(query: &DeliveryQuery, state: Document) -> Vec<Document> {
 /// Its place in the list, and the record without the time of storing, which is the event's.
 fn record(row: Row, processing: &Processing) -> Option<(DeliveryCursor, DeliveryRecord)> {
     let id = row.delivery_id()?;
-    let lease = processing.get(&id).filter(|_| row.bucket.is_some());
-    let due_at = Timestamp::from_micros(row.due);
+    let (due_at, is_parked) = (row.shown_due_at(), row.is_parked());
+    let lease = processing
+        .get(&id)
+        .filter(|_| row.bucket.is_some() && !is_parked);
     let mut record = DeliveryRecord::new(id, EventType::stored(row.event_type), due_at, due_at);
     record.status = match (lease, row.bucket, row.died_at) {
         (Some(_), ..) => DeliveryStatus::Processing,
-        (None, Some(_), _) => DeliveryStatus::Pending,
-        (None, None, Some(_)) => DeliveryStatus::Dead,
+        (None, _, Some(_)) => DeliveryStatus::Dead,
+        (None, Some(_), None) => DeliveryStatus::Pending,
         (None, None, None) => DeliveryStatus::Completed,
     };
     record.token = lease.map(|lease| lease.token.to_string());
     record.key = row.key.or(row.loose_key);
+    record.is_parked = is_parked;
     record.attempts = row.attempts;
     record.ended_at = row.died_at.or(row.completed_at);
     record.last_error = row.error;

@@ -16,12 +16,16 @@
 //! | `h` | delivery | the handler; gone with the completion, unless a history is kept |
 //! | `l` | delivery | its bucket, while it is pending or processing |
 //! | `u` or `d` | delivery | when it is due, without or with `k`; `v` once it has ended |
+//! | `pv` | delivery | when it was due, while it is a parked dead letter |
 //! | `y` | delivery | it waits on purpose: a delay or a retry |
 //! | `c`, `a`, `err` | delivery | claims that ended, attempts, the last failure |
 //! | `x`, `z` | delivery | when it died, when it completed |
 //! | `e` | delivery | the id of its error, while it is dead |
 //! | `ff`, `fl` | delivery | its first failure and its last nine: the line `m` under the claims `c` |
 //! | `i` | delivery | how often a commit in doubt was looked up |
+//!
+//! A dead letter that parks its key keeps `l`, and has `d` at [`PARKED`]. A claim therefore finds it as the first
+//! delivery of its key, which is never due. Dead-lettering, requeueing and discarding each write this one document.
 
 use std::collections::BTreeMap;
 
@@ -39,6 +43,10 @@ use crate::ids::{uuid_bytes, uuid_text};
 /// Bytes of payload and headers above which an event carries no delivery. A claim can then choose
 /// before it loads anything large, and a completion rewrites nothing large.
 pub(super) const LARGE: usize = 4_096;
+
+/// The due time of a parked dead letter. An extremely long delay saturates at `i64::MAX`, so this value is one less:
+/// an index alone can then tell the two apart.
+pub(super) const PARKED: i64 = i64::MAX - 1;
 
 /// Groups of eight lanes: what sessions own.
 pub(super) const BUCKETS: usize = 32;
@@ -107,7 +115,9 @@ pub(super) fn fence(ids: Vec<Bson>, claims: i64) -> Document {
 
 /// Takes the delivery out of the document of its event.
 pub(super) fn without_delivery() -> Document {
-    let fields = ["h", "l", "u", "d", "v", "y", "x", "e", "err", "ff", "fl"];
+    let fields = [
+        "h", "l", "u", "d", "v", "pv", "y", "x", "e", "err", "ff", "fl",
+    ];
     doc! { "$unset": Document::from_iter(fields.map(|name| (name.to_owned(), 1.into()))) }
 }
 
@@ -127,6 +137,7 @@ pub(super) struct Row {
     pub(super) handler: Option<HandlerId>,
     pub(super) bucket: Option<u8>,
     pub(super) due: i64,
+    due_before_parking: Option<i64>,
     pub(super) claims: i64,
     pub(super) attempts: u32,
     pub(super) error: Option<String>,
@@ -169,6 +180,7 @@ impl Row {
                 "h" => row.handler = text().map(HandlerId::stored),
                 "l" => row.bucket = number(value),
                 "u" | "d" | "v" => row.due = number(value).unwrap_or(0),
+                "pv" => row.due_before_parking = number(value),
                 "c" => row.claims = number(value).unwrap_or(0),
                 "a" => row.attempts = number(value).unwrap_or(u32::MAX),
                 "err" => row.error = text(),
@@ -190,6 +202,16 @@ impl Row {
     /// Whether it has a delivery that is pending, processing or dead.
     pub(super) fn is_unfinished(&self) -> bool {
         self.bucket.is_some() || self.died_at.is_some()
+    }
+
+    pub(super) fn is_parked(&self) -> bool {
+        self.bucket.is_some() && self.died_at.is_some()
+    }
+
+    /// The due time that operators see.
+    pub(super) fn shown_due_at(&self) -> Timestamp {
+        let before = self.due_before_parking.filter(|_| self.is_parked());
+        Timestamp::from_micros(before.unwrap_or(self.due))
     }
 
     pub(super) fn delivery_id(&self) -> Option<DeliveryId> {

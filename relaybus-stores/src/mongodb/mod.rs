@@ -208,6 +208,7 @@ impl EventStore for MongoStore {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
+        capabilities.parks_keys = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.options.history;
         capabilities.concurrent_writers = true;

@@ -7,7 +7,7 @@
 //!   matches only the list that it has seen.
 //! - *A delivery is handed over meanwhile.* The event counts that, and the delete compares the count.
 //! - *Another purge was faster, and the id is stored anew.* The delete repeats the condition on age.
-//! - *A dead letter is requeued meanwhile.* It is deleted only while it is dead.
+//! - *A dead letter is requeued meanwhile.* It is deleted only while it is dead and not parked.
 //! - *A step stops half-way.* Records go before their event, which the next step finds again.
 
 use std::collections::{BTreeMap, HashSet};
@@ -67,7 +67,7 @@ impl Inner {
         let old = doc! { "$lt": cutoff.as_micros() };
         let query = self
             .server
-            .query(doc! { "x": &old })
+            .query(doc! { "x": &old, "l": null })
             .first(limit, doc! { "x": 1 });
         let dead = rows(
             commands
@@ -77,7 +77,7 @@ impl Inner {
         purged.more = dead.len() == limit;
         let (mut changes, mut deletes) = (Vec::new(), Vec::new());
         for row in dead {
-            let filter = doc! { "_id": &row.id, "x": &old };
+            let filter = doc! { "_id": &row.id, "x": &old, "l": null };
             if row.is_apart() {
                 deletes.push(filter);
             } else {

@@ -22,7 +22,7 @@ use relaybus::{Result, clock::Timestamp};
 
 use super::connection::commands::{Commands, id_parts};
 use super::connection::transaction::{MongoTransaction, Tries, ended_early, is_open};
-use super::documents::{Row, due_field, fence, id_of, is_apart, is_stored_before, long};
+use super::documents::{PARKED, Row, due_field, fence, id_of, is_apart, is_stored_before, long};
 use super::error::is_conflict;
 use super::inner::Inner;
 use super::lease::session::{Along, MongoSession};
@@ -178,11 +178,13 @@ impl Inner {
             ..
         } in settlements
         {
-            changes.push((fence_of(lease), change(verdict, lease, now)));
-            changes.extend(
-                rest.iter()
-                    .map(|behind| (fence_of(behind), change(&Verdict::Release, behind, now))),
-            );
+            changes.push((fence_of(lease), change(session, verdict, lease, now)));
+            changes.extend(rest.iter().map(|behind| {
+                (
+                    fence_of(behind),
+                    change(session, &Verdict::Release, behind, now),
+                )
+            }));
         }
         let mut commands = self
             .server
@@ -223,7 +225,7 @@ impl Inner {
 }
 
 /// What a verdict does to the delivery of a lease.
-fn change(verdict: &Verdict, lease: &Lease, now: Timestamp) -> Document {
+fn change(session: &MongoSession, verdict: &Verdict, lease: &Lease, now: Timestamp) -> Document {
     let due = due_field(lease.key.as_ref());
     let is_charged = matches!(
         verdict,
@@ -233,6 +235,10 @@ fn change(verdict: &Verdict, lease: &Lease, now: Timestamp) -> Document {
     let (mut change, error) = match verdict {
         Verdict::Reschedule { due_at, error } | Verdict::Postpone { due_at, error } => (
             doc! { "$set": { due: due_at.as_micros(), "y": true, "err": error } },
+            error,
+        ),
+        Verdict::Bury { error, .. } if session.parks(&lease.handler, lease.key.as_ref()) => (
+            parking(&lease.handler, lease.due_at.as_micros(), error, now),
             error,
         ),
         Verdict::Bury { error, .. } => (burial(&lease.handler, due, error, now), error),
@@ -250,6 +256,14 @@ pub(super) fn burial(handler: &HandlerId, due: &str, error: &str, now: Timestamp
     doc! {
         "$set": { "x": now.as_micros(), "err": error, "e": ErrorId::of(handler, error).0 },
         "$inc": { "c": 1_i64 }, "$unset": { "l": 1, "y": 1 }, "$rename": { due: "v" },
+    }
+}
+
+/// Like [`burial`], but the dead letter keeps its place in the order of its key. It was due at `due`.
+pub(super) fn parking(handler: &HandlerId, due: i64, error: &str, now: Timestamp) -> Document {
+    doc! {
+        "$set": { "x": now.as_micros(), "err": error, "e": ErrorId::of(handler, error).0, "d": PARKED, "pv": due, "y": true },
+        "$inc": { "c": 1_i64 },
     }
 }
 

@@ -138,6 +138,7 @@ fn record(row: &PgRow) -> std::result::Result<(i64, DeliveryRecord), sqlx::Error
     );
     record.key = key.map(OrderingKey::stored);
     record.attempts = u32::try_from(row.try_get_unchecked::<i32, _>("attempts")?).unwrap_or(0);
+    record.is_parked = row.try_get_unchecked("is_parked")?;
     record.last_error = row.try_get_unchecked("last_error")?;
     record.status = match (completed, dead, epoch) {
         (true, _, _) => DeliveryStatus::Completed,

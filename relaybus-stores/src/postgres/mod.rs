@@ -240,6 +240,7 @@ impl EventStore for PostgresStore {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
+        capabilities.parks_keys = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.builder.history;
         capabilities.concurrent_writers = true;

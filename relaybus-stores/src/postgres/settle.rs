@@ -213,10 +213,12 @@ impl Inner {
             .bind("errors", column(&endings, |one| one.error.as_deref()))
             .bind("error_ids", column(&endings, |one| one.error_id))
             .bind("failures", column(&endings, failure));
+        let (statement, binds) =
+            session.dead_lettering(&self.sql.settle, &self.sql.settle_parking, binds);
         session.dirty = true;
         let rows = session
             .connection
-            .rows(&self.sql.settle, binds)
+            .rows(statement, binds)
             .await
             .map_err(failed)?;
         let Some(row) = rows.first() else {

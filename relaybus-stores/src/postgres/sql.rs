@@ -97,10 +97,11 @@ impl Names {
     }
 }
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     include_str!("sql/append.sql"),
     include_str!("sql/turn.sql"),
     include_str!("sql/settle.sql"),
+    include_str!("sql/parked.sql"),
     include_str!("sql/session.sql"),
     include_str!("sql/admin.sql"),
     include_str!("sql/purge.sql"),
@@ -133,6 +134,7 @@ statements! {
         settle_turn;
         loose;
         settle;
+        settle_parking = settle + parks + settles;
         complete_alone_unkeyed = complete_alone;
         complete_alone_keyed = complete_alone + keyed;
         complete_unkeyed = complete_in + in_transaction;
@@ -141,7 +143,9 @@ statements! {
         place_keyed = place + keyed;
         locate;
         bury_broken;
+        bury_broken_parking = bury_broken + parks;
         bury_gone;
+        bury_gone_parking = bury_gone + parks;
         bring_forward;
         newest;
         insert_session;
@@ -179,6 +183,7 @@ statements! {
         page_unfinished;
         page_failing;
         page_key;
+        page_parked;
         page_dead;
         page_dead_in_order;
         chain;

@@ -173,6 +173,7 @@ fn record(row: &SqliteRow) -> std::result::Result<(i64, DeliveryRecord), sqlx::E
         }
         .to_string()
     });
+    record.is_parked = row.try_get_unchecked(14)?;
     record.last_error = row.try_get_unchecked(9)?;
     Ok((position, record))
 }

@@ -331,6 +331,7 @@ impl EventStore for SqliteStore {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
+        capabilities.parks_keys = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.sql.history();
         capabilities.reports_commits = self.inner.can_watch;

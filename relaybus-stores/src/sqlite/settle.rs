@@ -33,6 +33,8 @@ struct HeldRow<'a> {
     session: i64,
     claims: i64,
     key: Option<&'a str>,
+    /// Whether its handler's dead letters block their keys.
+    parks: bool,
 }
 
 impl HeldRow<'_> {
@@ -59,7 +61,7 @@ impl Inner {
         let frame = |index| Frame::of(index, settlements.len());
         let calls = settlements.iter().enumerate();
         let calls = calls
-            .map(|(index, settlement)| self.settle_call(settlement, now, frame(index)))
+            .map(|(index, settlement)| self.settle_call(session, settlement, now, frame(index)))
             .collect();
         let answers = self
             .write("record the outcome of deliveries", calls)
@@ -92,7 +94,13 @@ impl Inner {
         Ok(settled)
     }
 
-    fn settle_call(&self, settlement: &Settlement, now: Timestamp, frame: Frame) -> Call {
+    fn settle_call(
+        &self,
+        session: &SqliteSession,
+        settlement: &Settlement,
+        now: Timestamp,
+        frame: Frame,
+    ) -> Call {
         let lease = &settlement.lease;
         let row = HeldRow {
             handler: lease.handler.as_str(),
@@ -101,6 +109,7 @@ impl Inner {
             session: lease.token.epoch,
             claims: lease.token.claims,
             key: lease.key.as_ref().map(|key| key.as_str()),
+            parks: session.parks(lease.handler.as_str()),
         };
         match &settlement.verdict {
             Verdict::Reschedule { due_at, error } => {
@@ -163,13 +172,14 @@ impl Inner {
         }
         let [begin, commit] = frame.parts();
         let keys = ("keys", usize::from(row.key.is_some()));
-        Call::new(&self.sql.shaped(text, &[begin, keys, commit]), binds)
+        let parks = ("parks", usize::from(row.parks && row.key.is_some()));
+        Call::new(&self.sql.shaped(text, &[begin, keys, parks, commit]), binds)
     }
 
     /// Buries deliveries whose event cannot be read, without charging them: no handler ran.
     pub(super) async fn bury_broken(
         &self,
-        session: i64,
+        session: &SqliteSession,
         broken: &[Broken],
         now: Timestamp,
     ) -> Result<()> {
@@ -186,7 +196,8 @@ impl Inner {
                 handler: &delivery.handler,
                 due_at: delivery.due_at,
                 seq: delivery.position,
-                session,
+                session: session.id,
+                parks: session.parks(&delivery.handler),
                 claims: delivery.claims,
                 key: delivery.key.as_deref(),
             };

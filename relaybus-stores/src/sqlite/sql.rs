@@ -10,11 +10,12 @@ use smallvec::SmallVec;
 
 use crate::statements::{Statement, Texts, statements};
 
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
     include_str!("sql/admin.sql"),
     include_str!("sql/append.sql"),
     include_str!("sql/clock.sql"),
     include_str!("sql/lease.sql"),
+    include_str!("sql/parked.sql"),
     include_str!("sql/purge.sql"),
     include_str!("sql/queries.sql"),
     include_str!("sql/schema.sql"),
@@ -105,6 +106,7 @@ statements! {
         page_dead_in_order;
         page_failing;
         page_key;
+        page_parked;
         page_unfinished;
         pause;
         pauses;
@@ -118,6 +120,7 @@ statements! {
         run_now;
         sessions;
         take_record;
+        unpark;
     }
 }
 
@@ -166,7 +169,7 @@ type Shape = (&'static str, SmallVec<[Part; 8]>);
 type Example = (&'static str, &'static str, &'static [Part]);
 
 /// One of each statement whose text depends on what it is for.
-const EXAMPLES: [Example; 16] = [
+const EXAMPLES: [Example; 17] = [
     (
         "append",
         "append",
@@ -228,6 +231,11 @@ const EXAMPLES: [Example; 16] = [
         "bury_keyed",
         "bury",
         &[("begin", 1), ("keys", 1), ("commit", 1)],
+    ),
+    (
+        "bury_parked",
+        "bury",
+        &[("begin", 1), ("keys", 1), ("parks", 1), ("commit", 1)],
     ),
     ("free", "free", &[("rows", 2)]),
     ("free_own", "free", &[("own", 1), ("rows", 2)]),

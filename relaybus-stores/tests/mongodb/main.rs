@@ -25,6 +25,9 @@ mod fail_points;
 mod finalize;
 mod kit;
 mod many_keys;
+mod parked;
+#[path = "../shared/parked_keys.rs"]
+mod parked_keys;
 mod proxy;
 mod questions;
 mod revision;

@@ -262,6 +262,11 @@ macro_rules! store_cases {
                 a_page_goes_on_where_the_last_one_ended
                 a_paused_handler_starts_nothing
                 a_paused_key_holds_up_nothing_else
+                a_parked_key_waits_until_its_dead_letter_is_requeued
+                a_parked_dead_letter_is_counted_as_dead_and_never_purged
+                a_parked_dead_letter_blocks_only_later_deliveries
+                a_hand_over_keeps_a_key_parked
+                parking_races_with_publishers_and_requeues
                 queues_count_what_waits_is_later_and_is_dead
                 a_delivery_is_located_wherever_it_is
                 the_first_failure_and_the_last_nine_are_kept

@@ -164,6 +164,8 @@ planted_faults! {
     it_pauses_whole_handlers: PausesWholeHandlers => operate::a_paused_key_holds_up_nothing_else;
     it_resumes_whole_handlers: ResumesWholeHandlers => operate::a_paused_handler_starts_nothing;
     it_cuts_paused_keys: CutsPausedKeys => operate::any_text_is_asked_for_and_acted_on;
+    it_releases_parked_keys: ReleasesParkedKeys => operate::a_parked_key_waits_until_its_dead_letter_is_requeued;
+    it_hides_parked_keys: HidesParkedKeys => operate::a_parked_dead_letter_is_counted_as_dead_and_never_purged;
     it_hands_over_without_end: HandsOverWithoutEnd => operate::a_hand_over_keeps_the_order_of_a_key;
     it_ends_no_session: EndsNoSession => operate::a_session_is_listed_until_it_is_ended;
     it_purges_without_end_for_operators: PurgesWithoutEnd => operate::a_purge_is_recorded;

@@ -47,6 +47,19 @@ impl AdminStore for Mutant {
         })
     }
 
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        self.inner.parked(
+            handler,
+            after,
+            self.unless(Fault::HidesParkedKeys, limit, 0),
+        )
+    }
+
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
         Box::pin(async move {
             let mut located = self.inner.locate(event).await?;

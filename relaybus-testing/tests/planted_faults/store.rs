@@ -165,6 +165,9 @@ impl EventStore for Mutant {
         if self.is(Fault::RunsPoisonAtOnce) {
             request.after_crash = AfterCrash::default();
         }
+        if self.is(Fault::ReleasesParkedKeys) {
+            request.parking.clear();
+        }
         let inner = self.inner.open_session(&request).await?;
         let expires_at = request.now.after(request.lease);
         sessions.opened += 1;

@@ -177,6 +177,7 @@ pub(super) fn policy(policy: &HandlerPolicy) -> Markup {
             @if let Some(attempts) = policy.attempts { (attempts) " attempts" } @else { "no limit" }
             ", with backoff from " (span(policy.initial_delay)) " to " (span(policy.max_delay))
         }
+        @if policy.parks { dt { "Dead letters" } dd { "block their key until they are requeued or discarded" } }
         dt { "Timeout" } dd { (or_dash(policy.timeout.map(span))) }
     }
 }

@@ -68,7 +68,7 @@ pub(super) async fn keys(request: &AuthorizedRequest, overview: &Overview) -> Re
             html! { span.mono { (first.id.handler()) } },
             cell(held.behind),
             cell(first.attempts),
-            cell(time(first.due_at, overview.read_at)),
+            if first.is_parked { cell("parked") } else { cell(time(first.due_at, overview.read_at)) },
         ]
     });
     let body = html! {
@@ -79,7 +79,7 @@ pub(super) async fn keys(request: &AuthorizedRequest, overview: &Overview) -> Re
         (more(request, "after", page.next))
     };
     Ok(Page::new("Blocked keys", "relaybus keys", body).lead(cell(
-        "Events with these ordering keys are waiting behind a delivery that is failing.",
+        "Events with these ordering keys are waiting behind a delivery that is failing, or behind a dead letter that parks the key.",
     )))
 }
 

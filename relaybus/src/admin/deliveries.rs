@@ -151,7 +151,7 @@ impl Admin {
             ));
         }
         let (handler, after) = (query.handler.as_ref(), query.after.as_deref());
-        let listing = |handler| query.listing(handler);
+        let listing = |handler| Source::Listing(query.listing(handler));
         let mut page = self
             .across(handler, after, limit, listing, |one| query.has(one))
             .await?;
@@ -166,7 +166,7 @@ impl Admin {
         handler: Option<&HandlerId>,
         after: Option<&str>,
         limit: usize,
-        listing: impl Fn(HandlerId) -> Listing,
+        source: impl Fn(HandlerId) -> Source,
         wanted: impl Fn(&Delivery) -> bool,
     ) -> Result<Page<Delivery>> {
         let limit = limit.clamp(1, MAX_PAGE);
@@ -180,7 +180,7 @@ impl Admin {
         handlers.retain(|handler| handler.as_str() >= begins);
         let (mut items, mut passed) = (Vec::new(), 0);
         for handler in handlers {
-            let listing = listing(handler.clone());
+            let source = source(handler.clone());
             let mut next = Some(if handler == begins { place } else { "" }.to_owned());
             while let Some(place) = next {
                 if items.len() >= limit || passed >= PASSED_OVER {
@@ -196,7 +196,10 @@ impl Admin {
                 } else {
                     limit.max(50)
                 };
-                let mut page = self.store()?.page(&listing, after, asked).await?;
+                let mut page = match &source {
+                    Source::Listing(listing) => self.store()?.page(listing, after, asked).await?,
+                    Source::Parked(handler) => self.store()?.parked(handler, after, asked).await?,
+                };
                 let read = if page.next.is_some() {
                     asked
                 } else {
@@ -333,6 +336,13 @@ impl Admin {
             }
         }
     }
+}
+
+/// A list of one handler's deliveries that a store can page through.
+pub(super) enum Source {
+    Listing(Listing),
+    /// The dead letters that park their keys.
+    Parked(HandlerId),
 }
 
 /// How long a delivery has been due.

@@ -15,7 +15,7 @@ use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
 use crate::reports::{HandlerPolicy, worker_of};
-use crate::store::operate::{Count, Delivery, Listing, Pause, StoredEvent};
+use crate::store::operate::{Chain, Count, Delivery, Listing, Pause, StoredEvent};
 use crate::store::{DeliveryId, DeliveryStatus};
 
 /// How many recent admin actions `explain` searches for one that may have removed the delivery.
@@ -134,7 +134,7 @@ impl Admin {
         event: &StoredEvent,
         facts: &Facts,
     ) -> Result<(Why, Count)> {
-        if let Some(at) = delivery.died_at {
+        if let Some(at) = delivery.died_at.filter(|_| !delivery.is_parked) {
             return Ok((
                 Why::Dead {
                     at,
@@ -145,7 +145,8 @@ impl Admin {
         }
         let chain = self.store()?.chain(delivery).await?;
         let behind = chain.as_ref().map(|chain| chain.behind).unwrap_or_default();
-        let Some(mut chain) = chain.filter(|chain| chain.first.id != delivery.id) else {
+        let waits = |chain: &Chain| chain.first.id != delivery.id && !delivery.is_parked;
+        let Some(mut chain) = chain.filter(waits) else {
             return Ok((self.why_first(delivery, event, facts).await?, behind));
         };
         self.redact(std::slice::from_mut(&mut chain.first)).await?;
@@ -193,7 +194,11 @@ impl Facts {
         let (handler, key) = (delivery.id.handler(), delivery.key.as_ref());
         let workers = self.workers.iter().filter(|worker| worker.runs(handler));
         let reports = workers.clone().map(|worker| worker.report_of(handler));
-        if let Some(owner) = &delivery.session {
+        // The event is that of the explained delivery, which has the same key.
+        if let Some((at, key)) = delivery.died_at.zip(event.envelope.key.as_ref()) {
+            let (key, attempts) = (key.clone(), delivery.attempts);
+            Why::Parked { key, at, attempts }
+        } else if let Some(owner) = &delivery.session {
             self.running(delivery, owner)
         } else if let Some(pause) = self
             .pauses

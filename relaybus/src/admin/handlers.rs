@@ -48,6 +48,8 @@ pub struct HandlerView {
     /// Up to ten ordering keys whose deliveries are waiting behind a failing delivery, longest queue first. To leave
     /// out brief failures, a key is listed only in two cases. Either the failing delivery has failed more than twice,
     /// or its retry is due at least a minute after the delivery was stored.
+    ///
+    /// Up to ten keys that are parked by a dead letter come before these.
     pub held_keys: Vec<HeldKey>,
 }
 
@@ -59,6 +61,7 @@ pub enum HandlerState {
     /// Most of the handler's recent attempts failed.
     Failing,
     /// An ordering key is blocked: events are waiting behind a failing delivery with the same key.
+    /// A key that is parked by a dead letter also has this effect.
     KeyHeld,
     /// No live worker runs the handler.
     NoWorker,
@@ -100,7 +103,7 @@ impl Scene {
         let reports = workers.clone().filter_map(|worker| worker.report_of(id));
         held_keys.retain(|HeldKey { first, behind, .. }| {
             let lasts = first.attempts > 2 || first.due_at.since(first.stored_at) >= MINUTE;
-            lasts && !behind.is_zero()
+            first.is_parked || lasts && !behind.is_zero()
         });
         let mut view = HandlerView {
             state: HandlerState::Running,

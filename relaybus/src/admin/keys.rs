@@ -4,19 +4,26 @@ use std::cmp::Reverse;
 
 use serde::Serialize;
 
+use super::deliveries::Source;
 use super::handle::Admin;
 use crate::error::Result;
 use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
-use crate::store::operate::{Count, Delivery, Listing, Page, Pause};
+use crate::store::MAX_PAGE;
+use crate::store::operate::{Count, Delivery, Listing, Page, Pause, Queue};
 
 /// How many of a handler's failing deliveries an overview reads.
 const COMPARED: usize = 100;
 /// For how many of those deliveries the overview counts the deliveries waiting behind them.
 const WORST: usize = 10;
+/// The prefix of a cursor into the parked keys. Other cursors start with a handler id, which cannot contain `#`.
+const PARKED: &str = "##";
+/// The cursor for the first page of failing keys.
+const FIRST_FAILING: &str = "#";
 
 /// A blocked ordering key. Its first delivery has failed, and later deliveries with the key must wait for the
 /// retry (head-of-line blocking).
+/// If that delivery is a parked dead letter ([`Delivery::is_parked`]), they wait for an operator instead.
 #[doc(alias("BlockedKey", "head_of_line_blocking"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -34,6 +41,8 @@ impl Admin {
     /// deliveries must wait for a failed delivery to be retried. Within a page, the key with the most waiting
     /// deliveries comes first. `after` is the [`Page::next`] of the previous page.
     ///
+    /// Keys that are parked by a dead letter are included, and come before all others.
+    ///
     /// # Errors
     /// Returns the store's error if a query fails.
     ///
@@ -46,22 +55,65 @@ impl Admin {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Page<HeldKey>> {
-        let failing = self
-            .across(handler, after, limit, Listing::Failing, |_| true)
-            .await?;
+        let limit = limit.clamp(1, MAX_PAGE);
+        let mut page = match after.map(|cursor| cursor.strip_prefix(PARKED)) {
+            None => self.parked_page(handler, None, limit).await?,
+            Some(Some(cursor)) => self.parked_page(handler, Some(cursor), limit).await?,
+            Some(None) => Page {
+                items: Vec::new(),
+                next: after.map(str::to_owned),
+            },
+        };
+        let is_past_parked = |cursor: &&str| !cursor.starts_with(PARKED);
+        if let Some(cursor) = page.next.as_deref().filter(is_past_parked)
+            && page.items.len() < limit
+        {
+            let (room, source) = (limit - page.items.len(), |id| {
+                Source::Listing(Listing::Failing(id))
+            });
+            let failing = self
+                .across(handler, Some(cursor), room, source, |_| true)
+                .await?;
+            page.items.extend(failing.items);
+            page.next = failing.next;
+        }
         Ok(Page {
-            items: self.held_by(failing.items).await?,
-            next: failing.next,
+            items: self.held_by(page.items).await?,
+            next: page.next,
         })
     }
 
-    /// Returns the blocked keys of a handler that have failed most often. These are rarely the next ones due.
-    pub(super) async fn worst_keys(&self, handler: &HandlerId) -> Result<Vec<HeldKey>> {
-        let listing = Listing::Failing(handler.clone());
-        let mut failing = self.store()?.page(&listing, None, COMPARED).await?.items;
-        failing.sort_by_key(|first| (Reverse(first.attempts), first.stored_at));
-        failing.truncate(WORST);
-        self.held_by(failing).await
+    /// Returns a page of parked dead letters. The last page continues with the failing deliveries.
+    async fn parked_page(
+        &self,
+        handler: Option<&HandlerId>,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<Delivery>> {
+        let mut page = self
+            .across(handler, after, limit, Source::Parked, |_| true)
+            .await?;
+        page.next = Some(match page.next {
+            Some(cursor) => format!("{PARKED}{cursor}"),
+            None => FIRST_FAILING.to_owned(),
+        });
+        Ok(page)
+    }
+
+    /// Returns some parked keys of a handler, and the blocked keys that have failed most often. These are rarely the
+    /// next ones due.
+    pub(super) async fn worst_keys(&self, queue: &Queue) -> Result<Vec<HeldKey>> {
+        let (store, mut blocking) = (self.store()?, Vec::new());
+        if !queue.waiting.is_zero() {
+            let listing = Listing::Failing(queue.handler.clone());
+            blocking = store.page(&listing, None, COMPARED).await?.items;
+            blocking.sort_by_key(|first| (Reverse(first.attempts), first.stored_at));
+            blocking.truncate(WORST);
+        }
+        if !queue.dead.is_zero() {
+            blocking.extend(store.parked(&queue.handler, None, WORST).await?.items);
+        }
+        self.held_by(blocking).await
     }
 
     async fn held_by(&self, mut failing: Vec<Delivery>) -> Result<Vec<HeldKey>> {
@@ -79,7 +131,7 @@ impl Admin {
                 });
             }
         }
-        items.sort_by_key(|held| Reverse(held.behind.number()));
+        items.sort_by_key(|held| Reverse((held.first.is_parked, held.behind.number())));
         Ok(items)
     }
 

@@ -145,14 +145,16 @@ impl Admin {
         dead: &[DeadGroup],
     ) -> Result<Vec<Need>> {
         let (now, mut needs) = (scene.now, Vec::new());
-        needs.extend(self.dead(&view.queue, dead, now).await?);
+        needs.extend(self.dead(view, dead, now).await?);
         match view.state {
             HandlerState::NoWorker => needs.extend(self.no_worker(&view.queue, scene).await?),
             HandlerState::Failing => needs.push(failing(view, now)),
             HandlerState::Behind => needs.push(behind(view, now)),
             HandlerState::KeyHeld | HandlerState::Paused | HandlerState::Running => {}
         }
-        needs.extend(view.held_keys.first().map(|held| held_up(view, held, now)));
+        // The problem about dead letters describes the parked keys.
+        let retrying = view.held_keys.iter().find(|held| !held.first.is_parked);
+        needs.extend(retrying.map(|held| held_up(view, held, now)));
         needs.extend(
             view.pauses
                 .iter()
@@ -161,8 +163,13 @@ impl Admin {
         Ok(needs)
     }
 
-    async fn dead(&self, queue: &Queue, all: &[DeadGroup], now: Timestamp) -> Result<Option<Need>> {
-        let handler = &queue.handler;
+    async fn dead(
+        &self,
+        view: &HandlerView,
+        all: &[DeadGroup],
+        now: Timestamp,
+    ) -> Result<Option<Need>> {
+        let (queue, handler) = (&view.queue, &view.queue.handler);
         let own = all.iter().filter(|group| group.handler == *handler);
         let errors = self.errors_among(own.cloned().collect(), 0..2).await?;
         let Some(kind) = errors.kinds.first() else {
@@ -193,6 +200,7 @@ impl Admin {
                 rough_span(quiet)
             );
         }
+        detail.extend(parked(view));
         let selection = DeadLetters::of(handler.clone()).error(kind.id).until(now);
         Ok(Some(Need {
             remedy: Some(Action::requeue(selection)),
@@ -229,6 +237,21 @@ impl Admin {
         }
         Ok(Some(need))
     }
+}
+
+fn parked(view: &HandlerView) -> Option<String> {
+    let mut parked = view.held_keys.iter().filter(|held| held.first.is_parked);
+    let held = parked.next()?;
+    let mut text = format!(
+        " Key {} is parked: {} until you requeue or discard {}.",
+        held.key,
+        counted(held.behind, "event is waiting", "events are waiting"),
+        held.first.id
+    );
+    if parked.next().is_some() {
+        text += " Other keys are parked too: `relaybus keys` lists them.";
+    }
+    Some(text)
 }
 
 fn waiting(queue: &Queue, now: Timestamp) -> String {

@@ -195,11 +195,8 @@ impl Admin {
             .chain(counted)
             .map(|queue| (queue.handler.clone(), queue))
             .collect();
-        let views = queues.into_iter().map(|(handler, queue)| async move {
-            let mut held_keys = Vec::new();
-            if !queue.waiting.is_zero() {
-                held_keys = self.worst_keys(&handler).await?;
-            }
+        let views = queues.into_values().map(|queue| async move {
+            let held_keys = self.worst_keys(&queue).await?;
             Ok(scene.view_of(queue, held_keys))
         });
         let mut views = answers(views.collect()).await?;

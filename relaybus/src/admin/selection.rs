@@ -13,14 +13,24 @@ use crate::store::operate::{Counting, Delivery, Listing, Page};
 pub(super) const BATCH: usize = 500;
 
 impl Admin {
-    /// The dead letters of all handlers that have reached this age.
+    /// The dead letters of all handlers that a purge deletes because they have reached this age.
     pub(super) async fn count_purged(&self, age: Option<Duration>, now: Timestamp) -> Result<u64> {
         let Some(age) = age else { return Ok(0) };
         let (until, mut count) = (now.before(age).max(Timestamp::EPOCH), 0);
         for handler in self.handlers_with_deliveries().await? {
-            count += self
-                .count_selected(&DeadLetters::of(handler).until(until))
-                .await?;
+            let parks = !self
+                .store()?
+                .parked(&handler, None, 1)
+                .await?
+                .items
+                .is_empty();
+            let selection = DeadLetters::of(handler).until(until);
+            count += if parks {
+                self.count_where(&selection, |letter| !letter.is_parked)
+                    .await?
+            } else {
+                self.count_selected(&selection).await?
+            };
         }
         Ok(count)
     }
@@ -54,10 +64,18 @@ impl Admin {
                 .await?
                 .number());
         }
+        self.count_where(selection, |_| true).await
+    }
+
+    async fn count_where(
+        &self,
+        selection: &DeadLetters,
+        counts: fn(&Delivery) -> bool,
+    ) -> Result<u64> {
         let (mut count, mut after) = (0, None);
         loop {
             let page = self.selected(selection, after.as_deref()).await?;
-            count += page.items.len() as u64;
+            count += page.items.into_iter().filter(counts).count() as u64;
             after = page.next;
             if after.is_none() {
                 return Ok(count);

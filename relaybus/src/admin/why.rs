@@ -6,6 +6,7 @@ use super::action::{Action, DeadLetters};
 use super::records::ActionRecord;
 use super::words::{counted, span, time};
 use crate::clock::Timestamp;
+use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
 use crate::store::DeliveryId;
 use crate::store::operate::{Count, Delivery, Pause};
@@ -86,6 +87,17 @@ pub enum Why {
         /// Whether the delivery has already been due for more than two poll intervals.
         is_late: bool,
     },
+    /// The delivery is a dead letter that blocks the later deliveries of its ordering key, until an operator requeues
+    /// or discards it.
+    #[non_exhaustive]
+    Parked {
+        /// The blocked ordering key.
+        key: OrderingKey,
+        /// When the delivery was dead-lettered.
+        at: Timestamp,
+        /// The number of attempts that were made.
+        attempts: u32,
+    },
 }
 
 impl Why {
@@ -102,6 +114,11 @@ impl Why {
                 let attempts = counted(Count::Exact((*attempts).into()), "attempt", "attempts");
                 let at = time(*at, now);
                 format!("The delivery was dead-lettered at {at} after {attempts}")
+            }
+            Self::Parked { key, at, attempts } => {
+                let (at, attempts) = (*at, *attempts);
+                let dead = Self::Dead { at, attempts }.sentence(now);
+                format!("{dead}, and blocks the key {key} until it is requeued or discarded")
             }
             Self::Running {
                 worker,
@@ -171,7 +188,7 @@ impl Why {
         let delivery = id.clone();
         match self {
             Self::NotAddressed => vec![Action::Deliver { delivery }],
-            Self::Dead { .. } => {
+            Self::Dead { .. } | Self::Parked { .. } => {
                 let selection = DeadLetters::one(id);
                 vec![
                     Action::requeue(selection.clone()),

@@ -256,6 +256,7 @@ mod tests {
             timeout: None,
             concurrency: None,
             order: Order::Strict,
+            on_dead: crate::OnDead::Release,
             transactional: false,
         }
     }

@@ -11,6 +11,7 @@ use crate::engine::{DynCall, Given, Kind};
 use crate::envelope::Envelope;
 use crate::error::Result;
 use crate::event::{Event, TakenTypes};
+use crate::on_dead::OnDead;
 use crate::registry::{
     ConsumerOptions, FromDelivery, HandlerOutput, Needs, Order, Parts, SetTimeout, boxed,
     decode_any,
@@ -166,6 +167,13 @@ impl Handler {
     #[must_use]
     pub fn order(mut self, order: Order) -> Self {
         self.given.options.order = order;
+        self
+    }
+
+    /// Sets whether a dead letter blocks the later events of its ordering key. Defaults to [`OnDead::Release`].
+    #[must_use]
+    pub fn on_dead(mut self, on_dead: OnDead) -> Self {
+        self.given.options.on_dead = on_dead;
         self
     }
 }

@@ -247,6 +247,7 @@ impl Lifecycle {
         } else {
             engine.store.verify().await?;
         }
+        self.check_parking().await?;
         engine.asked_now().await?;
         self.warn().await?;
         self.connect().await?;
@@ -276,6 +277,22 @@ impl Lifecycle {
             background: background::start(engine),
             watch,
         })
+    }
+
+    /// Rejects a parking handler on a store that would release its keys.
+    async fn check_parking(&self) -> Result<()> {
+        let (store, handlers) = (&self.engine.store, &self.engine.handlers);
+        let Some(spec) = handlers.by_id.values().find(|spec| spec.parks()) else {
+            return Ok(());
+        };
+        if !store.capabilities().parks_keys {
+            return Err(Error::configuration(format!(
+                "handler `{}` sets `on_dead` to `park`, which the store `{}` does not support: remove the option, or use a store with the capability `parks_keys`",
+                spec.id,
+                store.name()
+            )));
+        }
+        Ok(())
     }
 
     /// Says in the log what looks like a mistake.

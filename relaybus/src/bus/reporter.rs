@@ -307,6 +307,7 @@ fn handler_report(engine: &Engine, spec: &HandlerSpec, taken: u64) -> HandlerRep
             is_route: spec.kind.is_route(),
             is_transactional: spec.transactional,
             replays: spec.order == Order::Replay,
+            parks: spec.parks(),
             attempts: spec.retry.attempts,
             initial_delay: spec.retry.initial_delay,
             max_delay: spec.retry.max_delay,

@@ -6,6 +6,7 @@ use super::Catalog;
 use super::handled::CatalogEntry;
 use crate::engine::{Given, Kind};
 use crate::event::{EventType, HashedType, TakenType};
+use crate::on_dead::OnDead;
 use crate::registry::{ConsumerOptions, Order, SetTimeout};
 use crate::retry::RetryOverrides;
 
@@ -61,6 +62,11 @@ impl CatalogOptions {
     /// Sets how strictly the handlers keep events with the same ordering key in order. Defaults to [`Order::Strict`].
     pub fn order(self, order: Order) -> Self {
         self.set(|options| options.order = order)
+    }
+
+    /// Sets whether a dead letter blocks the later events of its ordering key. Defaults to [`OnDead::Release`].
+    pub fn on_dead(self, on_dead: OnDead) -> Self {
+        self.set(|options| options.on_dead = on_dead)
     }
 
     fn set(mut self, change: impl FnOnce(&mut ConsumerOptions)) -> Self {

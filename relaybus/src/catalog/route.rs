@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::{Catalog, CatalogRole, EventMeta, MemberOf, Produce, Role};
 use crate::error::{Error, Result};
 use crate::event::{EventType, HashedType, TakenType};
+use crate::on_dead::OnDead;
 use crate::retry::RetryOverrides;
 use crate::transport::{ApplyWireTypes, DEFAULT_ROUTE_TIMEOUT, Route, Transport, WireType};
 
@@ -19,6 +20,7 @@ pub struct CatalogRoute<C: Catalog> {
     destination: Option<String>,
     retry: RetryOverrides,
     timeout: Duration,
+    on_dead: OnDead,
     wire: Vec<(HashedType, String)>,
 }
 
@@ -30,6 +32,7 @@ impl<C: Catalog> Clone for CatalogRoute<C> {
             destination: self.destination.clone(),
             retry: self.retry,
             timeout: self.timeout,
+            on_dead: self.on_dead,
             wire: self.wire.clone(),
         }
     }
@@ -67,6 +70,7 @@ impl Route {
             destination: None,
             retry: RetryOverrides::NONE,
             timeout: DEFAULT_ROUTE_TIMEOUT,
+            on_dead: OnDead::Release,
             wire: Vec::new(),
         }
     }
@@ -89,6 +93,12 @@ impl<C: Catalog> CatalogRoute<C> {
     /// Sets the timeout for each attempt to send to the broker. Defaults to 30 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
+        self
+    }
+
+    /// Sets whether a dead letter blocks the later events of its ordering key. Defaults to [`OnDead::Release`].
+    pub fn on_dead(mut self, on_dead: OnDead) -> Self {
+        self.on_dead = on_dead;
         self
     }
 
@@ -153,7 +163,8 @@ impl<C: Catalog> From<CatalogRoute<C>> for Routes {
             let index = shared.unwrap_or_else(|| {
                 let mut one = Route::to(route.transport.as_str(), destination)
                     .retry(route.retry)
-                    .timeout(route.timeout);
+                    .timeout(route.timeout)
+                    .on_dead(route.on_dead);
                 one.catalog = Some(role.catalog);
                 routes.push(one);
                 routes.len() - 1

@@ -93,6 +93,9 @@ impl DispatchLoop {
         let mut request = SessionRequest::new(owner, handlers, options.lease, now)
             .after_crash(AfterCrash::new(delay));
         request.steady = Timestamp::EPOCH.after(sent);
+        let specs = self.assignment.handlers.iter().map(|(spec, _)| spec);
+        let parking = specs.filter(|spec| spec.parks());
+        request.parking = parking.map(|spec| spec.id.clone()).collect();
         request.siblings = self.assignment.siblings;
         request.alarm = self.lease_deadline.begin();
         let opened = self.engine.store.open_session(&request).await;

@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use crate::error::Result;
 use crate::event::{EventType, TakenType, TakenTypes};
 use crate::handler_id::HandlerId;
+use crate::on_dead::OnDead;
 use crate::registry::{CallFn, DecodeFn, Order, Parts};
 use crate::reports::Meter;
 use crate::retry::RetryPolicy;
@@ -29,6 +30,7 @@ pub(crate) struct HandlerSpec {
     pub(crate) timeout: Option<Duration>,
     pub(crate) concurrency: Option<usize>,
     pub(crate) order: Order,
+    pub(crate) on_dead: OnDead,
     pub(crate) transactional: bool,
     pub(crate) meter: Meter,
 }
@@ -59,6 +61,10 @@ impl fmt::Debug for HandlerSpec {
 }
 
 impl HandlerSpec {
+    pub(crate) fn parks(&self) -> bool {
+        self.on_dead == OnDead::Park
+    }
+
     /// Whether the next delivery of a key may start before the dispatcher has written the previous completion. This is
     /// true if the handler's own commit makes each completion durable, or if the handler uses `Order::Replay`.
     pub(crate) fn is_chained(&self) -> bool {
@@ -98,6 +104,8 @@ pub struct HandlerInfo {
     pub timeout: Option<Duration>,
     /// The handler's own concurrency limit, if it has one.
     pub concurrency: Option<usize>,
+    /// Whether a dead letter blocks the later events of its ordering key.
+    pub on_dead: OnDead,
 }
 
 /// The handlers of a bus.
@@ -178,6 +186,7 @@ impl Handlers {
             retry: spec.retry,
             timeout: spec.timeout,
             concurrency: spec.concurrency,
+            on_dead: spec.on_dead,
         };
         self.by_id
             .values()

@@ -159,6 +159,7 @@ fn local_spec(
         timeout,
         concurrency: handler.options.concurrency,
         order: handler.options.order,
+        on_dead: handler.options.on_dead,
         transactional: handler.transactional,
     })
 }
@@ -230,6 +231,7 @@ fn add_route(
         } else {
             Order::Strict
         },
+        on_dead: route.on_dead,
         transactional: false,
     });
     if !matches!(&spec.kind, Kind::Route(known) if known.destination == route.destination) {
@@ -240,6 +242,11 @@ fn add_route(
     if spec.retry != retry || spec.timeout != Some(route.timeout) {
         return Err(Error::configuration(format!(
             "the routes of `{id}` differ in retry or timeout: routes to the same destination share one queue, so give them the same settings"
+        )));
+    }
+    if spec.on_dead != route.on_dead {
+        return Err(Error::configuration(format!(
+            "the routes of `{id}` differ in `on_dead`: routes to the same destination share one queue, so give them the same setting"
         )));
     }
     for taken in route.events.iter() {

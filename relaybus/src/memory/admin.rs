@@ -116,13 +116,14 @@ impl State {
                 };
                 (None, Some(token.to_string()))
             }
-            Status::Completed { at } | Status::Dead { at } => (Some(at), None),
+            Status::Completed { at } | Status::Dead { at, .. } => (Some(at), None),
         };
         DeliveryRecord {
             key: event.key.clone(),
             status: public_status(delivery.status),
             attempts: delivery.attempts,
             ended_at,
+            is_parked: delivery.status.is_parked(),
             token,
             last_error: delivery.last_error.clone(),
             ..DeliveryRecord::new(id, event.event_type.clone(), delivery.due_at, row.stored_at)
@@ -217,7 +218,9 @@ fn is_past(delivery: &Delivery, request: &PurgeRequest) -> bool {
     match delivery.status {
         Status::Pending | Status::Processing { .. } => false,
         Status::Completed { at } => request.completed_before.is_some_and(|before| at < before),
-        Status::Dead { at } => request.dead_before.is_some_and(|before| at < before),
+        Status::Dead { at, is_parked } => {
+            !is_parked && request.dead_before.is_some_and(|before| at < before)
+        }
     }
 }
 

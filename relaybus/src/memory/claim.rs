@@ -119,7 +119,9 @@ impl State {
         let behind = chain.pending.iter().skip(1).take(most);
         behind
             .take_while(|&(&position, &due_at)| {
-                due_at <= now && never_claimed(Place { position, ..head })
+                due_at <= now
+                    && !chain.is_blocked_at(position)
+                    && never_claimed(Place { position, ..head })
             })
             .map(|(&position, _)| position)
             .collect()

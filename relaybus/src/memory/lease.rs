@@ -28,6 +28,7 @@ impl State {
         let row = SessionRow {
             owner: request.owner.clone(),
             handlers: request.handlers.clone(),
+            parking: request.parking.clone(),
             after_crash: request.after_crash.clone(),
             expires_at,
             seen: request.now,

@@ -18,6 +18,7 @@
 //!    status.
 //! 2. A key is in its handler's queue if and only if it has pending deliveries, is not paused, and has no claimed
 //!    delivery. The queue entry is the key's earliest pending delivery.
+//!    A key is also left out while a parked dead letter comes before that delivery.
 //! 3. A delivery is processing if and only if one existing session has claimed it.
 //! 4. A fencing token is never issued twice.
 //!
@@ -216,6 +217,7 @@ impl EventStore for MemoryStore {
             completion_history: self.shared.lock().completion_history,
             concurrent_writers: true,
             reports_commits: true,
+            parks_keys: true,
             ..Capabilities::none()
         }
     }

@@ -6,7 +6,7 @@
 use super::state::{Place, State, Status};
 use crate::clock::Timestamp;
 use crate::store::operate::{ErrorId, FAILURES_KEPT, Failure};
-use crate::store::{Completed, RunPart, Settled, Settlement, Verdict};
+use crate::store::{Completed, Lease, RunPart, Settled, Settlement, Verdict};
 
 impl State {
     /// Completes a delivery that a session of its own sends.
@@ -52,7 +52,8 @@ impl State {
         let settled = match self.fence_for(session, &settlement.lease) {
             Ok(place) => {
                 self.drop_behind(place);
-                self.end_claim(place, &settlement.verdict, now);
+                let parks = self.parks(session, &settlement.lease);
+                self.end_claim(place, &settlement.verdict, parks, now);
                 Settled::Applied
             }
             Err(settled) => settled,
@@ -68,7 +69,13 @@ impl State {
         settled
     }
 
-    fn end_claim(&mut self, place: Place, verdict: &Verdict, now: Timestamp) {
+    /// Whether dead-lettering this delivery parks its key.
+    fn parks(&self, session: i64, lease: &Lease) -> bool {
+        let session = self.sessions.get(&session);
+        lease.key.is_some() && session.is_some_and(|row| row.parking.contains(&lease.handler))
+    }
+
+    fn end_claim(&mut self, place: Place, verdict: &Verdict, is_parked: bool, now: Timestamp) {
         let (error, charge, due_at) = match verdict {
             Verdict::Release => return self.give_back(place),
             Verdict::Reschedule { due_at, error } => (error, 1, Some(*due_at)),
@@ -78,7 +85,10 @@ impl State {
         let handler = &self.queues[place.queue].handler;
         let (status, error_id) = match due_at {
             Some(_) => (Status::Pending, None),
-            None => (Status::Dead { at: now }, Some(ErrorId::of(handler, error))),
+            None => (
+                Status::Dead { at: now, is_parked },
+                Some(ErrorId::of(handler, error)),
+            ),
         };
         self.set_status(place, Some(status), |delivery| {
             delivery.claims += 1;

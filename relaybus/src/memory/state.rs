@@ -35,7 +35,19 @@ pub(super) enum Status {
     Pending,
     Processing { session: i64 },
     Completed { at: Timestamp },
-    Dead { at: Timestamp },
+    Dead { at: Timestamp, is_parked: bool },
+}
+
+impl Status {
+    pub(super) fn is_parked(self) -> bool {
+        matches!(
+            self,
+            Self::Dead {
+                is_parked: true,
+                ..
+            }
+        )
+    }
 }
 
 /// One event for one handler.
@@ -106,6 +118,8 @@ pub(super) struct Chain {
     pub(super) pending: BTreeMap<i64, Timestamp>,
     /// The ones that a session holds, in their order.
     pub(super) run: SmallVec<[i64; 4]>,
+    /// The positions of the dead letters that block the deliveries after them.
+    pub(super) parked: BTreeSet<i64>,
     /// The entry of the due queue that stands for this key.
     listed: Option<Due>,
     /// A paused key has a chain also without deliveries, and is never listed.
@@ -113,12 +127,18 @@ pub(super) struct Chain {
 }
 
 impl Chain {
+    /// Whether a parked dead letter comes before this position.
+    pub(super) fn is_blocked_at(&self, position: i64) -> bool {
+        self.parked.first().is_some_and(|&first| first < position)
+    }
+
     fn relist(&mut self, due: &mut BTreeSet<Due>) {
         let head = if self.run.is_empty() && !self.is_paused {
             self.pending.first_key_value()
         } else {
             None
         };
+        let head = head.filter(|&(&position, _)| !self.is_blocked_at(position));
         let head = head.map(|(&position, &due_at)| (due_at, position));
         if head != self.listed {
             if let Some(entry) = self.listed {
@@ -244,15 +264,25 @@ impl Queue {
         match from {
             Some(Status::Pending) => drop(chain.pending.remove(&position)),
             Some(Status::Processing { .. }) => chain.run.retain(|held| *held != position),
+            Some(Status::Dead {
+                is_parked: true, ..
+            }) => drop(chain.parked.remove(&position)),
             Some(Status::Completed { .. } | Status::Dead { .. }) | None => {}
         }
         match to {
             Some(Status::Pending) => drop(chain.pending.insert(position, due_at)),
             Some(Status::Processing { .. }) => chain.run.push(position),
+            Some(Status::Dead {
+                is_parked: true, ..
+            }) => drop(chain.parked.insert(position)),
             Some(Status::Completed { .. } | Status::Dead { .. }) | None => {}
         }
         chain.relist(&mut self.due);
-        if chain.pending.is_empty() && chain.run.is_empty() && !chain.is_paused {
+        if chain.pending.is_empty()
+            && chain.run.is_empty()
+            && chain.parked.is_empty()
+            && !chain.is_paused
+        {
             self.keys.remove(key);
         }
     }
@@ -263,6 +293,8 @@ impl Queue {
 pub(super) struct SessionRow {
     pub(super) owner: String,
     pub(super) handlers: Vec<HandlerId>,
+    /// The handlers whose dead letters block their keys.
+    pub(super) parking: Vec<HandlerId>,
     /// For an operator who ends it: no other session is there to be asked.
     pub(super) after_crash: AfterCrash,
     /// In steady time.

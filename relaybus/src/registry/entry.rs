@@ -10,6 +10,7 @@ use super::extract::{Needs, Parts, check_arguments};
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
 use crate::event::HashedType;
+use crate::on_dead::OnDead;
 use crate::retry::RetryOverrides;
 use crate::store::{Family, Lends};
 
@@ -191,6 +192,8 @@ pub struct ConsumerOptions {
     /// The handler's ordering mode, which applies to events with the same ordering key. The mode decides whether the
     /// next event waits until the store has recorded the previous one as completed.
     pub order: Order,
+    /// Whether a dead letter blocks the later events of its ordering key.
+    pub on_dead: OnDead,
 }
 
 impl ConsumerOptions {
@@ -200,6 +203,7 @@ impl ConsumerOptions {
         timeout: None,
         concurrency: None,
         order: Order::Strict,
+        on_dead: OnDead::Release,
     };
 
     /// Creates a handler's settings from the arguments of its `#[consumer]` attribute. Used by generated code.
@@ -215,7 +219,15 @@ impl ConsumerOptions {
             timeout,
             concurrency,
             order,
+            on_dead: OnDead::Release,
         }
+    }
+
+    /// Sets whether a dead letter blocks the later events of its ordering key. Used by generated code.
+    #[must_use]
+    pub const fn on_dead(mut self, on_dead: OnDead) -> Self {
+        self.on_dead = on_dead;
+        self
     }
 }
 

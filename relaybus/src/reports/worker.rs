@@ -87,6 +87,8 @@ pub struct HandlerPolicy {
     /// Whether the handler may start the next event of an ordering key before the store has durably recorded the
     /// previous event as handled. If so, several events with that key may be handled again after a crash.
     pub replays: bool,
+    /// Whether the handler's dead letters block the later events of their ordering keys.
+    pub parks: bool,
     /// The attempt limit, or `None` if attempts are unlimited.
     pub attempts: Option<u32>,
     /// The maximum delay before the first retry.

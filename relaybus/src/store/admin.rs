@@ -208,6 +208,8 @@ pub struct DeliveryRecord {
     pub token: Option<String>,
     /// The error of the last failed attempt, as JSON text.
     pub last_error: Option<String>,
+    /// Whether the delivery is a dead letter that blocks the later deliveries of its ordering key.
+    pub is_parked: bool,
 }
 
 impl DeliveryRecord {
@@ -230,6 +232,7 @@ impl DeliveryRecord {
             ended_at: None,
             token: None,
             last_error: None,
+            is_parked: false,
         }
     }
 }
@@ -366,6 +369,7 @@ pub struct PurgeRequest {
     /// Deletes events whose deliveries all completed before this time. `None` keeps all events.
     pub completed_before: Option<Timestamp>,
     /// Deletes deliveries that were dead-lettered before this time. `None` keeps all dead letters.
+    /// A purge never deletes a dead letter that parks its key.
     pub dead_before: Option<Timestamp>,
     /// The maximum number of rows to delete in this call.
     pub limit: usize,

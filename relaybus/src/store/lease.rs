@@ -42,6 +42,12 @@ pub struct SessionRequest {
     /// yet. The number is only a hint: if those dispatchers never start, the store must still let the running ones
     /// claim all deliveries.
     pub siblings: usize,
+    /// The handlers whose dead letters block their ordering keys. Empty by default.
+    ///
+    /// Whenever this session dead-letters a keyed delivery of such a handler, the store parks the key in the same
+    /// atomic write. This includes deliveries that the store dead-letters itself because it cannot read their events.
+    /// See [parked keys](super#parked-keys).
+    pub parking: Vec<HandlerId>,
 }
 
 impl SessionRequest {
@@ -62,6 +68,7 @@ impl SessionRequest {
             alarm: LeaseAlarm::default(),
             after_crash: AfterCrash::default(),
             siblings: 0,
+            parking: Vec::new(),
         }
     }
 

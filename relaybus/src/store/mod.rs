@@ -44,7 +44,8 @@
 //! 3. *Fenced*: completing, rescheduling, dead-lettering or releasing a delivery has no effect unless the lease's
 //!    token is still valid.
 //! 4. *Ordered*: a delivery with a key can be claimed only when no earlier delivery with the same handler and key
-//!    is unfinished. "Earlier" means committed earlier. Dead-lettering a delivery unblocks the later ones. The
+//!    is unfinished. "Earlier" means committed earlier. Dead-lettering a delivery unblocks the later ones,
+//!    unless it [parks the key](#parked-keys). The
 //!    deliveries of an unordered event ([`NewEvent::is_unordered`]) have no key, including deliveries that are
 //!    added later.
 //! 5. *Single owner*: at most one live session is processing a delivery at any time.
@@ -62,6 +63,27 @@
 //! In a store that assigns lanes to sessions, a session may not see unclaimed deliveries in another session's
 //! lanes. The trait only guarantees that a session that keeps calling `turn` eventually claims every delivery that
 //! no other session holds.
+//!
+//! # Parked keys
+//!
+//! A store with [`Capabilities::parks_keys`] has one exception to invariant 4. When a session dead-letters a keyed
+//! delivery of a handler in [`SessionRequest::parking`], the dead letter is *parked*.
+//!
+//! **Invariant:** no claim returns a delivery that is later than a parked dead letter with the same handler and key.
+//! Only a requeue or a discard ends this. To a claim, a parked dead letter is an unfinished delivery that never
+//! becomes due. To every count and listing, it is a dead letter.
+//!
+//! | Interleaving | Rule |
+//! | --- | --- |
+//! | A crash between dead-lettering and parking | They are one atomic write. |
+//! | The session holds later deliveries of the run | They are released with it, and then wait. |
+//! | A publish on the key, before or after | It gets a later position, so it waits. |
+//! | A claim during a requeue | The dead letter becomes pending in the write that unparks it, so it runs first. |
+//! | An earlier delivery is requeued or added | It runs, because only later deliveries are blocked. It can be parked too. |
+//! | A session that does not park claims the key | It is blocked too: the state belongs to the dead letter. |
+//! | A repeated or late settlement | Parking ends the claim, so the fencing token no longer matches. |
+//! | A purge, `RunNow`, `GiveUp` or a clock correction | They skip a parked dead letter. `GiveUp` never parks. |
+//! | A hand-over | The dead letter moves no later than the deliveries that it blocks, and stays parked. |
 
 mod admin;
 mod alarm;
@@ -133,6 +155,8 @@ pub struct Capabilities {
     /// The maximum number of handler transactions that can be open at once, if the store has such a limit. When the
     /// limit is reached, other transactional handlers wait for one of those transactions to end.
     pub handler_transactions: Option<usize>,
+    /// The store honours [`SessionRequest::parking`], which [`OnDead::Park`](crate::OnDead::Park) needs.
+    pub parks_keys: bool,
     /// Whether [`EventStore::begin`] accepts every isolation level. When this is `true`, it takes
     /// precedence over `strictest_isolation`.
     #[deprecated(
@@ -155,6 +179,7 @@ impl Capabilities {
             reports_commits: false,
             strictest_isolation: None,
             handler_transactions: None,
+            parks_keys: false,
             isolation_levels: false,
         }
     }

@@ -78,7 +78,8 @@ pub enum Verdict {
         /// The failure, as the JSON text of an [`crate::error_info::ErrorInfo`].
         error: String,
     },
-    /// Dead-letters the delivery, because it failed permanently. Later deliveries with the same key are unblocked.
+    /// Dead-letters the delivery, because it failed permanently. Later deliveries with the same key are unblocked,
+    /// unless the handler is listed in [`SessionRequest::parking`](super::SessionRequest::parking).
     #[doc(alias = "dead-letter", alias = "dlq")]
     Bury {
         /// The failure, as the JSON text of an [`crate::error_info::ErrorInfo`].

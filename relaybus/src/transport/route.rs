@@ -6,6 +6,7 @@ use super::wire_type::WireType;
 use crate::error::Result;
 use crate::event::{Event, EventType, TakenType, TakenTypes};
 use crate::handler_id::HandlerId;
+use crate::on_dead::OnDead;
 use crate::retry::{RetryOverrides, RetryPolicy};
 
 /// The default for [`Route::timeout`].
@@ -14,7 +15,7 @@ pub const DEFAULT_ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Sends events of selected types to a destination, such as a topic or an exchange, through a transport.
 ///
 /// All routes with the same transport and destination act as one handler, so events with the same ordering key stay in
-/// order across event types. These routes must therefore have the same retry settings and timeout.
+/// order across event types. These routes must therefore have the same retry settings, timeout and `on_dead`.
 ///
 /// ```
 /// # use relaybus::{Event, transport::Route};
@@ -32,6 +33,7 @@ pub struct Route {
     pub(crate) events: TakenTypes,
     pub(crate) retry: RetryOverrides,
     pub(crate) timeout: Duration,
+    pub(crate) on_dead: OnDead,
     /// The catalog that it is of.
     pub(crate) catalog: Option<&'static str>,
     /// Names of events on the wire.
@@ -47,6 +49,7 @@ impl Route {
             events: TakenTypes::default(),
             retry: RetryOverrides::NONE,
             timeout: DEFAULT_ROUTE_TIMEOUT,
+            on_dead: OnDead::Release,
             catalog: None,
             wire: Vec::new(),
         }
@@ -85,6 +88,13 @@ impl Route {
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
+        self
+    }
+
+    /// Sets whether a dead letter blocks the later events of its ordering key. Defaults to [`OnDead::Release`].
+    #[must_use]
+    pub fn on_dead(mut self, on_dead: OnDead) -> Self {
+        self.on_dead = on_dead;
         self
     }
 

@@ -25,6 +25,7 @@ mod middleware;
 mod observers;
 mod options;
 mod panics;
+mod parked;
 mod publishing;
 mod registered;
 mod scheduling;

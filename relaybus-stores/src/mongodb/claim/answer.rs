@@ -14,7 +14,7 @@ use crate::mongodb::connection::commands::rows;
 use crate::mongodb::documents::{Row, due_field, event_id, fence};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::{HeldRun, MongoSession};
-use crate::mongodb::settle::burial;
+use crate::mongodb::settle::{burial, parking};
 
 const BROKEN: &str = "the event of this delivery cannot be read, because another program deleted or changed it: publish it again";
 
@@ -96,7 +96,11 @@ impl Inner {
                 && let Some(id) = row.handler
             {
                 let error = ErrorInfo::of(&Error::store(BROKEN, None)).to_json();
-                let burial = burial(&id, due_field(row.key.as_ref()), &error, now);
+                let burial = if session.parks(&id, row.key.as_ref()) {
+                    parking(&id, row.due, &error, now)
+                } else {
+                    burial(&id, due_field(row.key.as_ref()), &error, now)
+                };
                 burials.push((fence(vec![row.id], row.claims), burial));
                 if let Some((handler, key)) = session.handlers.get_mut(&id).zip(row.key) {
                     handler.search.go_on_with(key, row.due);

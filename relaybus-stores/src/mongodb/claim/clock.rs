@@ -11,7 +11,7 @@ use mongodb::bson::{Bson, doc};
 use relaybus::{Result, clock::Timestamp};
 
 use crate::mongodb::connection::commands::{Query, rows};
-use crate::mongodb::documents::id_of;
+use crate::mongodb::documents::{PARKED, id_of};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::MongoSession;
 
@@ -71,7 +71,7 @@ impl Inner {
         let waits = if session.last_now > now.after(SMALL_STEP) {
             let was_due =
                 doc! { "$expr": { "$lte": [format!("${due}"), session.last_now.as_micros()] } };
-            doc! { due: { "$gt": now.as_micros() }, "$or": [{ "y": null }, { "c": { "$gt": 0 } }, was_due] }
+            doc! { due: { "$gt": now.as_micros(), "$ne": PARKED }, "$or": [{ "y": null }, { "c": { "$gt": 0 } }, was_due] }
         } else {
             doc! { due: { "$gt": now.as_micros(), "$lte": latest.as_micros() }, "y": null }
         };

@@ -27,6 +27,8 @@ pub struct MongoSession {
     pub(crate) lease: Duration,
     pub(crate) siblings: usize,
     pub(crate) after_crash: AfterCrash,
+    /// The handlers whose dead letters block their keys.
+    parking: Vec<HandlerId>,
     /// The number of its last command.
     pub(crate) number: i64,
     /// When its lease ends, in steady time.
@@ -106,6 +108,7 @@ impl MongoSession {
             lease: request.lease,
             siblings: request.siblings,
             after_crash: request.after_crash.clone(),
+            parking: request.parking.clone(),
             number: 0,
             ends: request.steady.after(request.lease),
             patient_until: None,
@@ -126,6 +129,11 @@ impl MongoSession {
     /// How long a command may take, so that another can still renew in time.
     pub(crate) fn limit(&self) -> Duration {
         (self.lease / 3).max(Duration::from_secs(1))
+    }
+
+    /// Whether dead-lettering a delivery with this handler and key parks the key.
+    pub(crate) fn parks(&self, handler: &HandlerId, key: Option<&OrderingKey>) -> bool {
+        key.is_some() && self.parking.contains(handler)
     }
 
     pub(crate) fn held(&self) -> usize {

@@ -134,7 +134,7 @@ impl Inner {
             .await?
             .pop()
             .flatten();
-        Ok(row.filter(|row| row.bucket.is_some()))
+        Ok(row.filter(|row| row.bucket.is_some() && !row.is_parked()))
     }
 
     /// The document of each that is as it was read, and that no session holds.
@@ -169,10 +169,13 @@ impl Inner {
 fn revival(event: &EventId, row: &Row, due_at: Timestamp, now: Timestamp) -> Document {
     let bucket = i32::from(bucket_of(lane(event, row.key.as_ref())));
     let mut pending = doc! { due_field(row.key.as_ref()): due_at.as_micros(), "l": bucket };
+    let mut unset = doc! { "x": 1, "e": 1, "v": 1, "pv": 1, "a": 1 };
     if due_at > now {
         pending.insert("y", true);
+    } else {
+        unset.insert("y", 1);
     }
-    doc! { "$set": pending, "$unset": { "x": 1, "e": 1, "v": 1, "a": 1 }, "$inc": { "c": 1_i64 } }
+    doc! { "$set": pending, "$unset": unset, "$inc": { "c": 1_i64 } }
 }
 
 /// Deletes deliveries, and never an event.

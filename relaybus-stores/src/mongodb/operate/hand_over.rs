@@ -114,7 +114,11 @@ impl Inner {
                 .first(limit, order)
                 .then(doc! { "$unset": ["p", "hd"] });
             for document in commands.ask_by(index, first).await? {
-                next.push((Row::read(&document).map_err(malformed)?, document));
+                let row = Row::read(&document).map_err(malformed)?;
+                // A parked dead letter is in two of the indexes, and moves in the order of its key.
+                if index == "order" || !row.is_parked() {
+                    next.push((row, document));
+                }
             }
         }
         next.sort_by_key(|(row, _)| row.position);

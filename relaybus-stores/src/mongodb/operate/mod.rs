@@ -71,6 +71,15 @@ impl AdminStore for Inner {
         self.in_turn(self.read_page(listing, after, limit))
     }
 
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        self.in_turn(self.read_parked(handler, after, limit))
+    }
+
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
         self.in_turn(self.read_located(event))
     }

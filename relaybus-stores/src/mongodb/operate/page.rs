@@ -4,15 +4,16 @@ use std::collections::HashMap;
 
 use mongodb::bson::doc;
 use relaybus::event::EventType;
+use relaybus::registry::HandlerId;
 use relaybus::store::DeliveryStatus;
 use relaybus::store::operate::{Delivery, Failure, Listing, Page};
-use relaybus::{Result, clock::Timestamp, observe::ErrorInfo};
+use relaybus::{Result, observe::ErrorInfo};
 
 use super::cursor::Stretch;
 use super::dead::within;
 use super::sessions::Holders;
 use crate::mongodb::connection::commands::rows;
-use crate::mongodb::documents::{Row, event_id};
+use crate::mongodb::documents::{PARKED, Row, event_id};
 use crate::mongodb::inner::Inner;
 
 impl Inner {
@@ -24,6 +25,25 @@ impl Inner {
     ) -> Result<Page<Delivery>> {
         let Page { items, next } = self
             .page_of(stretches(listing), &["p", "hd"], after, limit)
+            .await?;
+        let items = self.deliveries(items).await?;
+        Ok(Page { items, next })
+    }
+
+    pub(super) async fn read_parked(
+        &self,
+        handler: &HandlerId,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<Delivery>> {
+        let parked = Stretch {
+            index: "next_keyed",
+            filter: doc! { "h": handler.as_str(), "d": PARKED },
+            order: &["l", "n"],
+            direction: 1,
+        };
+        let Page { items, next } = self
+            .page_of(vec![parked], &["p", "hd"], after, limit)
             .await?;
         let items = self.deliveries(items).await?;
         Ok(Page { items, next })
@@ -54,6 +74,7 @@ impl Inner {
 
 fn stretches(listing: &Listing) -> Vec<Stretch> {
     let any = doc! { "$gte": i64::MIN };
+    let unparked = doc! { "$gte": i64::MIN, "$ne": PARKED };
     let forwards = |index, filter, order: &'static [&'static str]| Stretch {
         index,
         filter,
@@ -69,16 +90,16 @@ fn stretches(listing: &Listing) -> Vec<Stretch> {
             ),
             forwards(
                 "next_keyed",
-                doc! { "h": handler.as_str(), "d": any },
+                doc! { "h": handler.as_str(), "d": unparked },
                 &["d", "l", "n"],
             ),
         ],
         Listing::Key(handler, key) => {
-            let filter = doc! { "h": handler.as_str(), "k": key.as_str(), "l": any };
+            let filter = doc! { "h": handler.as_str(), "k": key.as_str(), "l": any, "x": null };
             vec![forwards("order", filter, &["n"])]
         }
         Listing::Failing(handler) => {
-            let filter = doc! { "h": handler.as_str(), "d": any, "a": { "$gt": 0 } };
+            let filter = doc! { "h": handler.as_str(), "d": unparked, "a": { "$gt": 0 } };
             vec![forwards("failing", filter, &["d", "n"])]
         }
         Listing::Dead(range) => vec![Stretch {
@@ -95,7 +116,7 @@ fn stretches(listing: &Listing) -> Vec<Stretch> {
 
 fn delivery(row: Row, holders: &Holders) -> Option<Delivery> {
     let (id, session) = (row.delivery_id()?, holders.of(&row));
-    let due_at = Timestamp::from_micros(row.due);
+    let (due_at, is_parked) = (row.shown_due_at(), row.is_parked());
     let mut delivery = Delivery::new(
         id,
         EventType::stored(row.event_type),
@@ -110,6 +131,7 @@ fn delivery(row: Row, holders: &Holders) -> Option<Delivery> {
     delivery.key = row.key;
     delivery.attempts = row.attempts;
     delivery.died_at = row.died_at;
+    delivery.is_parked = is_parked;
     delivery.session = session.map(str::to_owned);
     delivery.error = row.error.as_deref().and_then(ErrorInfo::from_json);
     delivery.error_id = row.error_id;

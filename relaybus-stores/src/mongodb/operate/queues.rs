@@ -9,6 +9,7 @@ use relaybus::{Result, clock::Timestamp};
 
 use crate::mongodb::admin::having;
 use crate::mongodb::connection::commands::rows;
+use crate::mongodb::documents::PARKED;
 use crate::mongodb::inner::Inner;
 
 impl Inner {
@@ -56,9 +57,8 @@ impl Inner {
             due += commands
                 .count(index, those(field, "$lte", now), room(due))
                 .await?;
-            later += commands
-                .count(index, those(field, "$gt", now), room(later))
-                .await?;
+            let not_due = doc! { "h": handler.as_str(), field: { "$gt": now, "$ne": PARKED } };
+            later += commands.count(index, not_due, room(later)).await?;
             let first = self
                 .server
                 .query(those(field, "$lte", now))

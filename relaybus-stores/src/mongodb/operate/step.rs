@@ -64,7 +64,10 @@ impl Inner {
                 .await?;
         }
         let wakes = done.as_ref().is_some_and(|done| done.hits > 0)
-            && !matches!(step.change, Change::Discard(_) | Change::Purge(_));
+            && match &step.change {
+                Change::Discard(letters) => letters.iter().any(|letter| letter.is_parked),
+                change => !matches!(change, Change::Purge(_)),
+            };
         if wakes {
             let id = ObjectId::new();
             commands.insert(&[bell(id)]).await?;

@@ -9,6 +9,10 @@
 //! ended in this same cycle, the claim continues after the run's last sequence number without rediscovering the
 //! key.
 //!
+//! A run ends before the first parked dead letter of its key (`sql/parked.sql`). The statement reads that row and the
+//! deliveries in one snapshot. A session parks only a key that it holds, and claims that key again only after the
+//! settlement has returned, so no claim can miss the row.
+//!
 //! `search` decides which deliveries are scanned and which are skipped.
 //!
 //! # Races and failures
@@ -34,18 +38,19 @@ mod histories;
 mod keys;
 pub(super) mod search;
 mod statement;
+mod unreadable;
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use relaybus::store::operate::ErrorId;
 use relaybus::store::{ClaimRequest, Completed, Run, RunPart, Settled, Turn, TurnRequest};
-use relaybus::{Error, Result, clock::Timestamp, observe::ErrorInfo};
+use relaybus::{Result, clock::Timestamp};
 
 use self::answer::Picked;
 use self::answer::{Answer, Ended};
 use self::asks::{Asks, Claim, Free};
-use crate::postgres::args::{Binds, Tid, Time};
+use self::unreadable::Parked;
+use crate::postgres::args::{Binds, Time};
 use crate::postgres::error::TURN;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
@@ -54,14 +59,6 @@ use crate::postgres::lease::session::PostgresSession;
 /// Deliveries in hand beyond which nothing is claimed: what fits into the session's row. The turn
 /// says so, because more may be due.
 const MAX_HELD: usize = 900;
-
-/// The error of a delivery whose event is not there.
-const GONE: &str =
-    "the event of this delivery was deleted from the table of events: delete its deliveries too";
-
-/// The same of one whose event is not as the store writes it.
-const BROKEN: &str =
-    "the event of this delivery cannot be read, because another program wrote it: publish it again";
 
 impl Inner {
     pub(crate) async fn turn(
@@ -197,12 +194,14 @@ impl Inner {
         // A call that is dropped from here on has claimed what nobody knows.
         session.dirty = true;
         let mut unseen = summary.picks != picked.len();
+        let mut parked: Vec<Parked> = Vec::new();
         if !broken.is_empty() {
-            self.bury_broken(session, &broken, request.now).await?;
+            parked.extend(self.bury_broken(session, &broken, request.now).await?);
         }
         if summary.picks != picked.len() + broken.len() {
-            self.bury_gone(session, request.now).await?;
+            parked.extend(self.bury_gone(session, request.now).await?);
         }
+        picked.retain(|one| !parked.iter().any(|letter| letter.blocks(&one.held)));
         let done: HashSet<i64> = summary.done.iter().copied().collect();
         let answers = self
             .complete_missed(session, request, &ended, &done)
@@ -278,33 +277,6 @@ impl Inner {
         Ok(answers)
     }
 
-    /// Buries deliveries whose events cannot be read: each claim would find them first.
-    async fn bury_broken(
-        &self,
-        session: &mut PostgresSession,
-        broken: &[(Tid, i64)],
-        now: Timestamp,
-    ) -> Result<()> {
-        let (at, ids): (Vec<Tid>, Vec<i64>) = broken.iter().copied().unzip();
-        let binds = burial_binds(session, BROKEN, now)
-            .bind("at", at)
-            .bind("ids", ids);
-        let buried = session.connection.rows(&self.sql.bury_broken, binds).await;
-        buried.map(drop).map_err(|error| store_error(TURN, error))
-    }
-
-    /// Buries deliveries whose event somebody deleted: nobody can run them, and each claim would
-    /// find them first.
-    async fn bury_gone(&self, session: &mut PostgresSession, now: Timestamp) -> Result<()> {
-        let binds = burial_binds(session, GONE, now).bind("owner", session.owner.as_str());
-        session
-            .connection
-            .rows(&self.sql.bury_gone, binds)
-            .await
-            .map(|_| ())
-            .map_err(|error| store_error(TURN, error))
-    }
-
     /// Completes by its place in the index what the turn did not find where it was claimed. Whether
     /// it was there.
     async fn complete_by_place(
@@ -337,19 +309,6 @@ impl Inner {
             .map_err(|error| store_error(TURN, error))?;
         Ok(!rows.is_empty())
     }
-}
-
-/// What buries deliveries of a session that nobody can run.
-fn burial_binds(session: &PostgresSession, why: &'static str, now: Timestamp) -> Binds {
-    let error = ErrorInfo::of(&Error::store(why, None)).to_json();
-    let all = session.handlers.iter();
-    let kinds = all.map(|own| (own.id, ErrorId::of(&own.name, &error).0));
-    let (handlers, error_ids): (Vec<i16>, Vec<i32>) = kinds.unzip();
-    Binds::default()
-        .bind("handlers", handlers)
-        .bind("error_ids", error_ids)
-        .bind("now", Time::from(now))
-        .bind("error", error)
 }
 
 /// What a claim looks at.

@@ -52,6 +52,8 @@ impl Inner {
         let mut session = PostgresSession::new(request.owner.clone(), 0, 0, connection, handlers);
         session.after_crash = request.after_crash.clone();
         session.siblings = request.siblings;
+        let parking = request.parking.iter().filter_map(|id| numbers.get(id));
+        session.parking = parking.copied().collect();
         // Its sign is there before its row tells of it.
         attend(&self.wakeups).await;
         self.wakeups.signs.add(request.alarm.clone());

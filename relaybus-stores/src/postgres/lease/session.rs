@@ -17,11 +17,12 @@ use super::row_place::RowPlace;
 use crate::lanes::Mask;
 use crate::lanes::ended_sessions::Other;
 use crate::lanes::sharing::Owned;
-use crate::postgres::args::{Tid, Time, claims_column, key_number};
+use crate::postgres::args::{Binds, Tid, Time, claims_column, key_number};
 use crate::postgres::background::passed_since;
 use crate::postgres::claim::clock::Seen;
 use crate::postgres::claim::search::Search;
 use crate::postgres::connection::session_connection::SessionConnection;
+use crate::statements::Statement;
 
 /// A handler of this session, and the lanes of it that the session owns.
 #[derive(Debug)]
@@ -61,6 +62,8 @@ pub struct PostgresSession {
     /// By their numbers.
     pub(crate) handlers: Vec<Own>,
     by_name: HashMap<HandlerId, usize>,
+    /// The numbers of the handlers whose dead letters block their keys.
+    pub(crate) parking: Vec<i16>,
     pub(crate) held: HashMap<i64, Held>,
     /// The deliveries of each key that is in hand, in their order.
     pub(crate) runs: HashMap<(i16, i64), VecDeque<i64>>,
@@ -126,6 +129,7 @@ impl PostgresSession {
             search: Search::new(handlers.len()),
             handlers,
             by_name,
+            parking: Vec::new(),
             held: HashMap::new(),
             runs: HashMap::new(),
             unswept: HashSet::new(),
@@ -190,6 +194,20 @@ impl PostgresSession {
 
     pub(crate) fn handler(&self, id: i16) -> Option<&Own> {
         self.place_of_number(id).map(|place| &self.handlers[place])
+    }
+
+    /// Chooses the statement that dead-letters for this session, and completes its binds. Only a session with parking
+    /// handlers sends `parking`, which needs the column `parked`.
+    pub(crate) fn dead_lettering<'s>(
+        &self,
+        plain: &'s Statement,
+        parking: &'s Statement,
+        binds: Binds,
+    ) -> (&'s Statement, Binds) {
+        if self.parking.is_empty() {
+            return (plain, binds);
+        }
+        (parking, binds.bind("parking", self.parking.as_slice()))
     }
 
     /// The keys that are paused, with the numbers of their handlers.

@@ -12,7 +12,6 @@
 
 use relaybus::store::operate::{COUNTED, Chain, Delivery, EventSearch, Located};
 use relaybus::{Result, event::EventId, event::OrderingKey};
-use sqlx::Row;
 
 use super::admin_query::AdminQuery;
 use super::{events, rows};

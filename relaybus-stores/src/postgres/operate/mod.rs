@@ -36,6 +36,7 @@ mod events;
 mod hand_over;
 mod locate;
 mod page;
+mod parked;
 mod pauses;
 mod queues;
 mod reports;
@@ -72,6 +73,15 @@ impl AdminStore for Inner {
         limit: usize,
     ) -> Answer<'a, Page<Delivery>> {
         self.answer(page::read(self, listing, after, limit))
+    }
+
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        self.answer(parked::page(self, handler, after, limit))
     }
 
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {

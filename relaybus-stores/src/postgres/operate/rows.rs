@@ -32,6 +32,7 @@ pub(super) fn delivery(row: &PgRow) -> sqlx::Result<Delivery> {
     delivery.failures = lines.filter_map(|line| Failure::from_line(line)).collect();
     if row.try_get("dead")? {
         delivery.status = DeliveryStatus::Dead;
+        delivery.is_parked = row.try_get("is_parked")?;
         delivery.died_at = Some(time(row, "updated_at")?);
         delivery.error_id = Some(ErrorId(row.try_get("error_id")?));
     } else if delivery.session.is_some() {

@@ -5,11 +5,12 @@
 -- binds: after limit handler type key_number key pending processing completed dead
 WITH held AS MATERIALIZED (SELECT unnest(in_flight) AS id, epoch FROM {sessions}),
 l AS (
-  SELECT d.id, d.event_id, d.handler, d.attempts, d.claims, d.lane, d.available_at, d.dead, d.updated_at AS ended, d.last_error, h.epoch, false AS completed
+  SELECT d.id, d.event_id, d.handler, d.attempts, d.claims, d.lane, d.available_at, d.dead, d.updated_at AS ended, d.last_error, h.epoch, false AS completed,
+    {>shown_parked}
   FROM {deliveries} d LEFT JOIN held h ON h.id = d.id
   WHERE d.id > :after AND (:handler::smallint IS NULL OR d.handler = :handler) AND (:key_number::bigint IS NULL OR d.key = :key_number OR d.key IS NULL)
     AND CASE WHEN d.dead THEN :dead::boolean WHEN h.id IS NOT NULL THEN :processing::boolean ELSE :pending::boolean END{#history}
-  UNION ALL SELECT c.id, c.event_id, c.handler, c.attempts, 0, 0::smallint, c.available_at, false, c.completed_at, NULL, NULL, true
+  UNION ALL SELECT c.id, c.event_id, c.handler, c.attempts, 0, 0::smallint, c.available_at, false, c.completed_at, NULL, NULL, true, false
   FROM {completed} c WHERE c.id > :after AND (:handler::smallint IS NULL OR c.handler = :handler) AND :completed::boolean{/history}
 )
 SELECT l.*, n.name, coalesce(e.created_at, l.available_at) AS created_at, coalesce(e.type, 'deleted') AS type, e.key FROM l LEFT JOIN {events} e ON e.id = l.event_id JOIN {handlers} n ON n.id = l.handler
@@ -20,7 +21,7 @@ ORDER BY l.id LIMIT :limit
 -- A page of the dead, by their own index.
 -- binds: after limit handler type key_number key
 SELECT d.id, d.event_id, d.handler, d.attempts, d.claims, d.lane, d.available_at, d.dead, d.updated_at AS ended, d.last_error,
-  NULL::bigint AS epoch, false AS completed, n.name,
+  NULL::bigint AS epoch, false AS completed, {>shown_parked}, n.name,
   coalesce(e.created_at, d.available_at) AS created_at, coalesce(e.type, 'deleted') AS type, e.key
 FROM {deliveries} d LEFT JOIN {events} e ON e.id = d.event_id JOIN {handlers} n ON n.id = d.handler
 WHERE d.dead AND d.id > :after AND (:handler::smallint IS NULL OR d.handler = :handler) AND (:key_number::bigint IS NULL OR d.key = :key_number OR d.key IS NULL)

@@ -23,7 +23,7 @@ SELECT (SELECT count(*) FROM e) AS events, {#history}(SELECT count(*) FROM r){/h
 -- name: purge_dead
 -- binds: before limit
 DELETE FROM {deliveries} t USING (
-  SELECT ctid AS tid FROM {deliveries} d WHERE d.dead AND d.updated_at < :before
+  SELECT ctid AS tid FROM {deliveries} d WHERE d.dead AND d.updated_at < :before{#revised} AND d.parked IS NOT TRUE{/revised}
   ORDER BY d.updated_at, d.id LIMIT :limit FOR UPDATE SKIP LOCKED
 ) x
 WHERE t.ctid = x.tid AND t.dead RETURNING 1

@@ -12,7 +12,7 @@ d.id NOT IN (SELECT unnest(in_flight) FROM {sessions})
 -- The deliveries `found`, as operators see them.
 live AS MATERIALIZED (SELECT owner, in_flight FROM {sessions})
 SELECT d.id, d.event_id, d.attempts, d.claims, d.available_at, d.dead, d.updated_at, d.last_error, d.failures,
-  coalesce(d.error_id, 0) AS error_id, coalesce(d.sequence, d.id) AS sequence,
+  coalesce(d.error_id, 0) AS error_id, coalesce(d.sequence, d.id) AS sequence, d.key AS key_number, {>shown_parked},
   (SELECT h.name FROM {handlers} h WHERE h.id = d.handler) AS handler,
   (SELECT s.owner FROM live s WHERE NOT d.dead AND d.id = ANY(s.in_flight) LIMIT 1) AS session,
   coalesce(e.created_at, d.available_at) AS created_at, coalesce(e.type, 'deleted') AS type,
@@ -72,12 +72,15 @@ WITH found AS (SELECT d.* {>of_the_key} AND d.sequence > :sequence ORDER BY d.se
 -- binds: handler key event counted
 WITH own AS (SELECT sequence FROM {events} WHERE id = :event)
 SELECT f.*,
-  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence < (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x) AS ahead,
-  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence > (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x) AS behind
+  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence < (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x){#revised}
+    + (SELECT count(*) {>parked_of_the_key} AND p.sequence < (SELECT sequence FROM own)){/revised} AS ahead,
+  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence > (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x){#revised}
+    + (SELECT count(*) {>parked_of_the_key} AND p.sequence > (SELECT sequence FROM own)){/revised} AS behind
 FROM (
   WITH found AS (
     SELECT d.* FROM (SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT :counted) d WHERE NOT ({>is_not_held})
-    UNION ALL (SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT 1) LIMIT 1
+    UNION ALL (SELECT * FROM ((SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT 1){#revised}
+      UNION ALL (SELECT p.* {>parked_of_the_key} ORDER BY p.sequence LIMIT 1){/revised}) f ORDER BY f.sequence LIMIT 1) LIMIT 1
   ), {>shown}) f
 
 -- name: kinds

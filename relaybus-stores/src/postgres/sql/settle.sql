@@ -2,20 +2,20 @@
 
 -- name: settle
 -- Ends attempts that did not complete, and rewrites what the session runs in the same statement.
--- binds: owner turn running now at ids claims charges dead due errors error_ids failures
+-- binds: owner turn running now at ids claims charges dead due errors error_ids failures parking
 WITH me AS MATERIALIZED (
   UPDATE {sessions} SET turn = :turn, in_flight = :running::bigint[] WHERE owner = :owner AND turn < :turn RETURNING 1
 ), s AS MATERIALIZED (
   SELECT * FROM unnest(:at::tid[], :ids::bigint[], :claims::int[], :charges::int[], :dead::boolean[], :due::timestamptz[], :errors::text[],
     :error_ids::int[], :failures::text[]) AS t(at, id, claims, charge, dead, due, error, error_id, failure)
 ), u AS (
-  UPDATE {deliveries} d SET claims = d.claims + 1, attempts = d.attempts + s.charge, dead = s.dead,
-    available_at = coalesce(s.due, least(d.available_at, :now::timestamptz)), last_error = coalesce(s.error::json, d.last_error),
-    updated_at = CASE WHEN s.error IS NULL AND d.available_at <= :now::timestamptz THEN d.updated_at ELSE :now::timestamptz END,
-    error_id = s.error_id, failures = CASE WHEN s.failure IS NULL THEN d.failures
-      WHEN cardinality(d.failures) >= {failures_kept} THEN d.failures[1:1] || d.failures[3:] || s.failure ELSE d.failures || s.failure END
-  FROM s WHERE EXISTS (SELECT 1 FROM me) AND d.ctid = s.at AND d.id = s.id AND d.claims = s.claims AND NOT d.dead
-  RETURNING d.id
+  UPDATE {deliveries} t SET claims = t.claims + 1, attempts = t.attempts + s.charge, dead = s.dead,
+    available_at = coalesce(s.due, least(t.available_at, :now::timestamptz)), last_error = coalesce(s.error::json, t.last_error),
+    updated_at = CASE WHEN s.error IS NULL AND t.available_at <= :now::timestamptz THEN t.updated_at ELSE :now::timestamptz END,
+    error_id = s.error_id, failures = CASE WHEN s.failure IS NULL THEN t.failures
+      WHEN cardinality(t.failures) >= {failures_kept} THEN t.failures[1:1] || t.failures[3:] || s.failure ELSE t.failures || s.failure END{>parks}
+  FROM s WHERE EXISTS (SELECT 1 FROM me) AND t.ctid = s.at AND t.id = s.id AND t.claims = s.claims AND NOT t.dead
+  RETURNING t.id
 )
 SELECT EXISTS (SELECT 1 FROM me) AS alive, (SELECT array_agg(id) FROM u) AS applied
 
@@ -71,17 +71,20 @@ UNION ALL SELECT d.id, d.claims, d.dead FROM {deliveries} d WHERE d.dead AND d.i
 
 -- name: buried
 dead = true, claims = t.claims + 1, updated_at = :now::timestamptz, last_error = :error::json,
-  error_id = (:error_ids::int[])[array_position(:handlers::smallint[], t.handler)]
+  error_id = (:error_ids::int[])[array_position(:handlers::smallint[], t.handler)]{>parks}
+
+-- name: parked_keys
+{#parks}RETURNING t.handler, t.key, t.sequence, t.parked{/parks}
 
 -- name: bury_broken
 -- Buries what a turn has claimed and nobody can read.
--- binds: handlers error_ids now error at ids
+-- binds: handlers error_ids now error at ids parking
 UPDATE {deliveries} t SET {>buried}
-WHERE t.ctid = ANY(:at::tid[]) AND t.id = ANY(:ids::bigint[]) AND NOT t.dead
+WHERE t.ctid = ANY(:at::tid[]) AND t.id = ANY(:ids::bigint[]) AND NOT t.dead {>parked_keys}
 
 -- name: bury_gone
 -- Buries what the session's row lists and no event explains.
--- binds: handlers error_ids now error owner
+-- binds: handlers error_ids now error owner parking
 WITH mine AS MATERIALIZED (SELECT unnest(in_flight) AS id FROM {sessions} WHERE owner = :owner),
 a AS MATERIALIZED (
   SELECT d.ctid AS tid FROM {deliveries} d
@@ -95,7 +98,7 @@ a AS MATERIALIZED (
   FOR UPDATE SKIP LOCKED
 )
 UPDATE {deliveries} t SET {>buried}
-FROM (SELECT tid FROM a UNION ALL SELECT tid FROM b) x WHERE t.ctid = x.tid AND NOT t.dead
+FROM (SELECT tid FROM a UNION ALL SELECT tid FROM b) x WHERE t.ctid = x.tid AND NOT t.dead {>parked_keys}
 
 -- name: bring_forward
 -- Makes due what waits for a clock that was set back.

@@ -22,7 +22,7 @@ WITH found AS MATERIALIZED (
 
 -- name: requeue_dead
 {>dead_as_read}
-UPDATE {deliveries} t SET dead = false, attempts = 0, claims = t.claims + 1, error_id = NULL, available_at = (:due::timestamptz[])[f.place]
+UPDATE {deliveries} t SET dead = false, attempts = 0, claims = t.claims + 1, error_id = NULL, available_at = (:due::timestamptz[])[f.place]{>unparks}
 FROM found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING 1
 
 -- name: discard_dead
@@ -55,7 +55,7 @@ WHERE {>pending_as_read} AND t.available_at > :now RETURNING 1
 
 -- name: give_up
 -- binds: handler due_at id claims now error error_id
-UPDATE {deliveries} t SET dead = true, updated_at = :now, claims = t.claims + 1, last_error = :error::json, error_id = :error_id
+UPDATE {deliveries} t SET dead = true, updated_at = :now, claims = t.claims + 1, last_error = :error::json, error_id = :error_id{>unparks}
 WHERE {>pending_as_read} RETURNING 1
 
 -- name: pause

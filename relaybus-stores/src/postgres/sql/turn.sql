@@ -74,7 +74,10 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
     ORDER BY d.available_at, d.id LIMIT h.cap) x
   LIMIT :keyed_limit::int
 ), heads AS MATERIALIZED (
-  SELECT u.handler, u.key, max(u.after) AS after, min(u.at) AS at FROM (
+  SELECT u.handler, u.key, max(u.after) AS after, min(u.at) AS at{#revised},
+    -- Where a parked dead letter ends the run. While these handlers have none, one lookup serves all keys.
+    coalesce(CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = ANY(:handlers::smallint[]) AND {>is_parked} LIMIT 1)
+      THEN {>parked_at} END, 9223372036854775807) AS parked_at{/revised} FROM (
     SELECT handler, key, -1::bigint AS after, available_at AS at FROM scanned WHERE ours
     UNION ALL SELECT c.h, c.k, c.a, NULL FROM unnest(:on_handlers::smallint[], :on_keys::bigint[], :on_after::bigint[]) AS c(h, k, a)) u
   WHERE (u.handler, u.key) NOT IN (SELECT b.h, b.k FROM unnest(:busy_handlers::smallint[], :busy_keys::bigint[]) AS b(h, k))
@@ -85,7 +88,8 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
     FROM (
       SELECT d.id, d.event_id, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid AS tid
       FROM {deliveries} d
-      WHERE d.handler = h.handler AND d.key = h.key AND d.key IS NOT NULL AND NOT d.dead AND d.sequence > h.after
+      WHERE d.handler = h.handler AND d.key = h.key AND d.key IS NOT NULL AND NOT d.dead AND d.sequence > h.after{#revised}
+        AND d.sequence < h.parked_at{/revised}
         AND d.id NOT IN (SELECT id FROM own)
       ORDER BY d.sequence LIMIT least(:run_length::int, 1 + :run_budget::int / (SELECT greatest(1, count(*))::int FROM heads))) x
     WINDOW w AS (ORDER BY x.sequence)) r
@@ -194,15 +198,15 @@ SELECT (SELECT array_agg(id) FROM done) AS done, (SELECT turn FROM place) AS tur
   (SELECT tid FROM rec) AS recorded
 
 -- name: loose
--- The first delivery of each key of a handler, without its followers.
+-- The first delivery of each key of a handler, without its followers. One that waits behind a parked dead letter is never due.
 -- binds: handler behind keys
 WITH RECURSIVE k AS (
-  (SELECT d.key, d.available_at, d.lane, 1 AS n FROM {deliveries} d
+  (SELECT d.handler, d.key, d.sequence, d.available_at, d.lane, 1 AS n FROM {deliveries} d
    WHERE d.handler = :handler AND d.key > :behind AND d.key IS NOT NULL AND NOT d.dead ORDER BY d.handler, d.key, d.sequence LIMIT 1)
   UNION ALL
   SELECT x.*, k.n + 1 FROM k CROSS JOIN LATERAL (
-    SELECT d.key, d.available_at, d.lane FROM {deliveries} d
+    SELECT d.handler, d.key, d.sequence, d.available_at, d.lane FROM {deliveries} d
     WHERE d.handler = :handler AND d.key > k.key AND d.key IS NOT NULL AND NOT d.dead ORDER BY d.handler, d.key, d.sequence LIMIT 1) x
   WHERE k.n < :keys
 )
-SELECT key, available_at, lane FROM k
+SELECT key, {#revised}CASE WHEN {>parked_at} < u.sequence THEN 'infinity' ELSE u.available_at END AS {/revised}available_at, lane FROM k u

@@ -174,7 +174,7 @@ impl Inner {
         turn.completed
             .extend(completed.iter().map(|_| Settled::Applied));
         if !claim.broken.is_empty() {
-            self.bury_broken(session.id, &claim.broken, request.now)
+            self.bury_broken(session, &claim.broken, request.now)
                 .await?;
         }
         if let Some(wanted) = wanted {

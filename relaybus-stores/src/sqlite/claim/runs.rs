@@ -29,6 +29,24 @@ pub(super) struct Claim {
     pub(super) broken: Vec<Broken>,
 }
 
+impl Claim {
+    fn add_follower(&mut self, follower: Candidate) {
+        if let Some(key) = follower.key.clone() {
+            let run = self.followers.entry((follower.handler.clone(), key));
+            run.or_default().push(follower);
+        }
+    }
+
+    /// An unreadable follower is dead-lettered when it is the head. It may park its key, so nothing overtakes it.
+    fn end_run_before(&mut self, broken: Broken) {
+        let Some(key) = broken.key else { return };
+        let name = (HandlerId::stored(broken.handler), OrderingKey::stored(key));
+        if let Some(run) = self.followers.get_mut(&name) {
+            run.retain(|follower| follower.position < broken.position);
+        }
+    }
+}
+
 impl Inner {
     /// Remembers the leases of runs, once the whole turn has succeeded: what a failed one
     /// claimed is nobody's.
@@ -85,18 +103,16 @@ impl Inner {
         if wanted.followers {
             let packed: Option<&[u8]> = self.column(row.try_get_unchecked(2))?;
             let mut followers = Unpacker::new(packed.unwrap_or_default(), wanted.follower_cap());
+            let mut unreadable: Vec<Broken> = Vec::new();
             while let Some(follower) = followers.next().map_err(malformed)? {
-                // A broken follower ends its run; it is dealt with when it is the head.
-                if let Ok(follower) = follower
-                    && let Some(key) = follower.key.clone()
-                {
-                    claim
-                        .followers
-                        .entry((follower.handler.clone(), key))
-                        .or_default()
-                        .push(follower);
+                match follower {
+                    Ok(follower) => claim.add_follower(follower),
+                    Err(broken) => unreadable.push(broken),
                 }
             }
+            unreadable
+                .into_iter()
+                .for_each(|broken| claim.end_run_before(broken));
         }
         Ok(Some(claim))
     }

@@ -114,6 +114,7 @@ impl Inner {
             usual_bytes: 0,
             clock: Seen::new(request.now),
             after_crash,
+            parking: request.parking.clone(),
             paused: None,
         })
     }

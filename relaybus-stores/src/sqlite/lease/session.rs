@@ -1,7 +1,7 @@
 //! A dispatcher's session as its process knows it.
 
 use relaybus::store::AfterCrash;
-use relaybus::{Error, Result};
+use relaybus::{Error, Result, registry::HandlerId};
 use sqlx::ConnectOptions;
 use sqlx::sqlite::SqliteConnection;
 
@@ -30,8 +30,16 @@ pub struct SqliteSession {
     pub(crate) clock: Seen,
     /// How long what it takes over waits.
     pub(crate) after_crash: AfterCrash,
+    /// The handlers whose dead letters block their keys.
+    pub(crate) parking: Vec<HandlerId>,
     /// What it does not claim; none before its first turn has looked.
     pub(crate) paused: Option<Paused>,
+}
+
+impl SqliteSession {
+    pub(crate) fn parks(&self, handler: &str) -> bool {
+        self.parking.iter().any(|id| id.as_str() == handler)
+    }
 }
 
 impl Inner {

@@ -1,7 +1,7 @@
 //! Giving the deliveries of one handler to another, inside the transaction of a step.
 //!
 //! Heads are chosen first, and followers only with the room that all of those leave: so a key
-//! goes from its earliest on. Dead letters come last.
+//! goes from its earliest on. Dead letters come last, except that a parked one moves with its marker.
 
 use relaybus::registry::HandlerId;
 use sqlx::Row;
@@ -11,8 +11,9 @@ use crate::sqlite::args::{Binds, integer};
 use crate::sqlite::connection::call::{Call, changes, first_row, last_rows, run};
 use crate::sqlite::inner::Inner;
 
-/// The place of the statement of `hand_over` that hits every row.
-const DELETE: usize = 2;
+/// The index of the statement that deletes the moved rows, in `hand_over_followers` and in `hand_over_dead`.
+const DELETE_FOLLOWERS: usize = 4;
+const DELETE_DEAD: usize = 2;
 
 /// Hands over up to `limit` deliveries. How many; `None` while a session has `from`.
 pub(super) async fn hand_over(
@@ -53,7 +54,7 @@ pub(super) async fn hand_over(
     for promotion in store.reorder_calls(&headless) {
         run(connection, promotion).await?;
     }
-    let pending = heads + changes(&followers, DELETE);
+    let pending = heads + changes(&followers, DELETE_FOLLOWERS);
     let dead = run(connection, call(&sql.hand_over_dead, limit - pending)).await?;
-    Ok(Some(pending + changes(&dead, DELETE)))
+    Ok(Some(pending + changes(&dead, DELETE_DEAD)))
 }

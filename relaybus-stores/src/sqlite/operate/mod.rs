@@ -6,7 +6,7 @@
 //!
 //! A step is one transaction with its record, under the only write lock. It leaves every delivery in
 //! exactly one of `ready`, `waiting` and `dead`, every key that has followers with a head, and what a
-//! session has marked as it was.
+//! session has marked as it was. A parked dead letter also has a marker: see `parked`.
 //!
 //! # Interleavings
 //!
@@ -30,6 +30,7 @@ mod events;
 mod hand_over;
 mod locate;
 mod page;
+mod parked;
 mod pauses;
 mod queues;
 mod reports;
@@ -69,6 +70,15 @@ impl AdminStore for Inner {
         limit: usize,
     ) -> Answer<'a, Page<Delivery>> {
         Box::pin(page::page(self, listing, after, limit))
+    }
+
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        Box::pin(parked::page(self, handler, after, limit))
     }
 
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {

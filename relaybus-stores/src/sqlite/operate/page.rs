@@ -93,7 +93,7 @@ async fn kind_by_kind(
     Ok(page)
 }
 
-fn with_cursor(row: &SqliteRow) -> sqlx::Result<(Delivery, Cursor)> {
+pub(super) fn with_cursor(row: &SqliteRow) -> sqlx::Result<(Delivery, Cursor)> {
     let delivery = delivery(row)?;
     let follows: bool = row.try_get("follows")?;
     let cursor = Cursor {

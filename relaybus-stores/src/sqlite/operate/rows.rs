@@ -8,7 +8,7 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use crate::sqlite::admin::event;
-use crate::sqlite::args::{Binds, decode_id};
+use crate::sqlite::args::{Binds, JsonText, decode_id, json_array};
 use crate::sqlite::connection::call::{Call, Outcome, rows, run};
 use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
@@ -59,6 +59,7 @@ pub(super) fn delivery(row: &SqliteRow) -> sqlx::Result<Delivery> {
     } else if number("session")?.is_some() {
         delivery.status = DeliveryStatus::Processing;
     }
+    delivery.is_parked = row.try_get("is_parked")?;
     delivery.attempts = row.try_get("attempts")?;
     delivery.session = text("owner")?.map(owner);
     delivery.error = text("last_error")?.and_then(ErrorInfo::from_json);
@@ -89,4 +90,13 @@ pub(super) fn handlers(row: &SqliteRow) -> sqlx::Result<Vec<HandlerId>> {
     let list: Option<&str> = row.try_get("handlers")?;
     let ids = list.unwrap_or_default().lines();
     Ok(ids.map(|id| HandlerId::stored(id.to_owned())).collect())
+}
+
+/// The binds of `as_read` in `step.sql`.
+pub(super) fn dead_binds<'d>(rows: impl Iterator<Item = (&'d Delivery, Timestamp)>) -> Binds {
+    let rows = rows.map(|(dead, due_at)| {
+        let (seq, handler) = (dead.position, JsonText(dead.id.handler().as_str()));
+        format!("[{seq},{handler},{},{}]", dead.claims, due_at.as_micros())
+    });
+    Binds::default().with("rows", json_array(rows))
 }

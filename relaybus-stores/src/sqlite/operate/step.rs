@@ -7,8 +7,10 @@ use sqlx::Row;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 
 use super::hand_over::hand_over;
+use super::parked;
 use super::pauses::{pause_binds, target_binds};
-use crate::sqlite::args::{Binds, JsonText, encode_id, integer, json_array};
+use super::rows::dead_binds;
+use crate::sqlite::args::{Binds, encode_id, integer};
 use crate::sqlite::connection::call::{Call, changes, first_row, run};
 use crate::sqlite::inner::Inner;
 use crate::sqlite::purge::Deletes;
@@ -61,6 +63,7 @@ async fn change(
     deletes: &mut Deletes,
 ) -> sqlx::Result<Changed> {
     let (sql, now) = (&store.sql.operate, step.now);
+    parked::release(store, connection, &step.change).await?;
     // A text, and the places of those of its statements whose rows are the hits.
     let (statement, binds, telling) = match &step.change {
         Change::Requeue(dead) => {
@@ -107,14 +110,6 @@ async fn change(
         hits: telling.map(|place| changes(&outcomes, place)).sum(),
         has_more: false,
     })
-}
-
-fn dead_binds<'d>(rows: impl Iterator<Item = (&'d Delivery, Timestamp)>) -> Binds {
-    let rows = rows.map(|(dead, due_at)| {
-        let (seq, handler) = (dead.position, JsonText(dead.id.handler().as_str()));
-        format!("[{seq},{handler},{},{}]", dead.claims, due_at.as_micros())
-    });
-    Binds::default().with("rows", json_array(rows))
 }
 
 fn pending_binds(delivery: &Delivery, now: Timestamp) -> Binds {

@@ -9,11 +9,11 @@ FROM {events} e WHERE e.id > :after AND (:type IS NULL OR e.type = :type) ORDER 
 -- name: list
 -- A page of deliveries in the order of their events: of one status, or of `all`.
 -- binds: after_seq after_handler limit handler key type
-SELECT l.*, e.id, e.type, e.created_at, e.key FROM (
+SELECT l.*, e.id, e.type, e.created_at, e.key, l.status = 3 AND {>is_parked} FROM (
   {#pending}SELECT d.seq, d.handler, d.key, d.attempts, d.due_at, NULL AS ended_at, 0 AS status, d.claims, NULL AS session, d.last_error
-  FROM {ready} d WHERE d.session IS NULL {>filter}
+  FROM {ready} d WHERE d.session IS NULL AND {>is_no_marker} {>filter}
   UNION ALL SELECT d.seq, d.handler, d.key, d.attempts, d.due_at, NULL, 0, d.claims, NULL, d.last_error
-  FROM {waiting} d WHERE true {>filter}{/pending}
+  FROM {waiting} d WHERE {>is_no_marker} {>filter}{/pending}
   {#all}UNION ALL{/all}
   {#processing}SELECT d.seq, d.handler, d.key, d.attempts, d.due_at, NULL AS ended_at, 1 AS status, d.claims, d.session, d.last_error
   FROM {ready} d WHERE d.session IS NOT NULL {>filter}{/processing}

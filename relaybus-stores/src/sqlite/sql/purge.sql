@@ -19,7 +19,7 @@ DELETE FROM {event_completions} WHERE seq = :seq AND NOT EXISTS (SELECT 1 FROM {
 DELETE FROM {completed_deliveries} WHERE seq = :seq AND NOT EXISTS (SELECT 1 FROM {events} WHERE seq = :seq);
 
 -- name: purge_old_dead
-SELECT seq, handler FROM {dead} WHERE died_at < :before ORDER BY died_at LIMIT :limit + 0;
+SELECT seq, handler FROM {dead} l WHERE died_at < :before AND NOT {>is_parked} ORDER BY died_at LIMIT :limit + 0;
 
 -- name: purge_dead
-DELETE FROM {dead} WHERE seq = :seq AND handler = :handler AND died_at < :before;
+DELETE FROM {dead} AS l WHERE seq = :seq AND handler = :handler AND died_at < :before AND NOT {>is_parked};

@@ -19,6 +19,7 @@ SELECT d.handler, d.seq, d.key, d.due_at, d.claims, d.attempts, NULL AS session,
 -- name: delivery
 -- One of those rows, `l`, with its event `e`, as `operate/rows.rs` reads it.
 l.handler, l.seq, l.key, l.due_at, l.claims, l.attempts, l.session, l.last_error, l.died_at, l.error_id, l.follows,
+  l.died_at IS NOT NULL AND {>is_parked} AS is_parked,
   (SELECT group_concat(value, char(10)) FROM json_each(l.failures)) AS failures,
   (SELECT owner FROM {sessions} WHERE id = l.session) AS owner, e.id, e.type, e.created_at
 
@@ -30,16 +31,16 @@ l CROSS JOIN {events} e ON e.seq = l.seq
 -- binds: handler due_at key seq limit
 SELECT {>delivery} FROM (
   SELECT * FROM ({>from_ready} {ready} d WHERE :key = '' AND handler = :handler AND (due_at, seq) > (:due_at, :seq)
-    ORDER BY due_at, seq LIMIT :limit + 0)
+    AND {>is_no_marker} ORDER BY due_at, seq LIMIT :limit + 0)
   UNION ALL SELECT * FROM ({>from_waiting} {waiting} d WHERE handler = :handler AND (key, seq) > (:key, :seq)
-    ORDER BY key, seq LIMIT :limit + 0)) {>with_event}
+    AND {>is_no_marker} ORDER BY key, seq LIMIT :limit + 0)) {>with_event}
 ORDER BY l.follows, CASE WHEN l.follows THEN l.key ELSE l.due_at END, l.seq LIMIT :limit + 0;
 
 -- name: page_key
 SELECT {>delivery} FROM (
-  {>from_ready} {ready} d INDEXED BY {ready_key} WHERE handler = :handler AND key = :key AND seq > :seq
+  {>from_ready} {ready} d INDEXED BY {ready_key} WHERE handler = :handler AND key = :key AND seq > :seq AND {>is_no_marker}
   UNION ALL SELECT * FROM ({>from_waiting} {waiting} d WHERE handler = :handler AND key = :key AND seq > :seq
-    ORDER BY seq LIMIT :limit + 0)) {>with_event}
+    AND {>is_no_marker} ORDER BY seq LIMIT :limit + 0)) {>with_event}
 ORDER BY l.seq LIMIT :limit + 0;
 
 -- name: page_failing
@@ -112,12 +113,13 @@ busy (handler) AS (SELECT (SELECT min(handler) FROM {ready})
   UNION ALL SELECT (SELECT min(handler) FROM {ready} WHERE handler > b.handler) FROM busy b WHERE b.handler IS NOT NULL),
 counted AS MATERIALIZED (SELECT handler,
   (SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = h.handler AND due_at <= :now AND session IS NULL LIMIT :most + 0)) AS due,
-  (SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = h.handler AND due_at > :now AND session IS NULL LIMIT :most + 0)) AS later,
+  (SELECT count(*) FROM (SELECT 1 FROM {ready} d WHERE handler = h.handler AND due_at > :now AND session IS NULL
+    AND {>is_no_marker} LIMIT :most + 0)) AS later,
   CASE WHEN :exact THEN (SELECT count(*) FROM {ready} WHERE handler = h.handler AND session IS NOT NULL) ELSE 0 END AS processing,
   (SELECT count(*) FROM (SELECT 1 FROM {dead} WHERE handler = h.handler LIMIT :most + 0)) AS dead,
   (SELECT due_at FROM {ready} WHERE handler = h.handler AND due_at <= :now AND session IS NULL ORDER BY due_at LIMIT 1) AS oldest,
   (SELECT json_array(count(*), count(*) FILTER (WHERE due_at > :now), min(due_at))
-    FROM (SELECT due_at FROM {waiting} WHERE handler = h.handler LIMIT :most + 0)) AS behind
+    FROM (SELECT due_at FROM {waiting} d WHERE handler = h.handler AND {>is_no_marker} LIMIT :most + 0)) AS behind
   FROM (SELECT handler FROM busy UNION SELECT handler FROM bereaved) h WHERE handler IS NOT NULL)
 SELECT handler, due, later, processing, dead, oldest, behind ->> 0 AS followers, behind ->> 1 AS later_followers, behind ->> 2 AS oldest_follower
 FROM counted;
@@ -132,7 +134,9 @@ SELECT {>delivery},
     SELECT 1 FROM {waiting} WHERE handler = :handler AND key = :key AND seq < :seq LIMIT :most + 0)) AS ahead,
   (l.seq > :seq) + (SELECT count(*) FROM (
     SELECT 1 FROM {waiting} WHERE handler = :handler AND key = :key AND seq > :seq LIMIT :most + 0)) AS behind
-FROM ({>from_ready} {ready} d INDEXED BY {ready_key} WHERE handler = :handler AND key = :key) {>with_event};
+FROM ({>from_ready} {ready} d INDEXED BY {ready_key} WHERE handler = :handler AND key = :key AND {>is_no_marker}
+  UNION ALL {>from_dead} {ready} r INDEXED BY {ready_key} CROSS JOIN {dead} d ON d.seq = r.seq AND d.handler = r.handler
+    WHERE r.handler = :handler AND r.key = :key AND r.claims < 0) {>with_event};
 
 -- name: locate_event
 -- An event, and its deliveries: where they were put at first, moved from there, head of their key, follower, or dead.
@@ -141,10 +145,13 @@ WITH sought AS MATERIALIZED (SELECT h.value AS handler, e.seq, e.key, coalesce(e
   FROM {events} e CROSS JOIN json_each(e.handlers) h WHERE e.id = :id)
 SELECT {>delivery} FROM (
   {>from_ready} sought s CROSS JOIN {ready} d WHERE d.handler = s.handler AND d.due_at = s.due_at AND d.seq = s.seq
+    AND {>is_no_marker}
   UNION {>from_ready} sought s CROSS JOIN {ready} d INDEXED BY {ready_moved}
     WHERE d.seq = s.seq AND d.handler = s.handler AND (d.claims > 0 OR d.moved = 1) AND d.key IS NULL
   UNION {>from_ready} sought s CROSS JOIN {ready} d INDEXED BY {ready_key} WHERE d.handler = s.handler AND d.key = s.key AND d.seq = s.seq
+    AND {>is_no_marker}
   UNION {>from_waiting} sought s CROSS JOIN {waiting} d WHERE d.handler = s.handler AND d.key = s.key AND d.seq = s.seq
+    AND {>is_no_marker}
   UNION {>from_dead} sought s CROSS JOIN {dead} d WHERE d.seq = s.seq AND d.handler = s.handler) {>with_event};
 
 -- name: event

@@ -22,13 +22,16 @@ INSERT INTO {meta} (name, value) SELECT 'handed_back', 1 WHERE changes() > 0 AND
 {/keys}{#commit}COMMIT;{/commit}
 
 -- name: bury
+-- With `parks`, the row stays in `ready` as a marker: see `operate/parked.rs`. An operator of release 0.2.0 can run a marker, so
+-- its dead letter may still exist.
 -- binds: handler due_at seq session claims charge error error_id failure now keys
 {#begin}BEGIN IMMEDIATE;
-{/begin}INSERT INTO {dead} (seq, handler, key, due_at, claims, attempts, died_at, last_error, error_id, failures)
+{/begin}INSERT OR REPLACE INTO {dead} (seq, handler, key, due_at, claims, attempts, died_at, last_error, error_id, failures)
 SELECT seq, handler, key, due_at, claims + 1, min(attempts + :charge, 2147483647), :now, :error, :error_id,
   {>one_failure_more} FROM {ready}
 WHERE handler = :handler AND due_at = :due_at AND seq = :seq AND session IS :session AND claims = :claims;
-DELETE FROM {ready} WHERE handler = :handler AND due_at = :due_at AND seq = :seq AND session IS :session AND claims = :claims;
+{#parks}UPDATE {ready} SET due_at = {>never}, claims = -1, attempts = 0, session = NULL{/parks}{^parks}DELETE FROM {ready}{/parks}
+WHERE handler = :handler AND due_at = :due_at AND seq = :seq AND session IS :session AND claims = :claims;
 {#keys}{>put_in_order}
 {/keys}{#commit}COMMIT;{/commit}
 

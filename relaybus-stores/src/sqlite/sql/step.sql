@@ -77,7 +77,8 @@ SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = :from LIMIT :limit +
 -- name: hand_over
 -- Of `heads`, `followers` or `dead` letters. The last statement hits them all.
 -- binds: from limit to
-{^dead}INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures, moved)
+{^dead}{>hand_over_parked}
+INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures, moved)
 SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failures, l.due_at <> coalesce(e.due_at, e.created_at)
 {/dead}{#dead}INSERT INTO {dead} (handler, due_at, seq, claims, attempts, key, last_error, failures, died_at, error_id)
 SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failures, l.died_at, l.error_id

@@ -36,9 +36,30 @@ impl<S: EventStore> Worker<S> {
         after_crash: AfterCrash,
         now: Timestamp,
     ) -> Self {
+        Self::open_as(store, handlers, now, |request| {
+            request.after_crash(after_crash)
+        })
+        .await
+    }
+
+    /// Starts a simulated worker, like [`Worker::open`], whose dead letters park their keys.
+    pub async fn open_parking(store: &Arc<S>, handlers: &[&str], now: Timestamp) -> Self {
+        let parking = |mut request: SessionRequest| {
+            request.parking = request.handlers.clone();
+            request
+        };
+        Self::open_as(store, handlers, now, parking).await
+    }
+
+    async fn open_as(
+        store: &Arc<S>,
+        handlers: &[&str],
+        now: Timestamp,
+        adjust: impl FnOnce(SessionRequest) -> SessionRequest,
+    ) -> Self {
         let ids: Vec<HandlerId> = handlers.iter().map(|name| handler(name)).collect();
         let owner = format!("worker-{:032x}", fastrand::u128(..));
-        let request = SessionRequest::new(owner, ids.clone(), LEASE, now).after_crash(after_crash);
+        let request = adjust(SessionRequest::new(owner, ids.clone(), LEASE, now));
         let session = store.open_session(&request).await.expect("open a session");
         let slots = ids
             .into_iter()

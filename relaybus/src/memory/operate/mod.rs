@@ -42,6 +42,15 @@ impl AdminStore for MemoryStore {
         self.answer(move |state| state.page(listing, after, limit))
     }
 
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        self.answer(move |state| state.parked(handler, after, limit))
+    }
+
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
         self.answer(move |state| Ok(state.locate(event)))
     }

@@ -35,6 +35,18 @@ impl State {
         page_of(ranked, after, limit, |place| self.show(place))
     }
 
+    pub(super) fn parked(
+        &self,
+        handler: &HandlerId,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<Delivery>> {
+        let all = self.deliveries_of(handler);
+        let parked = all.filter(|(_, _, delivery)| delivery.status.is_parked());
+        let ranked = parked.map(|(place, ..)| ([0, 0, place.position], place));
+        page_of(ranked, after, limit, |place| self.show(place))
+    }
+
     pub(super) fn search(
         &self,
         search: EventSearch<'_>,
@@ -96,6 +108,7 @@ impl State {
             due_at: delivery.due_at,
             stored_at: row.stored_at,
             died_at,
+            is_parked: delivery.status.is_parked(),
             session: session.map(|session| session.owner.clone()),
             error: delivery
                 .last_error
@@ -151,7 +164,7 @@ pub(super) fn death_in(
 
 /// Of what and when a dead letter died.
 pub(super) fn death_of(delivery: &state::Delivery) -> Option<(ErrorId, Timestamp)> {
-    let Status::Dead { at } = delivery.status else {
+    let Status::Dead { at, .. } = delivery.status else {
         return None;
     };
     Some((delivery.error_id?, at))

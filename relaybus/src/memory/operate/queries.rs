@@ -66,8 +66,9 @@ impl State {
     pub(super) fn chain(&self, delivery: &Delivery) -> Option<Chain> {
         let queue = *self.names.get(delivery.id.handler())?;
         let chain = self.queues[queue].keys.get(delivery.key.as_ref()?)?;
-        let unfinished = || chain.run.iter().chain(chain.pending.keys()).copied();
-        let position = unfinished().next()?;
+        let queued = || chain.pending.keys().chain(&chain.parked);
+        let unfinished = || chain.run.iter().chain(queued()).copied();
+        let position = *chain.run.first().or_else(|| queued().min())?;
         Some(Chain {
             first: self.show(Place { queue, position })?,
             ahead: count(unfinished().filter(|&other| other < delivery.position)),

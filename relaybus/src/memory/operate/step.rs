@@ -104,11 +104,18 @@ impl State {
 
     fn give_up(&mut self, seen: &Delivery, error: &str, now: Timestamp) -> Hit {
         let place = self.as_seen(seen, DeliveryStatus::Pending)?;
-        self.set_status(place, Some(Status::Dead { at: now }), |delivery| {
-            delivery.claims += 1;
-            delivery.last_error = Some(error.to_owned());
-            delivery.error_id = Some(ErrorId::of(seen.id.handler(), error));
-        });
+        self.set_status(
+            place,
+            Some(Status::Dead {
+                at: now,
+                is_parked: false,
+            }),
+            |delivery| {
+                delivery.claims += 1;
+                delivery.last_error = Some(error.to_owned());
+                delivery.error_id = Some(ErrorId::of(seen.id.handler(), error));
+            },
+        );
         Some(())
     }
 

@@ -34,6 +34,8 @@ pub struct Delivery {
     pub stored_at: Timestamp,
     /// When the delivery was dead-lettered, if it is a dead letter.
     pub died_at: Option<Timestamp>,
+    /// Whether the delivery is a dead letter that blocks the later deliveries of its ordering key.
+    pub is_parked: bool,
     /// The session name of the dispatcher that has claimed the delivery, or `None` if the delivery is not claimed.
     pub session: Option<String>,
     /// The error of the last failed attempt.
@@ -70,6 +72,7 @@ impl Delivery {
             due_at,
             stored_at,
             died_at: None,
+            is_parked: false,
             session: None,
             error: None,
             error_id: None,
@@ -152,6 +155,7 @@ pub struct Located {
 }
 
 /// The position of a delivery in the queue of unfinished deliveries that have the same handler and key.
+/// A dead letter that parks the key counts as part of this queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chain {
     /// The first delivery in the queue for this handler and ordering key. If workers have claimed deliveries in the

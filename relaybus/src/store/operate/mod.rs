@@ -69,11 +69,28 @@ pub trait AdminStore: Send + Sync {
         limit: usize,
     ) -> Answer<'a, Page<Delivery>>;
 
+    /// Returns a page of up to `limit` dead letters of `handler` that park their keys, in any stable order. `after` is
+    /// as for [`page`](Self::page). A store may omit a dead letter that is not the first delivery of its key.
+    ///
+    /// The default returns an empty page, which suits a store without
+    /// [`Capabilities::parks_keys`](super::Capabilities::parks_keys).
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        let _ = (handler, after, limit);
+        let (items, next) = (Vec::new(), None);
+        Box::pin(std::future::ready(Ok(Page { items, next })))
+    }
+
     /// Looks up an event together with its unfinished and dead-lettered deliveries.
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>>;
 
     /// Returns the position of `delivery` among the unfinished deliveries with the same handler and key. Returns
     /// `None` if the delivery has no key, or if the key has no unfinished deliveries.
+    /// A dead letter that parks the key counts as unfinished here.
     fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>>;
 
     /// Returns up to `limit` groups of dead letters, for one handler or for all handlers, in any order. The dead

@@ -1,0 +1,98 @@
+//! Dead-letters claimed deliveries whose events are missing or cannot be read. No handler can run them, and every claim
+//! would find them first.
+
+use relaybus::store::operate::ErrorId;
+use relaybus::{Error, Result, clock::Timestamp, observe::ErrorInfo};
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+
+use crate::postgres::args::{Binds, Tid, Time};
+use crate::postgres::error::{TURN, store_error};
+use crate::postgres::inner::Inner;
+use crate::postgres::lease::session::{Held, PostgresSession};
+
+/// The error of a delivery whose event is not there.
+const GONE: &str =
+    "the event of this delivery was deleted from the table of events: delete its deliveries too";
+
+/// The same of one whose event is not as the store writes it.
+const BROKEN: &str =
+    "the event of this delivery cannot be read, because another program wrote it: publish it again";
+
+/// A dead letter that has just parked its key. The claim may also have returned later deliveries of that key.
+pub(super) struct Parked {
+    handler: i16,
+    key: i64,
+    sequence: i64,
+}
+
+impl Parked {
+    pub(super) fn blocks(&self, held: &Held) -> bool {
+        (held.handler, held.key) == (self.handler, Some(self.key)) && held.sequence > self.sequence
+    }
+
+    fn read(row: &PgRow) -> sqlx::Result<Self> {
+        Ok(Self {
+            handler: row.try_get(0)?,
+            key: row.try_get(1)?,
+            sequence: row.try_get(2)?,
+        })
+    }
+}
+
+impl Inner {
+    /// Dead-letters the deliveries whose events cannot be read.
+    pub(super) async fn bury_broken(
+        &self,
+        session: &mut PostgresSession,
+        broken: &[(Tid, i64)],
+        now: Timestamp,
+    ) -> Result<Vec<Parked>> {
+        let (at, ids): (Vec<Tid>, Vec<i64>) = broken.iter().copied().unzip();
+        let binds = burial_binds(session, BROKEN, now)
+            .bind("at", at)
+            .bind("ids", ids);
+        let (statement, binds) =
+            session.dead_lettering(&self.sql.bury_broken, &self.sql.bury_broken_parking, binds);
+        let rows = session.connection.rows(statement, binds).await;
+        rows.and_then(parked_in)
+            .map_err(|error| store_error(TURN, error))
+    }
+
+    /// Dead-letters the deliveries whose events another program has deleted.
+    pub(super) async fn bury_gone(
+        &self,
+        session: &mut PostgresSession,
+        now: Timestamp,
+    ) -> Result<Vec<Parked>> {
+        let binds = burial_binds(session, GONE, now).bind("owner", session.owner.as_str());
+        let (statement, binds) =
+            session.dead_lettering(&self.sql.bury_gone, &self.sql.bury_gone_parking, binds);
+        let rows = session.connection.rows(statement, binds).await;
+        rows.and_then(parked_in)
+            .map_err(|error| store_error(TURN, error))
+    }
+}
+
+/// What buries deliveries of a session that nobody can run.
+fn burial_binds(session: &PostgresSession, why: &'static str, now: Timestamp) -> Binds {
+    let error = ErrorInfo::of(&Error::store(why, None)).to_json();
+    let all = session.handlers.iter();
+    let kinds = all.map(|own| (own.id, ErrorId::of(&own.name, &error).0));
+    let (handlers, error_ids): (Vec<i16>, Vec<i32>) = kinds.unzip();
+    Binds::default()
+        .bind("handlers", handlers)
+        .bind("error_ids", error_ids)
+        .bind("now", Time::from(now))
+        .bind("error", error)
+}
+
+fn parked_in(rows: Vec<PgRow>) -> sqlx::Result<Vec<Parked>> {
+    let mut parked = Vec::new();
+    for row in &rows {
+        if row.try_get::<Option<bool>, _>(3)? == Some(true) {
+            parked.push(Parked::read(row)?);
+        }
+    }
+    Ok(parked)
+}

@@ -1,0 +1,47 @@
+//! Lists the dead letters that park their keys. A cursor holds the key's number and the sequence number.
+
+use relaybus::store::operate::{Delivery, Page};
+use relaybus::{Result, registry::HandlerId};
+use sqlx::Row;
+
+use super::admin_query::AdminQuery;
+use super::rows;
+use crate::postgres::args::Binds;
+use crate::postgres::inner::Inner;
+
+pub(super) async fn page(
+    store: &Inner,
+    handler: &HandlerId,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Page<Delivery>> {
+    let (key, sequence) = match after {
+        Some(text) => parse(text).ok_or_else(|| rows::not_a_place(text))?,
+        None => (i64::MIN, i64::MIN),
+    };
+    let limit = limit.max(1);
+    let binds = Binds::default()
+        .bind("handler", handler.as_str())
+        .bind("key", key)
+        .bind("sequence", sequence)
+        .bind("limit", rows::bigint(limit.saturating_add(1)));
+    let query = AdminQuery::new("list deliveries", &store.sql.page_parked, binds);
+    let found = query.ask(store, |row| {
+        Ok((
+            rows::delivery(row)?,
+            row.try_get("key_number")?,
+            row.try_get("sequence")?,
+        ))
+    });
+    let found: Vec<(Delivery, i64, i64)> = found.await?;
+    let last = found.get(limit - 1).filter(|_| found.len() > limit);
+    Ok(Page {
+        next: last.map(|(_, key, sequence)| format!("{key}_{sequence}")),
+        items: found.into_iter().take(limit).map(|row| row.0).collect(),
+    })
+}
+
+fn parse(cursor: &str) -> Option<(i64, i64)> {
+    let (key, sequence) = cursor.split_once('_')?;
+    Some((key.parse().ok()?, sequence.parse().ok()?))
+}

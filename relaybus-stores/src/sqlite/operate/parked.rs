@@ -1,0 +1,71 @@
+//! Parked keys: lists the dead letters that block their keys, and releases those keys.
+//!
+//! # Invariant
+//!
+//! A parked dead letter has a row in `dead`, and a *marker* that keeps its place in the order of its key. The marker is
+//! the delivery's former row in `ready`, with `due_at = i64::MAX` and `claims = -1`. Both rows are written, moved and
+//! deleted in one transaction.
+//!
+//! The unchanged triggers treat a marker as a head that is never due. Later deliveries queue behind it in `waiting`,
+//! and a claim does not read it. An earlier delivery moves it to `waiting` until that delivery has finished. Clock
+//! corrections match only `claims = 0` or `claims > 0`, so they skip it, also in release 0.2.0. Counts and listings
+//! scan past markers, so they read one more row for each parked key.
+//!
+//! Release 0.2.0 deletes a dead letter without its marker. Such a marker is shown as a pending delivery that is never
+//! due, so that an operator can find it and use `run-now` or `give-up`.
+
+use relaybus::store::operate::{Change, Delivery, Page};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use sqlx::sqlite::SqliteConnection;
+
+use super::cursor::{Cursor, page_of, rows_for};
+use super::page::with_cursor;
+use super::rows::dead_binds;
+use crate::sqlite::args::Binds;
+use crate::sqlite::connection::call::{Call, run};
+use crate::sqlite::inner::Inner;
+
+/// The name of this list in its cursors.
+const LIST: &str = "p";
+
+pub(super) async fn page(
+    store: &Inner,
+    handler: &HandlerId,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Page<Delivery>> {
+    let after = Cursor::read(LIST, after)?;
+    let binds = Binds::default()
+        .with("handler", handler.as_str())
+        .with("seq", after.map_or(i64::MIN, |after| after.seq))
+        .with("limit", rows_for(limit));
+    let rows = store.ask(&store.sql.operate.page_parked, binds, with_cursor);
+    Ok(page_of(LIST, rows.await?, limit))
+}
+
+/// Deletes the markers of the dead letters that `change` requeues or discards, and gives their keys new heads.
+pub(super) async fn release(
+    store: &Inner,
+    connection: &mut SqliteConnection,
+    change: &Change,
+) -> sqlx::Result<()> {
+    let mut letters: Vec<&Delivery> = match change {
+        Change::Requeue(letters) => letters.iter().map(|(letter, _)| letter).collect(),
+        Change::Discard(letters) => letters.iter().collect(),
+        _ => Vec::new(),
+    };
+    letters.retain(|letter| letter.is_parked);
+    if letters.is_empty() {
+        return Ok(());
+    }
+    let binds = dead_binds(letters.iter().map(|letter| (*letter, Timestamp::EPOCH)));
+    run(connection, Call::new(&store.sql.operate.unpark, binds)).await?;
+    let keys: Vec<(&str, &str)> = letters
+        .iter()
+        .filter_map(|letter| Some((letter.id.handler().as_str(), letter.key.as_ref()?.as_str())))
+        .collect();
+    for promotion in store.reorder_calls(&keys) {
+        run(connection, promotion).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,54 @@
+//! Parked keys: their cost for other keys, and events that are unreadable or missing.
+
+use std::sync::Arc;
+
+use relaybus::store::EventStore;
+
+use crate::desk::{Desk, open};
+use crate::kit::connect;
+use crate::parked_keys::{
+    Blocker, an_unreadable_event_parks_its_key, block_keys, drain_other_keys,
+};
+
+/// Returns the rows that have been read from the deliveries table and its indexes. A connection reports them when it
+/// ends, so this closes the store and opens a new one.
+async fn rows_read(desk: &mut Desk) -> i64 {
+    const READ: &str = "SELECT sum(pg_stat_get_tuples_returned(oid))::bigint FROM pg_class
+        WHERE relnamespace = $1::regnamespace AND relname ~ 'deliveries'";
+    desk.store.close().await.unwrap();
+    desk.until(0, "true").await;
+    desk.store = open(&desk.schema);
+    desk.store.verify().await.unwrap();
+    let read = sqlx::query_scalar(READ).bind(&desk.schema.name);
+    read.fetch_one(&mut connect().await).await.unwrap()
+}
+
+#[tokio::test]
+async fn parked_keys_cost_other_keys_one_index_entry_more_than_retrying_keys() {
+    let mut costs = Vec::new();
+    for blocker in [Blocker::Retry, Blocker::ParkedDeadLetter] {
+        let mut desk = Desk::new().await;
+        desk.run("ALTER TABLE @deliveries SET (autovacuum_enabled = off)")
+            .await;
+        block_keys(&Arc::new(desk.store.clone()), blocker).await;
+        let before = rows_read(&mut desk).await;
+        let turns = drain_other_keys(&Arc::new(desk.store.clone()), blocker).await;
+        costs.push((turns, rows_read(&mut desk).await - before));
+    }
+    println!("cycles and rows: {costs:?}");
+    let (retrying, parked) = (costs[0], costs[1]);
+    assert!(parked.0 <= retrying.0, "{costs:?}");
+    assert!((1..=retrying.1 + 10_000).contains(&parked.1), "{costs:?}");
+}
+
+#[tokio::test]
+async fn an_unreadable_or_missing_event_is_parked() {
+    for damage in [
+        "UPDATE @events SET correlation_id = '\\x0102' WHERE type = 'damaged'",
+        "DELETE FROM @events WHERE type = 'damaged'",
+    ] {
+        let desk = Desk::new().await;
+        let damage = async { drop(desk.run(damage).await) };
+        an_unreadable_event_parks_its_key(&Arc::new(desk.store.clone()), damage).await;
+    }
+}
