@@ -160,7 +160,7 @@ pub use event::Event;
 pub use memory::MemoryStore;
 pub use on_dead::OnDead;
 pub use publish::EventBatch;
-pub use registry::State;
+pub use registry::{Backfill, State};
 pub use relaybus_macros::{Event, catalog, consumer, consumers};
 pub use relaybus_macros::{allow_external_call, lint_transactions, transaction};
 pub use retry::RetryPolicy;

@@ -7,6 +7,7 @@ use super::handled::CatalogEntry;
 use crate::engine::{Given, Kind};
 use crate::event::{EventType, HashedType, TakenType};
 use crate::on_dead::OnDead;
+use crate::registry::Backfill;
 use crate::registry::{ConsumerOptions, Order, SetTimeout};
 use crate::retry::RetryOverrides;
 
@@ -35,6 +36,11 @@ impl CatalogOptions {
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = Some(prefix.into());
         self
+    }
+
+    /// Gives the handlers past events when they subscribe for the first time. This requires durable subscriptions.
+    pub fn backfill(self, backfill: Backfill) -> Self {
+        self.set(|options| options.backfill = Some(backfill))
     }
 
     /// Overrides retry settings. Settings that are not overridden come from the bus's retry policy.

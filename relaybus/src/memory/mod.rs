@@ -64,6 +64,7 @@ mod lease;
 mod operate;
 mod settle;
 mod state;
+mod subscriptions;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -73,12 +74,14 @@ pub use transaction::MemoryTransaction;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use append::{StagedEvent, check_types};
+use append::StagedEvent;
 use state::State;
+use subscriptions::OpenPublishers;
 
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::store::operate::AdminStore;
+use crate::store::subscriptions::SubscriptionStore;
 use crate::store::{
     AfterCrash, AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery,
     EventPage, EventQuery, EventStore, Family, Lease, LeaseState, PurgeRequest, Purged,
@@ -167,6 +170,7 @@ const PRODUCTION: &str = "production";
 pub(crate) struct Shared {
     state: Mutex<State>,
     watchers: Watchers,
+    open_publishers: Arc<OpenPublishers>,
 }
 
 impl Shared {
@@ -263,7 +267,8 @@ impl EventStore for MemoryStore {
         let mut is_due = false;
         let mut outcomes = Vec::with_capacity(staged.len());
         let mut state = self.shared.lock();
-        check_types(&batch.events, |id| state.type_of(id))?;
+        state.check_version(batch)?;
+        batch.check_ids(|id| state.copy_of(id))?;
         for event in &staged {
             let outcome = state.append(event);
             is_due |= event.is_due(outcome);
@@ -362,6 +367,10 @@ impl EventStore for MemoryStore {
     }
 
     fn operate(&self) -> Option<&dyn AdminStore> {
+        Some(self)
+    }
+
+    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
         Some(self)
     }
 

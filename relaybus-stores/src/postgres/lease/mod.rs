@@ -36,6 +36,12 @@ const LOOKING: &str = "look up a delivery";
 const NUMBER_ATTEMPTS: usize = 300;
 impl Inner {
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
+        if !request.parking.is_empty() {
+            self.require_additions("`on_dead = \"park\"`").await?;
+        } else if !self.sql.has_looked() {
+            // Only the revised statements respect keys that other workers have parked.
+            self.look_for_additions().await?;
+        }
         self.forget_handlers();
         let numbers = self.handler_numbers(request.handlers.iter()).await?;
         let mut handlers: Vec<Own> = numbers

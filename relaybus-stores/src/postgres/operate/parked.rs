@@ -19,6 +19,9 @@ pub(super) async fn page(
         Some(text) => parse(text).ok_or_else(|| rows::not_a_place(text))?,
         None => (i64::MIN, i64::MIN),
     };
+    if !store.sql.has_additions() {
+        store.look_for_additions().await?;
+    }
     let limit = limit.max(1);
     let binds = Binds::default()
         .bind("handler", handler.as_str())
