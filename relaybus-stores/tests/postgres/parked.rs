@@ -10,10 +10,12 @@ use crate::parked_keys::{
     Blocker, an_unreadable_event_parks_its_key, block_keys, drain_other_keys,
 };
 
-/// Returns the rows that have been read from the deliveries table and its indexes. A connection reports them when it
+/// Returns the live rows that have been read from the deliveries table, directly or through an index. Old row versions
+/// are left out, because their number depends on the snapshots of other tests. A connection reports its counts when it
 /// ends, so this closes the store and opens a new one.
 async fn rows_read(desk: &mut Desk) -> i64 {
-    const READ: &str = "SELECT sum(pg_stat_get_tuples_returned(oid))::bigint FROM pg_class
+    const READ: &str = "SELECT sum(pg_stat_get_tuples_fetched(oid)
+            + CASE relkind WHEN 'r' THEN pg_stat_get_tuples_returned(oid) ELSE 0 END)::bigint FROM pg_class
         WHERE relnamespace = $1::regnamespace AND relname ~ 'deliveries'";
     desk.store.close().await.unwrap();
     desk.until(0, "true").await;
