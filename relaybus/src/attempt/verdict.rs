@@ -263,6 +263,7 @@ mod tests {
             concurrency: None,
             order: Order::Strict,
             on_dead: crate::OnDead::Release,
+            backfill: None,
             transactional: false,
         }
     }
