@@ -18,6 +18,7 @@ pub(crate) struct Settings {
     timeout: Option<Timeout>,
     concurrency: Option<usize>,
     replay: bool,
+    parks: bool,
 }
 
 #[derive(Default)]
@@ -56,6 +57,7 @@ impl Settings {
             timeout: timeout(arguments, diag),
             concurrency: arguments.count("concurrency", diag),
             replay: choice(arguments, "order", &["strict", "replay"], diag) == Some("replay"),
+            parks: choice(arguments, "on_dead", &["release", "park"], diag) == Some("park"),
         }
     }
 
@@ -77,6 +79,7 @@ impl Settings {
             && self.timeout.is_none()
             && self.concurrency.is_none()
             && !self.replay
+            && !self.parks
         {
             return quote!(__relaybus::ConsumerOptions::NONE);
         }
@@ -94,7 +97,10 @@ impl Settings {
         } else {
             quote!(Strict)
         };
-        quote!(__relaybus::ConsumerOptions::new(#retry, #timeout, #concurrency, __relaybus::Order::#order))
+        let on_dead = self
+            .parks
+            .then(|| quote!(.on_dead(__relaybus::OnDead::Park)));
+        quote!(__relaybus::ConsumerOptions::new(#retry, #timeout, #concurrency, __relaybus::Order::#order) #on_dead)
     }
 }
 

@@ -115,7 +115,7 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         ),
         index(
             "{parked}",
-            "{deliveries} (handler, key) WHERE dead AND parked",
+            "{deliveries} (handler, key, sequence) WHERE parked",
         ),
     ],
 ];

@@ -114,11 +114,12 @@ impl Names {
     }
 }
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     include_str!("sql/subscriptions.sql"),
     include_str!("sql/append.sql"),
     include_str!("sql/turn.sql"),
     include_str!("sql/settle.sql"),
+    include_str!("sql/parked.sql"),
     include_str!("sql/session.sql"),
     include_str!("sql/admin.sql"),
     include_str!("sql/purge.sql"),
@@ -152,6 +153,7 @@ statements! {
         settle_turn;
         loose;
         settle;
+        settle_parking = settle + parks + settles;
         complete_alone_unkeyed = complete_alone;
         complete_alone_keyed = complete_alone + keyed;
         complete_unkeyed = complete_in + in_transaction;
@@ -160,7 +162,9 @@ statements! {
         place_keyed = place + keyed;
         locate;
         bury_broken;
+        bury_broken_parking = bury_broken + parks;
         bury_gone;
+        bury_gone_parking = bury_gone + parks;
         bring_forward;
         newest;
         insert_session;
@@ -185,9 +189,6 @@ statements! {
         list;
         list_dead;
         events_listed;
-        requeue;
-        statistics;
-        backlog;
         purge_candidates;
         purge_delete;
         purge_dead;
@@ -201,12 +202,13 @@ statements! {
         page_unfinished;
         page_failing;
         page_key;
+        page_parked;
         page_dead;
         page_dead_in_order;
         chain;
         dead_groups;
         count_dead;
-        event_keys;
+        count_completed;
         deliveries_of;
         events_by_id;
         events_between;
@@ -260,6 +262,7 @@ pub(super) struct Statements {
     /// With the part `revised`.
     revised: Sql,
     has_additions: AtomicBool,
+    has_looked: AtomicBool,
 }
 
 impl Statements {
@@ -268,6 +271,7 @@ impl Statements {
             plain: Sql::new(&texts(names, history, false)),
             revised: Sql::new(&texts(names, history, true)),
             has_additions: AtomicBool::new(false),
+            has_looked: AtomicBool::new(false),
         }
     }
 
@@ -277,6 +281,12 @@ impl Statements {
 
     pub(super) fn set_has_additions(&self, has_additions: bool) {
         self.has_additions.store(has_additions, Ordering::Release);
+        self.has_looked.store(true, Ordering::Release);
+    }
+
+    /// Returns whether the tables have been checked for the additions at least once.
+    pub(super) fn has_looked(&self) -> bool {
+        self.has_looked.load(Ordering::Acquire)
     }
 }
 

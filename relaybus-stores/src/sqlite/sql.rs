@@ -10,11 +10,12 @@ use smallvec::SmallVec;
 
 use crate::statements::{Statement, Texts, statements};
 
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     include_str!("sql/admin.sql"),
     include_str!("sql/append.sql"),
     include_str!("sql/clock.sql"),
     include_str!("sql/lease.sql"),
+    include_str!("sql/parked.sql"),
     include_str!("sql/purge.sql"),
     include_str!("sql/queries.sql"),
     include_str!("sql/schema.sql"),
@@ -29,7 +30,6 @@ const FILES: [&str; 13] = [
 statements! {
     /// The statements whose text never varies.
     Fixed {
-        backlog;
         begin;
         begin_batch;
         bring_forward;
@@ -54,13 +54,9 @@ statements! {
         purge_dead;
         purge_event;
         purge_old_dead;
-        requeue;
         rows_of_session;
         sessions_of_another_clock;
-        statistics;
         undo_batch;
-        unfinished;
-        unfinished_unkeyed;
         write_lock;
     }
 }
@@ -88,6 +84,7 @@ statements! {
     /// Those of operators.
     Operate {
         chain;
+        count_completed;
         count_dead;
         sessions_with;
         count_heads;
@@ -110,6 +107,7 @@ statements! {
         page_dead_in_order;
         page_failing;
         page_key;
+        page_parked;
         page_unfinished;
         pause;
         pauses;
@@ -123,6 +121,7 @@ statements! {
         run_now;
         sessions;
         take_record;
+        unpark;
         discard_pending = discard_pending + keys;
         subscriptions_version;
         advance_version;
@@ -180,7 +179,7 @@ type Shape = (&'static str, SmallVec<[Part; 8]>);
 type Example = (&'static str, &'static str, &'static [Part]);
 
 /// One of each statement whose text depends on what it is for.
-const EXAMPLES: [Example; 16] = [
+const EXAMPLES: [Example; 17] = [
     (
         "append",
         "append",
@@ -242,6 +241,11 @@ const EXAMPLES: [Example; 16] = [
         "bury_keyed",
         "bury",
         &[("begin", 1), ("keys", 1), ("commit", 1)],
+    ),
+    (
+        "bury_parked",
+        "bury",
+        &[("begin", 1), ("keys", 1), ("parks", 1), ("commit", 1)],
     ),
     ("free", "free", &[("rows", 2)]),
     ("free_own", "free", &[("own", 1), ("rows", 2)]),

@@ -262,6 +262,8 @@ mod tests {
             timeout: None,
             concurrency: None,
             order: Order::Strict,
+            on_dead: crate::OnDead::Release,
+            backfill: None,
             transactional: false,
         }
     }

@@ -11,6 +11,7 @@ use crate::engine::{DynCall, Given, Kind};
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventType, TakenType, TakenTypes};
+use crate::on_dead::OnDead;
 use crate::registry::Backfill;
 use crate::registry::{
     ConsumerOptions, FromDelivery, HandlerOutput, Needs, Order, Parts, SetTimeout, boxed,
@@ -223,6 +224,13 @@ impl Handler {
     #[must_use]
     pub fn order(mut self, order: Order) -> Self {
         self.given.options.order = order;
+        self
+    }
+
+    /// Sets whether a dead letter blocks the later events of its ordering key. Defaults to [`OnDead::Release`].
+    #[must_use]
+    pub fn on_dead(mut self, on_dead: OnDead) -> Self {
+        self.given.options.on_dead = on_dead;
         self
     }
 }

@@ -18,6 +18,7 @@
 //!    status.
 //! 2. A key is in its handler's queue if and only if it has pending deliveries, is not paused, and has no claimed
 //!    delivery. The queue entry is the key's earliest pending delivery.
+//!    A key is also left out while a parked dead letter comes before that delivery.
 //! 3. A delivery is processing if and only if one existing session has claimed it.
 //! 4. A fencing token is never issued twice.
 //!
@@ -82,10 +83,10 @@ use crate::error::{Error, Result};
 use crate::store::operate::AdminStore;
 use crate::store::subscriptions::SubscriptionStore;
 use crate::store::{
-    AfterCrash, AppendBatch, Appended, Capabilities, Completed, DeliveryId, DeliveryPage,
-    DeliveryQuery, EventPage, EventQuery, EventStore, Family, HandlerBacklog, Lease, LeaseState,
-    PurgeRequest, Purged, Requeued, SessionRequest, Settled, Settlement, Statistics,
-    TransactionOptions, Turn, TurnRequest, TypeRef, Verdict, WakeUp, WatchGuard, Watchers,
+    AfterCrash, AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery,
+    EventPage, EventQuery, EventStore, Family, Lease, LeaseState, PurgeRequest, Purged,
+    SessionRequest, Settled, Settlement, TransactionOptions, Turn, TurnRequest, TypeRef, Verdict,
+    WakeUp, WatchGuard, Watchers,
 };
 
 /// The handle family of the in-memory store. Its only handle type is [`MemoryTransaction`].
@@ -220,6 +221,7 @@ impl EventStore for MemoryStore {
             completion_history: self.shared.lock().completion_history,
             concurrent_writers: true,
             reports_commits: true,
+            parks_keys: true,
             ..Capabilities::none()
         }
     }
@@ -354,24 +356,6 @@ impl EventStore for MemoryStore {
 
     async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
         Ok(self.shared.lock().list_events(query))
-    }
-
-    async fn requeue(&self, ids: &[DeliveryId], now: Timestamp) -> Result<Vec<Requeued>> {
-        let mut state = self.shared.lock();
-        let requeued: Vec<Requeued> = ids.iter().map(|id| state.requeue(id, now)).collect();
-        drop(state);
-        if requeued.contains(&Requeued::Requeued) {
-            self.shared.watchers.wake();
-        }
-        Ok(requeued)
-    }
-
-    async fn statistics(&self, now: Timestamp) -> Result<Statistics> {
-        Ok(self.shared.lock().statistics(now))
-    }
-
-    async fn backlog(&self) -> Result<Vec<HandlerBacklog>> {
-        Ok(self.shared.lock().backlog())
     }
 
     async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {

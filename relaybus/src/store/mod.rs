@@ -45,7 +45,8 @@
 //! 3. *Fenced*: completing, rescheduling, dead-lettering or releasing a delivery has no effect unless the lease's
 //!    token is still valid.
 //! 4. *Ordered*: a delivery with a key can be claimed only when no earlier delivery with the same handler and key
-//!    is unfinished. "Earlier" means committed earlier. Dead-lettering a delivery unblocks the later ones. The
+//!    is unfinished. "Earlier" means committed earlier. Dead-lettering a delivery unblocks the later ones,
+//!    unless it [parks the key](#parked-keys). The
 //!    deliveries of an unordered event ([`NewEvent::is_unordered`]) have no key, including deliveries that are
 //!    added later.
 //! 5. *Single owner*: at most one live session is processing a delivery at any time.
@@ -63,6 +64,27 @@
 //! In a store that assigns lanes to sessions, a session may not see unclaimed deliveries in another session's
 //! lanes. The trait only guarantees that a session that keeps calling `turn` eventually claims every delivery that
 //! no other session holds.
+//!
+//! # Parked keys
+//!
+//! A store with [`Capabilities::parks_keys`] has one exception to invariant 4. When a session dead-letters a keyed
+//! delivery of a handler in [`SessionRequest::parking`], the dead letter is *parked*.
+//!
+//! **Invariant:** no claim returns a delivery that is later than a parked dead letter with the same handler and key.
+//! Only a requeue or a discard ends this. To a claim, a parked dead letter is an unfinished delivery that never
+//! becomes due. To every count and listing, it is a dead letter.
+//!
+//! | Interleaving | Rule |
+//! | --- | --- |
+//! | A crash between dead-lettering and parking | They are one atomic write. |
+//! | The session holds later deliveries of the run | They are released with it, and then wait. |
+//! | A publish on the key, before or after | It gets a later position, so it waits. |
+//! | A claim during a requeue | The dead letter becomes pending in the write that unparks it, so it runs first. |
+//! | An earlier delivery is requeued or added | It runs, because only later deliveries are blocked. It can be parked too. |
+//! | A session that does not park claims the key | It is blocked too: the state belongs to the dead letter. |
+//! | A repeated or late settlement | Parking ends the claim, so the fencing token no longer matches. |
+//! | A purge, `RunNow`, `GiveUp` or a clock correction | They skip a parked dead letter. `GiveUp` never parks. |
+//! | A hand-over | The dead letter moves no later than the deliveries that it blocks, and stays parked. |
 
 mod admin;
 mod alarm;
@@ -71,6 +93,7 @@ mod any;
 mod append;
 mod claim;
 mod database;
+mod defaults;
 mod fault;
 mod forward;
 mod handle;
@@ -139,6 +162,8 @@ pub struct Capabilities {
     /// The maximum number of handler transactions that can be open at once, if the store has such a limit. When the
     /// limit is reached, other transactional handlers wait for one of those transactions to end.
     pub handler_transactions: Option<usize>,
+    /// The store honours [`SessionRequest::parking`], which [`OnDead::Park`](crate::OnDead::Park) needs.
+    pub parks_keys: bool,
     /// Whether [`EventStore::begin`] accepts every isolation level. When this is `true`, it takes
     /// precedence over `strictest_isolation`.
     #[deprecated(
@@ -161,6 +186,7 @@ impl Capabilities {
             reports_commits: false,
             strictest_isolation: None,
             handler_transactions: None,
+            parks_keys: false,
             isolation_levels: false,
         }
     }
@@ -363,18 +389,55 @@ pub trait EventStore: Send + Sync + 'static {
 
     /// Makes dead letters pending again and resets their attempt counts. Returns one result per id. Deliveries that
     /// are not dead letters are left unchanged.
+    ///
+    /// The default implementation uses [`operate`](Self::operate). It writes one audit log entry for each handler and
+    /// for every 500 dead letters, with the actor `application`.
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION` if `operate` returns `None`.
     fn requeue<'a>(
         &'a self,
         ids: &'a [DeliveryId],
         now: Timestamp,
-    ) -> impl Future<Output = Result<Vec<Requeued>>> + Send + 'a;
+    ) -> impl Future<Output = Result<Vec<Requeued>>> + Send + 'a {
+        async move {
+            let admin = defaults::required(self.operate(), self.name(), "requeue")?;
+            // A caller whose clock is ahead of the store's must not delay the deliveries.
+            let now = self.server_time().await?.map_or(now, |time| time.min(now));
+            defaults::requeue(admin, ids, now).await
+        }
+    }
 
-    /// Returns the number of deliveries in each status, and the due time of the oldest due delivery.
-    fn statistics(&self, now: Timestamp) -> impl Future<Output = Result<Statistics>> + Send;
+    /// Returns the exact number of deliveries in each status, and the due time of the oldest due delivery.
+    ///
+    /// The default implementation uses [`operate`](Self::operate), and takes time in proportion to the backlog.
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION` if `operate` returns `None`.
+    fn statistics(&self, now: Timestamp) -> impl Future<Output = Result<Statistics>> + Send {
+        async move {
+            let admin = defaults::required(self.operate(), self.name(), "statistics")?;
+            let mut statistics = defaults::statistics(admin, now).await?;
+            if self.capabilities().completion_history {
+                statistics.completed = admin.count_completed().await?;
+            }
+            Ok(statistics)
+        }
+    }
 
-    /// Returns the number of unfinished deliveries of every handler that has any, including handlers that are not
+    /// Returns the exact number of unfinished deliveries of every handler that has any, including handlers that are not
     /// registered in this process.
-    fn backlog(&self) -> impl Future<Output = Result<Vec<HandlerBacklog>>> + Send;
+    ///
+    /// The default implementation uses [`operate`](Self::operate), and takes time in proportion to the backlog.
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION` if `operate` returns `None`.
+    fn backlog(&self) -> impl Future<Output = Result<Vec<HandlerBacklog>>> + Send {
+        async move {
+            let admin = defaults::required(self.operate(), self.name(), "backlog")?;
+            defaults::backlog(admin).await
+        }
+    }
 
     /// Deletes rows whose retention period has ended, up to approximately `limit` rows. Call it again while the
     /// result's `more` is `true`.
@@ -401,7 +464,8 @@ pub trait EventStore: Send + Sync + 'static {
 
     /// Returns the interface through which [`Admin`](crate::admin::Admin) queries and changes the store.
     ///
-    /// The default returns `None`. Such a store delivers events, but does not support the admin API.
+    /// The default returns `None`. Such a store delivers events, but does not support the admin API, and
+    /// must implement `requeue`, `statistics` and `backlog` itself.
     fn operate(&self) -> Option<&dyn operate::AdminStore> {
         None
     }

@@ -29,6 +29,7 @@ async fn plain(event: OrderPlaced) {
 
 #[consumer(
     order = "replay",
+    on_dead = "park",
     id = "shipping.ship",
     OrderPlaced,
     retry(
@@ -106,6 +107,7 @@ fn settings_are_the_attributes() {
     );
     assert_eq!(ship.options.concurrency, Some(4));
     assert_eq!(ship.options.order, Order::Replay);
+    assert_eq!(ship.options.on_dead, relaybus::OnDead::Park);
 
     let never = entry("macros::consumer::never").unwrap();
     assert_eq!(never.options.retry.attempts, Some(Attempts::Limited(5)));

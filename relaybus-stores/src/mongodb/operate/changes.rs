@@ -9,7 +9,6 @@ use relaybus::registry::HandlerId;
 use relaybus::store::operate::Delivery;
 use relaybus::{Result, clock::Timestamp};
 
-use crate::mongodb::admin::revival;
 use crate::mongodb::connection::commands::{Commands, id_parts};
 use crate::mongodb::documents::{
     Row, apart_id, bucket_of, due_field, event_id, lane, without_delivery,
@@ -166,7 +165,7 @@ impl Inner {
             .await?
             .pop()
             .flatten();
-        Ok(row.filter(|row| row.bucket.is_some()))
+        Ok(row.filter(|row| row.bucket.is_some() && !row.is_parked()))
     }
 
     /// The document of each that is as it was read, and that no session holds.
@@ -195,6 +194,19 @@ impl Inner {
             .map(|one| free.remove(&(one.id.clone(), one.position, one.claims)))
             .collect())
     }
+}
+
+/// Makes a dead letter pending, with all its attempts.
+fn revival(event: &EventId, row: &Row, due_at: Timestamp, now: Timestamp) -> Document {
+    let bucket = i32::from(bucket_of(lane(event, row.key.as_ref())));
+    let mut pending = doc! { due_field(row.key.as_ref()): due_at.as_micros(), "l": bucket };
+    let mut unset = doc! { "x": 1, "e": 1, "v": 1, "pv": 1, "a": 1 };
+    if due_at > now {
+        pending.insert("y", true);
+    } else {
+        unset.insert("y", 1);
+    }
+    doc! { "$set": pending, "$unset": unset, "$inc": { "c": 1_i64 } }
 }
 
 /// Deletes deliveries, and never an event.

@@ -72,6 +72,15 @@ impl AdminStore for Inner {
         self.in_turn(self.read_page(listing, after, limit))
     }
 
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        self.in_turn(self.read_parked(handler, after, limit))
+    }
+
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
         self.in_turn(self.read_located(event))
     }
@@ -91,6 +100,10 @@ impl AdminStore for Inner {
 
     fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count> {
         self.in_turn(self.count("errors", dead::within(range), counting))
+    }
+
+    fn count_completed(&self) -> Answer<'_, u64> {
+        self.in_turn(self.read_completed())
     }
 
     fn events<'a>(

@@ -36,6 +36,12 @@ const LOOKING: &str = "look up a delivery";
 const NUMBER_ATTEMPTS: usize = 300;
 impl Inner {
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
+        if !request.parking.is_empty() {
+            self.require_additions("`on_dead = \"park\"`").await?;
+        } else if !self.sql.has_looked() {
+            // Only the revised statements respect keys that other workers have parked.
+            self.look_for_additions().await?;
+        }
         self.forget_handlers();
         let numbers = self.handler_numbers(request.handlers.iter()).await?;
         let mut handlers: Vec<Own> = numbers
@@ -52,6 +58,8 @@ impl Inner {
         let mut session = PostgresSession::new(request.owner.clone(), 0, 0, connection, handlers);
         session.after_crash = request.after_crash.clone();
         session.siblings = request.siblings;
+        let parking = request.parking.iter().filter_map(|id| numbers.get(id));
+        session.parking = parking.copied().collect();
         // Its sign is there before its row tells of it.
         attend(&self.wakeups).await;
         self.wakeups.signs.add(request.alarm.clone());

@@ -12,7 +12,6 @@
 
 use relaybus::store::operate::{COUNTED, Chain, Delivery, EventSearch, Located};
 use relaybus::{Result, event::EventId, event::OrderingKey};
-use sqlx::Row;
 
 use super::admin_query::AdminQuery;
 use super::{events, rows};
@@ -29,16 +28,6 @@ pub(super) async fn event(store: &Inner, id: &EventId) -> Result<Option<Located>
     let wanted = vec![(encode_id(id.as_str()), event.envelope.key.clone())];
     let deliveries = deliveries(store, wanted).await?;
     Ok(Some(Located { event, deliveries }))
-}
-
-impl Inner {
-    /// What is left of the deliveries of events, whose ids are as they are stored.
-    pub(crate) async fn deliveries_of(&self, events: &[&[u8]]) -> Result<Vec<Delivery>> {
-        let binds = Binds::default().bind("events", events);
-        let keys = AdminQuery::new(LOOKING, &self.sql.event_keys, binds)
-            .ask(self, |row| Ok((row.try_get("id")?, rows::key(row)?)));
-        deliveries(self, keys.await?).await
-    }
 }
 
 async fn deliveries(

@@ -36,6 +36,7 @@ mod events;
 mod hand_over;
 mod locate;
 mod page;
+mod parked;
 mod pauses;
 mod queues;
 mod reports;
@@ -75,6 +76,15 @@ impl AdminStore for Inner {
         self.answer(page::read(self, listing, after, limit))
     }
 
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        self.answer(parked::page(self, handler, after, limit))
+    }
+
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
         self.answer(locate::event(self, event))
     }
@@ -94,6 +104,10 @@ impl AdminStore for Inner {
 
     fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count> {
         self.answer(dead::count(self, range, counting))
+    }
+
+    fn count_completed(&self) -> Answer<'_, u64> {
+        self.answer(queues::completed(self))
     }
 
     fn events<'a>(

@@ -12,7 +12,7 @@ d.id NOT IN (SELECT unnest(in_flight) FROM {sessions})
 -- The deliveries `found`, as operators see them.
 live AS MATERIALIZED (SELECT owner, in_flight FROM {sessions})
 SELECT d.id, d.event_id, d.attempts, d.claims, d.available_at, d.dead, d.updated_at, d.last_error, d.failures,
-  coalesce(d.error_id, 0) AS error_id, coalesce(d.sequence, d.id) AS sequence,
+  coalesce(d.error_id, 0) AS error_id, coalesce(d.sequence, d.id) AS sequence, d.key AS key_number, {>shown_parked},
   (SELECT h.name FROM {handlers} h WHERE h.id = d.handler) AS handler,
   (SELECT s.owner FROM live s WHERE NOT d.dead AND d.id = ANY(s.in_flight) LIMIT 1) AS session,
   coalesce(e.created_at, d.available_at) AS created_at, coalesce(e.type, 'deleted') AS type,
@@ -22,14 +22,21 @@ FROM found d LEFT JOIN LATERAL (SELECT f.created_at, f.type, f.key FROM {events}
 -- name: pending_times
 SELECT d.available_at FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND {>is_not_held}
 
+-- name: claimed
+SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND NOT ({>is_not_held})
+
 -- name: queues
--- binds: now counted
+-- binds: now counted exact
 SELECT h.name, w.waiting, w.oldest,
   (SELECT count(*) FROM (
     ({>pending_times} AND d.key IS NULL AND d.available_at > :now::timestamptz ORDER BY 1) UNION ALL
     ({>pending_times} AND d.key IS NOT NULL AND d.available_at > :now ORDER BY 1) LIMIT :counted::bigint) x) AS later,
   (SELECT count(*) FROM (
     SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND d.dead > false ORDER BY coalesce(d.error_id, 0) LIMIT :counted) x) AS dead,
+  CASE WHEN :exact::boolean AND EXISTS (SELECT 1 FROM {sessions} s WHERE h.id = ANY(s.handlers) AND cardinality(s.in_flight) > 0) THEN (
+    SELECT count(*) FROM (
+      ({>claimed} AND d.key IS NULL ORDER BY d.available_at) UNION ALL
+      ({>claimed} AND d.key IS NOT NULL ORDER BY d.available_at)) x) ELSE 0 END AS processing,
   w.waiting > 0 OR EXISTS (
     (SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.key IS NULL ORDER BY d.available_at DESC LIMIT 1) UNION ALL
     (SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.key IS NOT NULL ORDER BY d.available_at DESC LIMIT 1)) AS unfinished
@@ -65,12 +72,15 @@ WITH found AS (SELECT d.* {>of_the_key} AND d.sequence > :sequence ORDER BY d.se
 -- binds: handler key event counted
 WITH own AS (SELECT sequence FROM {events} WHERE id = :event)
 SELECT f.*,
-  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence < (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x) AS ahead,
-  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence > (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x) AS behind
+  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence < (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x){#revised}
+    + (SELECT count(*) {>parked_of_the_key} AND p.sequence < (SELECT sequence FROM own)){/revised} AS ahead,
+  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence > (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x){#revised}
+    + (SELECT count(*) {>parked_of_the_key} AND p.sequence > (SELECT sequence FROM own)){/revised} AS behind
 FROM (
   WITH found AS (
     SELECT d.* FROM (SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT :counted) d WHERE NOT ({>is_not_held})
-    UNION ALL (SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT 1) LIMIT 1
+    UNION ALL (SELECT * FROM ((SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT 1){#revised}
+      UNION ALL (SELECT p.* {>parked_of_the_key} ORDER BY p.sequence LIMIT 1){/revised}) f ORDER BY f.sequence LIMIT 1) LIMIT 1
   ), {>shown}) f
 
 -- name: kinds
@@ -124,8 +134,8 @@ WITH found AS (
   ORDER BY coalesce(d.sequence, d.id), d.id LIMIT :limit
 ), {>shown}
 
--- name: event_keys
-SELECT w.id, (SELECT e.key FROM {events} e WHERE e.id = w.id) AS key FROM unnest(:events::bytea[]) AS w(id)
+-- name: count_completed
+SELECT {#history}(SELECT count(*) FROM {completed}){/history}{^history}0::bigint{/history} AS completed
 
 -- name: deliveries_of
 -- The three places of `operate/locate.rs`.

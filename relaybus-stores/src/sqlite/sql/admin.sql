@@ -1,39 +1,4 @@
--- What operators ask.
-
--- name: statistics
--- Reads all of `ready` and `waiting`.
-SELECT coalesce(sum(session IS NULL), 0), coalesce(sum(session IS NOT NULL), 0),
-  min(CASE WHEN session IS NULL AND due_at <= :now THEN due_at END) FROM {ready};
-SELECT count(*), min(CASE WHEN due_at <= :now THEN due_at END) FROM {waiting};
-SELECT count(*) FROM {dead};
-SELECT count(*) FROM {completed_deliveries};
-
--- name: backlog
--- Reads as `statistics` does.
-SELECT handler, sum(unfinished) FROM (
-  SELECT handler, count(*) AS unfinished FROM {ready} GROUP BY handler
-  UNION ALL SELECT handler, count(*) AS unfinished FROM {waiting} GROUP BY handler)
-GROUP BY handler ORDER BY handler;
-
--- name: requeue
--- The first statement tells what there is.
--- binds: id handler now
-SELECT e.seq, CASE WHEN e.unordered IS NULL THEN e.key END, EXISTS (SELECT 1 FROM {dead} d WHERE d.seq = e.seq AND d.handler = :handler)
-FROM {events} e WHERE e.id = :id;
-INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures)
-SELECT d.handler, :now, d.seq, d.claims, 0, d.key, d.last_error, d.failures
-FROM {events} e CROSS JOIN {dead} d ON d.seq = e.seq AND d.handler = :handler WHERE e.id = :id;
-DELETE FROM {dead} WHERE seq = (SELECT seq FROM {events} WHERE id = :id) AND handler = :handler;
-{>handed_back}
-
--- name: unfinished
--- Whether a delivery that is not dead is there.
-SELECT 1 FROM {waiting} WHERE handler = :handler AND key = :key AND seq = :seq
-UNION ALL SELECT 1 FROM {ready} WHERE handler = :handler AND key = :key AND seq = :seq;
-
--- name: unfinished_unkeyed
--- Reads the rows of its handler.
-SELECT 1 FROM {ready} WHERE handler = :handler AND seq = :seq;
+-- The lists of deliveries and events.
 
 -- name: events
 -- A page of events in the order of their ids.
@@ -44,11 +9,11 @@ FROM {events} e WHERE e.id > :after AND (:type IS NULL OR e.type = :type) ORDER 
 -- name: list
 -- A page of deliveries in the order of their events: of one status, or of `all`.
 -- binds: after_seq after_handler limit handler key type
-SELECT l.*, e.id, e.type, e.created_at, e.key FROM (
+SELECT l.*, e.id, e.type, e.created_at, e.key, l.status = 3 AND {>is_parked} FROM (
   {#pending}SELECT d.seq, d.handler, d.key, d.attempts, d.due_at, NULL AS ended_at, 0 AS status, d.claims, NULL AS session, d.last_error
-  FROM {ready} d WHERE d.session IS NULL {>filter}
+  FROM {ready} d WHERE d.session IS NULL AND {>is_no_marker} {>filter}
   UNION ALL SELECT d.seq, d.handler, d.key, d.attempts, d.due_at, NULL, 0, d.claims, NULL, d.last_error
-  FROM {waiting} d WHERE true {>filter}{/pending}
+  FROM {waiting} d WHERE {>is_no_marker} {>filter}{/pending}
   {#all}UNION ALL{/all}
   {#processing}SELECT d.seq, d.handler, d.key, d.attempts, d.due_at, NULL AS ended_at, 1 AS status, d.claims, d.session, d.last_error
   FROM {ready} d WHERE d.session IS NOT NULL {>filter}{/processing}

@@ -29,8 +29,8 @@ impl AdminStore for MemoryStore {
         "in memory".to_owned()
     }
 
-    fn queues(&self, _counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
-        self.answer(move |state| Ok(state.count_queues(now)))
+    fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
+        self.answer(move |state| Ok(state.count_queues(counting, now)))
     }
 
     fn page<'a>(
@@ -40,6 +40,15 @@ impl AdminStore for MemoryStore {
         limit: usize,
     ) -> Answer<'a, Page<Delivery>> {
         self.answer(move |state| state.page(listing, after, limit))
+    }
+
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        self.answer(move |state| state.parked(handler, after, limit))
     }
 
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
@@ -61,6 +70,10 @@ impl AdminStore for MemoryStore {
 
     fn count_dead<'a>(&'a self, range: &'a DeadRange, _counting: Counting) -> Answer<'a, Count> {
         self.answer(move |state| Ok(state.count_dead(range)))
+    }
+
+    fn count_completed(&self) -> Answer<'_, u64> {
+        self.answer(|state| Ok(state.queues.iter().map(|own| own.counts.completed).sum()))
     }
 
     fn events<'a>(

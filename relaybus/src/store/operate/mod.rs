@@ -40,7 +40,7 @@ use std::ops::Range;
 pub use futures_util::future::BoxFuture;
 
 use crate::clock::Timestamp;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 
@@ -69,11 +69,28 @@ pub trait AdminStore: Send + Sync {
         limit: usize,
     ) -> Answer<'a, Page<Delivery>>;
 
+    /// Returns a page of up to `limit` dead letters of `handler` that park their keys, in any stable order. `after` is
+    /// as for [`page`](Self::page). A store may omit a dead letter that is not the first delivery of its key.
+    ///
+    /// The default returns an empty page, which suits a store without
+    /// [`Capabilities::parks_keys`](super::Capabilities::parks_keys).
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        let _ = (handler, after, limit);
+        let (items, next) = (Vec::new(), None);
+        Box::pin(std::future::ready(Ok(Page { items, next })))
+    }
+
     /// Looks up an event together with its unfinished and dead-lettered deliveries.
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>>;
 
     /// Returns the position of `delivery` among the unfinished deliveries with the same handler and key. Returns
     /// `None` if the delivery has no key, or if the key has no unfinished deliveries.
+    /// A dead letter that parks the key counts as unfinished here.
     fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>>;
 
     /// Returns up to `limit` groups of dead letters, for one handler or for all handlers, in any order. The dead
@@ -88,6 +105,17 @@ pub trait AdminStore: Send + Sync {
 
     /// Counts the dead letters in `range`.
     fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count>;
+
+    /// Counts the entries of the completion history exactly. It is called only on a store that has
+    /// [`Capabilities::completion_history`](super::Capabilities::completion_history).
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
+    fn count_completed(&self) -> Answer<'_, u64> {
+        Box::pin(std::future::ready(Err(Error::configuration(
+            "the store cannot count its completion history: implement `AdminStore::count_completed` for it",
+        ))))
+    }
 
     /// Returns up to `limit` events that match `search`.
     fn events<'a>(&'a self, search: EventSearch<'a>, limit: usize)
