@@ -18,6 +18,7 @@ macro_rules! page {
         #[doc = "[comparison]: crate::docs::comparison"]
         #[doc = "[publishing]: crate::docs::publishing"]
         #[doc = "[handlers]: crate::docs::handlers"]
+        #[doc = "[subscriptions]: crate::docs::subscriptions"]
         #[doc = "[testing]: crate::docs::testing"]
         #[doc = "[catalogs]: crate::docs::catalogs"]
         #[doc = "[brokers]: crate::docs::brokers"]
@@ -53,6 +54,7 @@ page!(guarantees, include_str!("../docs/guarantees.md"));
 page!(comparison, include_str!("../docs/comparison.md"));
 page!(publishing, include_str!("../docs/publishing.md"));
 page!(handlers, include_str!("../docs/handlers.md"));
+page!(subscriptions, include_str!("../docs/subscriptions.md"));
 page!(testing, include_str!("../docs/testing.md"));
 page!(catalogs, include_str!("../docs/catalogs.md"));
 page!(brokers, include_str!("../docs/brokers.md"));

@@ -26,6 +26,7 @@ page!(Errors, include_str!("../../docs/errors.md"));
 page!(Start, include_str!("../../docs/start.md"));
 page!(Publishing, include_str!("../../docs/publishing.md"));
 page!(Handlers, include_str!("../../docs/handlers.md"));
+page!(Subscriptions, include_str!("../../docs/subscriptions.md"));
 page!(Testing, include_str!("../../docs/testing.md"));
 page!(Production, include_str!("../../docs/production.md"));
 page!(Telemetry, include_str!("../../docs/telemetry.md"));

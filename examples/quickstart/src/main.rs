@@ -187,6 +187,7 @@ fn build<S: EventStore>(
     let builder = metrics::watched(builder);
     let bus = builder
         .source("quickstart")
+        .durable_subscriptions(true)
         .version(env!("CARGO_PKG_VERSION"))
         .discover_handlers()
         .provide(tables.clone())

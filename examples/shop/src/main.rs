@@ -38,6 +38,7 @@ async fn main() -> Result<(), BoxError> {
     };
     let bus = RelayBus::builder(store)
         .source("shop")
+        .durable_subscriptions(true)
         .handler_timeout("30s")
         .handlers(handlers![sum, confirm, ship, remind])
         .provide(partners)

@@ -56,7 +56,7 @@ pub enum Binding {
 /// Encodes events as broker messages, and decodes broker messages into events.
 ///
 /// Both methods must be pure functions. In particular, decoding a redelivered message must produce the same event id,
-/// because the inbox deduplicates events by id.
+/// because the inbox deduplicates events by source and id.
 ///
 /// ```
 /// use relaybus::Envelope;

@@ -45,6 +45,7 @@ pub fn route() -> CatalogRoute<OrderEvents> {
 pub fn builder(store: SqliteStore, wire: Arc<dyn Transport>) -> RelayBusBuilder<SqliteStore> {
     RelayBus::builder(store)
         .source("orders")
+        .durable_subscriptions(true)
         .module::<orders>()
         .transport(wire)
         .receive_from("wire", ["two-services.shipments"])

@@ -67,6 +67,7 @@ async fn call_back(event: OrderCancelled, tx: &mut SqliteTransaction) -> Result 
 pub fn builder(store: SqliteStore, wire: Arc<dyn Transport>) -> RelayBusBuilder<SqliteStore> {
     RelayBus::builder(store)
         .source("shipping")
+        .durable_subscriptions(true)
         .module::<shipping>()
         .transport(wire)
         .receive_from("wire", ["two-services.orders"])
