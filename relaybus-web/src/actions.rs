@@ -1,9 +1,15 @@
 //! Plans and executes admin actions, for both the pages and the API.
 
+use std::time::Duration;
+
 use relaybus::admin::{Action, ActionRecord, Plan};
 use relaybus::{Error, Result};
+use tokio::sync::oneshot;
 
-use crate::request::AuthorizedRequest;
+use crate::request::{AuthorizedRequest, ROWS};
+
+/// How long a page waits for a backfill to finish before it shows the progress instead.
+const BACKFILL_WAIT: Duration = Duration::from_secs(1);
 
 pub(crate) enum Operation {
     Begin(Box<Plan>, String),
@@ -26,6 +32,33 @@ pub(crate) async fn plan(request: &AuthorizedRequest, action: Action) -> Result<
     request.admin.plan(action).await
 }
 
+/// Does the same as [`act`], but returns the unfinished record of a backfill that takes long. The backfill continues.
+pub(crate) async fn act_for_page(
+    request: &AuthorizedRequest,
+    operation: Operation,
+) -> Result<ActionRecord> {
+    let action: Action = match &operation {
+        Operation::Begin(plan, _) => plan.action.clone(),
+        Operation::Continue(number) => request.admin.action(*number).await?.action,
+        Operation::Abandon(_) => return act(request, operation).await,
+    };
+    let mut done = std::pin::pin!(act(request, operation));
+    if !matches!(action, Action::Backfill { .. }) {
+        return done.await;
+    }
+    loop {
+        if let Ok(result) = tokio::time::timeout(BACKFILL_WAIT, &mut done).await {
+            return result;
+        }
+        let recent: Vec<ActionRecord> = request.admin.actions(None, ROWS).await?;
+        let is_running = |record: &ActionRecord| !record.is_finished && record.action == action;
+        if let Some(record) = recent.into_iter().find(is_running) {
+            request.site.has_changed();
+            return Ok(record);
+        }
+    }
+}
+
 /// Runs in a separate task, so that a closed browser tab or a proxy timeout does not interrupt the action.
 pub(crate) async fn act(request: &AuthorizedRequest, operation: Operation) -> Result<ActionRecord> {
     let (site, admin, actor) = (
@@ -33,13 +66,17 @@ pub(crate) async fn act(request: &AuthorizedRequest, operation: Operation) -> Re
         request.admin.clone(),
         request.actor.clone(),
     );
-    let done = tokio::spawn(async move {
+    let (sender, done) = oneshot::channel::<Result<ActionRecord>>();
+    tokio::spawn(async move {
         let record = match operation {
             Operation::Begin(plan, reason) => admin.act(*plan, &actor, &reason).await,
             Operation::Continue(number) => admin.continue_action(number, &actor).await,
             Operation::Abandon(number) => admin.abandon_action(number, &actor).await,
         };
-        record.inspect(|_| site.has_changed())
+        // An error is logged only if no request is waiting for it any more.
+        if let Err(Err(error)) = sender.send(record.inspect(|_| site.has_changed())) {
+            tracing::warn!(%error, "an admin action failed: check its progress in the audit log");
+        }
     });
     done.await.map_err(|error| {
         Error::store(

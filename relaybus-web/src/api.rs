@@ -1,5 +1,5 @@
-//! The JSON API under `/api/v1`, which returns the results of `relaybus::admin` unchanged, and the downloads of
-//! payloads and dead letters.
+//! The JSON API under `/api/v1`, which returns the results of `relaybus::admin`, and the downloads of payloads and
+//! dead letters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use crate::actions::{self, Operation};
 use crate::reading::in_time;
 use crate::request::{AuthorizedRequest, ROWS, status_of};
 use crate::site::KINDS;
+use crate::subscriptions;
 
 pub(crate) struct Failure(Arc<Error>);
 
@@ -70,6 +71,9 @@ async fn answer(request: &AuthorizedRequest) -> Answer {
             json(admin.errors(handler.as_ref(), first..first + KINDS).await?)
         }
         "keys" => json(admin.held_keys(handler.as_ref(), after, ROWS).await?),
+        "subscriptions" => {
+            json(subscriptions::read(admin, &admin.workers().await?, handler.as_ref()).await?)
+        }
         "actions" => json(admin.actions(request.value("before")?, ROWS).await?),
         "find" => json(admin.find(&request.needed::<String>("q")?, after).await?),
         _ => Ok(StatusCode::NOT_FOUND.into_response()),

@@ -45,6 +45,7 @@ mod request;
 mod routes;
 mod server;
 mod site;
+mod subscriptions;
 mod view;
 
 pub use access::{Access, HeaderAccess};

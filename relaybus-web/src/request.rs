@@ -107,6 +107,18 @@ impl AuthorizedRequest {
         self.text(name).map(parse_duration).transpose()
     }
 
+    /// A parameter that is an age such as `7d`, or a timestamp such as `2026-01-01T14:00:00Z`.
+    pub(crate) fn moment(&self, name: &str, now: Timestamp) -> Result<Option<Timestamp>> {
+        let parse = |text: &str| -> Result<Timestamp> {
+            if text.contains('-') {
+                text.parse()
+            } else {
+                Ok(now.before(parse_duration(text)?).max(Timestamp::EPOCH))
+            }
+        };
+        self.text(name).map(str::trim).map(parse).transpose()
+    }
+
     pub(crate) fn deliveries(&self, now: Timestamp) -> Result<Deliveries> {
         let mut query = Deliveries::default();
         query.handler = self.value("handler")?;

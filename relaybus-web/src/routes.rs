@@ -110,7 +110,7 @@ async fn carry_out(request: &AuthorizedRequest, form: Confirmed) -> Result<Actio
             "nothing was deleted: go back and type `{count}` to confirm"
         )));
     }
-    actions::act(request, operation).await
+    actions::act_for_page(request, operation).await
 }
 
 async fn theme(request: AuthorizedRequest) -> impl IntoResponse {

@@ -4,6 +4,8 @@
 
 #[path = "http/releases.rs"]
 mod releases;
+#[path = "http/subscriptions.rs"]
+mod subscriptions;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,7 +34,8 @@ const PAUSE: &str = r#"{"do":"pause","handler":"mail"}"#;
 /// The first is the overview, whose path is empty.
 const READABLE: &str = " /handlers /handlers?id=mail&span=90d /figures /deliveries?status=dead /delivery?id=mail%23e-1 \
     /dead /dead?handler=mail /keys /workers /find?q=e-1 /actions /save /api/v1/overview /api/v1/figures /api/v1/keys \
-    /api/v1/deliveries?status=dead /api/v1/delivery?id=mail%23e-1 /api/v1/errors /api/v1/actions /api/v1/find?q=e-1";
+    /api/v1/deliveries?status=dead /api/v1/delivery?id=mail%23e-1 /api/v1/errors /api/v1/actions /api/v1/find?q=e-1 \
+    /subscriptions /api/v1/subscriptions";
 
 #[derive(Event, serde::Serialize, serde::Deserialize)]
 #[event("user.joined.v1")]
@@ -240,7 +243,10 @@ async fn no_parameter_breaks_a_page() {
             "18446744073709551615",
             "mail%23%C3%A9",
         ] {
-            for name in "id after span since error handler q action event dead before".split(' ') {
+            for name in
+                "id after span since error handler q action event dead before backfill unsubscribe"
+                    .split(' ')
+            {
                 let path = format!("{}?{name}={value}", path.split('?').next().unwrap());
                 let (status, body, _) = ask(router, &path, &[TOKEN], "").await;
                 assert!(matches!(status, 200 | 400), "{path}: {status}");

@@ -13,6 +13,7 @@ use super::arguments::{
     ActionCommand, ActionsCommand, Begun, Consent, DeadAction, Selection, Target,
 };
 use super::output::Output;
+use super::progress::with_progress;
 use super::text::Text;
 use super::views;
 use crate::outcome::{Failure, Outcome};
@@ -44,6 +45,23 @@ pub(super) async fn run(
         ActionCommand::HandOver(deed) => {
             let (from, to) = (deed.on.from, deed.on.to);
             (Action::HandOver { from, to }, deed.consent, deed.reason)
+        }
+        ActionCommand::Unsubscribe(deed) => {
+            let action = Action::Unsubscribe {
+                handler: deed.on.handler,
+                event_type: deed.on.event_type,
+                discard: deed.on.discard,
+            };
+            (action, deed.consent, deed.reason)
+        }
+        ActionCommand::Backfill(deed) => {
+            let (handler, now) = (deed.on.handler, admin.now().await?);
+            let since = deed.on.since.map(|since| since.at(now));
+            (
+                Action::Backfill { handler, since },
+                deed.consent,
+                deed.reason,
+            )
         }
         ActionCommand::EndSession(deed) => {
             let session = deed.on.session;
@@ -128,15 +146,33 @@ async fn act(
         consent,
         out,
     )?;
-    let record = admin.act(plan, &actor(), reason).await?;
+    let (action, actor) = (plan.action.clone(), actor());
+    let unsubscribes: bool = removes_subscriptions(admin, &action).await?;
+    let record = with_progress(admin, &action, None, admin.act(plan, &actor, reason)).await?;
     out.show(&record, views::outcome(&record))?;
-    if record.count == 0 {
+    if record.count == 0 && !unsubscribes {
         return Ok(Outcome::Found);
     }
     if matches!(record.action, Action::Requeue { first: Some(_), .. }) && !out.is_json {
         return follow(admin, &record, out).await;
     }
     Ok(Outcome::Clean)
+}
+
+/// An action's count leaves out the subscriptions that it removes, but their removal is a change for the exit code.
+async fn removes_subscriptions(admin: &Admin, action: &Action) -> relaybus::Result<bool> {
+    let (handler, event_type) = match action {
+        Action::Unsubscribe {
+            handler,
+            event_type,
+            ..
+        } => (handler, event_type.as_ref()),
+        Action::HandOver { from, .. } => (from, None),
+        _ => return Ok(false),
+    };
+    Ok(admin.subscriptions().await?.iter().any(|one| {
+        one.handler == *handler && event_type.is_none_or(|name| one.event_type == *name)
+    }))
 }
 
 pub(super) async fn on_begun(
@@ -157,7 +193,9 @@ pub(super) async fn on_begun(
             admin.abandon_action(*number, &actor()).await?
         } else {
             confirm(&text, "Continue", begun.number_to_type(), consent, out)?;
-            admin.continue_action(*number, &actor()).await?
+            let actor: Actor = actor();
+            let work = admin.continue_action(*number, &actor);
+            with_progress(admin, &begun.action, Some(*number), work).await?
         };
         out.show(&record, views::outcome(&record))?;
     }

@@ -110,6 +110,12 @@ pub(crate) enum Question {
         #[arg(value_parser = handler)]
         id: Option<HandlerId>,
     },
+    /// List durable subscriptions: the event types that each handler gets from every publisher.
+    Subscriptions {
+        /// List only this handler's subscriptions.
+        #[arg(value_parser = handler)]
+        handler: Option<HandlerId>,
+    },
     /// List workers with their versions, concurrency slots and session leases.
     Workers {
         /// List the last 100 workers that stopped or died instead.
@@ -245,6 +251,10 @@ pub(crate) enum ActionCommand {
     Resume(Deed<Target>),
     /// Reassign the deliveries of a renamed handler to its new id.
     HandOver(Deed<Rename>),
+    /// Remove the durable subscriptions of a handler that no worker runs, so that its backlog stops growing.
+    Unsubscribe(Deed<Unsubscribe>),
+    /// Deliver the stored events that a subscribed handler never had. The handler is paused meanwhile.
+    Backfill(Deed<Backfill>),
     /// End a worker's session as if the worker had died, so that its deliveries are retried.
     EndSession(Deed<Session>),
     /// Delete old completed events or old dead letters permanently.
@@ -290,6 +300,30 @@ pub(crate) struct Rename {
     /// The handler's new id.
     #[arg(value_parser = handler)]
     pub(super) to: HandlerId,
+}
+
+#[derive(Args)]
+pub(crate) struct Unsubscribe {
+    /// The handler or route, as listed by `relaybus subscriptions`.
+    #[arg(value_parser = handler)]
+    pub(super) handler: HandlerId,
+    /// Remove only the subscription to this event type.
+    #[arg(long = "type", value_parser = |text: &str| EventType::new(text))]
+    pub(super) event_type: Option<EventType>,
+    /// Also delete the pending deliveries and dead letters of these subscriptions permanently.
+    #[arg(long)]
+    pub(super) discard: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct Backfill {
+    /// The handler, as listed by `relaybus subscriptions`.
+    #[arg(value_parser = handler)]
+    pub(super) handler: HandlerId,
+    /// Deliver only events stored at or after this time. Give an age such as `7d`, or a timestamp such as
+    /// `2026-01-01T14:00:00Z`.
+    #[arg(long, value_parser = Moment::parse)]
+    pub(super) since: Option<Moment>,
 }
 
 #[derive(Args)]

@@ -6,8 +6,10 @@
 mod actions;
 mod arguments;
 mod output;
+mod progress;
 mod questions;
 mod store;
+mod subscriptions;
 mod tables;
 mod text;
 mod top;

@@ -13,6 +13,7 @@ use relaybus::clock::{Clock, SystemClock, Timestamp};
 
 use super::arguments::{Filter, Paging, Question, Status};
 use super::output::Output;
+use super::subscriptions::{self, SubscriptionView};
 use super::tables::Tables;
 use super::text::Tone;
 use super::views;
@@ -41,6 +42,9 @@ pub(super) async fn ask(
             return status(admin, watch, (!quiet).then_some(out)).await;
         }
         Question::Handlers { id } => handlers(admin, id, tables, out).await?,
+        Question::Subscriptions { handler } => {
+            subscriptions::list(admin, handler.as_ref(), tables, out).await?;
+        }
         Question::Workers { ended: true } => {
             let workers = admin.ended_workers(100).await?;
             out.show(&workers, tables.workers(&workers))?;
@@ -151,15 +155,21 @@ async fn handlers(
             tables.handlers(&overview.handlers, &overview.figures),
         );
     };
-    let view = overview
+    let subscribed: Vec<SubscriptionView> = subscriptions::read(admin, Some(&id)).await?;
+    let view = match overview
         .handlers
         .iter()
         .find(|view| view.queue.handler == id)
-        .ok_or_else(|| {
-            Error::configuration(format!(
+    {
+        Some(view) => view,
+        None if subscribed.is_empty() => {
+            return Err(Error::configuration(format!(
                 "`{id}` has no workers and no deliveries: `relaybus handlers` lists the known handlers"
             ))
-        })?;
+            .into());
+        }
+        None => return subscriptions::show_idle_handler(&id, &subscribed, tables, out),
+    };
     let mut next = Deliveries::default();
     next.handler = Some(id.clone());
     let (next, errors) = (
@@ -173,6 +183,10 @@ async fn handlers(
         tables.kinds(&errors.kinds),
     ] {
         text.line("").append(part);
+    }
+    if !subscribed.is_empty() {
+        text.line("")
+            .append(subscriptions::table(&subscribed, tables));
     }
     let needs = overview
         .needs
@@ -250,7 +264,9 @@ pub(super) async fn dead(
     let mut text = tables(admin, out).await?.kinds(&errors.kinds);
     if let Some(id) = handler.filter(|_| errors.kinds.is_empty()) {
         let known = admin.handlers().await?;
-        if !known.iter().any(|view| view.queue.handler == *id) {
+        if !known.iter().any(|view| view.queue.handler == *id)
+            && subscriptions::read(admin, Some(id)).await?.is_empty()
+        {
             text.line(format!(
                 "{id} has no workers and no deliveries: check the handler id."
             ));

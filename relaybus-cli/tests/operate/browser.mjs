@@ -63,9 +63,21 @@ async function mend() {
   await enter("q", "0193d2b5");
   await follow("crm.sync");
   await enter("to", "audit.log");
-  await confirm(/due now/);
+  await confirm(/was created/);
   await act(["Deliveries", "0193d2b5", "Give up…"], /dead letter/);
   await act(["Dead letters", "Discard…"], /1 discarded/);
+  await follow("Subscriptions");
+  await follow("legacy.export");
+  await enter("since", "7d");
+  await enter("reason", "on call");
+  // The page of a slow backfill shows its progress first.
+  for (let looks = 0; /so far/.test(await page.locator("#done").innerText()); looks++) {
+    assert(looks < 100, "the backfill has not finished");
+    await page.waitForTimeout(500);
+    await page.reload();
+  }
+  assert.match(await page.locator("#done").innerText(), /18 deliveries added/);
+  await act(["Subscriptions", "Unsubscribe…", "Also discard"], /1 subscription removed and 18 deliveries discarded/);
   await act(["Workers", "End session…"], /has ended/);
   await enter("completed", "7d");
   await confirm(/Nothing changed/);
@@ -79,7 +91,8 @@ async function look() {
   const one = (id) => `/delivery?id=${encodeURIComponent(id)}`;
   const paths = ["", "/dead", one("crm.sync#0193d2b5"), one(`billing.invoice#${hostile}`), "/handlers", "/handlers?id=search.reindex",
     "/figures?span=5m", `/deliveries?key=${encodeURIComponent(hostile)}`, "/keys", "/workers", "/actions", "/find?q=customer-8841",
-    "/plan?from=search.reindex&to=search.index", "/plan?dead=0s", "/find?q=nowhere"];
+    "/plan?from=search.reindex&to=search.index", "/plan?dead=0s", "/find?q=nowhere",
+    "/subscriptions", "/handlers?id=legacy.export", "/plan?backfill=legacy.export&since=7d"];
   for (const [number, path] of paths.entries()) {
     const source = await (await page.goto(base + path)).text();
     for (const never of [secret, "ada@example.org", "<img src=x", "\u202e", "\u001b"]) assert(!source.includes(never), `${never} in ${path}`);

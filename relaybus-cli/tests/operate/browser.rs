@@ -6,6 +6,7 @@ use std::process::Command;
 use relaybus_servers::{Process, run, tools};
 
 use crate::evening::{Evening, HOSTILE, SECRET, installed};
+use crate::subscriptions::subscribe;
 
 const CHROMIUM: &str = "chromium-headless-shell";
 /// Neither has a dependency.
@@ -44,6 +45,12 @@ fn browse(evening: &Evening, play: &str, scripts: &str) {
 fn every_page_is_accessible_and_harmless() {
     let evening = Evening::on_sqlite();
     evening.turn_hostile();
+    subscribe(
+        &evening,
+        "legacy.export",
+        &["order.placed.v1", "product.changed.v1"],
+    );
+    subscribe(&evening, "crm.sync", &["customer.updated.v1"]);
     browse(&evening, "look", "on");
 }
 
@@ -71,6 +78,7 @@ fn an_interrupted_discard_is_abandoned_or_continued_by_its_number() {
 fn every_action(scripts: &str) {
     let evening = Evening::on_sqlite();
     evening.services_are_back();
+    subscribe(&evening, "legacy.export", &["product.changed.v1"]);
     browse(&evening, "mend", scripts);
     evening.until_mended();
     let records = evening
@@ -88,7 +96,7 @@ fn every_action(scripts: &str) {
             .map(|record| record.action.verb())
             .collect::<BTreeSet<_>>()
             .len(),
-        10
+        12
     );
 }
 

@@ -2,13 +2,14 @@
 
 use relaybus::admin::words::{is_deceptive, shell_word};
 use relaybus::admin::{Action, DeadLetters, DeliveryId, HandlerId, PauseTarget, Plan};
-use relaybus::event::{EventId, OrderingKey};
+use relaybus::event::{EventId, EventType, OrderingKey};
 use relaybus_servers::{mongodb, postgres};
 use relaybus_stores::{PostgresStore, mongodb::MongoOptions};
 use serde_json::Value;
 
 use crate::blocker::Blocker;
 use crate::evening::{Evening, HOSTILE, SECRET, until};
+use crate::subscriptions::subscribe;
 
 /// A `*` stands for any part of a line.
 fn fits(pattern: &str, line: &str) -> bool {
@@ -23,6 +24,11 @@ fn fits(pattern: &str, line: &str) -> bool {
 #[test]
 fn the_transcript_holds() {
     let evening = Evening::on_sqlite();
+    subscribe(
+        &evening,
+        "legacy.export",
+        &["order.placed.v1", "product.changed.v1"],
+    );
     let mut differs = Vec::new();
     for step in include_str!("transcript.txt").split("$ ").skip(1) {
         let (line, expected) = step.split_once('\n').unwrap();
@@ -288,6 +294,7 @@ fn hostile_data_is_only_shown_and_a_hidden_field_nowhere() {
 fn the_command_of_an_action_is_that_action_behind_a_shell() {
     let evening = Evening::on_sqlite();
     let handler = HandlerId::new("it's odd").unwrap();
+    subscribe(&evening, handler.as_str(), &["order.placed.v1"]);
     let delivery = || DeliveryId::new(handler.clone(), EventId::new(HOSTILE).unwrap());
     let target = PauseTarget {
         handler: handler.clone(),
@@ -318,6 +325,15 @@ fn the_command_of_an_action_is_that_action_behind_a_shell() {
         Action::HandOver {
             from: handler.clone(),
             to: HandlerId::from_static("a*"),
+        },
+        Action::Unsubscribe {
+            handler: handler.clone(),
+            event_type: Some(EventType::new("order.placed.v1").unwrap()),
+            discard: true,
+        },
+        Action::Backfill {
+            handler: handler.clone(),
+            since: Some(until),
         },
         Action::EndSession {
             session: "a b".into(),

@@ -88,15 +88,15 @@ impl Evening {
         );
         let bus = runtime.block_on(async {
             let store = open(folder.path()).await;
-            let (old, new) = (
-                service(store.clone(), &world, "search.reindex"),
-                service(store, &world, "search.index"),
-            );
-            new.start().await.unwrap();
-            old.publish_all_detached((0..120).map(|_| placed("")).collect::<EventBatch>())
+            store.setup().await.unwrap();
+            let old = service(store.clone(), &world, "search.reindex");
+            // These come before the new version starts, which would otherwise report them as missed events.
+            old.publish_all_detached((0..18).map(|_| Changed {}).collect::<EventBatch>())
                 .await
                 .unwrap();
-            old.publish_all_detached((0..18).map(|_| Changed {}).collect::<EventBatch>())
+            let new = service(store, &world, "search.index");
+            new.start().await.unwrap();
+            old.publish_all_detached((0..120).map(|_| placed("")).collect::<EventBatch>())
                 .await
                 .unwrap();
             for revision in 1..=8 {

@@ -12,4 +12,5 @@ mod browser;
 mod commands;
 mod evening;
 mod releases;
+mod subscriptions;
 mod terminal;

@@ -2,10 +2,10 @@
 
 use crate::evening::{Evening, installed, until};
 
-struct Terminal<'a>(&'a Evening);
+pub(crate) struct Terminal<'a>(&'a Evening);
 
 impl<'a> Terminal<'a> {
-    fn run(evening: &'a Evening, line: &str) -> Self {
+    pub(crate) fn run(evening: &'a Evening, line: &str) -> Self {
         let terminal = Self(evening);
         let line = format!("{line}; echo ended with $?; read");
         terminal.tmux(&[
@@ -33,7 +33,7 @@ impl<'a> Terminal<'a> {
 
     /// Presses keys, and returns the screen once it has this text.
     #[track_caller]
-    fn press(&self, keys: &[&str], wanted: &str) -> String {
+    pub(crate) fn press(&self, keys: &[&str], wanted: &str) -> String {
         keys.iter()
             .for_each(|key| drop(self.tmux(&["send-keys", key])));
         until(|| {

@@ -1,23 +1,29 @@
 //! The confirmation page for an action, and the audit log page.
 
+use std::time::Duration;
+
 use maud::{Markup, html};
 use relaybus::Result;
 use relaybus::admin::words::time;
 use relaybus::admin::{Action, ActionRecord, Count, DeliveryId, Overview};
 use relaybus::clock::Timestamp;
 
+use super::subscriptions::plan_options;
 use crate::actions;
 use crate::request::{AuthorizedRequest, ROWS, packed, unpacked};
 use crate::view::frame::Page;
 use crate::view::icons;
-use crate::view::parts::{card, more};
+use crate::view::parts::{Mood, card, more, state};
 use crate::view::tables::table;
+
+/// An unfinished action counts as interrupted after this long without progress, as it does on the overview.
+const INTERRUPTED_AFTER: Duration = Duration::from_secs(60);
 
 pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
     if let Some(number) = request.value("continue")? {
         return go_on(request, number).await;
     }
-    let plan = actions::plan(request, asked_for(request)?).await?;
+    let plan = actions::plan(request, asked_for(request).await?).await?;
     let verb = plan.action.verb();
     let form = html! {
         form.body method="post" action=(request.to("/act")) {
@@ -32,6 +38,7 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
                 div.row { button.btn.main { (verb) } a.btn href=(request.to("/")) { "Cancel" } }
             }
         }
+        (plan_options(request, &plan.action))
     };
     let body = html! { div.confirm { (card(&plan.summary, html! {}, form)) } };
     Ok(Page::new(format!("{verb}?"), plan.action.command(), body)
@@ -71,7 +78,7 @@ async fn go_on(request: &AuthorizedRequest, number: u64) -> Result<Page> {
 }
 
 /// A whole action from a link, or one that the fields of a form make.
-fn asked_for(request: &AuthorizedRequest) -> Result<Action> {
+async fn asked_for(request: &AuthorizedRequest) -> Result<Action> {
     if let Some(action) = request.text("action") {
         let mut action = unpacked("action", action)?;
         if let Action::Requeue { first, spread, .. } = &mut action {
@@ -82,6 +89,17 @@ fn asked_for(request: &AuthorizedRequest) -> Result<Action> {
     } else if let Some(event) = request.text("event") {
         Ok(Action::Deliver {
             delivery: DeliveryId::new(request.needed("to")?, unpacked("event", event)?),
+        })
+    } else if let Some(handler) = request.value("unsubscribe")? {
+        Ok(Action::Unsubscribe {
+            handler,
+            event_type: request.value("type")?,
+            discard: request.value("discard")?.unwrap_or(false),
+        })
+    } else if let Some(handler) = request.value("backfill")? {
+        Ok(Action::Backfill {
+            handler,
+            since: request.moment("since", request.admin.now().await?)?,
         })
     } else if let Some(from) = request.value("from")? {
         Ok(Action::HandOver {
@@ -110,6 +128,7 @@ pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> 
             },
             html! {
                 (record.outcome)
+                (backfill_progress(record, now))
                 @if let Some(name) = &record.continued_by { div.muted { "continued by " (name) } }
                 @if !record.is_finished && request.may_act() {
                     " " a.btn.small href=(request.to("/plan").with("continue", record.number)) { "Continue…" }
@@ -124,7 +143,7 @@ pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> 
     ];
     let body = html! {
         div.stack {
-            @if let Some(record) = done { div.card.body id="done" { h2 { (record.outcome) } (trial) } }
+            @if let Some(record) = done { div.card.body id="done" { h2 { (record.outcome) } (backfill_progress(record, now)) (trial) } }
             div.card { (table("Actions, newest first", "The audit log is empty.", columns, rows)) }
             (more(request, "after", actions.get(ROWS - 1).map(|last| last.number)))
             @if request.may_act() { (card("Delete old events and dead letters", html! {}, purge(request))) }
@@ -132,6 +151,19 @@ pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> 
     };
     Ok(Page::new("Actions", "relaybus actions", body)
         .lead(html! { "The audit log: who ran each admin action, and why." }))
+}
+
+/// Shows whether an unfinished backfill still makes progress. Its outcome has the counts.
+fn backfill_progress(record: &ActionRecord, now: Timestamp) -> Markup {
+    if record.is_finished || !matches!(record.action, Action::Backfill { .. }) {
+        return html! {};
+    }
+    let label: Markup = if now.since(record.updated_at) < INTERRUPTED_AFTER {
+        state(Mood::Waiting, "in progress")
+    } else {
+        state(Mood::Troubled, "interrupted")
+    };
+    html! { div.muted { (label) " last step at " (time(record.updated_at, now)) } }
 }
 
 fn purge(request: &AuthorizedRequest) -> Markup {

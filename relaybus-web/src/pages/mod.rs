@@ -5,6 +5,7 @@ mod dead;
 mod delivery;
 mod lists;
 mod overview;
+mod subscriptions;
 
 use maud::html;
 use relaybus::Error;
@@ -14,9 +15,10 @@ use crate::reading::in_time;
 use crate::request::AuthorizedRequest;
 use crate::view::frame::Page;
 
-pub(crate) const PATHS: [&str; 11] = [
+pub(crate) const PATHS: [&str; 12] = [
     "/",
     "/handlers",
+    "/subscriptions",
     "/figures",
     "/deliveries",
     "/delivery",
@@ -32,6 +34,7 @@ pub(crate) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
     in_time(async {
         let page = match request.path.as_str() {
             "/handlers" => overview::handlers(request, overview).await?,
+            "/subscriptions" => subscriptions::page(request, overview).await?,
             "/figures" => overview::table(request, overview).await?,
             "/deliveries" => lists::deliveries(request, overview).await?,
             "/delivery" => delivery::page(request).await?,

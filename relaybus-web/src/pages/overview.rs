@@ -9,7 +9,7 @@ use relaybus::admin::{
     Action, Count, Figures, HandlerId, HandlerState, HandlerView, Overview, PauseTarget,
 };
 
-use super::{dead, delivery};
+use super::{dead, delivery, subscriptions};
 use crate::request::AuthorizedRequest;
 use crate::view::charts::Series;
 use crate::view::frame::Page;
@@ -177,16 +177,16 @@ pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -
             .lead(cell("Handlers with problems are listed first.")));
     };
     let command = format!("relaybus handlers {}", shell_word(id.as_str()));
+    let subscribed =
+        crate::subscriptions::read(&request.admin, &overview.workers, Some(&id)).await?;
+    let subscribed: Markup = subscriptions::of_handler(request, &id, &subscribed, overview.read_at);
     let Some(view) = overview
         .handlers
         .iter()
         .find(|view| view.queue.handler == id)
     else {
-        return Ok(Page::new(
-            id.as_str(),
-            command,
-            empty("This handler has no workers and no deliveries."),
-        ));
+        let body = html! { (empty("This handler has no workers and no deliveries.")) (subscribed) };
+        return Ok(Page::new(id.as_str(), command, body));
     };
     let charts = charts(request, overview, Some(&id)).await?;
     let kinds = request
@@ -211,6 +211,7 @@ pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -
             (five(overview, std::slice::from_ref(view), (view.running, view.slots, view.workers.len())))
             (charts)
             (card("Details", html! {}, facts(request, overview, view)))
+            (subscribed)
             (card("Dead letters", all, errors))
         }
     };

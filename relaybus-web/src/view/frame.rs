@@ -101,8 +101,8 @@ pub(crate) fn frame(
 const KEYS: [(&str, &str); 6] = [
     ("/", "search"),
     (
-        "g o h d k w",
-        "go to the overview, handlers, dead letters, blocked keys or workers",
+        "g o h s d k w",
+        "go to the overview, handlers, subscriptions, dead letters, blocked keys or workers",
     ),
     ("j k", "next row, previous row"),
     ("enter", "open the selected row"),
@@ -127,6 +127,13 @@ fn side(request: &AuthorizedRequest, overview: Option<&Overview>) -> Markup {
             "h",
             icons::HANDLERS,
             count(|all| Count::Exact(all.handlers.len() as u64)),
+        ),
+        (
+            "/subscriptions",
+            "Subscriptions",
+            "s",
+            icons::SUBSCRIPTIONS,
+            None,
         ),
         (
             "/deliveries",

@@ -17,6 +17,8 @@ pub(crate) const STORE: Icon = Icon(
 pub(crate) const OVERVIEW: Icon =
     Icon("M2.5 2.5h4.5v6H2.5zM9 2.5h4.5v3.5H9zM9 8h4.5v5.5H9zM2.5 10.5H7v3H2.5z");
 pub(crate) const HANDLERS: Icon = Icon("M8 2 14 5 8 8 2 5zM2 8l6 3 6-3M2 11l6 3 6-3");
+pub(crate) const SUBSCRIPTIONS: Icon =
+    Icon("M3 3a10 10 0 0 1 10 10M3 7.5A5.5 5.5 0 0 1 8.5 13M3.5 12.5h.01");
 pub(crate) const LIST: Icon = Icon("M5.5 4h8M5.5 8h8M5.5 12h8M2.5 4h.01M2.5 8h.01M2.5 12h.01");
 pub(crate) const DEAD: Icon =
     Icon("M2 9.5 4 3h8l2 6.5V13H2zM2 9.5h3.5l1 1.5h3l1-1.5H14M6.6 5l2.8 2.8M9.4 5 6.6 7.8");

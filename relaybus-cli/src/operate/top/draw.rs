@@ -6,7 +6,7 @@ use ratatui::style::Style;
 use ratatui::text::Line;
 use ratatui::widgets::{HighlightSpacing, List, ListState, Paragraph, Wrap};
 use relaybus::admin::words::time;
-use relaybus::admin::{Figure, Overview};
+use relaybus::admin::{Figure, Need, NeedKind, Overview};
 
 use super::reading::Reading;
 use super::state::{Mode, State};
@@ -14,6 +14,9 @@ use crate::operate::output::has_colour;
 use crate::operate::tables::sparkline;
 use crate::operate::text::{Text, Tone};
 use crate::operate::views;
+
+/// The usual kinds of problem fit this width, so the headlines rarely move when problems come and go.
+const MIN_KIND_WIDTH: usize = 9;
 
 pub(super) fn screen(frame: &mut Frame<'_>, state: &State) {
     let head = head(state);
@@ -88,10 +91,14 @@ fn rows(frame: &mut Frame<'_>, reading: &Reading, chosen: usize, area: Rect) {
         0 => text.line("Nothing needs attention."),
         count => text.toned(Tone::Heading, format!("NEEDS ATTENTION  {count}")),
     };
+    let width: usize = needs
+        .iter()
+        .map(|need| need.kind.as_str().len())
+        .fold(MIN_KIND_WIDTH, usize::max);
     for need in needs {
         text.toned(
             Tone::Trouble,
-            format!("{:9}  {}", need.kind.as_str(), need.headline),
+            format!("{:width$}  {}", need.kind.as_str(), need.headline),
         );
     }
     text.line("")
@@ -120,7 +127,9 @@ fn foot(state: &State) -> Text {
             .toned(Tone::Command, format!("{actions}w details  / find  ? help"))
             .line("1 handlers  2 deliveries  3 dead  4 keys  5 workers  q quit"),
         Mode::Reading { .. } => text.toned(Tone::Command, format!("{actions}j k scroll  esc back")),
-        Mode::Waiting => text.line("Waiting for the store; ctrl-c quits"),
+        Mode::Waiting => text
+            .line("Waiting for the store; ctrl-c quits")
+            .line(backfill_progress(state).unwrap_or_default()),
         Mode::Finding(typed) => text.line(format!("Find: {typed}_")),
         Mode::Confirming(plan) => {
             text.toned(Tone::Heading, format!("{}? [y/N]", plan.action.verb()))
@@ -128,6 +137,15 @@ fn foot(state: &State) -> Text {
         Mode::GivingReason(_, typed) => text.line(format!("Reason (enter confirms): {typed}_")),
     };
     text
+}
+
+/// The pause of a backfill is the only pause without a remedy, and its detail has the counts.
+fn backfill_progress(state: &State) -> Option<&str> {
+    let needs: &[Need] = &state.reading.as_ref()?.overview.needs;
+    let paused: &Need = needs
+        .iter()
+        .find(|need| need.kind == NeedKind::Paused && need.remedy.is_none())?;
+    Some(&paused.detail)
 }
 
 fn wrapped(text: &Text) -> Paragraph<'_> {

@@ -1,0 +1,191 @@
+//! Subscriptions, missed events and backfills in the CLI. The transcript has the exact output of the commands.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Stdio};
+
+use relaybus::admin::{HandlerId, Subscription};
+use relaybus::event::EventType;
+use relaybus::store::EventStore;
+use relaybus::{BoxError, DispatcherOptions, Envelope, Event, Handler, RelayBus};
+use relaybus_stores::SqliteStore;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::blocker::Blocker;
+use crate::evening::{Evening, until};
+use crate::terminal::Terminal;
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("parcel.shipped.v1")]
+struct Shipped {}
+
+/// Stores ready subscriptions, as a worker that has since been removed would have left them.
+pub(crate) fn subscribe(evening: &Evening, handler: &str, event_types: &[&str]) {
+    let subscriptions: Vec<Subscription> = add_unconfirmed(evening, handler, event_types);
+    let store: SqliteStore = open(evening);
+    let store = store.subscription_store().unwrap();
+    evening.runtime.block_on(async {
+        store.advance_version().await.unwrap();
+        store.confirm_subscriptions(&subscriptions).await.unwrap();
+    });
+}
+
+fn add_unconfirmed(evening: &Evening, handler: &str, event_types: &[&str]) -> Vec<Subscription> {
+    let store: SqliteStore = open(evening);
+    evening.runtime.block_on(async {
+        let now = evening.bus.admin().now().await.unwrap();
+        let handler = HandlerId::new(handler).unwrap();
+        let subscriptions: Vec<Subscription> = event_types
+            .iter()
+            .map(|name| Subscription::new(handler.clone(), EventType::new(*name).unwrap(), now))
+            .collect();
+        let store = store.subscription_store().unwrap();
+        store.add_subscriptions(&subscriptions).await.unwrap();
+        subscriptions
+    })
+}
+
+fn open(evening: &Evening) -> SqliteStore {
+    let file = evening.folder.path().join("orders.db");
+    evening.runtime.block_on(SqliteStore::open(file)).unwrap()
+}
+
+fn json_of(evening: &Evening, command: &str) -> Value {
+    serde_json::from_str(&evening.sh(0, &format!("relaybus {command} --json"))).unwrap()
+}
+
+#[test]
+fn a_subscription_lists_only_the_workers_that_take_its_event_type() {
+    let evening = Evening::on_sqlite();
+    subscribe(&evening, "crm.sync", &["customer.updated.v1"]);
+    add_unconfirmed(&evening, "crm.sync", &["customer.deleted.v1"]);
+    let listed: Value = json_of(&evening, "subscriptions crm.sync");
+    let summary = |one: &Value| {
+        json!([
+            one["eventType"],
+            one["isReady"],
+            one["workers"].as_array().unwrap().len()
+        ])
+    };
+    assert_eq!(
+        listed
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(summary)
+            .collect::<Value>(),
+        json!([
+            ["customer.deleted.v1", false, 0],
+            ["customer.updated.v1", true, 1]
+        ])
+    );
+    let shown: String = evening.sh(0, "relaybus handlers crm.sync");
+    assert!(
+        shown.contains("customer.deleted.v1  registering"),
+        "{shown}"
+    );
+    let rejected: String = evening.sh(2, "relaybus unsubscribe crm.sync --yes");
+    assert!(rejected.contains("still runs `crm.sync`"), "{rejected}");
+    evening.sh(
+        0,
+        "relaybus unsubscribe crm.sync --type customer.deleted.v1 --yes",
+    );
+}
+
+#[test]
+fn a_handler_with_only_a_subscription_is_shown_and_handed_over_like_any_other() {
+    let evening = Evening::on_sqlite();
+    subscribe(&evening, "legacy.export", &["order.placed.v1"]);
+    let fields = |id: &str| -> Vec<String> {
+        let view: Value = json_of(&evening, &format!("handlers {id}"));
+        assert_eq!(view["handler"], id);
+        let mut names: Vec<String> = view.as_object().unwrap().keys().cloned().collect();
+        names.sort();
+        names
+    };
+    assert_eq!(fields("legacy.export"), fields("crm.sync"));
+    let printed: String = evening.sh(0, "relaybus hand-over legacy.export new.export --yes");
+    assert!(printed.contains("1 subscription removed"), "{printed}");
+    evening.sh(2, "relaybus handlers legacy.export");
+}
+
+#[test]
+fn a_backfill_prints_its_progress_also_when_it_is_continued() {
+    let evening = Evening::on_sqlite();
+    subscribe(&evening, "legacy.export", &["order.placed.v1"]);
+    let blocker = Blocker::sqlite(&evening);
+    for line in ["backfill legacy.export --yes", "actions continue 1 --yes"] {
+        let mut command = evening.command(env!("CARGO_BIN_EXE_relaybus"));
+        command
+            .args(line.split(' '))
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped());
+        let mut cli: Child = command.spawn().unwrap();
+        let mut progress = String::new();
+        BufReader::new(cli.stderr.take().unwrap())
+            .read_line(&mut progress)
+            .unwrap();
+        cli.kill().unwrap();
+        cli.wait().unwrap();
+        assert_eq!(
+            progress,
+            "0 deliveries added after scanning 0 events so far (action 1)\n"
+        );
+    }
+    drop(blocker);
+    let printed: String = evening.sh(0, "relaybus actions continue 1 --yes");
+    assert!(
+        printed.contains("120 deliveries added after scanning 146 events (action 1)"),
+        "{printed}"
+    );
+}
+
+#[test]
+fn missed_events_are_the_first_problem_and_the_live_view_backfills_them() {
+    let evening = Evening::on_sqlite();
+    let store: SqliteStore = open(&evening);
+    let worker = |is_durable: bool| {
+        let handle = |_: Envelope<Shipped>, _| async { Ok::<(), BoxError>(()) };
+        RelayBus::builder(store.clone())
+            .durable_subscriptions(is_durable)
+            .dispatcher(DispatcherOptions::default().poll_interval("200ms"))
+            .handler(Handler::new("mail.notice", handle))
+            .build()
+            .unwrap()
+    };
+    let _running = evening.runtime.block_on(async {
+        let (old, new) = (worker(false), worker(true));
+        old.start().await.unwrap();
+        old.stop().await.unwrap();
+        evening.bus.publish_detached(Shipped {}).await.unwrap();
+        new.start().await.unwrap();
+        new
+    });
+    let status: String = until(|| {
+        let status: String = evening.sh(1, "relaybus status");
+        if status.contains("missed events") {
+            Ok(status)
+        } else {
+            Err(status)
+        }
+    });
+    for expected in [
+        "NEEDS ATTENTION\n  missed events  mail.notice has missed events\n",
+        "\n                 relaybus backfill mail.notice --since 2",
+        "\n  dead           billing.invoice has",
+    ] {
+        assert!(status.contains(expected), "{status}");
+    }
+
+    let terminal = Terminal::run(&evening, "relaybus top");
+    let screen: String = terminal.press(&[], "B backfill");
+    assert!(
+        screen.contains("dead           billing.invoice"),
+        "{screen}"
+    );
+    terminal.press(&["B"], "Backfill? [y/N]");
+    terminal.press(&["y", "Enter"], "(action 1)");
+    let record: Value = json_of(&evening, "actions");
+    assert_eq!(record[0]["count"], 1);
+    assert!(!evening.sh(1, "relaybus status").contains("missed events"));
+}

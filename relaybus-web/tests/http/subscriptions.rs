@@ -1,0 +1,154 @@
+//! Listing subscriptions, unsubscribing and backfilling in the dashboard.
+
+use std::time::Duration;
+
+use axum::Router;
+use relaybus::admin::{Admin, NeedKind};
+use relaybus::{DispatcherOptions, Envelope, Error, Event, Handler, MemoryStore, RelayBus};
+use serde_json::Value;
+
+use crate::{FORM, LOOK, TOKEN, ask, dashboard, page};
+
+#[derive(Event, serde::Serialize, serde::Deserialize)]
+#[event("parcel.shipped.v1")]
+struct Shipped {}
+
+/// Its long poll interval makes a backfill wait 20 seconds before the scan.
+fn worker(store: &MemoryStore, id: &str, is_durable: bool) -> RelayBus<MemoryStore> {
+    let handle = |_: Envelope<Shipped>, _| async { Ok::<(), Error>(()) };
+    RelayBus::builder(store.clone())
+        .durable_subscriptions(is_durable)
+        .dispatcher(DispatcherOptions::default().poll_interval("10s"))
+        .handler(Handler::new(id, handle))
+        .build()
+        .unwrap()
+}
+
+async fn publish_without_handlers(store: &MemoryStore) {
+    let publisher = RelayBus::builder(store.clone()).build().unwrap();
+    publisher.publish_detached(Shipped {}).await.unwrap();
+}
+
+/// Submits the form of a confirmation page, and returns the page that the dashboard redirects to.
+async fn confirm(router: &Router, plan_page: &str) -> String {
+    let (_, rest) = plan_page.split_once(r#"name="plan" value=""#).unwrap();
+    let form: String = format!("plan={}", rest.split('"').next().unwrap());
+    let (status, body, headers) = ask(router, "/act", &[TOKEN, FORM], &form).await;
+    assert_eq!(status, 303, "{body}");
+    let location: &str = headers["location"].to_str().unwrap();
+    page(router, location.strip_prefix("/ops").unwrap()).await
+}
+
+async fn advance_until(is_done: impl AsyncFn() -> bool) {
+    for _ in 0..600 {
+        if is_done().await {
+            return;
+        }
+        tokio::time::advance(Duration::from_secs(1)).await;
+    }
+    unreachable!("the condition did not hold within ten minutes of virtual time");
+}
+
+#[tokio::test]
+async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_access() {
+    let store = MemoryStore::new();
+    let retired = worker(&store, "<i>old", true);
+    retired.start().await.unwrap();
+    retired.stop().await.unwrap();
+    let admin: Admin = retired.admin();
+    let router: &Router = &dashboard(admin.clone()).router();
+
+    let listed: Value = serde_json::from_str(&page(router, "/api/v1/subscriptions").await).unwrap();
+    assert_eq!(listed[0]["handler"], "<i>old");
+    assert_eq!(listed[0]["eventType"], "parcel.shipped.v1");
+    assert_eq!(listed[0]["isReady"], true);
+    assert_eq!(listed[0]["workers"], serde_json::json!([]));
+    assert_eq!(
+        page(router, "/api/v1/subscriptions?handler=other").await,
+        "[]"
+    );
+    for path in ["/subscriptions", "/handlers?id=%3Ci%3Eold"] {
+        for who in [TOKEN, LOOK] {
+            let html: String = ask(router, path, &[who], "").await.1;
+            assert!(
+                html.contains("parcel.shipped.v1") && html.contains("no worker"),
+                "{html}"
+            );
+            assert!(
+                html.contains("&lt;i&gt;old") && !html.contains("<i>"),
+                "{html}"
+            );
+            assert_eq!(html.contains("Unsubscribe…"), who == TOKEN, "{path}");
+        }
+    }
+
+    publish_without_handlers(&store).await;
+    let path: &str = "/plan?unsubscribe=%3Ci%3Eold&type=parcel.shipped.v1";
+    assert_eq!(ask(router, path, &[LOOK], "").await.0, 403);
+    assert!(
+        page(router, path)
+            .await
+            .contains("the handler keeps 1 delivery")
+    );
+    let plan: String = page(router, &format!("{path}&discard=true")).await;
+    assert!(
+        plan.contains("--type parcel.shipped.v1 --discard"),
+        "{plan}"
+    );
+    let done: String = confirm(router, &plan).await;
+    assert!(
+        done.contains("1 subscription removed and 1 delivery discarded"),
+        "{done}"
+    );
+    assert_eq!(admin.subscriptions().await.unwrap(), []);
+    assert!(
+        page(router, "/subscriptions")
+            .await
+            .contains("No subscriptions.")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn missed_events_are_severe_and_a_long_backfill_shows_its_progress() {
+    let store = MemoryStore::new();
+    let (old, new) = (worker(&store, "mail", false), worker(&store, "mail", true));
+    old.start().await.unwrap();
+    old.stop().await.unwrap();
+    publish_without_handlers(&store).await;
+    new.start().await.unwrap();
+    let admin: Admin = new.admin();
+    advance_until(async || {
+        let needs = admin.needs().await.unwrap();
+        needs.iter().any(|need| need.kind == NeedKind::Missed)
+    })
+    .await;
+    let router: &Router = &dashboard(admin.clone()).router();
+    let overview: String = page(router, "").await;
+    for expected in ["has missed events", r#"class="badge dead""#, "Backfill…"] {
+        assert!(overview.contains(expected), "{expected}: {overview}");
+    }
+    let handler: String = page(router, "/handlers?id=mail").await;
+    assert!(handler.contains(r#"name="backfill""#) && !handler.contains("Unsubscribe…"));
+
+    let dated: String = page(router, "/plan?backfill=mail&since=2020-01-01T00:00:00Z").await;
+    assert!(
+        dated.contains("stored since 2020-01-01 00:00:00"),
+        "{dated}"
+    );
+    let invalid = ask(router, "/plan?backfill=mail&since=soon", &[TOKEN], "").await;
+    assert_eq!(invalid.0, 400);
+    let running: String =
+        confirm(router, &page(router, "/plan?backfill=mail&since=7d").await).await;
+    assert!(
+        running.contains("events so far") && running.contains("in progress"),
+        "{running}"
+    );
+    assert!(page(router, "").await.contains("View action"));
+
+    advance_until(async || admin.action(1).await.unwrap().is_finished).await;
+    let done: String = page(router, "/actions").await;
+    assert!(
+        done.contains("1 delivery added after scanning 1 event") && !done.contains("in progress"),
+        "{done}"
+    );
+}
