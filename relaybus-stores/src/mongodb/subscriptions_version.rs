@@ -77,7 +77,15 @@ impl SubscriptionsVersion {
                 .and_then(|one| number_at(one, "version"))
                 .unwrap_or(0),
             // A role with privileges on each collection of release 0.2.0 keeps working, without subscriptions.
-            Err(error) if code_in(&error) == Some(UNAUTHORIZED) => 0,
+            Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {
+                if lock(&self.state).read.is_none() {
+                    tracing::warn!(
+                        collection = self.server.meta,
+                        "this process ignores durable subscriptions, because its MongoDB user cannot read them: grant `find` on the collection"
+                    );
+                }
+                0
+            }
             Err(error) => return Err(error),
         };
         let mut state = lock(&self.state);

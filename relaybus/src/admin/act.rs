@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::access::{Actor, Level};
 use super::action::{Action, DeadLetters};
 use super::handle::Admin;
+use super::next_change::{NOTHING, NextChange};
 use super::plan::Plan;
 use super::records::{ActionRecord, Progress, Stage};
 use super::selection::BATCH;
@@ -17,8 +18,7 @@ use super::subscriptions::Retired;
 use crate::clock::Timestamp;
 use crate::error::{Error, ErrorInfo, Result};
 use crate::handler_id::HandlerId;
-use crate::store::operate::{Change, Delivery, Pause, Record, Step};
-use crate::store::subscriptions::SubscriptionChange;
+use crate::store::operate::{Change, Count, Delivery, Pause, Record, Step};
 use crate::store::{DeliveryId, DeliveryStatus, PurgeRequest};
 use crate::text::ascii_json;
 
@@ -26,15 +26,6 @@ use crate::text::ascii_json;
 const TRIED: usize = 10;
 /// The maximum number of characters stored for an actor's name or a reason.
 const MAX_TEXT_CHARS: usize = 500;
-/// A change that writes only the audit log entry.
-pub(super) const NOTHING: Change = Change::Discard(Vec::new());
-
-/// The change of an action's next step.
-#[allow(clippy::large_enum_variant, reason = "there is one value at a time")]
-pub(super) enum NextChange {
-    Admin(Change),
-    Subscription(SubscriptionChange),
-}
 
 impl Admin {
     /// Executes a plan and records the actor and the reason in the audit log.
@@ -272,6 +263,33 @@ impl Admin {
         Ok(delivery
             .filter(|delivery| delivery.status == DeliveryStatus::Pending)
             .map(Box::new))
+    }
+}
+
+impl Progress {
+    pub(super) fn new(plan: Plan, actor: &str, reason: &str, now: Timestamp) -> Self {
+        Self {
+            plan: plan.id,
+            planned_at: plan.at.min(now),
+            action: plan.action,
+            planned: plan.count.map_or(0, Count::number),
+            deletes: plan.deletes,
+            stopped: None,
+            actor: actor.to_owned(),
+            continued_by: None,
+            reason: reason.to_owned(),
+            at: now,
+            updated_at: now,
+            place: None,
+            selected: 0,
+            last_due_at: None,
+            tried: Vec::new(),
+            stage: Stage::None,
+            types: Vec::new(),
+            owns_pause: false,
+            uncounted: 0,
+            pass_began_at: None,
+        }
     }
 }
 

@@ -14,9 +14,9 @@
 use std::time::Duration;
 
 use super::access::Actor;
-use super::act::{NOTHING, NextChange};
 use super::action::Action;
 use super::handle::Admin;
+use super::next_change::{NOTHING, NextChange};
 use super::plan::Plan;
 use super::records::{Progress, Stage};
 use super::selection::BATCH;

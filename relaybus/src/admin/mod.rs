@@ -45,6 +45,7 @@ mod handle;
 mod handlers;
 mod keys;
 mod needs;
+mod next_change;
 mod overview;
 mod plan;
 mod records;

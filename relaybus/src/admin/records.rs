@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::action::{Action, to_type};
 use super::handle::Admin;
-use super::plan::Plan;
 use super::words::{counted, number, time};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
@@ -147,31 +146,6 @@ pub(super) enum Stage {
 }
 
 impl Progress {
-    pub(super) fn new(plan: Plan, actor: &str, reason: &str, now: Timestamp) -> Self {
-        Self {
-            plan: plan.id,
-            planned_at: plan.at.min(now),
-            action: plan.action,
-            planned: plan.count.map_or(0, Count::number),
-            deletes: plan.deletes,
-            stopped: None,
-            actor: actor.to_owned(),
-            continued_by: None,
-            reason: reason.to_owned(),
-            at: now,
-            updated_at: now,
-            place: None,
-            selected: 0,
-            last_due_at: None,
-            tried: Vec::new(),
-            stage: Stage::None,
-            types: Vec::new(),
-            owns_pause: false,
-            uncounted: 0,
-            pass_began_at: None,
-        }
-    }
-
     pub(super) fn of(record: &Record) -> Result<Self> {
         let mut progress: Self = serde_json::from_str(&record.body).map_err(|_| {
             Error::configuration(format!(

@@ -1,8 +1,8 @@
 //! Lists durable subscriptions, and removes those of a retired handler.
 
-use super::act::{NOTHING, NextChange};
 use super::action::DeadLetters;
 use super::handle::Admin;
+use super::next_change::{NOTHING, NextChange};
 use super::plan::Plan;
 use super::records::{Progress, Stage};
 use super::selection::BATCH;

@@ -123,7 +123,7 @@ async fn a_renamed_event_is_the_same_event() {
         Envelope::new(
             EventId::new(id).unwrap(),
             Placed::TYPE,
-            "elsewhere",
+            relaybus::bus::DEFAULT_SOURCE,
             payload,
             start_time(),
         )

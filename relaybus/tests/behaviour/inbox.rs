@@ -87,7 +87,9 @@ async fn one_event_that_cannot_be_stored_spoils_no_batch() {
         .publish_detached(crate::kit::placed("o-1", 1))
         .await
         .unwrap();
-    let batch = vec![note("e-1"), note(other.id.as_str()), note("e-2")];
+    let mut conflicting = note(other.id.as_str());
+    conflicting.event.source = relaybus::bus::DEFAULT_SOURCE.into();
+    let batch = vec![note("e-1"), conflicting, note("e-2")];
     let answers = broker.inbox().receive_all(batch).await.unwrap();
     assert_eq!(answers[0].as_ref().unwrap(), &ReceiveOutcome::Accepted);
     assert_eq!(

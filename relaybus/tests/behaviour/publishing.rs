@@ -277,6 +277,7 @@ async fn an_id_published_again_runs_only_handlers_it_never_had() {
     let second = Seen::<String>::default();
     let (again, added) = (second.clone(), second.clone());
     let new = builder(store)
+        .source("orders")
         .handler(Handler::new("notes", move |_: Envelope<Note>, _| {
             again.handled("notes")
         }))

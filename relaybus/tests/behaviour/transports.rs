@@ -356,10 +356,9 @@ async fn a_received_event_is_stored_once_for_local_handlers_only() {
         );
     }
     let id = bus.publish_detached(placed("o-1", 1)).await.unwrap().id;
-    let conflict = inbox
-        .receive(from(received(id.as_str(), "x")))
-        .await
-        .unwrap_err();
+    let mut conflicting = received(id.as_str(), "x");
+    conflicting.source = relaybus::bus::DEFAULT_SOURCE.into();
+    let conflict = inbox.receive(from(conflicting)).await.unwrap_err();
     assert_eq!(
         (conflict.code(), conflict.is_retryable()),
         ("RELAYBUS_EVENT_ID_CONFLICT", false)
