@@ -21,20 +21,13 @@ pub(crate) async fn read(
     let mut subscriptions: Vec<Subscription> = admin.subscriptions().await?;
     subscriptions.retain(|one| handler.is_none_or(|id| one.handler == *id));
     let views = subscriptions.into_iter().map(|subscription| {
-        let running = workers.iter().filter(|worker| runs(worker, &subscription));
+        let running = workers
+            .iter()
+            .filter(|worker| worker.takes(&subscription.handler, &subscription.event_type));
         SubscriptionView {
             workers: running.map(|worker| worker.id.clone()).collect(),
             subscription,
         }
     });
     Ok(views.collect())
-}
-
-/// A worker without a report is assumed to take every event type of its handlers.
-fn runs(worker: &Worker, subscription: &Subscription) -> bool {
-    let report = worker.report.as_ref();
-    worker.runs(&subscription.handler)
-        && report
-            .and_then(|report| report.handlers.get(&subscription.handler))
-            .is_none_or(|report| report.policy.events.contains(&subscription.event_type))
 }

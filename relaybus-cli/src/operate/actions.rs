@@ -147,32 +147,15 @@ async fn act(
         out,
     )?;
     let (action, actor) = (plan.action.clone(), actor());
-    let unsubscribes: bool = removes_subscriptions(admin, &action).await?;
     let record = with_progress(admin, &action, None, admin.act(plan, &actor, reason)).await?;
     out.show(&record, views::outcome(&record))?;
-    if record.count == 0 && !unsubscribes {
+    if record.count == 0 && record.unsubscribed == 0 {
         return Ok(Outcome::Found);
     }
     if matches!(record.action, Action::Requeue { first: Some(_), .. }) && !out.is_json {
         return follow(admin, &record, out).await;
     }
     Ok(Outcome::Clean)
-}
-
-/// An action's count leaves out the subscriptions that it removes, but their removal is a change for the exit code.
-async fn removes_subscriptions(admin: &Admin, action: &Action) -> relaybus::Result<bool> {
-    let (handler, event_type) = match action {
-        Action::Unsubscribe {
-            handler,
-            event_type,
-            ..
-        } => (handler, event_type.as_ref()),
-        Action::HandOver { from, .. } => (from, None),
-        _ => return Ok(false),
-    };
-    Ok(admin.subscriptions().await?.iter().any(|one| {
-        one.handler == *handler && event_type.is_none_or(|name| one.event_type == *name)
-    }))
 }
 
 pub(super) async fn on_begun(

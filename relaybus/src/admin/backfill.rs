@@ -25,13 +25,16 @@ use crate::clock::Timestamp;
 use crate::engine::DEFAULT_POLL_INTERVAL;
 use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
-use crate::reports::INTERVAL;
+use crate::reports::{HOUR, INTERVAL};
 use crate::store::operate::{Change, Pause, PauseTarget, Record};
 use crate::store::subscriptions::{EventSummary, Subscription, SubscriptionChange};
 use crate::store::{MAX_PAGE, announce, stable_hash};
 
 /// The longest wait for workers to notice the pause.
 const MAX_PAUSE_WAIT: Duration = Duration::from_secs(30);
+
+/// A backfill in the audit log, with its handler.
+type Found = (Record, Progress, HandlerId);
 
 impl Admin {
     /// Records a backfill for a handler that is about to subscribe for the first time, and pauses the handler.
@@ -42,9 +45,12 @@ impl Admin {
         worker: &str,
     ) -> Result {
         // Workers that start together derive the same plan id, so they share one action.
-        let records = self.store()?.records(None, MAX_PAGE).await?;
-        let earlier = backfills_among(records).filter(|(_, _, of)| of == handler);
-        let earlier: Vec<Record> = earlier.map(|(record, ..)| record).collect();
+        let all = self.backfills(Timestamp::EPOCH).await?;
+        let earlier: Vec<&Record> = all
+            .iter()
+            .filter(|(_, _, of)| of == handler)
+            .map(|(record, ..)| record)
+            .collect();
         if earlier.iter().any(|record| !record.is_finished) {
             return Ok(());
         }
@@ -73,19 +79,11 @@ impl Admin {
 
     /// Runs the unfinished backfills of these handlers, except those that another process is working on.
     pub(crate) async fn continue_backfills(&self, handlers: &[HandlerId], worker: &str) -> Result {
-        // A backfill keeps its handler paused, and the pauses are cheaper to read than the audit log.
-        let pauses = self.pauses().await?;
-        if !pauses
-            .iter()
-            .any(|pause| handlers.contains(&pause.target.handler))
-        {
-            return Ok(());
-        }
-        let now = self.now().await?;
-        for (record, progress, handler) in self.unfinished_backfills().await? {
+        for (record, progress, handler) in self.unfinished_backfills(handlers).await? {
+            let now = self.now().await?;
             let is_idle =
                 progress.stage == Stage::Paused || now.since(progress.updated_at) >= INTERVAL;
-            if is_idle && handlers.contains(&handler) {
+            if is_idle {
                 let done = self
                     .continue_action(record.number, &Actor::new(worker))
                     .await?;
@@ -97,15 +95,60 @@ impl Admin {
 
     /// The number of the handler's unfinished backfill, if it has one.
     pub(super) async fn unfinished_backfill(&self, handler: &HandlerId) -> Result<Option<u64>> {
-        let all = self.unfinished_backfills().await?;
-        let found = all.iter().find(|(_, _, of)| of == handler);
-        Ok(found.map(|(record, ..)| record.number))
+        let all = self
+            .unfinished_backfills(std::slice::from_ref(handler))
+            .await?;
+        Ok(all.first().map(|(record, ..)| record.number))
     }
 
-    async fn unfinished_backfills(&self) -> Result<Vec<(Record, Progress, HandlerId)>> {
-        let mut records = self.store()?.records(None, MAX_PAGE).await?;
-        records.retain(|record| !record.is_finished);
-        Ok(backfills_among(records).collect())
+    /// Rejects a second backfill of a handler: the first to finish would resume the handler during the other's scan.
+    async fn require_only_backfill(&self, handler: &HandlerId, plan: &str) -> Result {
+        let all = self
+            .unfinished_backfills(std::slice::from_ref(handler))
+            .await?;
+        let Some((Record { number, .. }, ..)) = all.iter().find(|(_, other, _)| other.plan != plan)
+        else {
+            return Ok(());
+        };
+        Err(Error::configuration(format!(
+            "`{handler}` already has an unfinished backfill: wait for it, or run `relaybus actions continue {number}` or `relaybus actions abandon {number}`"
+        )))
+    }
+
+    /// An unfinished backfill keeps its handler paused, so only the part of the audit log since that pause is read.
+    async fn unfinished_backfills(&self, handlers: &[HandlerId]) -> Result<Vec<Found>> {
+        let pauses = self.pauses().await?;
+        let own = pauses
+            .iter()
+            .filter(|pause| handlers.iter().any(|id| pause.target.covers(id, None)));
+        let Some(paused_at) = own.map(|pause| pause.since).min() else {
+            return Ok(Vec::new());
+        };
+        let mut found = self.backfills(paused_at.before(HOUR)).await?;
+        found.retain(|(record, _, handler)| !record.is_finished && handlers.contains(handler));
+        Ok(found)
+    }
+
+    /// The backfills in the audit log, newest first, including at least those that began at or after `since`.
+    async fn backfills(&self, since: Timestamp) -> Result<Vec<Found>> {
+        let (mut found, mut before): (Vec<Found>, Option<u64>) = (Vec::new(), None);
+        loop {
+            let records = self.store()?.records(before, MAX_PAGE).await?;
+            let mut is_last = records.len() < MAX_PAGE;
+            for record in records {
+                before = Some(record.number);
+                let Ok(progress) = Progress::of(&record) else {
+                    continue;
+                };
+                is_last |= progress.at < since;
+                if let Action::Backfill { handler, .. } = progress.action.clone() {
+                    found.push((record, progress, handler));
+                }
+            }
+            if is_last {
+                return Ok(found);
+            }
+        }
     }
 
     pub(super) async fn plan_backfill(
@@ -114,11 +157,7 @@ impl Admin {
         handler: &HandlerId,
         since: Option<Timestamp>,
     ) -> Result {
-        if let Some(number) = self.unfinished_backfill(handler).await? {
-            return Err(Error::configuration(format!(
-                "`{handler}` already has an unfinished backfill: wait for it, or run `relaybus actions continue {number}` or `relaybus actions abandon {number}`"
-            )));
-        }
+        self.require_only_backfill(handler, &plan.id).await?;
         let subscriptions = self.required_subscriptions(handler).await?;
         let types: Vec<&str> = subscriptions
             .iter()
@@ -171,6 +210,7 @@ impl Admin {
                 }
             }
             _ => {
+                self.require_only_backfill(handler, &progress.plan).await?;
                 progress.stage = Stage::Paused;
                 Change::Pause(Pause {
                     target,
@@ -250,15 +290,4 @@ impl Admin {
         }
         Ok(subscriptions)
     }
-}
-
-/// The backfills among the records, each with its handler.
-fn backfills_among(records: Vec<Record>) -> impl Iterator<Item = (Record, Progress, HandlerId)> {
-    records.into_iter().filter_map(|record| {
-        let progress = Progress::of(&record).ok()?;
-        let Action::Backfill { handler, .. } = progress.action.clone() else {
-            return None;
-        };
-        Some((record, progress, handler))
-    })
 }

@@ -99,6 +99,8 @@ impl Admin {
         found
             .handlers
             .extend(workers.iter().flat_map(Worker::handlers).cloned());
+        let subscriptions = self.subscriptions().await?.into_iter();
+        found.handlers.extend(subscriptions.map(|one| one.handler));
         found
             .handlers
             .retain(|handler| handler.as_str().contains(text));

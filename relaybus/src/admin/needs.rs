@@ -154,6 +154,17 @@ impl Admin {
         for action in actions.iter().filter(|action| !action.is_finished) {
             needs.iter_mut().for_each(|need| need.show_backfill(action));
         }
+        // The events that a renamed handler has missed went to its old id, so a backfill would repeat them.
+        let renamed: Vec<HandlerId> = needs
+            .iter()
+            .filter_map(|need| match &need.remedy {
+                Some(Action::HandOver { to, .. }) => Some(to.clone()),
+                _ => None,
+            })
+            .collect();
+        needs.retain(|need| {
+            need.kind != NeedKind::Missed || !need.handler.iter().any(|id| renamed.contains(id))
+        });
         needs.sort_by_key(|need| (need.kind != NeedKind::Missed, need.kind));
         Ok(needs)
     }
@@ -299,7 +310,8 @@ impl Admin {
         let (example, headline) = (&example.envelope, format!("{handler} has missed events"));
         let detail = format!(
             "A process without this handler stored events of type {}, such as {} from {}. \
-             Enable `durable_subscriptions` on the workers and upgrade every publisher, then run a backfill.",
+             Enable `durable_subscriptions` on the workers and upgrade every publisher, then run a backfill. \
+             Skip the backfill if the handler was only renamed and has handled these events under its old id.",
             example.event_type, example.id, example.source
         );
         let backfill = Action::Backfill {

@@ -34,6 +34,9 @@ pub struct ActionRecord {
     pub action: Action,
     /// The number of rows that the action has changed.
     pub count: u64,
+    /// The number of durable subscriptions that the action removes. They are not part of `count`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub unsubscribed: u64,
     /// Whether the action has finished. If it has not, [`Admin::continue_action`] finishes it.
     pub is_finished: bool,
     /// An estimate of how many deliveries the action will still delete permanently if it is continued. This is 0 once
@@ -44,6 +47,10 @@ pub struct ActionRecord {
     /// The ids of the first ten dead letters that the action requeued, if it requeued any. [`Admin::trial`] reports
     /// whether those deliveries have succeeded since then.
     pub tried: Vec<DeliveryId>,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 impl ActionRecord {
@@ -170,6 +177,10 @@ impl Progress {
             }
             _ => self.deletes,
         };
+        let unsubscribed = match self.action {
+            Action::Unsubscribe { .. } | Action::HandOver { .. } => self.selected,
+            _ => 0,
+        };
         ActionRecord {
             number: record.number,
             left_to_delete,
@@ -181,6 +192,7 @@ impl Progress {
             reason: self.reason,
             action: self.action,
             count: record.count.saturating_sub(self.uncounted),
+            unsubscribed,
             is_finished: record.is_finished,
             tried: self.tried,
         }

@@ -70,10 +70,9 @@ impl Admin {
             event_type,
             ..
         } = retired;
-        let takes = |worker: &&Worker| {
-            let report = worker.report_of(handler).zip(event_type);
-            worker.runs(handler)
-                && report.is_none_or(|(report, name)| report.policy.events.contains(name))
+        let takes = |worker: &&Worker| match event_type {
+            Some(event_type) => worker.takes(handler, event_type),
+            None => worker.runs(handler),
         };
         let workers = self.workers().await?;
         Ok(workers.iter().find(takes).map(|worker| {

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::handle::Admin;
 use crate::clock::Timestamp;
 use crate::error::Result;
+use crate::event::EventType;
 use crate::handler_id::HandlerId;
 use crate::reports::{self, ALWAYS, HandlerReport, WorkerReport, worker_of};
 use crate::store::MAX_PAGE;
@@ -62,6 +63,14 @@ impl Worker {
     #[must_use]
     pub fn runs(&self, handler: &HandlerId) -> bool {
         self.handlers().any(|own| own == handler)
+    }
+
+    /// Returns whether the worker is alive and runs `handler` for events of this type. A worker that has not reported
+    /// is assumed to take every type.
+    #[must_use]
+    pub fn takes(&self, handler: &HandlerId, event_type: &EventType) -> bool {
+        let report = self.report_of(handler);
+        self.runs(handler) && report.is_none_or(|report| report.policy.events.contains(event_type))
     }
 
     pub(super) fn handlers(&self) -> impl Iterator<Item = &HandlerId> {
@@ -156,11 +165,9 @@ pub(super) fn successor(
 ) -> Option<HandlerId> {
     let event_type = &event.envelope.event_type;
     let takers = workers.iter().flat_map(|worker| {
-        worker.handlers().filter(|handler| {
-            worker
-                .report_of(handler)
-                .is_none_or(|report| report.policy.events.contains(event_type))
-        })
+        worker
+            .handlers()
+            .filter(|handler| worker.takes(handler, event_type))
     });
     takers
         .filter(|handler| !event.handlers.contains(handler))

@@ -10,7 +10,6 @@ use tokio::sync::Mutex;
 
 use super::reporter::{Reporter, current_reading};
 use super::{subscribing, supervise};
-use crate::dispatch::Shared;
 use crate::engine::{DEFAULT_PURGE_BATCH, Engine};
 use crate::error::Result;
 use crate::observe::{BacklogRead, Interest, Stage};
@@ -56,8 +55,8 @@ pub(super) struct Reporting {
 }
 
 impl Reporting {
-    pub(super) fn start(engine: &Arc<Engine>, dispatchers: &Arc<Shared>) -> Self {
-        let reporter = Arc::new(Mutex::new(Reporter::new(engine, dispatchers)));
+    pub(super) fn start(engine: &Arc<Engine>, reporter: Reporter) -> Self {
+        let reporter = Arc::new(Mutex::new(reporter));
         let shared = reporter.clone();
         let task = supervise::spawn(engine, "worker report task", Stage::Backlog, move |_| {
             let reporter = shared.clone();

@@ -112,7 +112,6 @@ impl<S: EventStore> RelayBusBuilder<S> {
             options: self.options,
             handlers,
             subscribers: Default::default(),
-            other_workers: Default::default(),
             transports,
             clock: self
                 .clock

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
+use super::reporter::Reporter;
 use super::stop::StopResult;
 use super::supervise::Dispatcher;
 use super::transport_owners::Owned;
@@ -254,10 +255,19 @@ impl Lifecycle {
         // Before the transports: a message that arrives earlier could be discarded by an older member of the group.
         Box::pin(subscribing::subscribe(engine)).await?;
         self.connect().await?;
+        let dispatches = engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty();
+        let reports = engine.options.reports && dispatches;
+        let mut reporter = reports.then(|| Reporter::new(engine, &self.dispatchers));
+        if let Some(reporter) = &mut reporter
+            && !engine.options.subscriptions.is_empty()
+        {
+            // Other members of the group learn from this report which event types they must not discard.
+            reporter.introduce().await;
+        }
         self.subscribe().await?;
         let mut watch = None;
         let mut dispatchers = Vec::new();
-        if engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty() {
+        if dispatches {
             let wake = engine.dispatchers.clone();
             watch = match engine.store.watch(Arc::new(move || wake.wake())).await {
                 Ok(watch) => watch,
@@ -273,9 +283,8 @@ impl Lifecycle {
             let start = |one| Dispatcher::start(engine, self.states(), &self.dispatchers, one);
             dispatchers.extend(Assignment::of_a_bus(engine).map(start));
         }
-        let reports = engine.options.reports && !dispatchers.is_empty();
         Ok(Running {
-            reporting: reports.then(|| background::Reporting::start(engine, &self.dispatchers)),
+            reporting: reporter.map(|reporter| background::Reporting::start(engine, reporter)),
             dispatchers,
             background: background::start(engine),
             watch,

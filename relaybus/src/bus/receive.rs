@@ -1,7 +1,7 @@
 //! Stores events from external sources, deduplicated by source and id. Routes get no deliveries of them, so a received
 //! event is never sent back to the broker.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, PoisonError};
 
 use futures_util::future::BoxFuture;
@@ -119,23 +119,34 @@ impl Engine {
     }
 
     async fn unhandled_types(&self, batch: &[Received]) -> Result<Elsewhere> {
-        let mut known = self.subscribers.known();
-        let (mut elsewhere, mut has_reloaded) = (Elsewhere::new(), false);
-        for event_type in batch.iter().map(|received| &received.event.event_type) {
-            let has_handler = |known: &Known| {
-                let handlers = known.handlers_of(&self.handlers, event_type, Origin::Received);
-                !handlers.is_empty()
-            };
-            // A subscription that the cache lacks must not make this bus discard the event.
-            if !has_reloaded && !has_handler(&known) {
-                (known, has_reloaded) = (self.reload_subscriptions().await?, true);
-            }
-            if !has_handler(&known) && !elsewhere.contains_key(event_type) {
-                let handlers = self.handlers_elsewhere(event_type).await?;
-                elsewhere.insert(event_type.clone(), handlers);
-            }
+        let unhandled = |known: &Known| -> HashSet<&EventType> {
+            let types = batch.iter().map(|received| &received.event.event_type);
+            types
+                .filter(|name| {
+                    known
+                        .handlers_of(&self.handlers, name, Origin::Received)
+                        .is_empty()
+                })
+                .collect()
+        };
+        if unhandled(&self.subscribers.known()).is_empty() {
+            return Ok(Elsewhere::new());
         }
-        Ok(elsewhere)
+        // A subscription that the cache lacks must not make this bus discard an event.
+        let types = unhandled(&*self.reload_subscriptions().await?);
+        let others = if types.is_empty() || self.options.durable_subscriptions {
+            Vec::new()
+        } else {
+            self.handlers_of_service().await?
+        };
+        let takers = |event_type: &EventType| {
+            let takers = others
+                .iter()
+                .filter(|(_, types)| types.contains(event_type));
+            let ids: BTreeSet<&HandlerId> = takers.map(|(id, _)| id).collect();
+            (event_type.clone(), ids.into_iter().cloned().collect())
+        };
+        Ok(types.into_iter().map(takers).collect())
     }
 
     /// The event to store, or `None` if nobody handles its type.

@@ -65,6 +65,15 @@ impl Reporter {
         }
     }
 
+    /// Writes a report before the worker runs. If that fails, the first regular report logs the cause.
+    pub(super) async fn introduce(&mut self) {
+        let engine = self.engine.clone();
+        if let Some(store) = engine.store.operate() {
+            self.measure();
+            let _ = self.write(store).await;
+        }
+    }
+
     pub(super) async fn run(&mut self) {
         let engine = self.engine.clone();
         let Some(store) = engine.store.operate() else {

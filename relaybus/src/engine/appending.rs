@@ -11,7 +11,7 @@ use super::subscribers::Origin;
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
-use crate::store::{AppendBatch, AppendOutcome, Appended};
+use crate::store::{AppendBatch, AppendOutcome, Appended, EventStore};
 
 /// How often one batch is corrected before its error is returned.
 const MAX_CORRECTIONS: u32 = 16;
@@ -52,7 +52,9 @@ impl<'e> Appending<'e> {
     /// Sets the handlers of each event from the cached subscriptions.
     pub(crate) fn address(&self, batch: &mut AppendBatch) {
         let known = self.engine.subscribers.known();
-        batch.subscriptions_version = Some(known.version);
+        // A wrapper that hides the subscriptions of its inner store still passes the batch on to it.
+        let can_reload = self.engine.store.subscription_store().is_some();
+        batch.subscriptions_version = can_reload.then_some(known.version);
         for event in &mut batch.events {
             let event_type = &event.envelope.event_type;
             event.handlers = known.handlers_of(&self.engine.handlers, event_type, self.origin);

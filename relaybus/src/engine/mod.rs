@@ -55,7 +55,6 @@ use crate::task::Chance;
 use crate::trace::Tracer;
 use crate::transport::Transport;
 use after_commit::CommitPolls;
-use other_workers::OtherWorkers;
 use subscribers::Subscribers;
 
 /// Makes event ids, when the user wants other ones than version 7 UUIDs.
@@ -69,7 +68,6 @@ pub(crate) struct Engine {
     pub(crate) options: BusOptions,
     pub(crate) handlers: Handlers,
     pub(crate) subscribers: Subscribers,
-    pub(crate) other_workers: OtherWorkers,
     pub(crate) transports: BTreeMap<String, Arc<dyn Transport>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) chance: Chance,

@@ -1,7 +1,6 @@
 //! Finds out whether another running worker takes an event type that this bus does not take. That happens during a
 //! rolling deployment, and the event must then be kept for the other worker.
 
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use super::Engine;
@@ -15,12 +14,6 @@ use crate::store::{EventStore, MAX_PAGE};
 
 /// A worker counts as running for this long after it has reported.
 const RUNNING: Duration = MINUTE;
-/// A topic can be full of events that nobody handles, so their receiver reads the reports at most this often.
-const REPORTS_CACHED: Duration = Duration::from_secs(1);
-
-/// The workers' reports, with the monotonic time at which they were read.
-#[derive(Debug, Default)]
-pub(crate) struct OtherWorkers(Mutex<Option<(Duration, Arc<[WorkerReport]>)>>);
 
 impl Engine {
     /// Whether a running worker has a version of `handler` that takes `event_type`.
@@ -42,51 +35,32 @@ impl Engine {
         if known.subscriptions.iter().any(is_served) {
             return Ok(true);
         }
-        let workers = self.running_workers(Duration::ZERO).await?;
+        let workers = self.running_workers().await?;
         let mut reports = workers.iter().filter_map(|one| one.handlers.get(handler));
         Ok(reports.any(|report| report.policy.events.contains(event_type)))
     }
 
-    /// The handlers that running workers of this service have for `event_type`, according to their reports.
-    pub(crate) async fn handlers_elsewhere(
-        &self,
-        event_type: &EventType,
-    ) -> Result<Arc<[HandlerId]>> {
-        let workers = self.running_workers(REPORTS_CACHED).await?;
-        let mut handlers: Vec<HandlerId> = workers
-            .iter()
+    /// The handlers of this service's running workers, with their event types, according to the workers' reports.
+    pub(crate) async fn handlers_of_service(&self) -> Result<Vec<(HandlerId, Vec<EventType>)>> {
+        let workers = self.running_workers().await?.into_iter();
+        let handlers = workers
             .filter(|worker| *worker.service == *self.options.source)
-            .flat_map(|worker| &worker.handlers)
-            .filter(|(id, report)| !id.is_route() && report.policy.events.contains(event_type))
-            .map(|(id, _)| id.clone())
-            .collect();
-        handlers.sort_unstable();
-        handlers.dedup();
-        Ok(handlers.into())
+            .flat_map(|worker| worker.handlers)
+            .filter(|(id, _)| !id.is_route());
+        Ok(handlers
+            .map(|(id, report)| (id, report.policy.events))
+            .collect())
     }
 
-    async fn running_workers(&self, max_age: Duration) -> Result<Arc<[WorkerReport]>> {
+    async fn running_workers(&self) -> Result<Vec<WorkerReport>> {
         let Some(store) = self.store.operate() else {
-            return Ok(Arc::default());
+            return Ok(Vec::new());
         };
-        let cache = || {
-            let cache = self.other_workers.0.lock();
-            cache.unwrap_or_else(PoisonError::into_inner)
-        };
-        let began = self.clock.monotonic();
-        if let Some((read_at, workers)) = &*cache()
-            && began.saturating_sub(*read_at) < max_age
-        {
-            return Ok(workers.clone());
-        }
         let all = reports::read::<WorkerReport>(store, ReportKind::Worker, ALWAYS, MAX_PAGE);
         let (all, now) = (all.await?, self.now());
-        let workers: Arc<[WorkerReport]> = all
-            .into_iter()
-            .map(|(_, worker)| worker)
+        let workers = all.into_iter().map(|(_, worker)| worker);
+        Ok(workers
             .filter(|worker| !worker.has_stopped && now.since(worker.seen_at) < RUNNING)
-            .collect();
-        *cache() = Some((began, workers.clone()));
-        Ok(workers)
+            .collect())
     }
 }

@@ -15,25 +15,31 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) async fn announce(store: &dyn SubscriptionStore, clock: &dyn Clock) -> Result {
     store.advance_version().await?;
     let deadline = clock.monotonic() + TIMEOUT;
-    // A transaction that is prepared for two-phase commit during the first wait reappears under another name.
-    for _ in 0..2 {
-        let mut waiting_for = store.open_transactions().await?;
-        if waiting_for.is_empty() {
-            break;
+    let open = store.open_transactions().await?;
+    wait_for(open, store, clock, deadline).await?;
+    // A transaction that was prepared during that wait has not ended: it is listed under another name.
+    let prepared = store.prepared_transactions().await?;
+    wait_for(prepared, store, clock, deadline).await
+}
+
+async fn wait_for(
+    mut transactions: Vec<String>,
+    store: &dyn SubscriptionStore,
+    clock: &dyn Clock,
+    deadline: Duration,
+) -> Result {
+    while let Some(blocker) = transactions.first() {
+        if clock.monotonic() >= deadline {
+            return Err(Error::store_retryable(
+                format!(
+                    "the change of subscriptions has not reached every publisher, because {blocker} is still open after {TIMEOUT:?}: end that transaction, then try again"
+                ),
+                "timed out waiting for a transaction",
+            ));
         }
-        while let Some(blocker) = waiting_for.first() {
-            if clock.monotonic() >= deadline {
-                return Err(Error::store_retryable(
-                    format!(
-                        "the change of subscriptions has not reached every publisher, because {blocker} is still open after {TIMEOUT:?}: end that transaction, then try again"
-                    ),
-                    "timed out waiting for a transaction",
-                ));
-            }
-            clock.sleep(POLL_INTERVAL).await;
-            let open = store.open_transactions().await?;
-            waiting_for.retain(|transaction| open.contains(transaction));
-        }
+        clock.sleep(POLL_INTERVAL).await;
+        let open = store.open_transactions().await?;
+        transactions.retain(|transaction| open.contains(transaction));
     }
     Ok(())
 }

@@ -472,7 +472,8 @@ pub trait EventStore: Send + Sync + 'static {
 
     /// Returns the interface through which the bus reads and changes durable subscriptions.
     ///
-    /// The default returns `None`. A bus with such a store cannot start with durable subscriptions.
+    /// The default returns `None`. A bus with such a store cannot start with durable subscriptions, and ignores those
+    /// of other processes when it publishes. A store that wraps another one must therefore forward this method.
     fn subscription_store(&self) -> Option<&dyn subscriptions::SubscriptionStore> {
         None
     }

@@ -58,6 +58,12 @@ pub trait SubscriptionStore: Send + Sync {
     /// it is open, and tells an operator where to find it.
     fn open_transactions(&self) -> Answer<'_, Vec<String>>;
 
+    /// Lists the open transactions that are prepared for two-phase commit, if the store gives a transaction a new name
+    /// when it is prepared. The default returns none.
+    fn prepared_transactions(&self) -> Answer<'_, Vec<String>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
     /// Returns a page of up to `limit` stored events. Following the cursors visits every event that is stored during
     /// the whole scan. `after` is the [`Page::next`] cursor of the previous page.
     fn scan_events<'a>(

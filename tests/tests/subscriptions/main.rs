@@ -53,7 +53,6 @@ on! { postgres:
 on! { mongodb:
     scenarios::every_event_arrives_from_any_publisher
     scenarios::start_waits_for_an_open_transaction
-    scenarios::an_old_snapshot_sees_a_new_subscription
     scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once

@@ -133,7 +133,8 @@ pub(crate) async fn start_waits_for_an_open_transaction(place: &Place) {
     api.stop().await.unwrap();
 }
 
-#[cfg(any(feature = "postgres", feature = "mongodb"))]
+/// On MongoDB no snapshot can be this old, because `start` also waits for transactions that have only read.
+#[cfg(feature = "postgres")]
 pub(crate) async fn an_old_snapshot_sees_a_new_subscription(place: &Place) {
     use relaybus::store::{IsolationLevel, StoreTransaction, TransactionOptions};
 
@@ -141,22 +142,8 @@ pub(crate) async fn an_old_snapshot_sees_a_new_subscription(place: &Place) {
     let mut options = TransactionOptions::default();
     options.isolation = Some(IsolationLevel::RepeatableRead);
     let mut old = api.store().begin(&options).await.unwrap();
-    #[cfg(feature = "postgres")]
-    if let Ok(connection) = old.connection::<sqlx::PgConnection>() {
-        sqlx::raw_sql("SELECT 1").execute(connection).await.unwrap();
-    }
-    #[cfg(feature = "mongodb")]
-    if let Ok(session) = old.connection::<mongodb::ClientSession>() {
-        let orders = session
-            .client()
-            .database(&place.name)
-            .collection::<mongodb::bson::Document>("orders");
-        orders
-            .find_one(mongodb::bson::doc! {})
-            .session(session)
-            .await
-            .unwrap();
-    }
+    let connection = old.connection::<sqlx::PgConnection>().unwrap();
+    sqlx::raw_sql("SELECT 1").execute(connection).await.unwrap();
     let worker = started(place, [ledger.handler("ledger")]).await;
     api.publish(&mut old, opened(0)).await.unwrap();
     old.commit().await.unwrap();

@@ -63,10 +63,10 @@ impl SubscriptionStore for Inner {
 
     fn open_transactions(&self) -> Answer<'_, Vec<String>> {
         Box::pin(async {
-            match self.writing_transactions(true).await {
+            match self.all_transactions(true).await {
                 // Without the `inprog` privilege, a user sees only its own transactions.
                 Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {
-                    self.writing_transactions(false).await
+                    self.all_transactions(false).await
                 }
                 found => found,
             }
@@ -123,12 +123,11 @@ impl Inner {
         })
     }
 
-    /// The server does not say which collections an idle transaction has written, so this lists those of all
-    /// databases.
-    async fn writing_transactions(&self, all_users: bool) -> Result<Vec<String>> {
+    /// The server does not say what an idle transaction has written, so this lists all transactions of all databases.
+    async fn all_transactions(&self, all_users: bool) -> Result<Vec<String>> {
         let pipeline = [
             doc! { "$currentOp": { "allUsers": all_users, "idleSessions": true } },
-            doc! { "$match": { "transaction": { "$exists": true }, "$or": [{ "active": true }, { "locks.Global": "w" }] } },
+            doc! { "$match": { "transaction": { "$exists": true } } },
             doc! { "$project": { "session": "$lsid.id", "number": "$transaction.parameters.txnNumber" } },
         ];
         let admin = self.server.db.client().database("admin");

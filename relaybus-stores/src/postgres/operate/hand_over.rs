@@ -37,7 +37,7 @@ pub(super) async fn hand_over(
         events.push(row.try_get::<&[u8], _>("event_id")?);
     }
     let binds = Binds::default().bind("ids", events.as_slice());
-    connection.rows(&sql.lock_known, binds).await?;
+    connection.rows(&sql.lock_events, binds).await?;
     let binds = Binds::default()
         .bind("at", at)
         .bind("events", events)

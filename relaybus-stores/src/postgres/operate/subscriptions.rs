@@ -22,6 +22,7 @@ use crate::statements::Statement;
 
 const READING: &str = "read the subscriptions";
 const CHANGING: &str = "change the subscriptions";
+const PREPARED: &str = "the prepared transaction";
 const SCANNING: &str = "read events";
 
 impl SubscriptionStore for Inner {
@@ -81,9 +82,17 @@ impl SubscriptionStore for Inner {
                 Some(pid) => {
                     format!("the transaction {name} of the PostgreSQL backend with pid {pid}")
                 }
-                None => format!("the prepared transaction {name} (see `pg_prepared_xacts`)"),
+                None => format!("{PREPARED} {name} (see `pg_prepared_xacts`)"),
             })
         }))
+    }
+
+    fn prepared_transactions(&self) -> Answer<'_, Vec<String>> {
+        Box::pin(async {
+            let mut open = self.open_transactions().await?;
+            open.retain(|name| name.starts_with(PREPARED));
+            Ok(open)
+        })
     }
 
     fn scan_events<'a>(

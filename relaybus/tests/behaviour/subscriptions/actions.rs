@@ -173,9 +173,31 @@ async fn an_unfinished_backfill_waits_for_workers_and_holds_its_pause() {
     let (handler, handled) = recording("h", &[PLACED]);
     let _worker = started(service.durable().handler(handler)).await;
     pass(secs(1)).await;
+    let planned_earlier = admin.plan(backfill("h")).await.unwrap();
     tokio::select! {
         _ = service.act(backfill("h")) => panic!("the scan did not wait for the worker to notice the pause"),
         () = pass(secs(1)) => {}
+    }
+    assert_eq!(
+        admin.needs().await.unwrap()[0].headline,
+        "h is paused for a backfill"
+    );
+    let error = admin
+        .act(planned_earlier, &Actor::new("maria"), "")
+        .await
+        .unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .contains("already has an unfinished backfill"),
+        "{error}"
+    );
+    // The backfill is found behind more than a page of later actions.
+    let other = admin.plan(Action::Pause(whole("other"))).await.unwrap();
+    for number in 0..=relaybus::store::MAX_PAGE {
+        let mut plan = other.clone();
+        plan.id = format!("{number:032x}");
+        admin.act(plan, &Actor::new("maria"), "").await.unwrap();
     }
     for action in [Action::Resume(whole("h")), backfill("h")] {
         let error = service.act(action).await.unwrap_err();
@@ -184,10 +206,6 @@ async fn an_unfinished_backfill_waits_for_workers_and_holds_its_pause() {
             "{error}"
         );
     }
-    assert_eq!(
-        admin.needs().await.unwrap()[0].headline,
-        "h is paused for a backfill"
-    );
     let abandoned = admin.abandon_action(1, &Actor::new("maria")).await.unwrap();
     assert!(abandoned.outcome.contains("stays paused"), "{abandoned:?}");
     service.act(Action::Resume(whole("h"))).await.unwrap();

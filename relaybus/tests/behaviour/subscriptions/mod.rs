@@ -31,7 +31,7 @@ impl Service {
     }
 
     fn builder(&self) -> RelayBusBuilder<MemoryStore> {
-        RelayBus::builder(self.store.clone()).clock(self.clock.clone())
+        RelayBus::builder(self.store.clone()).clock(self.clock)
     }
 
     fn durable(&self) -> RelayBusBuilder<MemoryStore> {

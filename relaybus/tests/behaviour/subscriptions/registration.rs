@@ -81,6 +81,28 @@ async fn start_names_a_transaction_that_stays_open_and_resumes_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn start_does_not_wait_for_a_transaction_that_publishes_under_the_new_version() {
+    let service = Service::new();
+    let api = service.api();
+    let mut earlier = api.begin().await.unwrap();
+    api.publish(earlier.store_transaction(), placed("o", 1))
+        .await
+        .unwrap();
+    let overlapping = async {
+        pass(secs(1)).await;
+        let mut later = api.begin().await.unwrap();
+        api.publish(later.store_transaction(), placed("o", 2))
+            .await
+            .unwrap();
+        earlier.commit().await.unwrap();
+        later
+    };
+    let (later, ()) = tokio::join!(overlapping, service.subscribe("h", &[PLACED]));
+    later.commit().await.unwrap();
+    assert_eq!(service.pending().await, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_outdated_cache_neither_rejects_nor_warns_nor_ignores() {
     let (service, log) = (Service::new(), Logged::capture());
     let strict = started(service.builder().unrouted_events(UnroutedEvents::Reject)).await;
@@ -321,9 +343,11 @@ async fn a_reload_never_pairs_the_new_version_with_the_old_list() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_without_subscriptions_rejects_them_at_the_start() {
+async fn a_wrapper_that_hides_subscriptions_publishes_but_cannot_subscribe() {
+    let service = Service::new();
+    service.subscribe("elsewhere", &[PLACED]).await;
     let builder = || {
-        RelayBus::builder(Interrupted::new(MemoryStore::new(), false))
+        RelayBus::builder(Interrupted::new(service.store.clone(), false))
             .handler(recording("h", &[PLACED]).0)
     };
     started(builder())

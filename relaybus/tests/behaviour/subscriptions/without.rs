@@ -6,7 +6,7 @@ use relaybus::transport::ReceiveOutcome;
 use relaybus::{Envelope, MemoryStore, RelayBus};
 
 use super::{PLACED, SHIPPED, Service, recording, started};
-use crate::kit::{Logged, pass, placed, secs, shipped, start_time};
+use crate::kit::{Broker, Logged, pass, placed, secs, shipped, start_time};
 
 async fn problems(bus: &RelayBus<MemoryStore>) -> Vec<NeedKind> {
     let needs = bus.admin().needs().await.unwrap();
@@ -63,8 +63,11 @@ async fn an_old_member_keeps_what_a_running_member_of_its_service_handles() {
     let service = Service::new();
     let old = started(service.builder().handler(recording("h", &[PLACED]).0)).await;
     let (handler, handled) = recording("h", &[PLACED, SHIPPED]);
-    let new = started(service.builder().handler(handler)).await;
-    pass(secs(1)).await;
+    let new = service
+        .builder()
+        .transport(Broker::new("kafka").shared())
+        .receive_from("kafka", ["orders"]);
+    let new = started(new.handler(handler)).await;
     let event = |id: u32| {
         let (id, payload) = (
             EventId::new(id.to_string()).unwrap(),
