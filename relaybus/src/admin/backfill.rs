@@ -157,6 +157,11 @@ impl Admin {
         handler: &HandlerId,
         since: Option<Timestamp>,
     ) -> Result {
+        if since.is_some_and(|since| since > plan.at) {
+            return Err(Error::configuration(
+                "the backfill selects nothing, because its start lies in the future: give a time in the past",
+            ));
+        }
         self.require_only_backfill(handler, &plan.id).await?;
         let subscriptions = self.required_subscriptions(handler).await?;
         let types: Vec<&str> = subscriptions

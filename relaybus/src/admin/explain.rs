@@ -10,7 +10,7 @@ use super::action::Action;
 use super::deliveries::EventView;
 use super::handle::Admin;
 use super::why::Why;
-use super::workers::{Worker, successor};
+use super::workers::{Worker, rejects, successor};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
@@ -91,11 +91,23 @@ impl Admin {
             (Some(event), None) => (self.why_absent(id, event).await?, Count::default()),
             (Some(event), Some(delivery)) => self.why_present(delivery, event, &facts).await?,
         };
+        let (mut sentence, mut remedies) = (why.sentence(now), why.remedies(id));
+        if let (Why::NotAddressed, Some(event)) = (&why, &event)
+            && rejects(&facts.workers, id.handler(), &event.envelope.event_type)
+        {
+            // A delivery would become a dead letter at once.
+            sentence = format!(
+                "{} does not take events of type {}",
+                id.handler(),
+                event.envelope.event_type
+            );
+            remedies.clear();
+        }
         Ok(Explanation {
             id: id.clone(),
             read_at: now,
-            sentence: why.sentence(now),
-            remedies: why.remedies(id),
+            sentence,
+            remedies,
             why,
             delivery,
             behind,

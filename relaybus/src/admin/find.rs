@@ -121,12 +121,22 @@ impl Admin {
         Ok(())
     }
 
-    /// Returns the event with this id, or otherwise the events whose id starts with it.
+    /// Returns the events with this id, including those from other sources that are stored under an alias. If there are
+    /// none, returns the events whose id starts with it.
     async fn named(&self, text: &str) -> Result<Vec<StoredEvent>> {
         let (store, Ok(id)) = (self.store()?, EventId::new(text)) else {
             return Ok(Vec::new());
         };
-        let exact = store.events(EventSearch::Ids(&[id]), 1).await?.items;
+        let mut exact = store.events(EventSearch::Ids(&[id]), 1).await?.items;
+        if !exact.is_empty() {
+            let aliases = format!("{text}@");
+            exact.extend(
+                store
+                    .events(EventSearch::Prefix(&aliases), ENOUGH)
+                    .await?
+                    .items,
+            );
+        }
         if !exact.is_empty() || text.len() < SHORTEST_PREFIX {
             return Ok(exact);
         }

@@ -114,6 +114,7 @@ impl Admin {
                 plan.warnings.push(
                     "These dead letters will be deleted permanently and never handled".into(),
                 );
+                self.warn_of_released_keys(&mut plan, selection).await?;
             }
             Action::RunNow { delivery }
             | Action::GiveUp { delivery }
@@ -227,7 +228,14 @@ impl Admin {
             (Action::GiveUp { .. }, Some(_)) => {
                 plan.notes
                     .push("the delivery becomes a dead letter, which you can requeue later".into());
-                if !found.behind.is_zero() {
+                if let Why::Behind { first, .. } = &found.why
+                    && first.is_parked
+                {
+                    plan.warnings.push(format!(
+                        "The key stays blocked by the parked dead letter {}",
+                        first.id
+                    ));
+                } else if !found.behind.is_zero() {
                     let later = counted(found.behind, "later event", "later events");
                     plan.warnings.push(format!(
                         "{later} with the same key will run without waiting for it"
@@ -237,6 +245,12 @@ impl Admin {
             (Action::Deliver { .. }, _) if is_new => {
                 plan.notes
                     .push("the delivery is due immediately, unless the event's delay has not yet passed; later events with the same key may already have run".into());
+                if found.why == Why::NotAddressed && found.remedies.is_empty() {
+                    plan.warnings.push(format!(
+                        "{}, so the delivery will become a dead letter",
+                        found.sentence
+                    ));
+                }
                 self.warn_of_standstill(plan, id.handler()).await?;
             }
             _ => plan.has_nothing_to_do(found.sentence),

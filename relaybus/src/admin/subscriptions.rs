@@ -78,7 +78,7 @@ impl Admin {
         Ok(workers.iter().find(takes).map(|worker| {
             let of_type = event_type.map(|name| format!(" for `{name}`")).unwrap_or_default();
             Error::configuration(format!(
-                "the worker `{}` still runs `{handler}`{of_type}: deploy a version without it, or stop the worker",
+                "the worker `{}` still runs `{handler}`{of_type}: deploy a version without it, or stop the worker; if the worker has died, wait for its lease to expire or use `relaybus end-session`",
                 worker.id
             ))
         }))

@@ -25,6 +25,22 @@ impl Admin {
         Ok(())
     }
 
+    /// Discarding a parked dead letter lets the events behind it run. Only the first page of the selection is checked.
+    pub(super) async fn warn_of_released_keys(
+        &self,
+        plan: &mut Plan,
+        selection: &DeadLetters,
+    ) -> Result {
+        let page = self.selected(selection, None).await?;
+        if page.items.iter().any(|letter| letter.is_parked) {
+            plan.warnings.push(
+                "The events that are waiting behind a parked dead letter will then run without it"
+                    .into(),
+            );
+        }
+        Ok(())
+    }
+
     /// A requeue preserves the order only among the `count` dead letters that it selects.
     pub(super) async fn warn_of_overtaking(
         &self,
@@ -47,7 +63,7 @@ impl Admin {
         self.look_through(&Listing::DeadInOrder(all), |letter| {
             if selection.has(&letter) {
                 selected += 1;
-                keyed += u64::from(letter.key.is_some());
+                keyed += u64::from(letter.key.is_some() && !letter.is_parked);
                 overtaking += u64::from(letter.key.is_some_and(|key| left_dead.contains(&key)));
             } else {
                 left_dead.extend(letter.key);

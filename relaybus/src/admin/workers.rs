@@ -156,6 +156,15 @@ impl Admin {
     }
 }
 
+/// Whether live workers run `handler`, and none of them takes this event type. A route sends events of any type.
+pub(super) fn rejects(workers: &[Worker], handler: &HandlerId, event_type: &EventType) -> bool {
+    !handler.is_route()
+        && workers.iter().any(|worker| worker.runs(handler))
+        && !workers
+            .iter()
+            .any(|worker| worker.takes(handler, event_type))
+}
+
 /// Guesses the new id of the renamed handler `old` from one of its waiting events. A candidate must run on a
 /// live worker, handle the event's type, not have received the event, and have a similar id.
 pub(super) fn successor(

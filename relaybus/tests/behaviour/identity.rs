@@ -147,6 +147,15 @@ async fn a_route_sends_the_published_event_under_its_own_id() {
         ]
     );
     assert_eq!(handled.count(), 3);
+    assert_eq!(
+        bus.admin()
+            .find("parcel-7", None)
+            .await
+            .unwrap()
+            .events
+            .len(),
+        2
+    );
 }
 
 #[tokio::test(start_paused = true)]

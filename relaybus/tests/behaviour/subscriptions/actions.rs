@@ -213,6 +213,66 @@ async fn an_unfinished_backfill_waits_for_workers_and_holds_its_pause() {
     assert_eq!(handled.count(), 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn no_delivery_is_suggested_for_a_type_that_the_handler_does_not_take() {
+    let service = Service::new();
+    let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
+    pass(secs(1)).await;
+    let (api, admin) = (service.api(), service.api().admin());
+    let event = api.publish_detached(shipped("o")).await.unwrap().id;
+    let delivery = relaybus::admin::DeliveryId::new(id("h"), event);
+    let explained = admin.explain(&delivery).await.unwrap();
+    assert_eq!(
+        explained.sentence,
+        "h does not take events of type order.shipped.v1"
+    );
+    assert_eq!(explained.remedies, []);
+    let plan = admin.plan(Action::Deliver { delivery }).await.unwrap();
+    assert!(
+        plan.warnings[0].ends_with("will become a dead letter"),
+        "{plan:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn plans_say_what_happens_to_a_parked_key() {
+    let service = Service::new();
+    let failing = relaybus::Handler::raw("h", [PLACED], |_, _| async {
+        Err::<(), _>(relaybus::Error::non_retryable("no"))
+    });
+    let worker = started(
+        service
+            .builder()
+            .handler(failing.on_dead(relaybus::OnDead::Park)),
+    )
+    .await;
+    let receipts = worker
+        .publish_all_detached([0, 1, 2].map(|number| placed("o", number)))
+        .await
+        .unwrap();
+    pass(secs(2)).await;
+    let (admin, letters) = (worker.admin(), relaybus::admin::DeadLetters::of(id("h")));
+    let delivery = relaybus::admin::DeliveryId::new(id("h"), receipts[1].id.clone());
+    let give_up = admin.plan(Action::GiveUp { delivery }).await.unwrap();
+    assert!(
+        matches!(&give_up.warnings[..], [only] if only.contains("stays blocked")),
+        "{give_up:?}"
+    );
+    let requeue = admin.plan(Action::requeue(letters.clone())).await.unwrap();
+    assert!(
+        !requeue.notes.concat().contains("may already have run"),
+        "{requeue:?}"
+    );
+    let discard = admin
+        .plan(Action::Discard { selection: letters })
+        .await
+        .unwrap();
+    assert!(
+        discard.warnings.concat().contains("run without it"),
+        "{discard:?}"
+    );
+}
+
 #[test]
 fn options_may_be_omitted_in_json() {
     let read = |json: &str| serde_json::from_str::<Action>(json).unwrap();
