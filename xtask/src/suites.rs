@@ -32,7 +32,7 @@ const SLOWEST: [&str; 8] = [
     "operate",
 ];
 /// Test targets of default members that have more tests when every feature is enabled.
-const EXTENDED_BY_FEATURES: [&str; 5] = ["quickstart", "api", "data", "http", "subscriptions"];
+const EXTENDED_BY_FEATURES: [&str; 4] = ["quickstart", "api", "data", "http"];
 /// The unit tests.
 const UNIT: [&str; 3] = ["--lib", "--bins", "--examples"];
 

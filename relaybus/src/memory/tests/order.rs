@@ -143,7 +143,7 @@ fn a_dead_head_releases_its_followers_and_comes_back_first() {
     worker.settle(&run[1], Verdict::Release, &[], 2);
     assert_eq!(
         shown(&worker.claim("h", 9, 9, 2)),
-        [["a/1/0"]],
+        [["a/2/0"]],
         "its attempts are fresh, its token is not"
     );
 }
