@@ -13,7 +13,8 @@ async fn parked_keys_cost_other_keys_no_more_reads_than_retrying_keys() {
     for blocker in [Blocker::Retry, Blocker::ParkedDeadLetter] {
         let place = Place::new();
         let store = place.store().await;
-        block_keys(&store, blocker).await;
+        // Each key costs several commands to block, so 10,000 keys would take minutes.
+        block_keys(&store, blocker, 1_000).await;
         costs.push(profiled(store.db(), drain_other_keys(&store, blocker)).await);
     }
     println!("cycles and examined entries: {costs:?}");

@@ -31,6 +31,8 @@ pub enum Fault {
 pub struct Sent {
     pub name: String,
     pub written: i32,
+    /// A bus sends such reads in the background, so their number depends on time.
+    pub reads_meta: bool,
 }
 
 type Rule = Box<dyn FnMut(&str, &RawDocument) -> Option<Fault> + Send>;
@@ -140,6 +142,7 @@ impl Proxy {
             self.shared.sent.lock().unwrap().push(Sent {
                 name: name.clone(),
                 written: 0,
+                reads_meta: reads_meta(body(&question)),
             });
             let armed = match &fault {
                 Some(Fault::Point(data)) => Some(self.arm(&name, data.clone()).await),
@@ -193,6 +196,12 @@ impl Proxy {
 
 pub fn unconfirmed() -> Document {
     doc! { "writeConcernError": { "code": 64, "errmsg": "no majority in time", "errInfo": { "wtimeout": true } } }
+}
+
+pub fn reads_meta(command: &RawDocument) -> bool {
+    command
+        .get_str("find")
+        .is_ok_and(|name| name == "relaybus_meta")
 }
 
 pub fn is_in_transaction(command: &RawDocument) -> bool {

@@ -10,6 +10,7 @@ use relaybus_stores::MongoStore;
 use serde::{Deserialize, Serialize};
 
 use crate::kit::{Place, at, handler, until, url};
+use crate::proxy::reads_meta;
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("note.v1")]
@@ -32,10 +33,7 @@ async fn a_publish_sends_one_insert_while_the_version_is_renewed_in_the_backgrou
     let reads = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&reads);
     proxy.harm(move |_, command| {
-        let is_read = command
-            .get_str("find")
-            .is_ok_and(|name| name == "relaybus_meta");
-        counted.fetch_add(usize::from(is_read), Ordering::Relaxed);
+        counted.fetch_add(usize::from(reads_meta(command)), Ordering::Relaxed);
         None
     });
     for _ in 0..50 {

@@ -132,7 +132,8 @@ async fn publishers_of_a_hot_key_wait_and_waste_no_command() {
     };
     proxy.take();
     join_all((0..40).map(|_| publish(&here))).await;
-    assert_eq!(proxy.take().len(), 40 * 3);
+    let sent = proxy.take();
+    assert_eq!(sent.iter().filter(|one| !one.reads_meta).count(), 40 * 3);
     // Those of two processes meet at the server, and see no error either.
     join_all((0..40).map(|n| publish([&here, &there][n % 2]))).await;
     assert_eq!(count(&store, "relaybus_outbox").await, 80);

@@ -77,6 +77,7 @@ async fn started(store: &MongoStore) -> (RelayBus<MongoStore>, Arc<Mutex<Vec<Str
         },
     );
     let bus = RelayBus::builder(store.clone())
+        .source("shop")
         .handler(book)
         .dispatcher(DispatcherOptions::default().enabled(false))
         .build()

@@ -233,7 +233,9 @@ async fn questions_that_hang_leave_connections_to_workers_and_end() {
     let beside = async {
         desk.blocked(2).await;
         desk.publish("e", None, "h").await;
-        assert_eq!(desk.store.statistics(at(0)).await.unwrap().pending, 1);
+        let mut worker = Worker::new(&desk.store, &["h"], at(0)).await;
+        assert_eq!(worker.turn(&[], 1, 1, at(0)).await.unwrap().runs.len(), 1);
+        worker.close(at(0)).await;
     };
     tokio::select! {
         answers = questions => panic!("{answers:?}"),

@@ -32,7 +32,7 @@ async fn parked_keys_cost_other_keys_one_index_entry_more_than_retrying_keys() {
         let mut desk = Desk::new().await;
         desk.run("ALTER TABLE @deliveries SET (autovacuum_enabled = off)")
             .await;
-        block_keys(&Arc::new(desk.store.clone()), blocker).await;
+        block_keys(&Arc::new(desk.store.clone()), blocker, 10_000).await;
         let before = rows_read(&mut desk).await;
         let turns = drain_other_keys(&Arc::new(desk.store.clone()), blocker).await;
         costs.push((turns, rows_read(&mut desk).await - before));

@@ -11,8 +11,6 @@ use relaybus_testing::store_suite::kit::{
     Draft, Worker, again, append, at, buried, event, handler, ids,
 };
 
-/// The number of blocked keys.
-const BLOCKED: usize = 10_000;
 /// The number of other keys, which have one event each.
 const OTHERS: usize = 1_000;
 
@@ -23,15 +21,15 @@ pub(crate) enum Blocker {
     ParkedDeadLetter,
 }
 
-/// Blocks 10,000 keys, each with one waiting event, and then publishes events on other keys.
-pub(crate) async fn block_keys<S: EventStore>(store: &Arc<S>, blocker: Blocker) {
+/// Blocks `count` keys, each with one waiting event, and then publishes events on other keys.
+pub(crate) async fn block_keys<S: EventStore>(store: &Arc<S>, blocker: Blocker, count: usize) {
     let verdict = match blocker {
         Blocker::Retry => again(at(9_000)),
         Blocker::ParkedDeadLetter => buried(),
     };
-    append(&**store, events("head", "blocked", BLOCKED), at(0)).await;
+    append(&**store, events("head", "blocked", count), at(0)).await;
     let mut worker = Worker::open_parking(store, &["h"], at(1)).await;
-    let mut left = BLOCKED;
+    let mut left = count;
     while left > 0 {
         let heads = worker.claim(500, at(1)).await;
         assert!(!heads.is_empty(), "{left} keys are not blocked");
@@ -41,7 +39,7 @@ pub(crate) async fn block_keys<S: EventStore>(store: &Arc<S>, blocker: Blocker) 
         worker.settle_many(&settlements, at(1)).await;
     }
     worker.close(at(1)).await;
-    append(&**store, events("waiting", "blocked", BLOCKED), at(2)).await;
+    append(&**store, events("waiting", "blocked", count), at(2)).await;
     append(&**store, events("other", "free", OTHERS), at(3)).await;
 }
 

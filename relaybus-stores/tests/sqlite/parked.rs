@@ -18,7 +18,7 @@ async fn parked_keys_cost_other_keys_as_many_statements_as_retrying_keys() {
     for blocker in [Blocker::Retry, Blocker::ParkedDeadLetter] {
         let fixture = Fixture::new().await;
         let store = Arc::new(fixture.store.clone());
-        block_keys(&store, blocker).await;
+        block_keys(&store, blocker, 10_000).await;
         let before = store.calls();
         let turns = drain_other_keys(&store, blocker).await;
         let after = store.calls();
