@@ -128,7 +128,8 @@ impl Process {
             ..RetryPolicy::default()
         };
         let mut builder = RelayBus::builder(SimStore::of(self))
-            .source(self.name.clone())
+            // Events with one id are duplicates only if they also have one source.
+            .source("simulation")
             .seed(self.world.chance(|rng| rng.u64(..)))
             .clock(SimClock(self.clone()))
             .event_ids(make_id)
