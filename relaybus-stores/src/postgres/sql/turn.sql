@@ -209,5 +209,5 @@ WITH RECURSIVE k AS (
     WHERE d.handler = :handler AND d.key > k.key AND d.key IS NOT NULL AND NOT d.dead ORDER BY d.handler, d.key, d.sequence LIMIT 1) x
   WHERE k.n < :keys
 )
-SELECT key, {#revised}CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = :handler AND {>is_parked} LIMIT 1)
+SELECT key, {#revised}CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = :handler AND {>is_parked} LIMIT 1) IS TRUE
   AND {>parked_at} < u.sequence THEN 'infinity' ELSE u.available_at END AS {/revised}available_at, lane FROM k u
