@@ -149,7 +149,7 @@ impl Engine {
         Ok(types.into_iter().map(takers).collect())
     }
 
-    /// The event to store, or `None` if nobody handles its type.
+    /// The event to store, or `None` if its type has no handler.
     fn accept(
         &self,
         event: Envelope,

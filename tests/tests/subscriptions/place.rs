@@ -92,7 +92,7 @@ pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let began = Instant::now();
     while !is_so().await {
         assert!(began.elapsed() < PATIENCE, "it never happened that {what}");
-        // sleep: other processes and servers tell nobody of their progress.
+        // sleep: other processes and servers do not signal their progress.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

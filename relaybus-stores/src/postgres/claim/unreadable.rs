@@ -15,7 +15,7 @@ use crate::postgres::lease::session::{Held, PostgresSession};
 const GONE: &str =
     "the event of this delivery was deleted from the table of events: delete its deliveries too";
 
-/// The same of one whose event is not as the store writes it.
+/// The error of a delivery whose event cannot be decoded.
 const BROKEN: &str =
     "the event of this delivery cannot be read, because another program wrote it: publish it again";
 
@@ -74,7 +74,7 @@ impl Inner {
     }
 }
 
-/// What buries deliveries of a session that nobody can run.
+/// The parameters of a statement that dead-letters a session's unreadable deliveries.
 fn burial_binds(session: &PostgresSession, why: &'static str, now: Timestamp) -> Binds {
     let error = ErrorInfo::of(&Error::store(why, None)).to_json();
     let all = session.handlers.iter();
