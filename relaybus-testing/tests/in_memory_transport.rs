@@ -15,7 +15,7 @@ use relaybus::{
     transport::{Progress, ReceiveOutcome, SendRequest, Transport},
 };
 use relaybus_testing::fault::{Fault, FaultPlan, FaultyStore, Op};
-use relaybus_testing::{FakeClock, InMemoryTransport, Recorder};
+use relaybus_testing::{FakeClock, InMemoryBroker, InMemoryTransport, Recorder};
 use serde::{Deserialize, Serialize};
 
 #[derive(Event, Serialize, Deserialize, Clone, Debug, PartialEq)]
@@ -58,6 +58,41 @@ async fn a_route_rides_out_an_outage() {
     assert_eq!(keys.iter().filter(|key| *key == "o-1").count(), 2);
     assert_eq!(transport.published_to("orders").len(), 3);
     assert!(transport.published_to("elsewhere").is_empty());
+}
+
+#[tokio::test]
+async fn a_lost_acknowledgement_fails_the_send_but_the_broker_keeps_the_message() {
+    let clock = FakeClock::new("2026-01-01T00:00:00Z");
+    let broker = InMemoryBroker::new();
+    let transport: InMemoryTransport = broker.transport("kafka", "shop");
+    let bus = RelayBus::builder(MemoryStore::new())
+        .clock(clock.clone())
+        .transport(Arc::new(transport.clone()))
+        .route(Route::to("kafka", "orders").event::<OrderPlaced>())
+        .build()
+        .unwrap();
+    transport.fail_next_publishes(1);
+    transport.lose_next_acknowledgements(3);
+    bus.publish_detached(placed("o-1")).await.unwrap();
+
+    // For each attempt: whether the broker is unavailable, then the stored messages and the pending deliveries.
+    let attempts: [(bool, usize, u64); 5] = [
+        (false, 0, 1),
+        (true, 0, 1),
+        (false, 1, 1),
+        (false, 2, 1),
+        (false, 3, 0),
+    ];
+    for (is_unavailable, messages, pending) in attempts {
+        broker.set_away(is_unavailable);
+        assert_eq!(bus.run_once().await.unwrap(), 1);
+        assert_eq!(broker.messages("orders").len(), messages);
+        assert_eq!(bus.statistics().await.unwrap().pending, pending);
+        clock.advance(Duration::from_secs(600)).await;
+    }
+    let sent: Vec<Envelope> = transport.published_to("orders");
+    assert_eq!(sent.len(), 3);
+    assert!(sent.iter().all(|event| event.id == sent[0].id));
 }
 
 #[tokio::test]

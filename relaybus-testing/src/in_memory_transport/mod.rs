@@ -65,7 +65,7 @@ struct Shared {
     /// Its number among the transports of the broker.
     member: usize,
     state: Mutex<State>,
-    /// Sends that were confirmed, for those who wait.
+    /// The number of events that have reached the broker, for `wait_for_publishes`.
     confirmed: watch::Sender<usize>,
 }
 
@@ -94,6 +94,8 @@ struct Subscription {
 enum Outage {
     Away,
     Refused,
+    /// The broker stores the message, but the sender does not receive the acknowledgement.
+    Unacknowledged,
 }
 
 impl fmt::Debug for State {
@@ -173,7 +175,8 @@ impl InMemoryTransport {
         self
     }
 
-    /// Returns every event that was sent successfully, in order.
+    /// Returns every event that reached the broker, in order. This includes events whose
+    /// [acknowledgement was lost](InMemoryTransport::lose_next_acknowledgements).
     #[must_use]
     pub fn published(&self) -> Vec<Published> {
         self.lock().published.clone()
@@ -201,7 +204,7 @@ impl InMemoryTransport {
             .map_or_else(|| event_type.to_string(), |wire| wire.name.clone())
     }
 
-    /// Waits until a total of at least `count` events have been sent successfully.
+    /// Waits until a total of at least `count` events have reached the broker.
     ///
     /// # Cancel safety
     /// Dropping the future has no side effects.
@@ -223,6 +226,18 @@ impl InMemoryTransport {
     /// large.
     pub fn refuse_next_publishes(&self, count: usize) {
         self.interrupt(Outage::Refused, count);
+    }
+
+    /// Loses the acknowledgements of the next `count` sends: the broker stores each message, but the send fails with a
+    /// retryable error. A route then sends the event again, so the broker holds a duplicate. Use this method to test
+    /// that a consumer deduplicates.
+    ///
+    /// This method, [`fail_next_publishes`](Self::fail_next_publishes) and
+    /// [`refuse_next_publishes`](Self::refuse_next_publishes) take effect in the order in which they were called. A
+    /// send during a [broker outage](InMemoryBroker::set_away) counts toward `count`, but stores nothing.
+    #[doc(alias("lost ack", "duplicate"))]
+    pub fn lose_next_acknowledgements(&self, count: usize) {
+        self.interrupt(Outage::Unacknowledged, count);
     }
 
     fn interrupt(&self, outage: Outage, count: usize) {

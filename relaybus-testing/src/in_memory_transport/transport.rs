@@ -14,12 +14,13 @@ impl InMemoryTransport {
         if state.is_closed {
             return Err(self.error("is closed: start it again", true));
         }
-        match state.outages.pop_front() {
+        let outage: Option<Outage> = state.outages.pop_front();
+        match outage {
             Some(Outage::Refused) => {
                 return Err(self.error("permanently rejected this event: change the event", false));
             }
-            None if !self.0.broker.is_away() => {}
-            Some(Outage::Away) | None => {
+            Some(Outage::Unacknowledged) | None if !self.0.broker.is_away() => {}
+            Some(Outage::Away | Outage::Unacknowledged) | None => {
                 return Err(self.error("is temporarily unavailable: try again", true));
             }
         }
@@ -39,6 +40,9 @@ impl InMemoryTransport {
             .broker
             .push(member, destination, message.into_owned());
         self.0.confirmed.send_replace(count);
+        if matches!(outage, Some(Outage::Unacknowledged)) {
+            return Err(self.error("received no acknowledgement: send the event again", true));
+        }
         Ok(())
     }
 
