@@ -1,0 +1,36 @@
+//! Tests the lab's nine checks and its command line, on SQLite and on PostgreSQL.
+#![allow(clippy::unwrap_used, reason = "the helpers of tests fail by panicking")]
+
+mod command_line;
+mod guarantees;
+mod scenarios;
+
+use std::sync::LazyLock;
+
+use outbox_lab::Result;
+use outbox_lab::lab::Lab;
+use outbox_lab::report::Report;
+use relaybus_servers::postgres::SERVICE;
+
+/// The URL of the test server. A server that is started here ends with this process.
+static POSTGRES_URL: LazyLock<&str> =
+    LazyLock::new(|| Box::leak(Box::new(SERVICE.given_or_started().unwrap())).address());
+
+/// Runs `test` on both databases, and fails if a result differs. It asserts only after it has removed the lab's data.
+async fn on_both_databases(test: impl AsyncFn(&mut Lab) -> Result<Report>) -> Vec<Report> {
+    let mut reports: Vec<Report> = Vec::new();
+    for mut lab in [
+        Lab::sqlite().unwrap(),
+        Lab::postgres(&POSTGRES_URL).await.unwrap(),
+    ] {
+        let database: &str = lab.database_name();
+        let outcome: Result<Report> = test(&mut lab).await;
+        lab.close().await.unwrap();
+        let report: Report = outcome
+            .map_err(|error| format!("on {database}: {error:?}"))
+            .unwrap();
+        assert_eq!(report.differences(), 0, "on {database}:\n{report}");
+        reports.push(report);
+    }
+    reports
+}
