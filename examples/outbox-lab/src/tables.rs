@@ -7,7 +7,8 @@ use crate::events::OrderPlaced;
 
 /// `invoices.order_id` is deliberately not unique, so that only the inbox prevents a second invoice.
 const CREATE: &str = "
-CREATE TABLE IF NOT EXISTS orders (id TEXT PRIMARY KEY, customer TEXT NOT NULL, total BIGINT NOT NULL CHECK (total > 0));
+CREATE TABLE IF NOT EXISTS orders (id TEXT PRIMARY KEY, customer TEXT NOT NULL,
+    total BIGINT NOT NULL CHECK (total > 0));
 CREATE TABLE IF NOT EXISTS invoices (order_id TEXT NOT NULL, total BIGINT NOT NULL);";
 
 /// Evaluates `$query` with the transaction's sqlx connection, whose type depends on the database.

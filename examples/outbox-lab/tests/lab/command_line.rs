@@ -118,7 +118,8 @@ const LOSE_ONE_INVOICE: &str = "
 CREATE FUNCTION lose_invoice() RETURNS event_trigger LANGUAGE plpgsql AS $$
 DECLARE created text;
 BEGIN
-  FOR created IN SELECT object_identity FROM pg_event_trigger_ddl_commands() WHERE object_identity LIKE '%billing.invoices'
+  FOR created IN SELECT object_identity FROM pg_event_trigger_ddl_commands()
+    WHERE object_identity LIKE '%billing.invoices'
   LOOP
     EXECUTE format('CREATE RULE lose AS ON INSERT TO %s WHERE NEW.order_id = ''o7'' DO INSTEAD NOTHING', created);
   END LOOP;
