@@ -309,6 +309,33 @@ fn claims_that_are_reused_or_not_charged_are_found() {
 }
 
 #[test]
+fn a_transaction_may_run_again_under_its_claim_only_after_a_deadlock() {
+    let rerun = |code: &'static str| {
+        move |e: &mut Evidence| {
+            let at = start_at(e, "ledger", 2);
+            let first = e.journal[at].clone();
+            let What::Start(start) = &first.what else {
+                return;
+            };
+            let what = What::Failed {
+                handler: start.handler.clone(),
+                event: start.event.clone(),
+                code: code.to_owned(),
+            };
+            let failed = Line {
+                what,
+                ..first.clone()
+            };
+            e.journal.splice(at..at, [first, failed]);
+        }
+    };
+    expect("ran twice under claim 0", rerun("Error"));
+    let mut evidence = well();
+    rerun(super::journal::DEADLOCK)(&mut evidence);
+    assert_eq!(judge(&evidence).0, [""; 0]);
+}
+
+#[test]
 fn takeovers_that_are_slow_are_found() {
     for wanted in ["longer than", "taken over only after"] {
         expect(wanted, |e| {

@@ -9,7 +9,7 @@ use sqlx::SqliteConnection;
 
 use super::base::{Base, Connection};
 use super::events::{Booked, Moved, Poison};
-use super::journal::{Journal, Start, What};
+use super::journal::{DEADLOCK, Journal, Start, What};
 
 /// What the handlers of a process share.
 #[derive(Debug)]
@@ -39,6 +39,24 @@ impl World {
         );
         self.journal
             .enter(self.process, &What::Ok { handler, event });
+    }
+
+    /// Publishers lock their keys in any order and deadlock. PostgreSQL may then abort a handler that only waits
+    /// behind them for one key. The bus runs that handler again within its attempt, and tells no observer.
+    fn note_conflict(&self, context: &HandlerContext, error: &Error) {
+        let causes = std::iter::successors(Some(error as &dyn std::error::Error), |e| e.source());
+        let mut codes = causes.filter_map(|cause| {
+            let error: &sqlx::Error = cause.downcast_ref()?;
+            error.as_database_error()?.code()
+        });
+        if codes.any(|code| code == DEADLOCK) {
+            let failed = What::Failed {
+                handler: context.handler().as_str().to_owned(),
+                event: context.event_id().as_str().to_owned(),
+                code: DEADLOCK.to_owned(),
+            };
+            self.journal.enter(self.process, &failed);
+        }
     }
 
     fn one_in(&self, many: u32) -> bool {
@@ -72,14 +90,12 @@ async fn ledger<B: Base>(
 ) -> std::result::Result<(), BoxError> {
     world.starts(context, &event.name);
     B::effect(tx, &event.name, event.key.as_deref(), world.process).await?;
-    bus.publish(
-        tx,
-        Booked {
-            name: event.name.clone(),
-            key: event.key.clone(),
-        },
-    )
-    .await?;
+    let booked = Booked {
+        name: event.name.clone(),
+        key: event.key.clone(),
+    };
+    let published = bus.publish(tx, booked).await;
+    published.inspect_err(|error| world.note_conflict(context, error))?;
     if world.one_in(30) {
         return Err("changed its mind after writing".into());
     }

@@ -2,8 +2,9 @@
 //! delivery may run again.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
-use super::journal::{Line, What};
+use super::journal::{DEADLOCK, Line, What};
 
 /// What cost a process what it held, from one line of the journal to another.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +22,8 @@ pub(super) struct Harm {
     asked: Vec<u32>,
     /// Ends of runs with an error, by process, handler and event.
     failed: HashMap<(u32, String, String), Vec<usize>>,
+    /// Lines at which the server aborted a run to resolve a deadlock.
+    deadlocks: Vec<usize>,
     /// Lines at which processes were stopped or went on, and how many are stopped from there on.
     stops: Vec<(usize, i32)>,
     /// Lines from which to which the database's server was away.
@@ -54,7 +57,12 @@ impl Harm {
                     harm.stopped(number, -1);
                 }
                 What::Lost { .. } => harm.lost.push(line.process),
-                What::Failed { handler, event, .. } => {
+                What::Failed {
+                    handler,
+                    event,
+                    code,
+                } => {
+                    harm.deadlocks.extend((code == DEADLOCK).then_some(number));
                     harm.failed
                         .entry((line.process, handler.clone(), event.clone()))
                         .or_default()
@@ -115,6 +123,21 @@ impl Harm {
             .failed
             .get(&(process, handler.to_owned(), event.to_owned()));
         ends.is_some_and(|ends| ends.iter().any(|at| (from..to).contains(at)))
+    }
+
+    /// Whether a deadlock ended a run of `process` for this event between two lines.
+    pub(super) fn deadlocked(
+        &self,
+        journal: &[Line],
+        process: u32,
+        event: &str,
+        lines: Range<usize>,
+    ) -> bool {
+        let between = self.deadlocks.iter().filter(|at| lines.contains(at));
+        between.map(|&at| &journal[at]).any(|line| {
+            line.process == process
+                && matches!(&line.what, What::Failed { event: own, .. } if own == event)
+        })
     }
 
     /// Whether a process noticed that it lost a lease. It may notice after another one has

@@ -10,6 +10,9 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+/// The code of a run that PostgreSQL aborted to resolve a deadlock.
+pub(crate) const DEADLOCK: &str = "40P01";
+
 /// A file to append to.
 #[derive(Debug)]
 pub(crate) struct Journal(File);

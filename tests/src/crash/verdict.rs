@@ -493,7 +493,11 @@ impl<'a> Judge<'a> {
         let (number, line, start) = now;
         let process = last_line.process;
         // After a conflict a transaction is run again within its attempt, and then given back free.
-        let conflicts = self.evidence.conflicts && handler == "ledger";
+        let journal = &self.evidence.journal;
+        let deadlocked = self
+            .harm
+            .deadlocked(journal, process, &start.event, last_number..number);
+        let conflicts = handler == "ledger" && (self.evidence.conflicts || deadlocked);
         if conflicts && (line.process, start.claims) == (process, last.claims) {
             return;
         }
@@ -501,7 +505,6 @@ impl<'a> Judge<'a> {
             .harm
             .failed(process, handler, &start.event, last_number, number);
         let deed = self.harm.between(process, last_number, number);
-        let journal = &self.evidence.journal;
         if !failed
             && deed.is_none()
             && !self.harm.lost(process)
