@@ -104,6 +104,8 @@ const fn value(
 #[rustfmt::skip]
 const TABLE: &[Argument] = &[
     value("key", "a field, a function or a closure", "key = order_id", &[Place::Event]),
+    value("priority", r#"a field, a function, a closure, `"high"`, `"normal"` or `"low"`"#, r#"priority = "high""#, &[Place::Event]),
+    value("tenant", "a field, a function or a closure", "tenant = account_id", &[Place::Event]),
     value("validate", "the path of a function", "validate = check_order", &[Place::Event]),
     value("formerly", "a string, or a list of strings in brackets", r#"formerly = "order.placed.v1""#, &[Place::Event]),
     value("id", "a string", r#"id = "shipping.ship""#, HANDLER),

@@ -56,6 +56,10 @@ use proc_macro::TokenStream;
 /// - `key`: the source of the ordering key. This can be a field (`order_id`, `customer.id`, `0`), the path of a
 ///   function that takes `&Self` (`Self::key`, `keys::of_order`), or a closure (`|event| ..`). The value must implement
 ///   `KeyValue`. Events without a key are handled in no particular order.
+/// - `priority`: `"high"`, `"normal"` or `"low"`, or a field, function or closure that gives a
+///   `relaybus::event::Priority`. It cannot be combined with `key`.
+/// - `tenant`: a field, function or closure, as for `key`. A handler serves tenants in turn. It cannot be combined with
+///   `key`.
 /// - `validate`: a function that takes `&Self` and returns `Result<(), E>` for any error type `E`. It runs before the
 ///   event is published, and again after the event is decoded for a handler.
 /// - `crate`: the path to relaybus, if you use it through a crate that re-exports it.

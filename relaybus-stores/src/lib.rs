@@ -15,6 +15,8 @@ mod machine;
 pub mod mongodb;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod queue_sql;
 #[cfg(any(feature = "mongodb", feature = "postgres", feature = "sqlite"))]
 mod rejections;
 #[cfg(any(feature = "mongodb", feature = "postgres", feature = "sqlite"))]

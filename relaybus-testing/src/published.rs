@@ -36,7 +36,8 @@ use relaybus::{Envelope, Event, RelayBus, store::EventStore};
 /// ```
 ///
 /// # Panics
-/// Panics if the store cannot be read, or if a stored event of this type cannot be decoded.
+/// Panics if the store cannot be read, or if a stored event of this type cannot be decoded, for example
+/// because its payload was erased.
 ///
 /// # Cancel safety
 /// The function only reads, so it is safe to drop the future.
@@ -51,8 +52,8 @@ pub async fn published<E: Event>(bus: &RelayBus<impl EventStore>) -> Vec<Envelop
         for event in page.events {
             let id = event.id.clone();
             all.push(
-                event
-                    .decode()
+                bus.unseal(event)
+                    .and_then(|event| event.decode())
                     .unwrap_or_else(|error| panic!("event `{id}` cannot be read: {error}")),
             );
         }

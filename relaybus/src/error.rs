@@ -241,6 +241,37 @@ pub enum Error {
         /// The indexes of the events that need their aliases.
         events: Vec<usize>,
     },
+    /// A handler asked to run its delivery later. See [`Error::postponed`].
+    #[error("the handler postponed the delivery by {delay:?}")]
+    #[non_exhaustive]
+    Postponed {
+        /// How long the delivery waits.
+        delay: Duration,
+    },
+    /// A handler met a rate limit. See [`Error::rate_limited`] and [`Error::tenant_rate_limited`].
+    #[error("the {} is rate limited for {delay:?}", if *.of_tenant { "event's tenant" } else { "handler" })]
+    #[non_exhaustive]
+    RateLimited {
+        /// How long the limit lasts.
+        delay: Duration,
+        /// Whether the limit applies only to the event's tenant.
+        of_tenant: bool,
+    },
+    /// An event's payload was erased, so its delivery cannot run.
+    #[error(
+        "the event's payload was erased by the retention option `payloads`: discard the delivery, and publish the event again with a new id"
+    )]
+    PayloadErased,
+    /// The bus could not encrypt or decrypt a payload. See [`crate::seal`].
+    #[error("{message}")]
+    #[non_exhaustive]
+    Seal {
+        /// The problem and how to fix it.
+        message: String,
+        /// The sealer's error.
+        #[source]
+        source: Option<BoxError>,
+    },
     /// A transport could not send an event.
     #[error("{message}")]
     Transport {
@@ -326,6 +357,38 @@ impl Error {
         }
     }
 
+    /// Return this from a handler to run the delivery again after `delay`. The attempt does not count toward the
+    /// attempt limit. Like a retry, a postponed delivery blocks its ordering key.
+    #[doc(alias("snooze", "defer"))]
+    #[must_use]
+    pub fn postponed(delay: Duration) -> Self {
+        Self::Postponed { delay }
+    }
+
+    /// Return this from a handler to pause the handler for `delay`, which is kept between 100 ms and 365 days. The
+    /// attempt does not count toward the attempt limit, and the delivery keeps its place.
+    ///
+    /// If the store has scheduling, the pause applies to all workers, and an operator can end it early by resuming the
+    /// handler. Otherwise it applies only to this bus.
+    #[doc(alias("throttle", "retry_after"))]
+    #[must_use]
+    pub fn rate_limited(delay: Duration) -> Self {
+        Self::RateLimited {
+            delay,
+            of_tenant: false,
+        }
+    }
+
+    /// Like [`Error::rate_limited`], but pauses the handler only for the event's tenant. If the event has no tenant,
+    /// the whole handler is paused.
+    #[must_use]
+    pub fn tenant_rate_limited(delay: Duration) -> Self {
+        Self::RateLimited {
+            delay,
+            of_tenant: true,
+        }
+    }
+
     /// Returns the machine-readable error code, such as `RELAYBUS_CONFIGURATION`. Codes are never renamed or reused.
     #[must_use]
     pub fn code(&self) -> &'static str {
@@ -350,6 +413,10 @@ impl Error {
             Self::Forbidden { .. } => "RELAYBUS_FORBIDDEN",
             Self::Lifecycle { .. } => "RELAYBUS_LIFECYCLE",
             Self::DrainIncomplete { .. } => "RELAYBUS_DRAIN_INCOMPLETE",
+            Self::Postponed { .. } => "RELAYBUS_POSTPONED",
+            Self::RateLimited { .. } => "RELAYBUS_RATE_LIMITED",
+            Self::PayloadErased => "RELAYBUS_PAYLOAD_ERASED",
+            Self::Seal { .. } => "RELAYBUS_SEAL",
             Self::Transport { code, .. } => code,
             Self::HandlerPanicked { .. }
             | Self::ObserverPanicked { .. }
@@ -389,6 +456,9 @@ impl Error {
             | Self::SessionLost
             | Self::SubscriptionsChanged { .. }
             | Self::EventIdTaken { .. }
+            | Self::Postponed { .. }
+            | Self::RateLimited { .. }
+            | Self::Seal { .. }
             | Self::SerializationFailure { .. } => true,
             // A store refusal (a payload too large, say) inside a handler may depend on the
             // handler's own state.
@@ -404,6 +474,7 @@ impl Error {
             | Self::EventTypeMismatch { .. }
             | Self::InvalidEnvelope { .. }
             | Self::Forbidden { .. }
+            | Self::PayloadErased
             | Self::AttemptsExhausted { .. } => false,
         }
     }
@@ -441,6 +512,10 @@ impl Error {
             }
             Self::SessionLost => "SessionLostError",
             Self::SerializationFailure { .. } => "SerializationFailureError",
+            Self::Postponed { .. } => "PostponedError",
+            Self::RateLimited { .. } => "RateLimitedError",
+            Self::PayloadErased => "PayloadErasedError",
+            Self::Seal { .. } => "SealError",
             Self::Transport { .. } => "TransportError",
         }
     }

@@ -145,6 +145,7 @@ pub mod publish;
 pub mod registry;
 mod reports;
 pub mod retry;
+pub mod seal;
 pub mod store;
 mod task;
 mod text;

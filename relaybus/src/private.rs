@@ -27,7 +27,9 @@ pub use crate::catalog::{
 pub use crate::context::HandlerContext;
 pub use crate::envelope::{Envelope, RawPayload};
 pub use crate::error::{BoxError, Error, Result};
-pub use crate::event::{Event, EventType, HashedType, OrderingKey, apply, key_of, validated};
+pub use crate::event::{
+    Event, EventType, HashedType, OrderingKey, Priority, Scheduling, apply, key_of, validated,
+};
 pub use crate::on_dead::OnDead;
 pub use crate::publish::EventBatch;
 pub use crate::registry::Backfill;

@@ -3,7 +3,7 @@
 use quote::ToTokens;
 use syn::{Attribute, Data, DeriveInput, Fields, Member};
 
-use super::parse::{Key, Model, is_enum};
+use super::parse::{Key, Model, Priority, is_enum};
 use crate::diag::Diagnostics;
 use crate::grammar::{self, nearest};
 
@@ -16,18 +16,27 @@ pub(crate) fn model(model: &Model, diag: &mut Diagnostics) {
         diag.over(text, message);
     }
     former_types(model, diag);
-    if let Some(Key::Field(fields)) = &model.key
-        && let Some(first) = fields.first()
-    {
-        key_field(&model.input, first, diag);
-    }
-    if let Some(Key::Closure(closure)) = &model.key
-        && closure.inputs.len() != 1
-    {
-        diag.over(
-            closure,
-            "the closure in `key` must take the event as its only parameter: write `key = |event| ..`",
-        );
+    let priority = match &model.priority {
+        Some(Priority::Computed(source)) => Some(source),
+        Some(Priority::Fixed(_)) | None => None,
+    };
+    for (argument, source) in [
+        ("key", model.key.as_ref()),
+        ("priority", priority),
+        ("tenant", model.tenant.as_ref()),
+    ] {
+        match source {
+            Some(Key::Field(fields)) => {
+                if let Some(first) = fields.first() {
+                    key_field(&model.input, argument, first, diag);
+                }
+            }
+            Some(Key::Closure(closure)) if closure.inputs.len() != 1 => diag.over(
+                closure,
+                format!("the closure in `{argument}` must take the event as its only parameter: write `{argument} = |event| ..`"),
+            ),
+            _ => {}
+        }
     }
 }
 
@@ -104,13 +113,20 @@ fn no_inner_attributes(input: &DeriveInput, diag: &mut Diagnostics) {
     }
 }
 
-fn key_field(input: &DeriveInput, first: &Member, diag: &mut Diagnostics) {
+fn key_field(input: &DeriveInput, argument: &str, first: &Member, diag: &mut Diagnostics) {
     let written = first.to_token_stream().to_string();
     let event = &input.ident;
     if is_enum(input) {
         let function = as_function(first);
-        let what = "is an enum, so its ordering key cannot be a field: name a function that returns the key, such as";
-        diag.over(first, format!("`{event}` {what} `key = {function}`"));
+        let value = if argument == "key" {
+            "ordering key"
+        } else {
+            argument
+        };
+        let what = format!(
+            "is an enum, so its {value} cannot be a field: name a function that returns the {argument}, such as"
+        );
+        diag.over(first, format!("`{event}` {what} `{argument} = {function}`"));
         return;
     }
     let names = field_names(input);
@@ -127,7 +143,7 @@ fn key_field(input: &DeriveInput, first: &Member, diag: &mut Diagnostics) {
                 names.join(", ")
             };
             format!(
-                "its fields are: {names}; to compute the key with a function instead, write the function's path, such as `{}`",
+                "its fields are: {names}; to compute the {argument} with a function instead, write the function's path, such as `{}`",
                 as_function(first)
             )
         }

@@ -5,7 +5,7 @@ use quote::{ToTokens, quote, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{Data, Generics, Member, parse_quote};
 
-use super::parse::{Key, Model};
+use super::parse::{Key, Model, Priority};
 use crate::krate;
 
 /// ```text
@@ -25,6 +25,7 @@ pub(crate) fn implementation(model: &Model) -> TokenStream {
         }
     });
     let key = model.key.as_ref().map(ordering_key);
+    let scheduling = scheduling(model);
     let validate = model.validate.as_ref().map(|function| {
         let (applied, _) = applied(function);
         let call = quote!(__relaybus::validated(#applied));
@@ -40,6 +41,7 @@ pub(crate) fn implementation(model: &Model) -> TokenStream {
             const TYPE: __relaybus::EventType = __relaybus::EventType::from_static(#event_type);
             #formerly
             #key
+            #scheduling
             #validate
         },
     )
@@ -95,12 +97,36 @@ fn bounded(generics: &Generics) -> Generics {
     generics
 }
 
-fn ordering_key(key: &Key) -> TokenStream {
-    let (value, at) = match key {
+fn scheduling(model: &Model) -> Option<TokenStream> {
+    let priority = match (&model.priority, &model.tenant) {
+        (None, None) => return None,
+        (None, Some(_)) => quote!(__relaybus::Priority::Normal),
+        (Some(Priority::Fixed(variant)), _) => quote!(__relaybus::Priority::#variant),
+        (Some(Priority::Computed(source)), _) => value_of(source).0,
+    };
+    let tenant = model.tenant.as_ref().map(|source| {
+        let (value, at) = value_of(source);
+        let value = quote_spanned!(at=> &#value);
+        quote!(.tenant(#value))
+    });
+    Some(quote! {
+        const SCHEDULED: __relaybus::bool = true;
+        fn scheduling(&self) -> __relaybus::Scheduling {
+            __relaybus::Scheduling::new(#priority) #tenant
+        }
+    })
+}
+
+fn value_of(source: &Key) -> (TokenStream, Span) {
+    match source {
         Key::Field(fields) => field(fields),
         Key::Function(function) => applied(function),
         Key::Closure(closure) => applied(closure),
-    };
+    }
+}
+
+fn ordering_key(key: &Key) -> TokenStream {
+    let (value, at) = value_of(key);
     let call = {
         let value = quote_spanned!(at=> &#value);
         quote!(__relaybus::key_of(#value))

@@ -3,7 +3,9 @@
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;
-use syn::{Data, DeriveInput, Expr, ExprClosure, ExprPath, Index, Lit, LitStr, Member, Meta, Path};
+use syn::{
+    Data, DeriveInput, Expr, ExprClosure, ExprPath, Ident, Index, Lit, LitStr, Member, Meta, Path,
+};
 
 use crate::args::{Arguments, Place};
 use crate::diag::Diagnostics;
@@ -18,11 +20,20 @@ pub(crate) struct Model {
     /// Earlier names of the type.
     pub(crate) formerly: Vec<LitStr>,
     pub(crate) key: Option<Key>,
+    pub(crate) priority: Option<Priority>,
+    pub(crate) tenant: Option<Key>,
     pub(crate) validate: Option<Path>,
     pub(crate) krate: TokenStream,
 }
 
-/// Where the ordering key comes from.
+/// Where the priority comes from.
+pub(crate) enum Priority {
+    /// A variant of `relaybus::event::Priority`.
+    Fixed(Ident),
+    Computed(Key),
+}
+
+/// Where the ordering key, the tenant or the priority comes from.
 pub(crate) enum Key {
     /// A field, or a field of a field.
     Field(Vec<Member>),
@@ -53,7 +64,24 @@ pub(crate) fn model(input: TokenStream, diag: &mut Diagnostics) -> Option<Model>
     }
     let event_type = event_type(&input, &arguments, diag);
     let formerly = arguments.texts("formerly", diag);
-    let key = arguments.expr("key").and_then(|expr| key(expr, diag));
+    let tenant = arguments
+        .expr("tenant")
+        .and_then(|expr| key("tenant", expr, diag));
+    let key = arguments
+        .expr("key")
+        .and_then(|expr| key("key", expr, diag));
+    let priority = arguments
+        .expr("priority")
+        .and_then(|expr| priority(expr, diag));
+    let mut scheduling = ["priority", "tenant"]
+        .into_iter()
+        .filter_map(|name| Some((name, arguments.expr(name)?)));
+    if let (Some(_), Some((name, expr))) = (&key, scheduling.next()) {
+        diag.over(
+            expr,
+            format!("`{name}` cannot be combined with `key`, because events with an ordering key run in commit order: remove one of the two"),
+        );
+    }
     let validate = arguments.path("validate", diag);
     let krate = krate::path(&arguments, diag);
     Some(Model {
@@ -61,6 +89,8 @@ pub(crate) fn model(input: TokenStream, diag: &mut Diagnostics) -> Option<Model>
         event_type,
         formerly,
         key,
+        priority,
+        tenant,
         validate,
         krate,
     })
@@ -110,7 +140,24 @@ fn proposal(input: &DeriveInput) -> String {
     )
 }
 
-fn key(expr: &Expr, diag: &mut Diagnostics) -> Option<Key> {
+fn priority(expr: &Expr, diag: &mut Diagnostics) -> Option<Priority> {
+    let Some(text) = text_of(expr) else {
+        return key("priority", expr, diag).map(Priority::Computed);
+    };
+    let written = text.value();
+    let variant = ["High", "Normal", "Low"]
+        .into_iter()
+        .find(|name| name.eq_ignore_ascii_case(&written));
+    if variant.is_none() {
+        diag.over(
+            expr,
+            format!("`{written}` is not a priority: write `\"high\"`, `\"normal\"`, `\"low\"`, or a field's name without quotes"),
+        );
+    }
+    variant.map(|name| Priority::Fixed(Ident::new(name, text.span())))
+}
+
+fn key(argument: &str, expr: &Expr, diag: &mut Diagnostics) -> Option<Key> {
     if let Some(fields) = field_path(expr) {
         return Some(Key::Field(fields));
     }
@@ -120,16 +167,16 @@ fn key(expr: &Expr, diag: &mut Diagnostics) -> Option<Key> {
         Expr::Field(_) => {
             let written = expr.to_token_stream().to_string().replace(' ', "");
             let field = written.trim_start_matches("self.");
-            diag.over(expr, format!("the field name in `key` must not start with `self.`: write `key = {field}`"));
+            diag.over(expr, format!("the field name in `{argument}` must not start with `self.`: write `{argument} = {field}`"));
         }
         expr if text_of(expr).is_some() => {
             let name = text_of(expr).map(LitStr::value).unwrap_or_default();
-            diag.over(expr, format!("the field name in `key` must not be in quotes: write `key = {name}`"));
+            diag.over(expr, format!("the field name in `{argument}` must not be in quotes: write `{argument} = {name}`"));
         }
         expr => diag.over(
             expr,
-            "`key` must be a field (`order_id`, `customer.id`, `0`), a function (`Self::key`) or a closure \
-             (`|event| ..`)",
+            format!("`{argument}` must be a field (`order_id`, `customer.id`, `0`), a function (`Self::{argument}`) or a closure \
+             (`|event| ..`)"),
         ),
     }
     None

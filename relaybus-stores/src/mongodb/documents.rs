@@ -17,6 +17,7 @@
 //! | `h` | delivery | the handler; gone with the completion, unless a history is kept |
 //! | `l` | delivery | its bucket, while it is pending or processing |
 //! | `u` or `d` | delivery | when it is due, without or with `k`; `v` once it has ended |
+//! | `q`, `tn` | delivery | its queue, unless that is the default one; its tenant, in the high-priority queue |
 //! | `pv` | delivery | when it was due, while it is a parked dead letter |
 //! | `y` | delivery | it waits on purpose: a delay or a retry |
 //! | `c`, `a`, `err` | delivery | claims that ended, attempts, the last failure |
@@ -34,9 +35,10 @@ use mongodb::bson::spec::BinarySubtype;
 use mongodb::bson::{self, Binary, Bson, Document, RawBsonRef, RawDocument, doc};
 use relaybus::Envelope;
 use relaybus::clock::Timestamp;
-use relaybus::event::{EventId, EventType, Headers, OrderingKey, RawPayload};
+use relaybus::event::{EventId, EventType, Headers, OrderingKey, Priority, RawPayload, Scheduling};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::ErrorId;
+use relaybus::store::queues::QueueId;
 use relaybus::store::{DeliveryId, Lease, LeaseToken, StoredCopy, lane_of};
 
 use crate::ids::{uuid_bytes, uuid_text};
@@ -63,6 +65,21 @@ pub(super) fn lane(event: &EventId, key: Option<&OrderingKey>) -> u8 {
 /// The field that says when a delivery is due.
 pub(super) fn due_field(key: Option<&OrderingKey>) -> &'static str {
     if key.is_some() { "d" } else { "u" }
+}
+
+/// The values of `q` and `tn` for a delivery without a key, given its event's headers.
+pub(super) fn queue_fields(headers: &Headers) -> (Option<QueueId>, Option<String>) {
+    if headers.is_empty() {
+        return (None, None);
+    }
+    let scheduling = Scheduling::of(headers);
+    let queue = (scheduling != Scheduling::default()).then(|| QueueId::new(&scheduling));
+    (
+        queue,
+        scheduling
+            .tenant
+            .filter(|_| scheduling.priority == Priority::High),
+    )
 }
 
 /// The first of the 256 positions of a microsecond. They count from 2020 and last for 280 years.
@@ -117,7 +134,7 @@ pub(super) fn fence(ids: Vec<Bson>, claims: i64) -> Document {
 /// Takes the delivery out of the document of its event.
 pub(super) fn without_delivery() -> Document {
     let fields = [
-        "h", "l", "u", "d", "v", "pv", "y", "x", "e", "err", "ff", "fl",
+        "h", "l", "u", "d", "v", "pv", "y", "x", "e", "err", "ff", "fl", "q", "tn",
     ];
     doc! { "$unset": Document::from_iter(fields.map(|name| (name.to_owned(), 1.into()))) }
 }
@@ -138,6 +155,7 @@ pub(super) struct Row {
     pub(super) hand_overs: Option<i64>,
     pub(super) handler: Option<HandlerId>,
     pub(super) bucket: Option<u8>,
+    pub(super) queue: Option<QueueId>,
     pub(super) due: i64,
     due_before_parking: Option<i64>,
     pub(super) claims: i64,
@@ -182,6 +200,7 @@ impl Row {
                 "g" => row.hand_overs = number(value),
                 "h" => row.handler = text().map(HandlerId::stored),
                 "l" => row.bucket = number(value),
+                "q" => row.queue = value.as_str().map(QueueId::stored),
                 "u" | "d" | "v" => row.due = number(value).unwrap_or(0),
                 "pv" => row.due_before_parking = number(value),
                 "c" => row.claims = number(value).unwrap_or(0),

@@ -39,12 +39,14 @@ mod append;
 mod claim;
 mod connection;
 mod documents;
+mod erase;
 mod error;
 mod inner;
 mod lease;
 mod operate;
 mod options;
 mod purge;
+mod rate_limits;
 mod revision;
 mod settle;
 mod setup;
@@ -59,12 +61,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use mongodb::options::ClientOptions;
 use mongodb::{Client, ClientSession, Database};
-use relaybus::store::operate::AdminStore;
+use relaybus::event::EventId;
+use relaybus::store::operate::{AdminStore, Page};
 use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
-    AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery, EventPage,
-    EventQuery, EventStore, Lease, LeaseState, PurgeRequest, Purged, SessionRequest, Settled,
-    Settlement, Share, StoreFault, TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp,
+    AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery, EraseRequest,
+    EventPage, EventQuery, EventStore, Lease, LeaseState, PurgeRequest, Purged, SessionRequest,
+    Settled, Settlement, Share, StoreFault, TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp,
     WatchGuard,
 };
 use relaybus::{Result, clock::Timestamp};
@@ -211,6 +214,8 @@ impl EventStore for MongoStore {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
         capabilities.parks_keys = true;
+        capabilities.scheduling = self.inner.options.scheduling;
+        capabilities.erases_payloads = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.options.history;
         capabilities.concurrent_writers = true;
@@ -320,6 +325,14 @@ impl EventStore for MongoStore {
 
     async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
         self.inner.purge(request).await
+    }
+
+    async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
+        self.inner.erase_payloads(request).await
+    }
+
+    async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
+        self.inner.unerased_events(after).await
     }
 
     async fn server_time(&self) -> Result<Option<Timestamp>> {

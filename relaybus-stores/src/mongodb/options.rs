@@ -25,6 +25,7 @@ pub struct MongoOptions {
     pub(super) database: Option<String>,
     pub(super) prefix: String,
     pub(super) history: bool,
+    pub(super) scheduling: bool,
     pub(super) transactions: TransactionOptions,
     pub(super) purge_batch: usize,
     pub(super) change_streams: bool,
@@ -37,6 +38,7 @@ impl Default for MongoOptions {
             database: None,
             prefix: DEFAULT_COLLECTION_PREFIX.to_owned(),
             history: false,
+            scheduling: false,
             transactions: with_defaults(TransactionOptions::default()),
             purge_batch: DEFAULT_PURGE_BATCH,
             change_streams: true,
@@ -69,6 +71,16 @@ impl MongoOptions {
     /// `false`. Use the same value in every process.
     pub fn completion_history(mut self, keep: bool) -> Self {
         self.history = keep;
+        self
+    }
+
+    /// Sets whether the store supports event priorities, tenants, and rate limits that all workers share. Defaults to
+    /// `false`. Enable it in every process that publishes or handles events with a priority or a tenant.
+    ///
+    /// `setup` then adds an index. Rate limits are kept in the collection `rate_limits`.
+    #[doc(alias("priority", "tenant", "rate_limit"))]
+    pub fn scheduling(mut self, enabled: bool) -> Self {
+        self.scheduling = enabled;
         self
     }
 

@@ -154,7 +154,7 @@ impl Inner {
     }
 }
 
-fn deliveries_apart(event: &Row) -> Vec<Bson> {
+pub(super) fn deliveries_apart(event: &Row) -> Vec<Bson> {
     let handlers = event.handlers.iter();
     handlers
         .filter_map(|handler| Some(apart_id(event.event_id.as_ref()?, handler)))

@@ -190,6 +190,8 @@ impl Inner {
             .server
             .to("record the outcome of deliveries")
             .within(session.limit());
+        self.add_rate_limits(&mut commands, settlements, now)
+            .await?;
         let (asked, matched) = (changes.len(), commands.update(changes).await?);
         let mut answers = vec![Settled::Applied; settlements.len()];
         if matched < asked {

@@ -133,6 +133,10 @@ impl Inner {
         if self.options.history {
             outbox.push(partial("history", &["z", "h"], &["z", "h"]));
         }
+        if self.options.scheduling {
+            // Claims without queues have no condition on `n`, so the planner cannot take this index for them.
+            outbox.push(partial("queued", &["h", "q", "u", "l", "n"], &["u", "n"]));
+        }
         let idle =
             doc! { "name": "idle", "key": { "x": 1 }, "expireAfterSeconds": IDLE_KEY_SECONDS };
         [

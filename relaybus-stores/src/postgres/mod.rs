@@ -56,6 +56,7 @@ mod args;
 mod background;
 mod claim;
 mod connection;
+mod erase;
 mod error;
 mod event_columns;
 mod handler_numbers;
@@ -64,6 +65,7 @@ mod lease;
 mod operate;
 mod options;
 mod purge;
+mod rate_limits;
 mod schema;
 mod settle;
 mod setup;
@@ -73,12 +75,13 @@ mod wakeups;
 
 use std::sync::Arc;
 
-use relaybus::store::operate::AdminStore;
+use relaybus::event::EventId;
+use relaybus::store::operate::{AdminStore, Page};
 use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
-    AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery, EventPage,
-    EventQuery, IsolationLevel, Lease, LeaseState, PurgeRequest, Purged, SessionRequest, Settled,
-    Settlement, Share, StoreFault, TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp,
+    AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery, EraseRequest,
+    EventPage, EventQuery, IsolationLevel, Lease, LeaseState, PurgeRequest, Purged, SessionRequest,
+    Settled, Settlement, Share, StoreFault, TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp,
     WatchGuard,
 };
 use relaybus::{Error, Result, clock::Timestamp, store::EventStore};
@@ -242,6 +245,8 @@ impl EventStore for PostgresStore {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
         capabilities.parks_keys = true;
+        capabilities.scheduling = self.inner.builder.scheduling;
+        capabilities.erases_payloads = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.builder.history;
         capabilities.concurrent_writers = true;
@@ -346,6 +351,14 @@ impl EventStore for PostgresStore {
 
     async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
         self.located(self.inner.purge(request).await)
+    }
+
+    async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
+        self.located(self.inner.erase_payloads(request).await)
+    }
+
+    async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
+        self.located(self.inner.unerased_events(after).await)
     }
 
     async fn server_time(&self) -> Result<Option<Timestamp>> {

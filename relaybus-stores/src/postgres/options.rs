@@ -10,7 +10,7 @@ use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
 use super::args::learn_types;
 use super::connection::pooler::Way;
 use super::schema::{
-    DEFAULT_SCHEMA, REVISIONS, Revision, Step, UpgradeStep, schema_sql, upgrade_steps,
+    DEFAULT_SCHEMA, REVISIONS, Revision, SCHEDULING, Step, UpgradeStep, schema_sql, upgrade_steps,
 };
 use super::sql::{MAX_SUFFIX, Names};
 
@@ -68,6 +68,7 @@ pub struct PostgresStoreBuilder {
     pub(super) schema: String,
     pub(super) prefix: String,
     pub(super) history: bool,
+    pub(super) scheduling: bool,
     pub(super) purge_batch: usize,
     pub(super) prepared: bool,
     pub(super) wake_up: WakeUpMode,
@@ -84,6 +85,7 @@ impl PostgresStoreBuilder {
             schema: DEFAULT_SCHEMA.to_owned(),
             prefix: DEFAULT_TABLE_PREFIX.to_owned(),
             history: false,
+            scheduling: false,
             purge_batch: DEFAULT_PURGE_BATCH,
             prepared: true,
             wake_up: WakeUpMode::default(),
@@ -113,6 +115,17 @@ impl PostgresStoreBuilder {
     /// in every process.
     pub fn completion_history(mut self, keep: bool) -> Self {
         self.history = keep;
+        self
+    }
+
+    /// Sets whether the store supports event priorities, tenants, and rate limits that all workers share. Defaults to
+    /// `false`. Enable it in every process that publishes or handles events with a priority or a tenant.
+    ///
+    /// `setup` then adds two columns, an index and a table, without blocking running workers. `schema_sql` and
+    /// `upgrade_steps` include them too.
+    #[doc(alias("priority", "tenant", "rate_limit"))]
+    pub fn scheduling(mut self, enabled: bool) -> Self {
+        self.scheduling = enabled;
         self
     }
 
@@ -180,7 +193,12 @@ impl PostgresStoreBuilder {
     #[doc(alias = "migration")]
     pub fn schema_sql(&self) -> Result<String> {
         self.check()?;
-        Ok(schema_sql(&self.names(), self.history, &self.revisions))
+        Ok(schema_sql(
+            &self.names(),
+            self.history,
+            &self.revisions,
+            self.optional_steps(),
+        ))
     }
 
     /// Returns the SQL steps that upgrade existing tables while they are in use, for your own migration tool. `setup`
@@ -195,7 +213,16 @@ impl PostgresStoreBuilder {
     /// `RELAYBUS_CONFIGURATION` when the schema or the prefix is not valid.
     pub fn upgrade_steps(&self) -> Result<Vec<UpgradeStep>> {
         self.check()?;
-        Ok(upgrade_steps(&self.names(), &self.revisions))
+        Ok(upgrade_steps(
+            &self.names(),
+            &self.revisions,
+            self.optional_steps(),
+        ))
+    }
+
+    /// The schema steps of the enabled options.
+    pub(super) fn optional_steps(&self) -> &'static [Step] {
+        if self.scheduling { &SCHEDULING } else { &[] }
     }
 
     pub(super) fn names(&self) -> Names {

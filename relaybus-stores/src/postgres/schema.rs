@@ -120,6 +120,21 @@ pub(super) const REVISIONS: &[&[Step]] = &[
     ],
 ];
 
+/// The objects for priorities, tenants and rate limits, which only `scheduling(true)` creates. They do not change the
+/// revision. Older publishers omit the columns, which puts their deliveries into the default queue.
+pub(super) const SCHEDULING: [Step; 3] = [
+    Step::Alter(
+        "ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS queue text COLLATE \"C\" NOT NULL DEFAULT '1', \
+         ADD COLUMN IF NOT EXISTS tenant text",
+    ),
+    index(
+        "{queued}",
+        "{deliveries} (handler, queue, available_at, id) WHERE dead < true AND key IS NULL",
+    ),
+    // The last step: its table shows that all of them are applied.
+    Step::Alter(include_str!("sql/rate_limits_schema.sql").trim_ascii_end()),
+];
+
 /// One step of an online schema upgrade, for your own migration tool.
 ///
 /// [`PostgresStoreBuilder::upgrade_steps`](super::PostgresStoreBuilder::upgrade_steps) lists them.
@@ -250,17 +265,31 @@ pub(super) fn required(revisions: &[Revision]) -> i64 {
 }
 
 /// All online steps from revision 1 on.
-pub(super) fn upgrade_steps(names: &Names, revisions: &[Revision]) -> Vec<UpgradeStep> {
+pub(super) fn upgrade_steps(
+    names: &Names,
+    revisions: &[Revision],
+    optional: &[Step],
+) -> Vec<UpgradeStep> {
     let mut all: Vec<UpgradeStep> = Vec::new();
     for (number, steps) in numbered(revisions) {
         all.extend(steps.iter().flat_map(|step| step.online(names, number)));
         all.extend(UpgradeStep::record(names, number));
     }
+    all.extend(
+        optional
+            .iter()
+            .flat_map(|step| step.online(names, latest(revisions))),
+    );
     all
 }
 
 /// The statements that create the tables, or upgrade older ones, in one transaction.
-pub(super) fn schema_sql(names: &Names, history: bool, revisions: &[Revision]) -> String {
+pub(super) fn schema_sql(
+    names: &Names,
+    history: bool,
+    revisions: &[Revision],
+    optional: &[Step],
+) -> String {
     let mut text = String::new();
     if names.schema != DEFAULT_SCHEMA {
         text.push_str("CREATE SCHEMA IF NOT EXISTS {schema};\n");
@@ -269,7 +298,13 @@ pub(super) fn schema_sql(names: &Names, history: bool, revisions: &[Revision]) -
     if history {
         text.push_str(include_str!("sql/history.sql"));
     }
-    text.extend(revisions.iter().flatten().map(|step| step.at_once()));
+    text.extend(
+        revisions
+            .iter()
+            .flatten()
+            .chain(optional)
+            .map(|step| step.at_once()),
+    );
     text.push_str(&record_sql(latest(revisions)));
     names.fill(&text) + ";\n"
 }

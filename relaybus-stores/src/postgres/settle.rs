@@ -106,6 +106,7 @@ impl Inner {
         if settlements.is_empty() {
             return Ok(Vec::new());
         }
+        self.add_rate_limits(session, settlements, now).await?;
         let mut endings = Vec::new();
         let mut leases = Vec::new();
         for settlement in settlements {

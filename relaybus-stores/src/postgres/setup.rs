@@ -31,6 +31,7 @@ impl Inner {
                 inner.create_missing_tables().await?;
             }
             inner.upgrade(goal).await?;
+            inner.add_scheduling().await?;
             inner.look_for_additions().await.map(drop)
         });
         let ended = ended.await;
@@ -51,7 +52,13 @@ impl Inner {
         // Existing tables are not created again: `IF NOT EXISTS` would lock them in an order that can
         // deadlock with publishers.
         let missing = if !self.has_own_tables(&mut tx).await? {
-            schema_sql(&self.names, self.builder.history, &self.builder.revisions)
+            let builder = &self.builder;
+            schema_sql(
+                &self.names,
+                builder.history,
+                &builder.revisions,
+                builder.optional_steps(),
+            )
         } else if self.builder.history {
             self.names.fill(include_str!("sql/history.sql"))
         } else {
@@ -75,6 +82,7 @@ impl Inner {
             )));
         }
         self.look_for_additions().await?;
+        self.require_queues()?;
         if self.has_history().await? {
             return Ok(());
         }
@@ -87,8 +95,29 @@ impl Inner {
     /// Whether the tables have the objects that optional features need. Selects the statements accordingly.
     pub(super) async fn look_for_additions(&self) -> Result<bool> {
         let has_additions = self.has_table("subscriptions_version").await?;
+        if has_additions {
+            self.look_for_queues().await?;
+        }
         self.sql.set_has_additions(has_additions);
         Ok(has_additions)
+    }
+
+    /// Whether the tables have scheduling. A store without the option then fills the queues too, as the CLI must.
+    pub(super) async fn look_for_queues(&self) -> Result<bool> {
+        if !self.sql.has_queues() && self.has_table("rate_limits").await? {
+            self.sql.use_queues(&self.names, self.builder.history);
+        }
+        Ok(self.sql.has_queues())
+    }
+
+    pub(super) fn require_queues(&self) -> Result<()> {
+        if !self.builder.scheduling || self.sql.has_queues() {
+            return Ok(());
+        }
+        Err(Error::configuration(format!(
+            "{} lack the objects that `scheduling(true)` needs: call `setup` with that option as their owner, or run the SQL of `upgrade_steps`",
+            self.tables()
+        )))
     }
 
     pub(super) fn tables(&self) -> String {

@@ -3,12 +3,14 @@
 //! Every statement uses quoted, schema-qualified table names, so `search_path` has no effect.
 
 use std::ops::Deref;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use relaybus::store::ORIGINAL_ID;
 use relaybus::store::operate::FAILURES_KEPT;
 
 use super::append::limits::MAX_EVENT_BYTES;
+use crate::queue_sql;
 use crate::statements::{Texts, statements};
 
 /// Opens a transaction on a connection whose settings may be anybody's.
@@ -26,7 +28,8 @@ pub(super) struct Names {
 }
 
 /// Suffixes of tables, sequences and functions by the word the texts use.
-const TABLES: [(&str, &str); 17] = [
+const TABLES: [(&str, &str); 18] = [
+    ("rate_limits", "rate_limits"),
     ("subscriptions", "subscriptions"),
     ("subscriptions_version", "subscriptions_version"),
     ("publish", "publish"),
@@ -47,7 +50,8 @@ const TABLES: [(&str, &str); 17] = [
 ];
 
 /// Suffixes of indexes; an index has no schema of its own.
-const INDEXES: [(&str, &str); 12] = [
+const INDEXES: [(&str, &str); 13] = [
+    ("queued", "deliveries_queued"),
     ("parked", "deliveries_parked"),
     ("events_created", "events_created"),
     ("due_unkeyed", "deliveries_due_unkeyed"),
@@ -89,6 +93,8 @@ impl Names {
             .replace("{most_key_locks}", &MAX_KEY_LOCKS.to_string())
             .replace("{max_event_bytes}", &MAX_EVENT_BYTES.to_string())
             .replace("{original_id}", ORIGINAL_ID)
+            .replace("{queue_of_headers}", &queue_sql::queue_of("headers"))
+            .replace("{tenant_of_headers}", &queue_sql::tenant_of("headers"))
     }
 
     /// The channel of wake-ups. A name has at most 63 bytes, and PostgreSQL cuts longer
@@ -114,7 +120,8 @@ impl Names {
     }
 }
 
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
+    include_str!("sql/queues.sql"),
     include_str!("sql/subscriptions.sql"),
     include_str!("sql/append.sql"),
     include_str!("sql/turn.sql"),
@@ -150,6 +157,15 @@ statements! {
         notify;
         turn;
         turn_unkeyed;
+        turn_queued;
+        oldest_queued;
+        first_of_queues;
+        all_rate_limits;
+        add_rate_limits;
+        end_rate_limits;
+        lock_unerased;
+        erase;
+        unerased_events;
         settle_turn;
         loose;
         settle;
@@ -261,6 +277,8 @@ pub(super) struct Statements {
     plain: Sql,
     /// With the part `revised`.
     revised: Sql,
+    /// With the parts `revised` and `queues`. It is built when the tables are found to have scheduling.
+    queued: OnceLock<Sql>,
     has_additions: AtomicBool,
     has_looked: AtomicBool,
 }
@@ -268,10 +286,11 @@ pub(super) struct Statements {
 impl Statements {
     pub(super) fn new(names: &Names, history: bool) -> Self {
         Self {
-            plain: Sql::new(&texts(names, history, false)),
-            revised: Sql::new(&texts(names, history, true)),
+            plain: Sql::new(&texts(names, history, &[])),
+            revised: Sql::new(&texts(names, history, &["revised"])),
             has_additions: AtomicBool::new(false),
             has_looked: AtomicBool::new(false),
+            queued: OnceLock::new(),
         }
     }
 
@@ -282,6 +301,16 @@ impl Statements {
     pub(super) fn set_has_additions(&self, has_additions: bool) {
         self.has_additions.store(has_additions, Ordering::Release);
         self.has_looked.store(true, Ordering::Release);
+    }
+
+    pub(super) fn has_queues(&self) -> bool {
+        self.queued.get().is_some()
+    }
+
+    /// Switches to the statements that put deliveries into their queues.
+    pub(super) fn use_queues(&self, names: &Names, history: bool) {
+        self.queued
+            .get_or_init(|| Sql::new(&texts(names, history, &["revised", "queues"])));
     }
 
     /// Returns whether the tables have been checked for the additions at least once.
@@ -295,7 +324,7 @@ impl Deref for Statements {
 
     fn deref(&self) -> &Sql {
         if self.has_additions() {
-            &self.revised
+            self.queued.get().unwrap_or(&self.revised)
         } else {
             &self.plain
         }
@@ -303,14 +332,14 @@ impl Deref for Statements {
 }
 
 /// The texts of the files, with the names of a store.
-pub(super) fn texts(names: &Names, history: bool, is_revised: bool) -> Texts {
-    let parts = [
-        history.then_some("history"),
-        is_revised.then_some("revised"),
-    ];
+pub(super) fn texts(names: &Names, history: bool, parts: &[&'static str]) -> Texts {
     Texts::new(
         &FILES,
-        parts.into_iter().flatten().collect(),
+        parts
+            .iter()
+            .copied()
+            .chain(history.then_some("history"))
+            .collect(),
         |word| match word {
             "failures_kept" => FAILURES_KEPT.to_string(),
             table => names.fill(&format!("{{{table}}}")),
@@ -329,7 +358,7 @@ mod tests {
             prefix: "bus_".to_owned(),
         };
         for history in [false, true] {
-            let texts = texts(&names, history, true);
+            let texts = texts(&names, history, &["revised", "queues"]);
             let sql = Sql::new(&texts);
             let all = sql.all();
             assert_eq!(texts.unused(all.iter().map(|(_, one)| *one)), [""; 0]);

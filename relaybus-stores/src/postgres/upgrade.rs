@@ -26,7 +26,7 @@ use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Row, Transaction};
 use super::args::{Binds, key_number, key_slot};
 use super::error::{sqlstate, store_error};
 use super::inner::Inner;
-use super::schema::{Step, UpgradeStep, latest, numbered, required};
+use super::schema::{SCHEDULING, Step, UpgradeStep, latest, numbered, required};
 use super::sql::BEGIN;
 use crate::background::{instant, passed_since, pause};
 use crate::revision::{REVISION, of_sessions};
@@ -120,9 +120,41 @@ impl Inner {
         tx.rollback().await.map(|()| None).map_err(failed)
     }
 
-    async fn apply_revisions(&self, from: i64) -> Result<()> {
+    /// Creates the objects for scheduling if the option is set, or waits while another process creates them.
+    pub(super) async fn add_scheduling(&self) -> Result<()> {
+        while self.builder.scheduling && !self.look_for_queues().await? {
+            let Some(lock) = self.try_upgrade_lock().await? else {
+                pause(POLL_INTERVAL).await;
+                continue;
+            };
+            let added = self.apply_scheduling().await;
+            // A failed rollback means a lost connection, which also releases the lock.
+            let _ = lock.rollback().await;
+            added?;
+        }
+        Ok(())
+    }
+
+    async fn apply_scheduling(&self) -> Result<()> {
+        if self.look_for_queues().await? {
+            return Ok(());
+        }
+        // Another process may have died in the middle of the upgrade.
+        self.apply_revisions(self.existing_marker().await?.revision)
+            .await?;
+        let mut connection = self.upgrade_connection().await?;
+        for step in SCHEDULING {
+            let statements = step.online(&self.names, REVISION);
+            let applied = run_with_retries(&mut connection, &statements).await;
+            applied.map_err(|error| store_error("add scheduling to the tables", error))?;
+        }
+        let _ = connection.close().await;
+        Ok(())
+    }
+
+    /// A connection without timeouts.
+    async fn upgrade_connection(&self) -> Result<PgConnection> {
         let failed = |error| store_error(UPGRADING, error);
-        let revisions = &self.builder.revisions;
         // Detached, so that the settings below never return to the pool.
         let mut connection = self.work().await?.acquire().await.map_err(failed)?.detach();
         if self.way.reach().settings {
@@ -130,6 +162,13 @@ impl Inner {
                 WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout')";
             connection.execute(unlimited).await.map_err(failed)?;
         }
+        Ok(connection)
+    }
+
+    async fn apply_revisions(&self, from: i64) -> Result<()> {
+        let failed = |error| store_error(UPGRADING, error);
+        let revisions = &self.builder.revisions;
+        let mut connection = self.upgrade_connection().await?;
         for (revision, steps) in numbered(revisions).filter(|(number, _)| *number > from) {
             tracing::info!(revision, "upgrading the tables");
             let applied = self.apply_revision(&mut connection, revision, steps);

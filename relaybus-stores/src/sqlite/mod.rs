@@ -71,6 +71,7 @@ mod args;
 mod claim;
 mod clock;
 mod connection;
+mod erase;
 mod error;
 mod foreign_commits;
 mod inner;
@@ -78,6 +79,7 @@ mod lease;
 mod operate;
 mod options;
 mod purge;
+mod rate_limits;
 mod same_file;
 mod settle;
 mod setup;
@@ -90,13 +92,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use relaybus::store::operate::AdminStore;
+use relaybus::event::EventId;
+use relaybus::store::operate::{AdminStore, Page};
 use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
     AppendBatch, Appended, Capabilities, Completed, Database, DeliveryPage, DeliveryQuery,
-    EventPage, EventQuery, IsolationLevel, Lease, LeaseState, PurgeRequest, Purged, SessionRequest,
-    Settled, Settlement, Share, StoreFault, StoreTransaction, TransactionOptions, Turn,
-    TurnRequest, TypeRef, WakeUp, WatchGuard, Watchers,
+    EraseRequest, EventPage, EventQuery, IsolationLevel, Lease, LeaseState, PurgeRequest, Purged,
+    SessionRequest, Settled, Settlement, Share, StoreFault, StoreTransaction, TransactionOptions,
+    Turn, TurnRequest, TypeRef, WakeUp, WatchGuard, Watchers,
 };
 use relaybus::{Result, clock::Timestamp, store::EventStore};
 use sqlx::Row;
@@ -261,7 +264,7 @@ impl SqliteStore {
     async fn connect(builder: SqliteStoreBuilder) -> Result<Self> {
         builder.check()?;
         let path = Arc::new(options::resolve(&builder.path)?);
-        let sql = Sql::new(&builder.prefix, builder.history);
+        let sql = Sql::new(&builder.prefix, builder.history, builder.scheduling);
         setup::check_file(&path, &sql, tables::Missing::Allowed).await?;
         let options = builder.connection(&path, false);
         let reader_options = builder.reader(&path);
@@ -333,6 +336,8 @@ impl EventStore for SqliteStore {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
         capabilities.parks_keys = true;
+        capabilities.scheduling = self.inner.builder.scheduling;
+        capabilities.erases_payloads = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.sql.history();
         capabilities.reports_commits = self.inner.can_watch;
@@ -462,6 +467,14 @@ impl EventStore for SqliteStore {
 
     async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
         self.inner.purge(request).await
+    }
+
+    async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
+        self.inner.erase_payloads(request).await
+    }
+
+    async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
+        self.inner.unerased_events(after).await
     }
 
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {

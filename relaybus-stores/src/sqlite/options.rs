@@ -44,6 +44,7 @@ pub struct SqliteStoreBuilder {
     pub(super) durability: Durability,
     pub(super) prefix: String,
     pub(super) history: bool,
+    pub(super) scheduling: bool,
     pub(super) max_page_count: Option<u32>,
     pub(super) log_limit: u64,
 }
@@ -55,6 +56,7 @@ impl SqliteStoreBuilder {
             durability: Durability::default(),
             prefix: DEFAULT_TABLE_PREFIX.to_owned(),
             history: false,
+            scheduling: false,
             max_page_count: None,
             log_limit: LOG_LIMIT,
         }
@@ -79,6 +81,17 @@ impl SqliteStoreBuilder {
     /// in every process.
     pub fn completion_history(mut self, keep: bool) -> Self {
         self.history = keep;
+        self
+    }
+
+    /// Sets whether the store supports event priorities, tenants, and rate limits that all workers share. Defaults to
+    /// `false`. Enable it in every process that publishes or handles events with a priority or a tenant.
+    ///
+    /// `setup` then adds two tables, an index and three triggers, and copies the pending deliveries into their queues
+    /// under the write lock. `schema_sql` includes them too.
+    #[doc(alias("priority", "tenant", "rate_limit"))]
+    pub fn scheduling(mut self, enabled: bool) -> Self {
+        self.scheduling = enabled;
         self
     }
 

@@ -58,6 +58,7 @@ impl Inner {
         if settlements.is_empty() {
             return Ok(Vec::new());
         }
+        self.add_rate_limits(settlements, now).await?;
         let frame = |index| Frame::of(index, settlements.len());
         let calls = settlements.iter().enumerate();
         let calls = calls

@@ -8,9 +8,11 @@ use std::sync::{Mutex, PoisonError};
 
 use smallvec::SmallVec;
 
+use crate::queue_sql;
 use crate::statements::{Statement, Texts, statements};
 
-const FILES: [&str; 14] = [
+const FILES: [&str; 15] = [
+    include_str!("sql/queues.sql"),
     include_str!("sql/admin.sql"),
     include_str!("sql/append.sql"),
     include_str!("sql/clock.sql"),
@@ -36,6 +38,10 @@ statements! {
         commit;
         delete_session;
         end_batch;
+        erase_event;
+        finished_events;
+        has_rate_limits;
+        unerased_events;
         events;
         fence_session;
         is_alive;
@@ -134,6 +140,17 @@ statements! {
     }
 }
 
+statements! {
+    /// Those that need the tables of `scheduling(true)`.
+    Queues {
+        add_rate_limit;
+        all_rate_limits;
+        end_rate_limits;
+        first_of_queues;
+        oldest_queued;
+    }
+}
+
 /// The place of a call among those of one transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
@@ -173,7 +190,7 @@ impl Frame {
 type Part = (&'static str, usize);
 
 /// The name of a text with the parts that it has.
-type Shape = (&'static str, SmallVec<[Part; 8]>);
+type Shape = (&'static str, SmallVec<[Part; 10]>);
 
 /// The name of an example, its text, and its parts.
 type Example = (&'static str, &'static str, &'static [Part]);
@@ -258,21 +275,36 @@ pub(super) struct Sql {
     pub(super) fixed: Fixed,
     pub(super) operate: Operate,
     pub(super) setup: Setup,
+    pub(super) queues: Queues,
     texts: Texts,
     shaped: Mutex<HashMap<Shape, Statement>>,
     prefix: String,
     history: bool,
+    scheduling: bool,
 }
 
 impl Sql {
-    pub(super) fn new(prefix: &str, history: bool) -> Self {
-        let always = if history { vec!["history"] } else { Vec::new() };
-        let texts = Texts::new(&FILES, always, |table| format!("{prefix}{table}"));
+    pub(super) fn new(prefix: &str, history: bool, scheduling: bool) -> Self {
+        let always = [
+            history.then_some("history"),
+            scheduling.then_some("scheduling"),
+        ];
+        let texts = Texts::new(
+            &FILES,
+            always.into_iter().flatten().collect(),
+            |word| match word {
+                "queue_of_headers" => queue_sql::queue_of("headers"),
+                "tenant_of_headers" => queue_sql::tenant_of("headers"),
+                table => format!("{prefix}{table}"),
+            },
+        );
         let texts = texts.with_plain_parameters();
         Self {
             fixed: Fixed::new(&texts),
             operate: Operate::new(&texts),
             setup: Setup::new(&texts),
+            queues: Queues::new(&texts),
+            scheduling,
             texts,
             shaped: Mutex::default(),
             prefix: prefix.to_owned(),
@@ -303,6 +335,17 @@ impl Sql {
             .map(|(name, statement)| (name.to_owned(), statement.clone()))
             .collect();
         all.extend(EXAMPLES.map(|(name, text, parts)| (name.to_owned(), self.shaped(text, parts))));
+        if self.scheduling {
+            let queues = self.queues.all().into_iter();
+            all.extend(queues.map(|(name, statement)| (name.to_owned(), statement.clone())));
+            let parts = [
+                ("claim", 1),
+                ("with_followers", 1),
+                ("queued", 1),
+                ("reads", 2),
+            ];
+            all.push(("claim_queued".to_owned(), self.shaped("turn", &parts)));
+        }
         for status in ["pending", "processing", "completed", "dead", "all"] {
             let name = match status {
                 "all" => "list".to_owned(),
@@ -330,7 +373,7 @@ mod tests {
 
     #[test]
     fn every_text_is_used() {
-        let sql = Sql::new("relaybus_", true);
+        let sql = Sql::new("relaybus_", true, true);
         let mut used: Vec<Statement> = sql.examples().into_iter().map(|(_, sent)| sent).collect();
         used.extend(sql.setup.all().into_iter().map(|(_, sent)| sent.clone()));
         assert!(

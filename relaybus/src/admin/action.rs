@@ -57,7 +57,7 @@ pub enum Action {
     },
     /// Pauses a handler, or one of its ordering keys, so that no new attempts start.
     Pause(PauseTarget),
-    /// Resumes a paused handler or ordering key.
+    /// Resumes a paused handler or ordering key. Resuming a handler also ends all of its rate limits.
     Resume(PauseTarget),
     /// Reassigns a handler's pending deliveries and dead letters to another handler, typically after a rename.
     #[doc(alias("reassign", "rename"))]

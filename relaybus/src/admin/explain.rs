@@ -13,10 +13,11 @@ use super::why::Why;
 use super::workers::{Worker, rejects, successor};
 use crate::clock::Timestamp;
 use crate::error::Result;
+use crate::event::Scheduling;
 use crate::handler_id::HandlerId;
 use crate::reports::{HandlerPolicy, worker_of};
 use crate::store::operate::{Chain, Count, Delivery, Listing, Pause, StoredEvent};
-use crate::store::{DeliveryId, DeliveryStatus};
+use crate::store::{DeliveryId, DeliveryStatus, RateLimits};
 
 /// How many recent admin actions `explain` searches for one that may have removed the delivery.
 const MAX_ACTIONS_SEARCHED: usize = 100;
@@ -57,6 +58,7 @@ struct Facts {
     now: Timestamp,
     workers: Vec<Worker>,
     pauses: Vec<Pause>,
+    rate_limits: RateLimits,
 }
 
 impl Admin {
@@ -79,6 +81,7 @@ impl Admin {
             now,
             workers: self.workers_at(now).await?,
             pauses: self.pauses().await?,
+            rate_limits: self.rate_limits_at(now).await?.iter().collect(),
         };
         self.redact(&mut others).await?;
         others.sort_by(|one, other| one.id.cmp(&other.id));
@@ -206,6 +209,8 @@ impl Facts {
         let (handler, key) = (delivery.id.handler(), delivery.key.as_ref());
         let workers = self.workers.iter().filter(|worker| worker.runs(handler));
         let reports = workers.clone().map(|worker| worker.report_of(handler));
+        let tenant = Scheduling::of(&event.envelope.headers).tenant;
+        let rate_limit = self.rate_limits.on(handler, tenant.as_deref(), self.now);
         // The event is that of the explained delivery, which has the same key.
         if let Some((at, key)) = delivery.died_at.zip(event.envelope.key.as_ref()) {
             let (key, attempts) = (key.clone(), delivery.attempts);
@@ -218,6 +223,8 @@ impl Facts {
             .find(|pause| pause.target.covers(handler, key))
         {
             Why::Paused(pause.clone())
+        } else if let Some(limit) = rate_limit.filter(|limit| delivery.due_at < limit.until) {
+            Why::RateLimited(limit)
         } else if delivery.due_at > self.now {
             let allowed = self.policy(handler).and_then(|policy| policy.attempts);
             Why::Later {

@@ -10,6 +10,7 @@ use super::keys::HeldKey;
 use super::workers::Worker;
 use crate::clock::Timestamp;
 use crate::reports::{Figure, HandlerPolicy, MINUTE};
+use crate::store::RateLimit;
 use crate::store::operate::{Pause, Queue};
 
 /// Minutes that count as recent.
@@ -45,6 +46,8 @@ pub struct HandlerView {
     pub recent: Figure,
     /// The pauses that operators have set on the whole handler or on one of its ordering keys.
     pub pauses: Vec<Pause>,
+    /// The rate limits that are in force on the whole handler or on its tenants.
+    pub rate_limits: Vec<RateLimit>,
     /// Up to ten ordering keys whose deliveries are waiting behind a failing delivery, longest queue first. To leave
     /// out brief failures, a key is listed only in two cases. Either the failing delivery has failed more than twice,
     /// or its retry is due at least a minute after the delivery was stored.
@@ -53,7 +56,7 @@ pub struct HandlerView {
     pub held_keys: Vec<HeldKey>,
 }
 
-/// The overall state of a handler. The variants are ordered from most to least severe.
+/// The overall state of a handler. The variants are ordered from most to least severe, except for the last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -71,6 +74,8 @@ pub enum HandlerState {
     Behind,
     /// The handler is running normally.
     Running,
+    /// The whole handler is rate limited. This ends by itself, so it is not a problem.
+    RateLimited,
 }
 
 impl HandlerState {
@@ -84,6 +89,7 @@ impl HandlerState {
             Self::Paused => "paused",
             Self::Behind => "behind",
             Self::Running => "running",
+            Self::RateLimited => "rate limited",
         }
     }
 }
@@ -93,6 +99,7 @@ pub(super) struct Scene {
     pub(super) now: Timestamp,
     pub(super) workers: Vec<Worker>,
     pub(super) pauses: Vec<Pause>,
+    pub(super) rate_limits: Vec<RateLimit>,
     pub(super) figures: Figures,
 }
 
@@ -119,6 +126,12 @@ impl Scene {
                 .filter(|pause| pause.target.handler == *id)
                 .cloned()
                 .collect(),
+            rate_limits: self
+                .rate_limits
+                .iter()
+                .filter(|limit| limit.handler == *id)
+                .cloned()
+                .collect(),
             held_keys,
             queue,
         };
@@ -139,7 +152,12 @@ impl Scene {
             HandlerState::Failing
         } else if !view.held_keys.is_empty() {
             HandlerState::KeyHeld
-        } else if view.pauses.is_empty() && waited(queue.oldest_due_at, self.now) > STALE {
+        } else if view.rate_limits.iter().any(|limit| limit.tenant.is_none()) {
+            HandlerState::RateLimited
+        } else if view.pauses.is_empty()
+            && view.rate_limits.is_empty()
+            && waited(queue.oldest_due_at, self.now) > STALE
+        {
             HandlerState::Behind
         } else {
             HandlerState::Running

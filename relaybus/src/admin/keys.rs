@@ -6,10 +6,12 @@ use serde::Serialize;
 
 use super::deliveries::Source;
 use super::handle::Admin;
+use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
 use crate::store::MAX_PAGE;
+use crate::store::RateLimit;
 use crate::store::operate::{Count, Delivery, Listing, Page, Pause, Queue};
 
 /// How many of a handler's failing deliveries an overview reads.
@@ -146,5 +148,24 @@ impl Admin {
         let mut pauses = self.store()?.pauses().await?;
         pauses.sort_by(|one, other| one.target.cmp(&other.target));
         Ok(pauses)
+    }
+
+    /// Returns the rate limits that are in force, sorted by handler and tenant. [`Action::Resume`](super::Action::Resume)
+    /// of a handler ends all of its rate limits.
+    ///
+    /// # Errors
+    /// Returns the store's error if a query fails.
+    ///
+    /// # Cancel safety
+    /// This method only reads from the store, so it is safe to cancel.
+    pub async fn rate_limits(&self) -> Result<Vec<RateLimit>> {
+        self.rate_limits_at(self.now().await?).await
+    }
+
+    pub(super) async fn rate_limits_at(&self, now: Timestamp) -> Result<Vec<RateLimit>> {
+        let mut limits = self.store()?.rate_limits().await?;
+        limits.retain(|limit| limit.until > now);
+        limits.sort();
+        Ok(limits)
     }
 }

@@ -182,7 +182,10 @@ impl Admin {
             HandlerState::NoWorker => needs.extend(self.no_worker(&view.queue, scene).await?),
             HandlerState::Failing => needs.push(failing(view, now)),
             HandlerState::Behind => needs.push(behind(view, now)),
-            HandlerState::KeyHeld | HandlerState::Paused | HandlerState::Running => {}
+            HandlerState::KeyHeld
+            | HandlerState::Paused
+            | HandlerState::RateLimited
+            | HandlerState::Running => {}
         }
         // The problem about dead letters describes the parked keys.
         let retrying = view.held_keys.iter().find(|held| !held.first.is_parked);

@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use futures_util::future::try_join4;
+use futures_util::future::try_join5;
 use serde::Serialize;
 
 use super::errors::ErrorKinds;
 use super::figures::Figures;
 use super::handle::{Admin, answers};
-use super::handlers::{HandlerView, Scene};
+use super::handlers::{HandlerState, HandlerView, Scene};
 use super::needs::Need;
 use super::workers::{Worker, WorkerState};
 use crate::clock::Timestamp;
@@ -168,10 +168,11 @@ impl Admin {
 
     async fn scene(&self) -> Result<(Scene, Vec<HandlerView>)> {
         let now = self.now().await?;
-        let (counted, workers, pauses, figures) = try_join4(
+        let (counted, workers, pauses, rate_limits, figures) = try_join5(
             self.store()?.queues(self.counting, now),
             self.workers_at(now),
             self.pauses(),
+            self.rate_limits_at(now),
             self.figures_at(HOUR, now),
         )
         .await?;
@@ -179,6 +180,7 @@ impl Admin {
             now,
             workers,
             pauses,
+            rate_limits,
             figures,
         };
         let handlers = self.handlers_in(&scene, counted).await?;
@@ -191,6 +193,7 @@ impl Admin {
             .iter()
             .flat_map(Worker::handlers)
             .chain(scene.pauses.iter().map(|pause| &pause.target.handler))
+            .chain(scene.rate_limits.iter().map(|limit| &limit.handler))
             .map(|handler| Queue::new(handler.clone()))
             .chain(counted)
             .map(|queue| (queue.handler.clone(), queue))
@@ -200,7 +203,10 @@ impl Admin {
             Ok(scene.view_of(queue, held_keys))
         });
         let mut views = answers(views.collect()).await?;
-        views.sort_by_key(|view| (view.state, Reverse(view.queue.dead.number())));
+        views.sort_by_key(|view| {
+            let is_running = view.state == HandlerState::Running;
+            (is_running, view.state, Reverse(view.queue.dead.number()))
+        });
         Ok(views)
     }
 }

@@ -269,7 +269,16 @@ impl Admin {
             .await?
             .iter()
             .any(|pause| pause.target == *target);
-        match (&plan.action, is_paused) {
+        let mut limits = 0;
+        if matches!(plan.action, Action::Resume(_)) && target.key.is_none() {
+            let all = self.rate_limits_at(plan.at).await?;
+            limits = all.iter().filter(|limit| limit.handler == *handler).count() as u64;
+        }
+        if limits > 0 {
+            let limits = counted(Count::Exact(limits), "rate limit ends", "rate limits end");
+            plan.notes.push(format!("{limits} early"));
+        }
+        match (&plan.action, is_paused || limits > 0) {
             (Action::Pause(_), true) => plan.has_nothing_to_do("It is already paused"),
             (Action::Pause(_), false) => {
                 let workers = self.workers().await?;

@@ -8,8 +8,8 @@ use super::words::{counted, span, time};
 use crate::clock::Timestamp;
 use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
-use crate::store::DeliveryId;
-use crate::store::operate::{Count, Delivery, Pause};
+use crate::store::operate::{Count, Delivery, Pause, PauseTarget};
+use crate::store::{DeliveryId, RateLimit};
 
 /// The reason for a delivery's current state, as determined by [`Admin::explain`](super::Admin::explain).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -98,6 +98,8 @@ pub enum Why {
         /// The number of attempts that were made.
         attempts: u32,
     },
+    /// The handler has reported a rate limit, for all its deliveries or for this one's tenant.
+    RateLimited(RateLimit),
 }
 
 impl Why {
@@ -146,6 +148,14 @@ impl Why {
             }
             Self::Behind { .. } => BEHIND.into(),
             Self::Paused(pause) => paused(pause, now),
+            Self::RateLimited(limit) => {
+                let what = match &limit.tenant {
+                    Some(tenant) => format!("tenant {tenant}"),
+                    None => "handler".to_owned(),
+                };
+                let (at, wait) = (time(limit.until, now), span(limit.until.since(now)));
+                format!("The delivery's {what} is rate limited until {at}, which is in {wait}")
+            }
             Self::Later {
                 due_at,
                 attempts: 0,
@@ -200,6 +210,10 @@ impl Why {
             }],
             Self::Behind { first, because, .. } => because.remedies(&first.id),
             Self::Paused(pause) => vec![Action::Resume(pause.target.clone())],
+            Self::RateLimited(limit) => vec![Action::Resume(PauseTarget {
+                handler: limit.handler.clone(),
+                key: None,
+            })],
             Self::Later { .. } => vec![
                 Action::RunNow {
                     delivery: id.clone(),

@@ -18,4 +18,4 @@ pub(crate) use outcome::{Ending, Outcome};
 pub(crate) use run::run_delivery;
 pub(crate) use send::{Sent, send_run};
 pub(crate) use uncharged::Uncharged;
-pub(crate) use verdict::{Decision, Judge, Judgement, Standing, Trouble};
+pub(crate) use verdict::{Decision, Judge, Judgement, Standing, Trouble, held_back};

@@ -1,5 +1,7 @@
 //! How an attempt ended.
 
+use std::time::Duration;
+
 use super::guarded::Interrupted;
 use crate::cancel::CancelSource;
 use crate::error::{Error, ErrorInfo, causes};
@@ -40,19 +42,43 @@ pub(crate) enum Ending<F = Failure> {
 pub(crate) struct Failure {
     pub(super) info: ErrorInfo,
     pub(super) is_retryable: bool,
-    /// The handler did not run, because crashes had used up the attempts or it does not accept the event type.
+    /// The handler did not run, because crashes had used up the attempts, it does not accept the event type, or the
+    /// payload was erased.
     pub(super) never_ran: bool,
     /// Another version of the handler takes the event type, so the delivery waits for a worker with that version.
     pub(super) awaits_successor: bool,
     /// Set if the database caused the error.
     pub(super) fault: Option<StoreFault>,
+    /// Set if the handler asked to wait instead of failing.
+    pub(super) wait: Option<Wait>,
+}
+
+/// A handler's request to run a delivery later.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Wait {
+    Postponed(Duration),
+    RateLimited { delay: Duration, of_tenant: bool },
+}
+
+impl Wait {
+    /// Finds the request among an error's causes. A non-retryable error around it takes precedence.
+    fn of(error: &Error) -> Option<Self> {
+        let wait = causes(error).find_map(|cause| match *cause.downcast_ref::<Error>()? {
+            Error::Postponed { delay } => Some(Self::Postponed(delay)),
+            Error::RateLimited { delay, of_tenant } => Some(Self::RateLimited { delay, of_tenant }),
+            _ => None,
+        });
+        wait.filter(|_| error.is_retryable())
+    }
 }
 
 impl Failure {
     pub(crate) fn of(error: &Error) -> Self {
         let never_ran = matches!(
             error,
-            Error::AttemptsExhausted { .. } | Error::EventTypeMismatch { .. }
+            Error::AttemptsExhausted { .. }
+                | Error::EventTypeMismatch { .. }
+                | Error::PayloadErased
         );
         Self {
             info: ErrorInfo::of(error),
@@ -60,6 +86,7 @@ impl Failure {
             never_ran,
             awaits_successor: false,
             fault: None,
+            wait: Wait::of(error),
         }
     }
 
@@ -73,7 +100,7 @@ impl Failure {
         }
     }
 
-    fn kept(error: Error, store: &AnyStore) -> Self {
+    pub(super) fn kept(error: Error, store: &AnyStore) -> Self {
         let kept = guarded_sync(|| {
             Ok(Self {
                 fault: fault_of(&error, store),

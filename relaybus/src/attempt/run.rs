@@ -41,6 +41,11 @@ pub(crate) async fn run_delivery(
     if let Some(error) = exhausted(spec, claimed.attempts) {
         return Ending::Failed(Failure::of(&error));
     }
+    let readable = match engine.readable(claimed) {
+        Ok(readable) => readable,
+        Err(error) => return Ending::Failed(Failure::kept(error, &engine.store)),
+    };
+    let claimed: &Claimed = &readable;
     let info = claimed.info();
     let attempt = async {
         let context =

@@ -67,16 +67,44 @@ pub(crate) async fn send_run(
     if let Some(error) = exhausted(spec, first.attempts) {
         return Sent::nothing(Ending::Failed(Failure::of(&error)));
     }
+    let (run, unreadable) = readable_part(engine, run);
+    let unreadable = unreadable.map(|error| Ending::Failed(Failure::kept(error, &engine.store)));
+    if run.is_empty() {
+        return Sent {
+            confirmed: 0,
+            next: unreadable,
+        };
+    }
     let sending = Sending {
         engine,
         spec,
         route,
-        run,
+        run: &run,
         cancel,
     };
-    pin!(sending.observed())
+    let sent = pin!(sending.observed())
         .instrument(first.info().span())
-        .await
+        .await;
+    Sent {
+        next: sent.next.or(unreadable),
+        ..sent
+    }
+}
+
+/// The run with its payloads opened, up to the first delivery that cannot be read, and that delivery's error.
+fn readable_part<'r>(engine: &Engine, run: &'r [Claimed]) -> (Cow<'r, [Claimed]>, Option<Error>) {
+    let mut part = Cow::Borrowed(run);
+    for (index, claimed) in run.iter().enumerate() {
+        match engine.readable(claimed) {
+            Ok(Cow::Borrowed(_)) => {}
+            Ok(Cow::Owned(opened)) => part.to_mut()[index] = opened,
+            Err(error) => {
+                part.to_mut().truncate(index);
+                return (part, Some(error));
+            }
+        }
+    }
+    (part, None)
 }
 
 struct Sending<'a> {

@@ -5,6 +5,8 @@
 //! | Succeeded | Is completed |
 //! | Failed | Is retried after a backoff, or is dead-lettered if it has no attempts left or the error is not retryable |
 //! | Failed because of the database | Is retried later, and a limited number of such attempts are not counted: see `uncharged` |
+//! | Was postponed by the handler | Is retried after the handler's delay, and no attempt is counted |
+//! | Met a rate limit | Waits for the limit to end, and no attempt is counted |
 //! | Has an event type that only another running worker takes | Is retried later, and no attempt is counted |
 //! | Lost its lease | Is treated like a database failure, because the session may still be alive and must then settle it |
 //! | Was cancelled by a shutdown, or could not be made | Is released unchanged |
@@ -14,17 +16,23 @@
 
 use std::time::Duration;
 
-use super::outcome::{Ending, Failure};
+use super::outcome::{Ending, Failure, Wait};
 use super::uncharged::Uncharged;
 use crate::clock::Timestamp;
 use crate::engine::HandlerSpec;
 use crate::error::{Error, ErrorInfo};
-use crate::event::EventType;
-use crate::store::{Claimed, Lease, StoreFault, Verdict};
+use crate::event::{EventType, Scheduling};
+use crate::store::queues::QueueId;
+use crate::store::{Claimed, Lease, RateLimit, StoreFault, Verdict};
 use crate::task::Chance;
 
 /// How long a delivery is postponed when only another version of its handler takes its event type.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(5);
+/// The bounds of a rate limit. Without the lower one, a limit of zero would call the handler in a busy loop.
+const RATE_LIMITS: (Duration, Duration) = (
+    Duration::from_millis(100),
+    Duration::from_secs(365 * 86_400),
+);
 
 /// What happens to a delivery after an attempt.
 #[derive(Debug)]
@@ -53,6 +61,8 @@ pub(crate) struct Judgement {
     pub(crate) report: Option<(ErrorInfo, Option<Duration>)>,
     /// The attempt number to report to observers.
     pub(crate) attempt: u32,
+    /// Whether the handler asked to wait, which is not a failure.
+    pub(crate) is_requested: bool,
     /// A problem that affects the whole dispatcher.
     pub(crate) trouble: Option<Trouble>,
 }
@@ -64,6 +74,8 @@ pub(crate) enum Trouble {
     NoTransaction(Error),
     /// The lease was not renewed in time.
     LeaseLost,
+    /// The handler met a rate limit.
+    RateLimited(RateLimit),
 }
 
 /// The inputs to a decision. The clocks are functions, so that they are read only when needed.
@@ -123,6 +135,9 @@ impl Judge<'_> {
     }
 
     fn failed(&self, claimed: &Claimed, failure: Failure) -> Judgement {
+        if let Some(wait) = failure.wait {
+            return self.waits(claimed, failure.info, wait);
+        }
         let free = match failure.fault {
             _ if failure.awaits_successor => Some(SUCCESSOR_WAIT),
             Some(fault) => self.free_wait(&claimed.lease, fault),
@@ -139,6 +154,40 @@ impl Judge<'_> {
             report: Some((failure.info, Some(wait))),
             attempt: claimed.attempts.saturating_add(1),
             trouble: None,
+            is_requested: false,
+        }
+    }
+
+    fn waits(&self, claimed: &Claimed, info: ErrorInfo, wait: Wait) -> Judgement {
+        let now = (self.now)();
+        let (verdict, delay, trouble) = match wait {
+            Wait::Postponed(delay) => {
+                let (due_at, error) = (now.after(delay), info.to_json());
+                (Verdict::Postpone { due_at, error }, delay, None)
+            }
+            Wait::RateLimited { delay, of_tenant } => {
+                let delay = delay.clamp(RATE_LIMITS.0, RATE_LIMITS.1);
+                let tenant = Scheduling::of(&claimed.event.headers)
+                    .tenant
+                    .filter(|_| of_tenant);
+                let limit = RateLimit::new(
+                    self.spec.id.clone(),
+                    &tenant.unwrap_or_default(),
+                    now.after(delay),
+                );
+                (
+                    held_back(claimed, &limit, now),
+                    delay,
+                    Some(Trouble::RateLimited(limit)),
+                )
+            }
+        };
+        Judgement {
+            verdict,
+            report: Some((info, Some(delay))),
+            attempt: claimed.attempts.saturating_add(1),
+            trouble,
+            is_requested: true,
         }
     }
 
@@ -156,6 +205,7 @@ impl Judge<'_> {
                 report: Some((failure.info, Some(delay))),
                 attempt,
                 trouble: None,
+                is_requested: false,
             };
         }
         Judgement {
@@ -170,12 +220,29 @@ impl Judge<'_> {
                 attempt
             },
             trouble: None,
+            is_requested: false,
         }
     }
 
     /// The delay before a free retry after a database failure, or `None` if the attempt counts toward the limit.
     fn free_wait(&self, lease: &Lease, fault: StoreFault) -> Option<Duration> {
         self.uncharged.wait(lease, fault, (self.monotonic)())
+    }
+}
+
+/// The verdict on a delivery that a rate limit holds back.
+///
+/// If claims can leave the delivery out, it is released, so that it keeps its place and runs after an early resume.
+/// Claims can leave out a whole handler, and a tenant's deliveries that are in their own queue. Any other delivery
+/// would be claimed again at once, so it is postponed to the end of the limit.
+pub(crate) fn held_back(claimed: &Claimed, limit: &RateLimit, now: Timestamp) -> Verdict {
+    if limit.tenant.is_none() || claimed.queue == Some(QueueId::of(&claimed.event.headers)) {
+        return Verdict::Release;
+    }
+    let error = Error::tenant_rate_limited(limit.until.since(now));
+    Verdict::Postpone {
+        due_at: limit.until,
+        error: ErrorInfo::of(&error).to_json(),
     }
 }
 
@@ -186,6 +253,7 @@ fn released(claimed: &Claimed, trouble: Option<Trouble>) -> Judgement {
         report: None,
         attempt: claimed.attempts.saturating_add(1),
         trouble,
+        is_requested: false,
     }
 }
 
@@ -236,7 +304,7 @@ mod tests {
     use super::*;
     use crate::engine::{DynCall, Kind};
     use crate::envelope::{Envelope, RawPayload};
-    use crate::event::{EventId, TakenTypes};
+    use crate::event::{EventId, TakenType, TakenTypes};
     use crate::handler_id::HandlerId;
     use crate::registry::{Order, Parts};
     use crate::retry::RetryPolicy;
@@ -250,7 +318,7 @@ mod tests {
         HandlerSpec {
             meter: crate::reports::Meter::default(),
             id: HandlerId::from_static("h"),
-            types: TakenTypes::one(TYPE, &[]),
+            types: TakenTypes::one(TakenType::new(TYPE, &[])),
             kind: Kind::Closure {
                 decode: |_| Ok(Box::new(())),
                 call,
@@ -306,6 +374,7 @@ mod tests {
                     None => "",
                     Some(Trouble::NoTransaction(_)) => ", claims wait",
                     Some(Trouble::LeaseLost) => ", lease lost",
+                    Some(Trouble::RateLimited(_)) => ", rate limited",
                 };
                 format!("{verdict} {}{trouble}", judgement.attempt)
             }
@@ -340,6 +409,17 @@ mod tests {
             (2, failure(&Error::of_handler("no".into())), "dead 3"),
             (0, failure(&Error::non_retryable("never")), "dead 1"),
             (0, failure(&mismatch), "dead, uncharged 0"),
+            (0, failure(&Error::PayloadErased), "dead, uncharged 0"),
+            (
+                2,
+                failure(&Error::postponed(Duration::ZERO)),
+                "again for free 3",
+            ),
+            (
+                2,
+                failure(&Error::rate_limited(Duration::MAX)),
+                "back 3, rate limited",
+            ),
         ];
         for (attempts, ending, expected) in table {
             let shown = format!("{ending:?}");

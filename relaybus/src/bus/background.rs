@@ -18,11 +18,21 @@ use crate::task::AbortOnDrop;
 
 /// How often the probe checks whether the store has responded recently.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the payloads of finished events are erased.
+const ERASE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
     let mut tasks = subscribing::start(engine);
     let retention = &engine.options.retention;
-    if retention.completed.is_some() || retention.dead.is_some() {
+    if engine.erases_payloads() {
+        tasks.push(supervise::spawn(
+            engine,
+            "payload erasing task",
+            Stage::Purge,
+            erase_regularly,
+        ));
+    }
+    if retention.completed.is_some() || retention.dead.is_some() || engine.erases_payloads() {
         tasks.push(supervise::spawn(
             engine,
             "retention cleanup task",
@@ -84,6 +94,24 @@ async fn purge_regularly(engine: Arc<Engine>) {
     }
 }
 
+async fn erase_regularly(engine: Arc<Engine>) {
+    loop {
+        tokio::select! {
+            biased;
+            () = engine.finished_events.full() => {}
+            () = engine.clock.sleep(ERASE_INTERVAL) => {}
+        }
+        erase_finished(&engine).await;
+    }
+}
+
+/// After an error, the next purge erases the events.
+pub(super) async fn erase_finished(engine: &Engine) {
+    if let Err(error) = engine.erase_finished().await {
+        engine.observers.failure(Stage::Purge, &error);
+    }
+}
+
 async fn read_backlog_regularly(engine: Arc<Engine>, interval: Duration) {
     loop {
         engine.clock.sleep(interval).await;
@@ -96,7 +124,15 @@ async fn read_backlog_regularly(engine: Arc<Engine>, interval: Duration) {
 async fn read_backlog(engine: &Engine) -> Result {
     let (statistics, oldest_age) = engine.statistics().await?;
     let reading = current_reading(engine).await?;
+    let mut rate_limits = Vec::new();
+    if engine.store.capabilities().scheduling
+        && let Some(admin) = engine.store.operate()
+    {
+        rate_limits = admin.rate_limits().await?;
+        rate_limits.retain(|limit| limit.until > engine.now());
+    }
     let report = BacklogRead {
+        rate_limits: &rate_limits,
         statistics: &statistics,
         oldest_age,
         queues: &reading.queues,
@@ -156,8 +192,12 @@ impl Engine {
             total.dead += purged.dead;
             total.records += purged.records;
             if !purged.more {
-                return Ok(total);
+                break;
             }
         }
+        if self.erases_payloads() {
+            self.erase_all().await?;
+        }
+        Ok(total)
     }
 }

@@ -12,8 +12,8 @@ use crate::catalog::{check_routes, declare_wire_types};
 use crate::clock::SystemClock;
 use crate::dispatch::{ProcessDispatchers, Shared};
 use crate::engine::{
-    Engine, Given, Handlers, StoreAnswers, StoreTime, Surroundings, assemble, is_left_out,
-    unknown_names,
+    Engine, Given, Handlers, RetainPayloads, StoreAnswers, StoreTime, Surroundings, assemble,
+    is_left_out, unknown_names,
 };
 use crate::error::{Error, Result};
 use crate::event::EventIds;
@@ -63,6 +63,14 @@ impl<S: EventStore> RelayBusBuilder<S> {
         ];
         faults.extend(listed.into_iter().flatten().map(Error::configuration));
         faults.extend(self.retry.validate("retry of the bus").err());
+        if options.retention.payloads != RetainPayloads::All
+            && !self.store.capabilities().erases_payloads
+        {
+            faults.push(Error::configuration(format!(
+                "the {} store cannot erase payloads: remove the retention option `payloads`",
+                self.store.name()
+            )));
+        }
         faults.extend(unknown_names(&options.left_out));
         let (given, refused): (Vec<_>, Vec<_>) = std::mem::take(&mut self.given)
             .into_iter()
@@ -88,6 +96,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             timeout: self.handler_timeout,
             transports,
             durable_subscriptions: self.options.durable_subscriptions,
+            scheduling: self.store.capabilities().scheduling,
         };
         let left_out = &self.options.left_out;
         let given: Vec<Given> = std::mem::take(&mut self.given)
@@ -121,6 +130,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
             id_maker: self.id_maker,
             observers: Observers::new(self.observers),
             tracer: self.tracer,
+            sealer: self.sealer,
+            finished_events: Default::default(),
             middleware: self.middleware,
             dispatchers: Watchers::default(),
             hears_commits: false.into(),

@@ -21,6 +21,7 @@ use crate::event::EventId;
 use crate::observe::Observer;
 use crate::registry::{HandlerList, LentBy, States, linked};
 use crate::retry::RetryPolicy;
+use crate::seal::Sealer;
 use crate::store::{EventStore, Lends};
 use crate::task::Chance;
 use crate::trace::Tracer;
@@ -41,6 +42,7 @@ pub struct RelayBusBuilder<S: EventStore> {
     pub(super) provided: States,
     pub(super) observers: Vec<Arc<dyn Observer>>,
     pub(super) tracer: Option<Arc<dyn Tracer>>,
+    pub(super) sealer: Option<Box<dyn Sealer>>,
     pub(super) middleware: Option<Middleware>,
     pub(super) clock: Option<Arc<dyn Clock>>,
     pub(super) chance: Chance,
@@ -83,6 +85,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             provided: States::default(),
             observers: Vec::new(),
             tracer: None,
+            sealer: None,
             middleware: None,
             clock: None,
             chance: Chance::default(),
@@ -410,6 +413,13 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// Adds an [`Observer`], for example to record metrics. Call this once per observer.
     pub fn observer(mut self, observer: Arc<dyn Observer>) -> Self {
         self.observers.push(observer);
+        self
+    }
+
+    /// Encrypts the payloads of published and received events before they are stored. See [`crate::seal`].
+    #[doc(alias = "encryption")]
+    pub fn sealer(mut self, sealer: impl Sealer) -> Self {
+        self.sealer = Some(Box::new(sealer));
         self
     }
 

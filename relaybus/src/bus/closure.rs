@@ -121,7 +121,10 @@ impl Handler {
     fn with_call<E: Event>(id: String, call: DynCall, needs: Vec<Needs>) -> Self {
         let given = Given {
             id,
-            types: TakenTypes::one(E::TYPE, E::FORMERLY),
+            types: TakenTypes::one(TakenType {
+                is_scheduled: E::SCHEDULED,
+                ..TakenType::new(E::TYPE, E::FORMERLY)
+            }),
             // It needs nothing else than its transaction.
             transactional: !needs.is_empty(),
             needs,
@@ -242,10 +245,7 @@ fn named_types(id: &str, names: impl IntoIterator<Item = impl AsRef<str>>) -> Re
         let name = EventType::new(name.as_ref())
             .map_err(|error| Error::configuration(format!("in handler `{id}`, {error}")))?;
         if !types.has(&name) {
-            types.push(TakenType {
-                name,
-                formerly: &[],
-            });
+            types.push(TakenType::new(name, &[]));
         }
     }
     if types.is_empty() {

@@ -249,6 +249,7 @@ impl Lifecycle {
             engine.store.verify().await?;
         }
         self.check_parking().await?;
+        self.check_older_workers().await?;
         engine.asked_now().await?;
         engine.reload_subscriptions().await?;
         self.warn().await?;
@@ -305,6 +306,26 @@ impl Lifecycle {
             )));
         }
         store.require_revision("`on_dead = \"park\"`").await
+    }
+
+    /// Warns if workers of an older release would ignore a feature of this bus.
+    async fn check_older_workers(&self) -> Result<()> {
+        let engine = &self.engine;
+        if engine
+            .handlers
+            .by_id
+            .values()
+            .any(|spec| spec.is_scheduled())
+        {
+            engine
+                .store
+                .require_revision("priorities, tenants and rate limits")
+                .await?;
+        }
+        if engine.sealer.is_some() {
+            engine.store.require_revision("sealed payloads").await?;
+        }
+        Ok(())
     }
 
     /// Says in the log what looks like a mistake.

@@ -27,7 +27,7 @@ pub use crate::engine::{
     DEFAULT_CONCURRENCY, DEFAULT_LEASE, DEFAULT_POLL_INTERVAL, DEFAULT_PURGE_BATCH,
     DEFAULT_RETENTION, DEFAULT_RETENTION_INTERVAL, DEFAULT_RUN_LENGTH, DEFAULT_SEND_CONCURRENCY,
     DEFAULT_SEND_RUN_LENGTH, DEFAULT_SHUTDOWN_TIMEOUT, DEFAULT_SOURCE, DEFAULT_TRANSACTION_TIMEOUT,
-    DispatcherOptions, HandlerInfo, RetentionOptions, UnroutedEvents,
+    DispatcherOptions, HandlerInfo, RetainPayloads, RetentionOptions, UnroutedEvents,
 };
 pub use builder::RelayBusBuilder;
 pub use closure::Handler;
@@ -330,6 +330,15 @@ impl<S: EventStore> RelayBus<S> {
         Box::pin(self.engine.store.list_events(query))
     }
 
+    /// Returns a stored event as its handlers see it: a [sealed](crate::seal) payload is decrypted, and any other
+    /// event is returned unchanged. Use it on the results of [`RelayBus::list_events`].
+    ///
+    /// # Errors
+    /// Returns `RELAYBUS_PAYLOAD_ERASED` if the payload was erased, and `RELAYBUS_SEAL` if it cannot be decrypted.
+    pub fn unseal(&self, event: crate::Envelope) -> Result<crate::Envelope> {
+        Ok(self.engine.opened(&event)?.unwrap_or(event))
+    }
+
     /// Moves dead letters back to the pending state and resets their attempt count. Returns one result per id.
     /// Deliveries that are not dead letters are left unchanged. The audit log records the requeue with the actor
     /// `application`. To record another actor and a reason, use [`RelayBus::admin`].
@@ -365,7 +374,8 @@ impl<S: EventStore> RelayBus<S> {
         })
     }
 
-    /// Deletes events and dead letters whose retention period has passed. A running bus also does this periodically.
+    /// Deletes events and dead letters whose retention period has passed, and erases the payloads that
+    /// [`RetentionOptions::payloads`] does not keep. A running bus also does this periodically.
     ///
     /// # Errors
     /// Returns the store's error.

@@ -106,6 +106,10 @@ impl Engine {
                 },
             )
             .collect();
+        // A sealer's failure is not the message's fault, so it fails the whole batch and the broker delivers it again.
+        for event in &mut events {
+            self.seal(&mut event.envelope)?;
+        }
         let mut stored = self
             .append_received(events, now, &elsewhere)
             .await?

@@ -125,6 +125,16 @@ impl Stop {
             let patience = (times.deadline.saturating_sub(now) / 4).min(Duration::from_secs(1));
             ended_by(engine, reporting.stop(), now + patience).await;
         }
+        if engine.erases_payloads() {
+            let now = engine.clock.monotonic();
+            let patience = times.deadline.saturating_sub(now) / 2;
+            ended_by(
+                engine,
+                super::background::erase_finished(engine),
+                now + patience,
+            )
+            .await;
+        }
         let closed = close(&lifecycle, times).await;
         self.result.graceful = abandoned.iter().all(Option::is_none) && batches_ended && closed;
         self.result.abandoned_deliveries = abandoned.iter().flatten().sum();

@@ -86,6 +86,7 @@ impl CatalogOptions {
         let taken = |event: &HashedType| TakenType {
             name: EventType::from_static(event.name),
             formerly: event.formerly,
+            is_scheduled: event.is_scheduled,
         };
         let given = |entry: &CatalogEntry| Given {
             id: format!("{prefix}.{}", entry.method),

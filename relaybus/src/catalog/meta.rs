@@ -26,6 +26,8 @@ pub struct EventMeta {
     pub hash: u64,
     /// Previous names of the event type.
     pub formerly: &'static [EventType],
+    /// Whether events of this type have a priority or a tenant.
+    pub is_scheduled: bool,
     /// The name of the event's method in the handler trait, such as `on_order_placed`.
     pub method: &'static str,
     /// The custom name that identifies this event in broker messages, as set with `#[wire("..")]`. If it is `None`,
@@ -50,12 +52,14 @@ impl EventMeta {
             name: event_type,
             hash,
             formerly,
+            is_scheduled,
         } = HashedType::of::<E>();
         Self {
             name,
             event_type,
             hash,
             formerly,
+            is_scheduled,
             method,
             wire,
             rust_type: TypeRef::of::<E>(),
@@ -70,6 +74,7 @@ impl EventMeta {
             name: self.event_type,
             hash: self.hash,
             formerly: self.formerly,
+            is_scheduled: self.is_scheduled,
         }
     }
 }

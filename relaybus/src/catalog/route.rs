@@ -176,10 +176,9 @@ impl<C: Catalog> From<CatalogRoute<C>> for Routes {
                     name: name.to_owned(),
                 });
             }
-            routes[index].events.push(TakenType {
-                name: event_type,
-                formerly: event.formerly,
-            });
+            routes[index]
+                .events
+                .push(TakenType::new(event_type, event.formerly));
         }
         Self { routes, fault }
     }

@@ -213,6 +213,7 @@ mod tests {
             name,
             hash,
             formerly: &[],
+            is_scheduled: false,
         }
     }
 

@@ -38,7 +38,9 @@ use super::lease_deadline::LeaseDeadline;
 use super::overdue;
 use super::poison::PoisonIsolation;
 use super::process_dispatchers::{Activity, ProcessDispatchers};
+use super::rate_limits::KnownLimits;
 use super::schedule::{Aim, Left, Next, Schedule};
+use super::scheduler::Scheduler;
 use super::shared::Shared;
 use super::slots::{Report, Slots};
 use crate::cancel::Cancel;
@@ -46,7 +48,7 @@ use crate::engine::{Engine, Wake};
 use crate::error::Error;
 use crate::observe::Stage;
 use crate::registry::States;
-use crate::store::{AnySession, HandlerSlots, Lease, Run};
+use crate::store::{AnySession, EventStore, HandlerSlots, Lease, Run};
 
 /// The state of a dispatcher.
 pub(crate) struct DispatchLoop {
@@ -62,6 +64,9 @@ pub(crate) struct DispatchLoop {
     /// Cancels the handlers of the current session.
     pub(super) cancel: Cancel,
     pub(super) schedule: Schedule,
+    pub(super) scheduler: Scheduler,
+    /// Whether the store keeps rate limits.
+    pub(super) stores_rate_limits: bool,
     pub(super) poison: PoisonIsolation,
     pub(super) in_flight: InFlight,
     pub(super) completions: Completions,
@@ -113,8 +118,16 @@ impl DispatchLoop {
     ) -> Self {
         let options = &assignment.options;
         let wake = Wake::default();
+        let stores_rate_limits = engine.store.capabilities().scheduling;
+        let rate_limits = if stores_rate_limits {
+            KnownLimits::default()
+        } else {
+            shared.rate_limits.clone()
+        };
         Self {
-            slots: Slots::start(&engine, states, options.concurrency),
+            slots: Slots::start(&engine, states, options.concurrency, rate_limits),
+            scheduler: Scheduler::new(&[]),
+            stores_rate_limits,
             in_slots: 0,
             session: None,
             lease_deadline: LeaseDeadline::new(options.lease),
@@ -245,6 +258,7 @@ impl DispatchLoop {
     fn look_around(&mut self, now: Duration) {
         if self.wake.take() {
             self.schedule.woken(now);
+            self.scheduler.wake();
         }
         if self.lease_deadline.is_told_something() {
             self.heed_alarm();

@@ -159,6 +159,8 @@ impl DispatchLoop {
     /// # Errors
     /// Returns the store's error. The caller must then clean up with [`DispatchLoop::abandon_batch`].
     async fn run_batch(&mut self) -> Result<usize> {
+        // A manual run hears no wake-ups, and the last batch may have published events.
+        self.scheduler.wake();
         for _ in 0..MAX_BATCHES {
             let ended = self.run_claim().await?;
             // A store may scan many deliveries before it finds one that can run. An empty result also proves nothing if

@@ -19,7 +19,7 @@ use std::time::Duration;
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::ErrorInfo;
 use crate::observe::AttemptInfo;
-use crate::store::Settlement;
+use crate::store::{RateLimit, Settlement};
 
 /// A failed attempt whose settlement the store has not acknowledged yet.
 #[derive(Debug)]
@@ -36,6 +36,8 @@ pub(super) struct PendingFailure {
     pub(super) repeated: bool,
     /// The lost lease has already been reported to observers.
     pub(super) told_lost: bool,
+    /// Whether the handler asked to wait, which is not a failure.
+    pub(super) is_requested: bool,
 }
 
 impl PendingFailure {
@@ -54,6 +56,13 @@ pub(super) struct Failures {
 impl Failures {
     pub(super) fn add(&mut self, failure: PendingFailure) {
         self.pending.push(failure);
+    }
+
+    /// The rate limits that the store has not acknowledged yet.
+    pub(super) fn rate_limits(&self) -> impl Iterator<Item = &RateLimit> {
+        self.pending
+            .iter()
+            .filter_map(|failure| failure.settlement.rate_limit.as_ref())
     }
 
     pub(super) fn len(&self) -> usize {

@@ -14,8 +14,9 @@ use smallvec::SmallVec;
 use super::dispatch_loop::DispatchLoop;
 use super::failures::PendingFailure;
 use super::in_flight::{ActiveRun, Subject};
+use super::poison::Suspect;
 use super::slots::Job;
-use crate::attempt::Standing;
+use crate::attempt::{Standing, held_back};
 use crate::error::{Error, ErrorInfo};
 use crate::store::{Claimed, Run, Settlement, Verdict};
 
@@ -28,6 +29,10 @@ impl DispatchLoop {
         let Some((handler, spec)) = self.in_flight.spec(&first.lease.handler) else {
             return;
         };
+        if let Some(limit) = self.slots.queue.rate_limits.on(first, || self.engine.now()) {
+            let verdict = held_back(first, &limit, self.engine.now());
+            return self.give_back(run, verdict);
+        }
         let subject = Subject::of(&first.lease);
         let is_blocked = self.in_flight.blocks(&subject);
         let is_suspect = Standing::of(&spec, first.attempts) == Standing::LastRun;
@@ -79,7 +84,7 @@ impl DispatchLoop {
         if active
             .rest
             .front()
-            .is_some_and(|next| self.slots.queue.is_paused(next))
+            .is_some_and(|next| self.slots.queue.is_paused(&self.engine, next))
         {
             return self.break_off(run);
         }
@@ -103,6 +108,10 @@ impl DispatchLoop {
         let Some(ended) = self.in_flight.remove(run) else {
             return;
         };
+        if matches!(ended.subject, Subject::Key(..)) {
+            // The key's next delivery may be in a queue.
+            self.scheduler.wake();
+        }
         if self.in_flight.makes_room(&ended) {
             self.schedule.made_room();
         }
@@ -135,7 +144,7 @@ impl DispatchLoop {
                 return self.give_back(run, verdict);
             }
             let batch = self.assignment.options.batch();
-            if self.poison.wait_for(&first.lease.handler, now, batch) {
+            if self.poison.wait_for(Suspect::of(first), now, batch) {
                 tracing::warn!(
                     handler = %first.lease.handler,
                     event = %first.lease.event_id,
@@ -179,6 +188,7 @@ impl DispatchLoop {
             report: None,
             repeated: false,
             told_lost: false,
+            is_requested: false,
         });
     }
 }

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use super::dispatch_loop::DispatchLoop;
 use super::reports;
+use super::scheduler::Scheduler;
 use crate::cancel::Cancel;
 use crate::clock::Timestamp;
 use crate::handler_id::HandlerId;
@@ -94,6 +95,9 @@ impl DispatchLoop {
             .after_crash(AfterCrash::new(delay));
         request.steady = Timestamp::EPOCH.after(sent);
         let specs = self.assignment.handlers.iter().map(|(spec, _)| spec);
+        let scheduled = specs.clone().filter(|spec| spec.is_scheduled());
+        request.scheduled = scheduled.map(|spec| spec.id.clone()).collect();
+        self.scheduler = Scheduler::new(&request.scheduled);
         let parking = specs.filter(|spec| spec.parks());
         request.parking = parking.map(|spec| spec.id.clone()).collect();
         request.siblings = self.assignment.siblings;

@@ -12,6 +12,7 @@
 //! [`dispatch_loop`] is the only task of a dispatcher that uses its session, and it owns the other parts:
 //!
 //! - [`schedule`] decides when to claim.
+//! - [`scheduler`] decides which handlers and queues a claim reads.
 //! - [`turn`] makes one dispatch cycle: a single store call that completes, renews and claims.
 //! - [`in_flight`] tracks the claimed runs.
 //! - [`lease_deadline`] computes how long the session's lease is certainly valid.
@@ -37,8 +38,10 @@ mod outcomes;
 mod overdue;
 mod poison;
 mod process_dispatchers;
+mod rate_limits;
 mod reports;
 mod schedule;
+mod scheduler;
 mod settling;
 mod shared;
 mod slots;

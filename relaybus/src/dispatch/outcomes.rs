@@ -86,7 +86,7 @@ impl DispatchLoop {
                     .add(completion, || self.engine.clock.monotonic());
             }
             Decision::Completed => {
-                reports::completed(&self.engine.observers, claimed.info());
+                reports::completed(&self.engine, claimed.info());
                 self.transactions.succeeded();
                 self.finished.push(claimed.lease);
             }
@@ -106,7 +106,7 @@ impl DispatchLoop {
         let observers = &self.engine.observers;
         match outcome.ending {
             // Its commit was fenced by the token, so it came before the takeover.
-            Ending::Committed => reports::completed(observers, outcome.info()),
+            Ending::Committed => reports::completed(&self.engine, outcome.info()),
             _ => reports::lost(observers, outcome.info()),
         }
     }
@@ -114,13 +114,19 @@ impl DispatchLoop {
     /// Queues a failure until the store has settled it. `rest` holds the later deliveries of the same run.
     fn fail(&mut self, run: usize, claimed: Claimed, judgement: Judgement, rest: Vec<Lease>) {
         let told_lost = matches!(judgement.trouble, Some(Trouble::LeaseLost));
+        let mut rate_limit = None;
         match judgement.trouble {
+            Some(Trouble::RateLimited(limit)) => {
+                self.slots.queue.rate_limits.lock().add(&limit);
+                rate_limit = Some(limit).filter(|_| self.stores_rate_limits);
+            }
             Some(Trouble::LeaseLost) => reports::lost(&self.engine.observers, claimed.info()),
             Some(Trouble::NoTransaction(error)) => self.no_transaction(claimed.info(), error),
             None => {}
         }
         let mut settlement = Settlement::new(claimed.lease, judgement.verdict);
         settlement.rest = rest;
+        settlement.rate_limit = rate_limit;
         self.failures.add(PendingFailure {
             settlement,
             run,
@@ -129,6 +135,7 @@ impl DispatchLoop {
             report: judgement.report,
             repeated: false,
             told_lost,
+            is_requested: judgement.is_requested,
         });
     }
 

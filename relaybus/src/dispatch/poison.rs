@@ -31,6 +31,24 @@ use std::time::Duration;
 
 use super::process_dispatchers::{Activity, Member};
 use crate::handler_id::HandlerId;
+use crate::store::Claimed;
+use crate::store::queues::QueueId;
+
+/// Where a released suspect is claimed from.
+#[derive(Debug)]
+pub(super) struct Suspect {
+    pub(super) handler: HandlerId,
+    pub(super) queue: Option<QueueId>,
+}
+
+impl Suspect {
+    pub(super) fn of(claimed: &Claimed) -> Self {
+        Self {
+            handler: claimed.lease.handler.clone(),
+            queue: claimed.queue.clone(),
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 enum State {
@@ -39,7 +57,7 @@ enum State {
     Open,
     /// A suspect was released, and the dispatcher is waiting for all other deliveries to finish.
     Waiting {
-        handler: HandlerId,
+        suspect: Suspect,
         /// When claiming was paused.
         since: Duration,
         until: Duration,
@@ -87,10 +105,10 @@ impl PoisonIsolation {
         }
     }
 
-    /// The suspect's handler, while the single-delivery claim for it is in progress.
-    pub(super) fn sought(&self) -> Option<&HandlerId> {
+    /// The suspect, while the single-delivery claim for it is in progress.
+    pub(super) fn sought(&self) -> Option<&Suspect> {
         match &self.state {
-            State::Waiting { handler, .. } if self.is_search => Some(handler),
+            State::Waiting { suspect, .. } if self.is_search => Some(suspect),
             _ => None,
         }
     }
@@ -150,13 +168,13 @@ impl PoisonIsolation {
         (!left.is_zero()).then_some(left)
     }
 
-    /// Pauses claiming after a suspect of this handler was released. Returns false if the process is already isolating
+    /// Pauses claiming after a suspect was released. Returns false if the process is already isolating
     /// another delivery.
-    pub(super) fn wait_for(&mut self, handler: &HandlerId, now: Duration, claims: usize) -> bool {
+    pub(super) fn wait_for(&mut self, suspect: Suspect, now: Duration, claims: usize) -> bool {
         let enters = matches!(self.state, State::Open) && self.member.enter();
         if enters {
             self.state = State::Waiting {
-                handler: handler.clone(),
+                suspect,
                 since: now,
                 until: now + self.longest,
                 claims,
@@ -225,6 +243,13 @@ mod tests {
     use super::*;
     use crate::engine::Wake;
 
+    fn culprit() -> Suspect {
+        Suspect {
+            handler: HandlerId::new("culprit").unwrap(),
+            queue: None,
+        }
+    }
+
     #[test]
     fn a_bus_whose_store_is_away_holds_the_others_up_for_its_time_and_no_longer() {
         let process_dispatchers = ProcessDispatchers::default();
@@ -238,7 +263,7 @@ mod tests {
         assert!(poison.member.enter());
         let until = Duration::from_secs(30);
         poison.state = State::Waiting {
-            handler: HandlerId::new("culprit").unwrap(),
+            suspect: culprit(),
             since: Duration::ZERO,
             until,
             claims: 10,
@@ -253,9 +278,8 @@ mod tests {
     fn a_long_stop_is_followed_by_as_long_a_time_without_another() {
         let (process_dispatchers, secs) = (ProcessDispatchers::default(), Duration::from_secs);
         let mut poison = PoisonIsolation::new(process_dispatchers.join(Wake::default()), secs(30));
-        let handler = HandlerId::new("culprit").unwrap();
         for (began, ended, rest) in [(10, 12, None), (20, 45, Some(25))] {
-            assert!(poison.wait_for(&handler, secs(began), 10));
+            assert!(poison.wait_for(culprit(), secs(began), 10));
             poison.runs(7, secs(began + 1));
             assert!(poison.ended(7, || secs(ended)));
             assert_eq!(poison.rests_for(secs(ended)), rest.map(secs));

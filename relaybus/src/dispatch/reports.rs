@@ -9,9 +9,10 @@ use crate::observe::{
 use crate::store::Verdict;
 use crate::store::operate::ErrorId;
 
-pub(super) fn completed(observers: &Observers, attempt: AttemptInfo<'_>) {
+pub(super) fn completed(engine: &Engine, attempt: AttemptInfo<'_>) {
+    engine.delivery_finished(&attempt.event.id);
     let report = DeliveryCompleted { attempt };
-    observers.call(Interest::DELIVERY, |observer| {
+    engine.observers.call(Interest::DELIVERY, |observer| {
         observer.delivery_completed(&report)
     });
 }
@@ -30,11 +31,14 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
     if let Some(spec) = engine.handlers.by_id.get(attempt.handler) {
         match &failure.settlement.verdict {
             Verdict::Bury { error, .. } => spec.meter.died(ErrorId::of(&spec.id, error)),
+            _ if failure.is_requested => {}
             _ => spec.meter.failed(),
         }
     }
     if let Some(delay) = *delay {
-        if matches!(failure.settlement.verdict, Verdict::Postpone { .. }) {
+        if failure.is_requested {
+            log_attempt!(info, attempt, ?delay, reason = %error.message, "the handler asked to wait: the attempt does not count toward the attempt limit");
+        } else if matches!(failure.settlement.verdict, Verdict::Postpone { .. }) {
             log_attempt!(warn, attempt, ?delay, error = %error.message, "attempt failed because of a database error and does not count toward the attempt limit: retry scheduled");
         } else {
             log_attempt!(debug, attempt, ?delay, error = %error.message, "retry scheduled");
@@ -48,6 +52,7 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
             observer.retry_scheduled(&report)
         });
     } else {
+        engine.delivery_finished(&attempt.event.id);
         log_attempt!(warn, attempt, error = %error.message, "delivery dead-lettered");
         let report = DeliveryDead { attempt, error };
         observers.call(Interest::DELIVERY, |observer| {

@@ -7,7 +7,7 @@ use super::failures::PendingFailure;
 use super::reports;
 use crate::error::Error;
 use crate::observe::Stage;
-use crate::store::{Completed, EventStore, RunPart, Settled};
+use crate::store::{Completed, EventStore, RunPart, Settled, Verdict};
 
 impl DispatchLoop {
     /// Sends the next pending settlements. After an error, they are kept for another try.
@@ -41,6 +41,12 @@ impl DispatchLoop {
     }
 
     fn settled(&mut self, failure: PendingFailure, answer: Settled) {
+        match failure.settlement.verdict {
+            Verdict::Release => self
+                .scheduler
+                .rewind(Some(&failure.settlement.lease.handler)),
+            _ => self.scheduler.wake(),
+        }
         match answer {
             Settled::Applied => reports::failed(&self.engine, &failure),
             // If the session is still alive, the handler's own commit succeeded although its response was lost.

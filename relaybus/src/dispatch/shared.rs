@@ -4,6 +4,7 @@ use super::batches::Batches;
 use super::bus_sessions::BusSessions;
 use super::overdue::Overdue;
 use super::process_dispatchers::ProcessDispatchers;
+use super::rate_limits::KnownLimits;
 use crate::attempt::Uncharged;
 
 #[derive(Debug)]
@@ -14,6 +15,8 @@ pub(crate) struct Shared {
     pub(crate) bus_sessions: BusSessions,
     /// Deliveries whose latest attempts failed because of the database.
     pub(super) uncharged: Uncharged,
+    /// The rate limits of a bus whose store does not keep them.
+    pub(super) rate_limits: KnownLimits,
     /// Handlers that have been running for longer than the lease duration.
     pub(crate) overdue: Overdue,
     /// The running `run_once` and `drain` calls.
@@ -26,6 +29,7 @@ impl Shared {
             process_dispatchers,
             bus_sessions: BusSessions::default(),
             uncharged: Uncharged::default(),
+            rate_limits: KnownLimits::default(),
             overdue: Overdue::default(),
             batches: Batches::default(),
         }

@@ -11,12 +11,13 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::sync::{Notify, Semaphore};
 
+use super::rate_limits::KnownLimits;
 use crate::attempt::{Ending, Outcome, Sent, run_delivery, send_run};
 use crate::cancel::Cancel;
 use crate::engine::{Engine, HandlerSpec, Kind};
 use crate::registry::States;
 use crate::store::operate::PauseTarget;
-use crate::store::{Claimed, RunPart};
+use crate::store::{Claimed, PauseSet, RunPart};
 use crate::task::{self, AbortOnDrop};
 
 /// Deliveries of one run for one slot, to be run in order.
@@ -56,12 +57,14 @@ pub(super) struct JobQueue {
     /// The paused handlers and keys, whose runs are not continued. The first delivery of a newly claimed run starts
     /// regardless. The store may learn of a resume before this list does, and would otherwise return the same delivery
     /// again and again.
-    paused: Mutex<Vec<PauseTarget>>,
+    paused: Mutex<PauseSet>,
+    pub(super) rate_limits: KnownLimits,
 }
 
 impl JobQueue {
-    fn new() -> Self {
+    fn new(rate_limits: KnownLimits) -> Self {
         Self {
+            rate_limits,
             available: Some(Semaphore::new(0)),
             ..Self::default()
         }
@@ -96,13 +99,14 @@ impl JobQueue {
     }
 
     pub(super) fn set_paused(&self, paused: Vec<PauseTarget>) {
-        *lock(&self.paused) = paused;
+        *lock(&self.paused) = paused.into_iter().collect();
     }
 
-    pub(super) fn is_paused(&self, Claimed { lease, .. }: &Claimed) -> bool {
-        lock(&self.paused)
-            .iter()
-            .any(|target| target.covers(&lease.handler, lease.key.as_ref()))
+    /// Whether a pause or a rate limit ends a run before this delivery.
+    pub(super) fn is_paused(&self, engine: &Engine, claimed: &Claimed) -> bool {
+        let lease = &claimed.lease;
+        lock(&self.paused).blocks(&lease.handler, lease.key.as_ref())
+            || self.rate_limits.on(claimed, || engine.now()).is_some()
     }
 
     pub(super) fn drain(&self) {
@@ -137,8 +141,13 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    pub(super) fn start(engine: &Arc<Engine>, states: &Arc<States>, count: usize) -> Self {
-        let queue = Arc::new(JobQueue::new());
+    pub(super) fn start(
+        engine: &Arc<Engine>,
+        states: &Arc<States>,
+        count: usize,
+        rate_limits: KnownLimits,
+    ) -> Self {
+        let queue = Arc::new(JobQueue::new(rate_limits));
         let tasks = (0..count)
             .map(|_| {
                 AbortOnDrop(task::spawn(slot(
@@ -208,8 +217,8 @@ async fn run_job(engine: &Engine, states: &Arc<States>, queue: &JobQueue, job: J
         } else {
             RunPart::Continues
         };
-        let halts =
-            began_before && (queue.draining.load(Ordering::Acquire) || queue.is_paused(&claimed));
+        let halts = began_before
+            && (queue.draining.load(Ordering::Acquire) || queue.is_paused(engine, &claimed));
         let ending = if !halts && queue.may_start(engine, &cancel) {
             run_delivery(engine, states, &spec, &claimed, part, &cancel).await
         } else {

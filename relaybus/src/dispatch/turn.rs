@@ -8,10 +8,12 @@ use super::in_flight::Room;
 use super::key_order::bytes_of;
 use super::reports;
 use super::schedule::{Aim, Left};
+use super::scheduler::Scheduler;
 use crate::clock::Timestamp;
 use crate::engine::DispatcherOptions;
 use crate::error::{Error, Result};
 use crate::observe::{ClaimFinished, Interest, Stage};
+use crate::store::queues::{QueueClaim, QueueSearch};
 use crate::store::{ClaimRequest, Completed, EventStore, Lease, Settled, Turn, TurnRequest};
 
 /// What a dispatch cycle requested, and when it was sent.
@@ -59,7 +61,11 @@ impl Sent {
 /// Whether the request has nothing to write and nothing to claim.
 fn is_empty(request: &TurnRequest<'_>) -> bool {
     let settles = !request.completed.is_empty() || !request.finished.is_empty();
-    !settles && request.claim.is_none() && request.renew.is_none() && !request.sweep
+    !settles
+        && request.claim.is_none()
+        && request.renew.is_none()
+        && !request.sweep
+        && request.searches.is_empty()
 }
 
 impl DispatchLoop {
@@ -74,13 +80,20 @@ impl DispatchLoop {
         let completed: Vec<Completed> = group.map(|pending| pending.completed.clone()).collect();
         let finished = std::mem::take(&mut self.finished);
         let (limit, room) = self.ask(aim);
+        let (searches, queues) = self.plan(&sent);
         let claimable = std::mem::take(&mut self.claimable);
         let options = &self.assignment.options;
-        let claim = (!claimable.is_empty())
-            .then(|| ClaimRequest::new(&claimable, limit, options.run_length).bytes(room.max(1)));
+        let claim = claimable.first().map(|first| {
+            let limit = if queues.is_some() { first.limit } else { limit };
+            let mut claim =
+                ClaimRequest::new(&claimable, limit, options.run_length).bytes(room.max(1));
+            claim.queues = queues.as_ref();
+            claim
+        });
         let living = self.shared.bus_sessions.beside(self.assignment.number);
         let mut request = sent.request(options, &completed, &finished, claim);
         request.living = &living;
+        request.searches = &searches;
         if is_empty(&request) && !self.failures.are_doubted() {
             // Every handler is at its own limit, or there is no room: there is nothing to ask for.
             self.schedule.claimed(sent.at, Left::Nothing);
@@ -88,9 +101,12 @@ impl DispatchLoop {
             self.session = Some(session);
             return;
         }
-        let answer = self
+        let mut answer = self
             .answered(engine.store.turn(&mut session, &request))
             .await;
+        if let Ok(turn) = &mut answer {
+            self.learn(&request, turn);
+        }
         if aim == Aim::Claim {
             self.report_claim(claim.map_or(0, |claim| claim.limit), sent.at, &answer);
         }
@@ -157,11 +173,55 @@ impl DispatchLoop {
         };
         self.in_flight
             .claimable(asked, &ending, &mut self.claimable);
-        if let Some(handler) = sought {
-            self.claimable.retain(|slots| slots.handler == *handler);
+        if let Some(suspect) = sought {
+            self.claimable
+                .retain(|slots| slots.handler == suspect.handler);
         }
         self.ending = ending;
         (limit, room)
+    }
+
+    /// Narrows the claim to what the scheduler allows. Returns the searches, and the queues of a queued claim.
+    fn plan(&mut self, sent: &Sent) -> (Vec<QueueSearch>, Option<QueueClaim>) {
+        let mut limits = self.slots.queue.rate_limits.lock();
+        if sent.sweeps {
+            limits.forget_expired(sent.now);
+            self.scheduler.rewind(None);
+        } else if sent.aim == Aim::Settle {
+            return (Vec::new(), None);
+        }
+        let searches = self.scheduler.searches();
+        let queues = match self.poison.sought() {
+            Some(suspect) => suspect
+                .queue
+                .as_ref()
+                .map(|queue| Scheduler::first_of(&suspect.handler, queue)),
+            None => self
+                .scheduler
+                .plan(&mut self.claimable, &limits, sent.sweeps, sent.now),
+        };
+        (searches, queues)
+    }
+
+    /// Passes the store's response to the scheduler, and sets `turn.more` if the scheduler needs another claim.
+    fn learn(&mut self, request: &TurnRequest<'_>, turn: &mut Turn) {
+        let (scheduler, now) = (&mut self.scheduler, request.now);
+        let mut limits = self.slots.queue.rate_limits.lock();
+        if let Some(stored) = turn.rate_limits.take() {
+            *limits = stored.iter().chain(self.failures.rate_limits()).collect();
+            limits.forget_expired(now);
+        }
+        match request.claim.map(|claim| (claim.queues, claim.limit)) {
+            Some((Some(queues), limit)) => {
+                scheduler.claimed_queues(queues, limit, turn, now);
+                turn.more = !turn.full;
+            }
+            Some((None, _)) => scheduler.claimed_plainly(turn),
+            None => {}
+        }
+        scheduler.found(request.searches, std::mem::take(&mut turn.found), now);
+        let claimable = request.claim.map_or(&[][..], |claim| claim.handlers);
+        turn.more |= !turn.full && scheduler.has_work(claimable, &limits, now);
     }
 
     fn turned(&mut self, sent: &Sent, turn: Turn) {
@@ -204,6 +264,7 @@ impl DispatchLoop {
         if turn.taken_over > 0 || is_set {
             // What is due by the store's new time does not wait for another poll.
             self.schedule.wake();
+            self.scheduler.rewind(None);
         }
         let left = if turn.more || turn.full {
             Left::More
@@ -233,7 +294,7 @@ impl DispatchLoop {
                 Some(Settled::Lost) | None => false,
             };
             if is_durable {
-                reports::completed(&self.engine.observers, pending.info());
+                reports::completed(&self.engine, pending.info());
             } else {
                 reports::lost(&self.engine.observers, pending.info());
             }
@@ -241,7 +302,10 @@ impl DispatchLoop {
                 Some(run) if is_durable => self.go_on(run),
                 Some(run) => self.break_off(run),
                 // The slot of a chained run was free before; its key is free now.
-                None if pending.frees_its_key() => self.schedule.made_room(),
+                None if pending.frees_its_key() => {
+                    self.schedule.made_room();
+                    self.scheduler.wake();
+                }
                 None => {}
             }
         }

@@ -11,7 +11,7 @@ use super::subscribers::Origin;
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
-use crate::store::{AppendBatch, AppendOutcome, Appended, EventStore};
+use crate::store::{AppendBatch, AppendOutcome, Appended, EventStore, NewEvent};
 
 /// How often one batch is corrected before its error is returned.
 const MAX_CORRECTIONS: u32 = 16;
@@ -90,10 +90,20 @@ impl<'e> Appending<'e> {
             }
             Error::EventIdTaken { events } => events.into_iter().try_for_each(|index| {
                 let event = batch.events.get_mut(index);
-                event.map_or(Ok(()), |event| event.use_alias())
+                event.map_or(Ok(()), |event| self.use_alias(event))
             }),
             error => Err(error),
         }
+    }
+
+    /// A sealer authenticates the id, so a sealed event is sealed again under its alias.
+    fn use_alias(&self, event: &mut NewEvent) -> Result {
+        let Some(opened) = self.engine.opened(&event.envelope)? else {
+            return event.use_alias();
+        };
+        event.envelope = opened;
+        event.use_alias()?;
+        self.engine.seal(&mut event.envelope)
     }
 
     /// The result of the whole append, given that of its last attempt.

@@ -66,6 +66,11 @@ impl HandlerSpec {
         self.on_dead == OnDead::Park
     }
 
+    /// Whether the handler takes an event type with a priority or a tenant, so that it claims from queues.
+    pub(crate) fn is_scheduled(&self) -> bool {
+        self.types.iter().any(|taken| taken.is_scheduled)
+    }
+
     /// Whether the next delivery of a key may start before the dispatcher has written the previous completion. This is
     /// true if the handler's own commit makes each completion durable, or if the handler uses `Order::Replay`.
     pub(crate) fn is_chained(&self) -> bool {

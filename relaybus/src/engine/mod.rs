@@ -5,6 +5,7 @@
 
 mod after_commit;
 mod appending;
+mod erasing;
 mod forgotten;
 mod handlers;
 mod isolated;
@@ -12,6 +13,7 @@ mod middleware;
 mod options;
 mod other_workers;
 mod registration;
+mod sealing;
 mod store_answers;
 mod store_time;
 mod subscribers;
@@ -30,7 +32,7 @@ pub use options::{
     DEFAULT_CONCURRENCY, DEFAULT_LEASE, DEFAULT_POLL_INTERVAL, DEFAULT_PURGE_BATCH,
     DEFAULT_RETENTION, DEFAULT_RETENTION_INTERVAL, DEFAULT_RUN_LENGTH, DEFAULT_SEND_CONCURRENCY,
     DEFAULT_SEND_RUN_LENGTH, DEFAULT_SHUTDOWN_TIMEOUT, DEFAULT_SOURCE, DEFAULT_TRANSACTION_TIMEOUT,
-    DispatcherOptions, RetentionOptions, UnroutedEvents,
+    DispatcherOptions, RetainPayloads, RetentionOptions, UnroutedEvents,
 };
 pub(crate) use registration::{Given, Surroundings, assemble};
 pub(crate) use store_answers::StoreAnswers;
@@ -50,11 +52,13 @@ use crate::event::{EventId, EventIds, EventType};
 use crate::handler_id::HandlerId;
 use crate::observe::Observers;
 use crate::retry::RetryPolicy;
+use crate::seal::Sealer;
 use crate::store::{AnyStore, EventStore, Sharer, Watchers};
 use crate::task::Chance;
 use crate::trace::Tracer;
 use crate::transport::Transport;
 use after_commit::CommitPolls;
+use erasing::FinishedEvents;
 use subscribers::Subscribers;
 
 /// Makes event ids, when the user wants other ones than version 7 UUIDs.
@@ -75,6 +79,8 @@ pub(crate) struct Engine {
     pub(crate) id_maker: Option<IdMaker>,
     pub(crate) observers: Observers,
     pub(crate) tracer: Option<Arc<dyn Tracer>>,
+    pub(crate) sealer: Option<Box<dyn Sealer>>,
+    pub(crate) finished_events: FinishedEvents,
     pub(crate) middleware: Option<Middleware>,
     /// Wakes the dispatchers of the running bus.
     pub(crate) dispatchers: Watchers,

@@ -302,6 +302,21 @@ const MAX_CONCURRENCY: usize = 100_000;
 /// No store divides the work of a handler into fewer parts than this.
 const MAX_SESSIONS: usize = 32;
 
+/// Which finished events keep their payloads and headers until retention deletes them. See
+/// [`RetentionOptions::payloads`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RetainPayloads {
+    /// Every event keeps its payload.
+    #[default]
+    All,
+    /// An event is erased once it has no deliveries left. Dead letters keep their payloads, and can be requeued.
+    Dead,
+    /// An event is also erased if it has only dead letters left. A requeued one is dead-lettered again. A dead letter
+    /// that parks its key keeps its payload.
+    None,
+}
+
 /// How long the store keeps completed events and dead letters before the bus deletes them.
 #[doc(alias("cleanup", "ttl"))]
 #[derive(Clone, Debug)]
@@ -309,6 +324,7 @@ pub struct RetentionOptions {
     pub(crate) completed: Option<Duration>,
     pub(crate) dead: Option<Duration>,
     pub(crate) interval: Duration,
+    pub(crate) payloads: RetainPayloads,
     faults: Vec<String>,
 }
 
@@ -318,6 +334,7 @@ impl Default for RetentionOptions {
             completed: Some(DEFAULT_RETENTION),
             dead: None,
             interval: DEFAULT_RETENTION_INTERVAL,
+            payloads: RetainPayloads::All,
             faults: Vec::new(),
         }
     }
@@ -347,6 +364,18 @@ impl RetentionOptions {
     #[must_use]
     pub fn dead(mut self, after: impl IntoDuration) -> Self {
         self.dead = self.duration("dead", after);
+        self
+    }
+
+    /// Sets which finished events keep their payloads and headers. Defaults to [`RetainPayloads::All`].
+    ///
+    /// The bus erases the others within a minute, and when it stops. An erased event is still deduplicated, but a later
+    /// delivery of it is dead-lettered with `RELAYBUS_PAYLOAD_ERASED`. The old bytes can remain in the database's logs,
+    /// free pages and backups.
+    #[doc(alias("erase", "redact"))]
+    #[must_use]
+    pub fn payloads(mut self, keep: RetainPayloads) -> Self {
+        self.payloads = keep;
         self
     }
 

@@ -31,6 +31,7 @@ impl Given {
             Ok(TakenType {
                 name: EventType::new(event.name)?,
                 formerly: event.formerly,
+                is_scheduled: event.is_scheduled,
             })
         };
         Ok(Self {
@@ -57,6 +58,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) timeout: Option<Duration>,
     pub(crate) transports: &'a BTreeMap<String, Arc<dyn Transport>>,
     pub(crate) durable_subscriptions: bool,
+    pub(crate) scheduling: bool,
 }
 
 /// Builds the handlers, or lists everything that is wrong with them and the routes.
@@ -139,6 +141,16 @@ fn local_spec(
         faults.push(format!(
             "handler `{}` has a backfill, which requires durable subscriptions: call `.durable_subscriptions(true)` on the builder",
             handler.id
+        ));
+    }
+    if let Some(taken) = handler
+        .types
+        .iter()
+        .find(|taken| taken.is_scheduled && !around.scheduling)
+    {
+        faults.push(format!(
+            "handler `{}` takes `{}`, which has a priority or a tenant, but the {} store has no scheduling: call `.scheduling(true)` when you configure the store",
+            handler.id, taken.name, around.store
         ));
     }
     if handler.options.concurrency == Some(0) {

@@ -16,6 +16,8 @@ pub struct HashedType {
     pub hash: u64,
     /// Former names of the event type.
     pub formerly: &'static [EventType],
+    /// Whether events of this type have a priority or a tenant.
+    pub is_scheduled: bool,
 }
 
 impl HashedType {
@@ -25,6 +27,7 @@ impl HashedType {
             name,
             hash: fnv1a(name),
             formerly: &[],
+            is_scheduled: false,
         }
     }
 
@@ -33,6 +36,7 @@ impl HashedType {
     pub const fn of<E: Event>() -> Self {
         Self {
             formerly: E::FORMERLY,
+            is_scheduled: E::SCHEDULED,
             ..Self::named(type_name_of::<E>())
         }
     }

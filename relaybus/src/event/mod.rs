@@ -8,6 +8,7 @@ mod hashed_type;
 mod id;
 mod key;
 mod new_ids;
+mod scheduling;
 mod taken_types;
 
 pub use crate::envelope::RawPayload;
@@ -19,6 +20,7 @@ pub(crate) use hashed_type::{same, type_name_of};
 pub use id::EventId;
 pub use key::{KeyValue, OrderingKey, key_of};
 pub(crate) use new_ids::EventIds;
+pub use scheduling::{PRIORITY_HEADER, Priority, Scheduling, TENANT_HEADER, TENANT_LENGTH};
 pub(crate) use taken_types::{TakenType, TakenTypes};
 
 use serde::Serialize;
@@ -71,6 +73,19 @@ pub trait Event: Serialize + DeserializeOwned + Send + Sync + 'static {
     ///
     /// Defaults to none.
     const KEY: Option<&'static str> = None;
+
+    /// Whether events of this type have a priority or a tenant, as set with `#[event(priority = .., tenant = ..)]`.
+    /// If you implement [`Event::scheduling`] yourself, set this to `true`.
+    ///
+    /// Defaults to `false`.
+    const SCHEDULED: bool = false;
+
+    /// Returns this event's priority and tenant. The bus calls it only if [`Event::SCHEDULED`] is `true`.
+    ///
+    /// Defaults to normal priority and no tenant.
+    fn scheduling(&self) -> Scheduling {
+        Scheduling::default()
+    }
 
     /// Returns this event's ordering key. Each handler processes events with the same key one at a time, in commit
     /// order.

@@ -8,9 +8,20 @@ use super::EventType;
 pub(crate) struct TakenType {
     pub(crate) name: EventType,
     pub(crate) formerly: &'static [EventType],
+    /// Whether its events have a priority or a tenant. Routes ignore both, and leave this `false`.
+    pub(crate) is_scheduled: bool,
 }
 
 impl TakenType {
+    /// A type that is not scheduled.
+    pub(crate) fn new(name: EventType, formerly: &'static [EventType]) -> Self {
+        Self {
+            name,
+            formerly,
+            is_scheduled: false,
+        }
+    }
+
     /// All its names, the present one first.
     pub(crate) fn names(&self) -> impl Iterator<Item = &EventType> {
         std::iter::once(&self.name).chain(self.formerly)
@@ -22,8 +33,8 @@ impl TakenType {
 pub(crate) struct TakenTypes(Vec<TakenType>);
 
 impl TakenTypes {
-    pub(crate) fn one(name: EventType, formerly: &'static [EventType]) -> Self {
-        Self(vec![TakenType { name, formerly }])
+    pub(crate) fn one(taken: TakenType) -> Self {
+        Self(vec![taken])
     }
 
     pub(crate) fn push(&mut self, taken: TakenType) {
@@ -73,16 +84,13 @@ mod tests {
     #[test]
     fn an_earlier_name_stands_for_the_present_one_unless_it_is_one_itself() {
         const FORMERLY: &[EventType] = &[V1];
-        let mut types = TakenTypes::one(V2, FORMERLY);
+        let mut types = TakenTypes::one(TakenType::new(V2, FORMERLY));
         assert!(types.has(&V1) && types.has(&V2) && !types.has(&OTHER));
         assert_eq!(
             (types.present_name(&V1), types.present_name(&V2)),
             (Some(&V2), None)
         );
-        types.push(TakenType {
-            name: V1,
-            formerly: &[],
-        });
+        types.push(TakenType::new(V1, &[]));
         assert_eq!(types.present_name(&V1), None);
     }
 }

@@ -7,8 +7,11 @@
 
 use smallvec::SmallVec;
 
-use super::state::{Due, Place, State, Status};
+use super::due::Due;
+use super::state::{Place, State, Status};
 use crate::clock::Timestamp;
+use crate::event::{Priority, Scheduling};
+use crate::store::queues::{QueueClaim, QueueEntry, QueueSearch};
 use crate::store::{ClaimRequest, Claimed, Lease, LeaseToken, Run};
 
 /// A handler of a claim: its queue, how many runs may still be taken from it, and its next
@@ -27,7 +30,10 @@ impl State {
         request: &ClaimRequest<'_>,
         now: Timestamp,
     ) -> (Vec<Run>, bool) {
-        let mut sources = self.sources(request, now);
+        if let Some(queues) = request.queues {
+            return self.claim_queues(session, request, queues, now);
+        }
+        let mut sources = self.sources(session, request, now);
         let mut runs = Vec::new();
         let mut bytes = request.bytes;
         while runs.len() < request.limit
@@ -44,16 +50,106 @@ impl State {
             };
             runs.push(self.claim_run(session, head, request.run_length, &mut bytes, now));
             source.left -= 1;
-            source.next = self.queues[source.queue].first_due(now);
+            source.next = self.first_due(source.queue, now);
         }
         let more = sources.iter().any(|source| source.next.is_some());
         (runs, more)
     }
 
+    fn claim_queues(
+        &mut self,
+        session: i64,
+        request: &ClaimRequest<'_>,
+        claim: &QueueClaim,
+        now: Timestamp,
+    ) -> (Vec<Run>, bool) {
+        let (mut runs, mut bytes) = (Vec::new(), request.bytes);
+        let Some(&queue) = self.names.get(&claim.handler) else {
+            return (runs, false);
+        };
+        for read in &claim.reads {
+            let skips =
+                read.queue.priority() == Priority::High && !claim.skipped_tenants.is_empty();
+            let is_skipped = |position: i64| {
+                let tenant = self
+                    .events
+                    .get(&position)
+                    .and_then(|row| Scheduling::of(&row.event.headers).tenant);
+                tenant.is_some_and(|tenant| claim.skipped_tenants.contains(&tenant))
+            };
+            let entries = self.claimable(queue, self.queues[queue].due.of_queue(&read.queue), now);
+            let heads: Vec<Due> = entries
+                .filter(|&(_, position)| !(skips && is_skipped(position)))
+                .take(read.limit)
+                .collect();
+            for (_, position) in heads {
+                if runs.len() >= request.limit || bytes == 0 {
+                    return (runs, true);
+                }
+                let mut run = self.claim_run(
+                    session,
+                    Place { queue, position },
+                    request.run_length,
+                    &mut bytes,
+                    now,
+                );
+                if let Some(head) = run.deliveries.first_mut() {
+                    head.queue = Some(read.queue.clone());
+                }
+                runs.push(run);
+            }
+        }
+        (runs, false)
+    }
+
+    pub(super) fn search_queues(&self, search: &QueueSearch, now: Timestamp) -> Vec<QueueEntry> {
+        let queue = self.names.get(&search.handler);
+        queue.map_or_else(Vec::new, |&queue| {
+            self.queues[queue].due.search(search.after.as_ref(), now)
+        })
+    }
+
+    fn first_due(&self, queue: usize, now: Timestamp) -> Option<Due> {
+        self.claimable(queue, self.queues[queue].due.iter().copied(), now)
+            .next()
+    }
+
+    /// Those of a handler's `entries` that are due and not paused.
+    fn claimable(
+        &self,
+        queue: usize,
+        entries: impl Iterator<Item = Due>,
+        now: Timestamp,
+    ) -> impl Iterator<Item = Due> {
+        let handler = &self.queues[queue].handler;
+        let is_running = !self.paused.blocks(handler, None);
+        let has_paused_keys = self.paused.keys_of(handler).next().is_some();
+        let is_paused = move |position: i64| {
+            let row = self.events.get(&position);
+            row.is_some_and(|row| self.paused.blocks(handler, row.key.as_ref()))
+        };
+        entries
+            .take_while(move |&(due_at, _)| is_running && due_at <= now)
+            .filter(move |&(_, position)| !(has_paused_keys && is_paused(position)))
+    }
+
     /// The queues to claim from, each once, with its slots.
-    fn sources(&self, request: &ClaimRequest<'_>, now: Timestamp) -> SmallVec<[Source; 8]> {
+    fn sources(
+        &self,
+        session: i64,
+        request: &ClaimRequest<'_>,
+        now: Timestamp,
+    ) -> SmallVec<[Source; 8]> {
         let mut sources: SmallVec<[Source; 8]> = SmallVec::new();
-        for slots in request.handlers {
+        let scheduled = self
+            .sessions
+            .get(&session)
+            .map_or(&[][..], |row| &row.scheduled);
+        for slots in request
+            .handlers
+            .iter()
+            .filter(|slots| !scheduled.contains(&slots.handler))
+        {
             let Some(&queue) = self.names.get(&slots.handler) else {
                 continue;
             };
@@ -62,7 +158,7 @@ impl State {
                 None => sources.push(Source {
                     queue,
                     left: slots.limit,
-                    next: self.queues[queue].first_due(now),
+                    next: self.first_due(queue, now),
                 }),
             }
         }

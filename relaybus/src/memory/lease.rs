@@ -23,12 +23,17 @@ use crate::store::{
 
 impl State {
     pub(super) fn open_session(&mut self, request: &SessionRequest) -> i64 {
+        for handler in &request.scheduled {
+            let queue = self.queue_of(handler);
+            self.queues[queue].due.keep_by_queue();
+        }
         self.last_session += 1;
         let expires_at = request.steady.after(request.lease);
         let row = SessionRow {
             owner: request.owner.clone(),
             handlers: request.handlers.clone(),
             parking: request.parking.clone(),
+            scheduled: request.scheduled.clone(),
             after_crash: request.after_crash.clone(),
             expires_at,
             seen: request.now,

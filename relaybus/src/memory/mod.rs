@@ -16,7 +16,7 @@
 //! 1. The delivery statuses stored with each event are the source of truth. All queues, per-key lists, counts and
 //!    sets of claimed deliveries are derived from them in `State::set_status`, the only function that changes a
 //!    status.
-//! 2. A key is in its handler's queue if and only if it has pending deliveries, is not paused, and has no claimed
+//! 2. A key is in its handler's queue if and only if it has pending deliveries and has no claimed
 //!    delivery. The queue entry is the key's earliest pending delivery.
 //!    A key is also left out while a parked dead letter comes before that delivery.
 //! 3. A delivery is processing if and only if one existing session has claimed it.
@@ -60,6 +60,8 @@ mod admin;
 mod append;
 mod claim;
 mod clock;
+mod due;
+mod erase;
 mod lease;
 mod operate;
 mod settle;
@@ -80,13 +82,14 @@ use subscriptions::OpenPublishers;
 
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::store::operate::AdminStore;
+use crate::event::EventId;
+use crate::store::operate::{AdminStore, Page};
 use crate::store::subscriptions::SubscriptionStore;
 use crate::store::{
     AfterCrash, AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery,
-    EventPage, EventQuery, EventStore, Family, Lease, LeaseState, PurgeRequest, Purged,
-    SessionRequest, Settled, Settlement, TransactionOptions, Turn, TurnRequest, TypeRef, Verdict,
-    WakeUp, WatchGuard, Watchers,
+    EraseRequest, EventPage, EventQuery, EventStore, Family, Lease, LeaseState, PurgeRequest,
+    Purged, SessionRequest, Settled, Settlement, TransactionOptions, Turn, TurnRequest, TypeRef,
+    Verdict, WakeUp, WatchGuard, Watchers,
 };
 
 /// The handle family of the in-memory store. Its only handle type is [`MemoryTransaction`].
@@ -222,6 +225,8 @@ impl EventStore for MemoryStore {
             concurrent_writers: true,
             reports_commits: true,
             parks_keys: true,
+            scheduling: true,
+            erases_payloads: true,
             ..Capabilities::none()
         }
     }
@@ -362,6 +367,14 @@ impl EventStore for MemoryStore {
         Ok(self.shared.lock().purge(request))
     }
 
+    async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
+        Ok(self.shared.lock().erase_payloads(request))
+    }
+
+    async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
+        Ok(self.shared.lock().unerased_events(after))
+    }
+
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
         Ok(Some(self.shared.watchers.add(wake)))
     }
@@ -401,11 +414,18 @@ impl State {
         }
         if request.sweep {
             turn.taken_over = self.take_over_expired(session, after_crash, request);
-            turn.paused = Some(self.pauses.keys().cloned().collect());
+            turn.paused = Some(self.paused.targets());
+            turn.rate_limits = Some(self.rate_limits.list());
         }
         if let Some(claim) = &request.claim {
             (turn.runs, turn.more) = self.claim(session, claim, request.now);
         }
+        turn.found.extend(
+            request
+                .searches
+                .iter()
+                .map(|search| self.search_queues(search, request.now)),
+        );
         Ok(turn)
     }
 }

@@ -49,6 +49,10 @@ impl State {
         settlement: &Settlement,
         now: Timestamp,
     ) -> Settled {
+        if let Some(limit) = &settlement.rate_limit {
+            self.rate_limits.forget_expired(now);
+            self.rate_limits.add(limit);
+        }
         let settled = match self.fence_for(session, &settlement.lease) {
             Ok(place) => {
                 self.drop_behind(place);

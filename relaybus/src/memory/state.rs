@@ -11,13 +11,15 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::due::{Due, DueSet};
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::AfterCrash;
 use crate::store::operate::{ErrorId, Failure, Pause, PauseTarget, Record, ReportKind};
+use crate::store::queues::QueueId;
 use crate::store::subscriptions::Subscription;
+use crate::store::{AfterCrash, PauseSet, RateLimits};
 
 /// Where a delivery is: the queue of its handler and the position of its event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -25,10 +27,6 @@ pub(super) struct Place {
     pub(super) queue: usize,
     pub(super) position: i64,
 }
-
-/// When a delivery is due and its event's position: the order in which a handler's
-/// deliveries are claimed.
-pub(super) type Due = (Timestamp, i64);
 
 /// The status of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,8 +123,6 @@ pub(super) struct Chain {
     pub(super) parked: BTreeSet<i64>,
     /// The entry of the due queue that stands for this key.
     listed: Option<Due>,
-    /// A paused key has a chain also without deliveries, and is never listed.
-    is_paused: bool,
 }
 
 impl Chain {
@@ -135,8 +131,8 @@ impl Chain {
         self.parked.first().is_some_and(|&first| first < position)
     }
 
-    fn relist(&mut self, due: &mut BTreeSet<Due>) {
-        let head = if self.run.is_empty() && !self.is_paused {
+    fn relist(&mut self, due: &mut DueSet) {
+        let head = if self.run.is_empty() {
             self.pending.first_key_value()
         } else {
             None
@@ -147,7 +143,9 @@ impl Chain {
             if let Some(entry) = self.listed {
                 due.remove(&entry);
             }
-            due.extend(head);
+            if let Some(entry) = head {
+                due.insert(entry);
+            }
             self.listed = head;
         }
     }
@@ -159,39 +157,19 @@ pub(super) struct Queue {
     pub(super) handler: HandlerId,
     /// What can be claimed once it is due: unkeyed pending deliveries, and the head of each key
     /// that no session holds.
-    pub(super) due: BTreeSet<Due>,
+    pub(super) due: DueSet,
     pub(super) keys: HashMap<OrderingKey, Chain>,
     pub(super) counts: Counts,
-    pub(super) is_paused: bool,
 }
 
 impl Queue {
     fn new(handler: HandlerId) -> Self {
         Self {
             handler,
-            due: BTreeSet::new(),
+            due: DueSet::default(),
             keys: HashMap::new(),
             counts: Counts::default(),
-            is_paused: false,
         }
-    }
-
-    /// The next delivery to claim, when it is due.
-    pub(super) fn first_due(&self, now: Timestamp) -> Option<Due> {
-        self.due
-            .first()
-            .copied()
-            .filter(|&(due_at, _)| due_at <= now && !self.is_paused)
-    }
-
-    /// Follows a pause of the handler, or of one of its keys, that began or ended.
-    pub(super) fn follow_pause(&mut self, key: Option<&OrderingKey>, pause: Option<&Pause>) {
-        let Some(key) = key else {
-            self.is_paused = pause.is_some();
-            return;
-        };
-        self.keys.entry(key.clone()).or_default().is_paused = pause.is_some();
-        self.reindex_keyed(key, (Timestamp::EPOCH, 0), None, None);
     }
 
     /// The positions behind `position` in the run that holds it.
@@ -281,11 +259,7 @@ impl Queue {
             Some(Status::Completed { .. } | Status::Dead { .. }) | None => {}
         }
         chain.relist(&mut self.due);
-        if chain.pending.is_empty()
-            && chain.run.is_empty()
-            && chain.parked.is_empty()
-            && !chain.is_paused
-        {
+        if chain.pending.is_empty() && chain.run.is_empty() && chain.parked.is_empty() {
             self.keys.remove(key);
         }
     }
@@ -298,6 +272,8 @@ pub(super) struct SessionRow {
     pub(super) handlers: Vec<HandlerId>,
     /// The handlers whose dead letters block their keys.
     pub(super) parking: Vec<HandlerId>,
+    /// The handlers that it claims from through queues only.
+    pub(super) scheduled: Vec<HandlerId>,
     /// For an operator who ends it: no other session is there to be asked.
     pub(super) after_crash: AfterCrash,
     /// In steady time.
@@ -326,6 +302,9 @@ pub(super) struct State {
     /// Where the next purge starts to look.
     pub(super) purge_from: i64,
     pub(super) pauses: BTreeMap<PauseTarget, Pause>,
+    /// The keys of `pauses`.
+    pub(super) paused: PauseSet,
+    pub(super) rate_limits: RateLimits,
     /// The records of actions, by the names of their plans.
     pub(super) records: HashMap<String, Record>,
     pub(super) reports: BTreeMap<(ReportKind, Timestamp, String), String>,
@@ -370,6 +349,11 @@ impl State {
             failures: Vec::new(),
         });
         let key = row.key.as_ref();
+        if key.is_none() && !row.event.headers.is_empty() {
+            let name =
+                Some(QueueId::of(&row.event.headers)).filter(|name| *name != QueueId::default());
+            self.queues[queue].due.set_queue(place.position, name);
+        }
         self.queues[queue].reindex(key, (due_at, place.position), None, Some(status));
     }
 
@@ -406,6 +390,9 @@ impl State {
             None => drop(row.deliveries.swap_remove(index)),
         }
         self.queues[place.queue].reindex(row.key.as_ref(), entry, Some(from), to);
+        if to.is_none() {
+            self.queues[place.queue].due.set_queue(place.position, None);
+        }
         if let Some(holder) = holder(Some(from)).and_then(|session| self.sessions.get_mut(&session))
         {
             holder.held.remove(&place);

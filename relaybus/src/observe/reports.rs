@@ -197,6 +197,8 @@ pub struct BacklogRead<'a> {
     pub queues: &'a [Queue],
     /// When the per-handler delivery counts in this report were computed.
     pub queues_read_at: Timestamp,
+    /// The rate limits that are in force. It is empty if the store has no scheduling.
+    pub rate_limits: &'a [crate::store::RateLimit],
 }
 
 /// A delivery that has completed, passed to [`Observer::delivery_completed`](super::Observer::delivery_completed).

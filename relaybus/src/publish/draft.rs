@@ -3,7 +3,7 @@
 use super::finite::is_finite;
 use crate::envelope::{RawPayload, check_storable};
 use crate::error::{Error, Result};
-use crate::event::{Event, EventType, OrderingKey};
+use crate::event::{Event, EventType, OrderingKey, Scheduling};
 
 /// An event that has no id yet: its type, and either its serialized content or the error from producing it.
 #[derive(Debug)]
@@ -19,6 +19,7 @@ pub(super) struct Content {
     pub(super) payload: RawPayload,
     /// The event's own ordering key. An error here is reported only if the publisher does not override the key.
     pub(super) key: Result<Option<OrderingKey>>,
+    pub(super) scheduling: Option<Scheduling>,
 }
 
 impl Draft {
@@ -58,6 +59,7 @@ impl Content {
         Ok(Self {
             payload: RawPayload::stored(payload),
             key: event.ordering_key(),
+            scheduling: E::SCHEDULED.then(|| event.scheduling()),
         })
     }
 }

@@ -133,7 +133,11 @@ pub(super) fn prepare(
         content,
     } in drafts
     {
-        let Content { payload, key } = content?;
+        let Content {
+            payload,
+            key,
+            scheduling,
+        } = content?;
         let fresh_id = settings.id.is_none() && engine.id_maker.is_none();
         let other_names = if fresh_id {
             Vec::new()
@@ -150,7 +154,10 @@ pub(super) fn prepare(
             occurred_at,
         );
         envelope.key = settings.key.clone().map_or(key, Ok)?;
-        envelope.headers = headers.clone();
+        envelope.headers = match scheduling {
+            Some(scheduling) => scheduling.write_to(&headers)?,
+            None => headers.clone(),
+        };
         if let Some(correlation) = &correlation {
             envelope.correlation_id = correlation.clone();
         }
@@ -159,6 +166,7 @@ pub(super) fn prepare(
         if !fresh_id {
             event.allow_alias();
         }
+        engine.seal(&mut event.envelope)?;
         event.fresh_id = fresh_id;
         event.other_names = other_names;
         event.is_unordered = prepared.delayed && !settings.in_order && event.envelope.key.is_some();

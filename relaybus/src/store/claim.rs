@@ -7,6 +7,8 @@ use smallvec::SmallVec;
 
 use super::lease::Lease;
 use super::operate::PauseTarget;
+use super::pauses::RateLimit;
+use super::queues::{QueueClaim, QueueEntry, QueueId, QueueSearch};
 use super::settle::{Completed, Settled};
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
@@ -40,6 +42,8 @@ pub struct TurnRequest<'a> {
     pub living: &'a [String],
     /// The deliveries to claim, or `None` to claim nothing.
     pub claim: Option<ClaimRequest<'a>>,
+    /// The searches for [queues](super::queues) that the store answers in [`Turn::found`].
+    pub searches: &'a [QueueSearch],
 }
 
 impl<'a> TurnRequest<'a> {
@@ -55,6 +59,7 @@ impl<'a> TurnRequest<'a> {
             sweep: false,
             living: &[],
             claim: None,
+            searches: &[],
         }
     }
 
@@ -95,6 +100,8 @@ pub struct ClaimRequest<'a> {
     /// claims nothing after it. An event that is larger than the limit can therefore still run. A store need not count
     /// events smaller than 4 KiB.
     pub bytes: usize,
+    /// If set, the store claims only from these [queues](super::queues).
+    pub queues: Option<&'a QueueClaim>,
 }
 
 impl<'a> ClaimRequest<'a> {
@@ -107,6 +114,7 @@ impl<'a> ClaimRequest<'a> {
             limit,
             run_length,
             bytes: usize::MAX,
+            queues: None,
         }
     }
 
@@ -176,6 +184,12 @@ pub struct Turn {
     /// but the dispatcher may have claimed some before the pause began. It uses the list to avoid starting the next of
     /// those deliveries for a paused key.
     pub paused: Option<Vec<PauseTarget>>,
+    /// The stored rate limits, or `None` if the store did not read them. A store with
+    /// [`Capabilities::scheduling`](super::Capabilities::scheduling) reads them at least in every sweep. The list may
+    /// include limits that have expired. The dispatcher applies them, so the store's claims need not.
+    pub rate_limits: Option<Vec<RateLimit>>,
+    /// The results of each search in [`TurnRequest::searches`], in the order of the request.
+    pub found: Vec<Vec<QueueEntry>>,
 }
 
 impl Turn {
@@ -193,6 +207,8 @@ impl Turn {
             look_again: None,
             store_time: None,
             paused: None,
+            rate_limits: None,
+            found: Vec::new(),
         }
     }
 }
@@ -231,6 +247,8 @@ pub struct Claimed {
     pub attempts: u32,
     /// When the event was stored.
     pub stored_at: Timestamp,
+    /// The queue that a [`QueueClaim`] took the delivery from. Only the first delivery of a run needs it.
+    pub queue: Option<QueueId>,
 }
 
 impl Claimed {
@@ -247,6 +265,7 @@ impl Claimed {
             event,
             attempts,
             stored_at,
+            queue: None,
         }
     }
 

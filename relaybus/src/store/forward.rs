@@ -76,6 +76,8 @@ macro_rules! __store_operations {
                 statistics(now: $crate::clock::Timestamp) -> $crate::store::Statistics;
                 backlog() -> Vec<$crate::store::HandlerBacklog>;
                 purge(request: &'a $crate::store::PurgeRequest) -> $crate::store::Purged;
+                erase_payloads(request: &'a $crate::store::EraseRequest<'a>) -> u64;
+                unerased_events(after: Option<&'a str>) -> $crate::store::operate::Page<$crate::event::EventId>;
                 server_time() -> Option<$crate::clock::Timestamp>;
                 watch(wake: $crate::store::WakeUp) -> Option<$crate::store::WatchGuard>;
                 close() -> ();
@@ -178,6 +180,8 @@ macro_rules! __unless_own {
     (statistics [statistics $($more:ident)*] $code:tt) => {};
     (backlog [backlog $($more:ident)*] $code:tt) => {};
     (purge [purge $($more:ident)*] $code:tt) => {};
+    (erase_payloads [erase_payloads $($more:ident)*] $code:tt) => {};
+    (unerased_events [unerased_events $($more:ident)*] $code:tt) => {};
     (server_time [server_time $($more:ident)*] $code:tt) => {};
     (watch [watch $($more:ident)*] $code:tt) => {};
     (close [close $($more:ident)*] $code:tt) => {};

@@ -110,7 +110,7 @@ impl NewEvent {
         {
             return Err(conflict);
         }
-        if self.is_received && !is_same_json(event.payload.as_str(), stored.payload) {
+        if self.is_received && payloads_differ(event, stored) {
             tracing::warn!(
                 event_id = ?event.id.as_str(),
                 source = ?event.source,
@@ -169,8 +169,7 @@ fn is_another(event: &Envelope, stored: &StoredCopy<'_>) -> bool {
         Identity::SourceAndId => *event.source != *stored.source,
         Identity::Position => {
             let times = record_time(event.occurred_at).zip(record_time(stored.occurred_at));
-            times.is_some_and(|(own, other)| own != other)
-                || !is_same_json(event.payload.as_str(), stored.payload)
+            times.is_some_and(|(own, other)| own != other) || payloads_differ(event, stored)
         }
     }
 }
@@ -179,6 +178,15 @@ fn is_another(event: &Envelope, stored: &StoredCopy<'_>) -> bool {
 /// changes with each redelivery.
 fn record_time(at: Timestamp) -> Option<i64> {
     Some(at.as_micros()).filter(|micros| micros % 1_000 == 0)
+}
+
+/// A sealed or erased payload is a JSON string, which cannot be compared with the payload that it replaced.
+fn payloads_differ(event: &Envelope, stored: &StoredCopy<'_>) -> bool {
+    let own = event.payload.as_str();
+    let is_hidden = crate::seal::is_sealed(event)
+        || stored.payload == super::ERASED_PAYLOAD
+        || (stored.payload.starts_with('"') && !own.starts_with('"'));
+    !is_hidden && !is_same_json(own, stored.payload)
 }
 
 fn is_same_json(one: &str, other: &str) -> bool {

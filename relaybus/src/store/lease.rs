@@ -48,6 +48,8 @@ pub struct SessionRequest {
     /// atomic write. This includes deliveries that the store dead-letters itself because it cannot read their events.
     /// See [parked keys](super#parked-keys).
     pub parking: Vec<HandlerId>,
+    /// The handlers whose deliveries the dispatcher claims through [queues](super::queues). Empty by default.
+    pub scheduled: Vec<HandlerId>,
 }
 
 impl SessionRequest {
@@ -69,6 +71,7 @@ impl SessionRequest {
             after_crash: AfterCrash::default(),
             siblings: 0,
             parking: Vec::new(),
+            scheduled: Vec::new(),
         }
     }
 

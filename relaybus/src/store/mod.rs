@@ -94,12 +94,15 @@ mod append;
 mod claim;
 mod database;
 mod defaults;
+mod erase;
 mod fault;
 mod forward;
 mod handle;
 mod identity;
 mod lease;
 pub mod operate;
+mod pauses;
+pub mod queues;
 mod settle;
 mod share;
 pub mod subscriptions;
@@ -118,6 +121,8 @@ pub use append::{AppendBatch, AppendOutcome, Appended, NewEvent};
 pub use claim::{ClaimRequest, Claimed, HandlerSlots, Run, Turn, TurnRequest};
 pub use database::Database;
 pub(crate) use database::{inside, with_marks};
+pub(crate) use erase::ERASED_HEADER;
+pub use erase::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 pub use fault::StoreFault;
 pub use handle::{Family, HandleOf, Lends, TypeRef};
 pub(crate) use identity::original_id;
@@ -125,6 +130,8 @@ pub use identity::{ORIGINAL_ID, StoredCopy};
 pub use lease::{
     AfterCrash, LANES, Lease, LeaseState, LeaseToken, SessionRequest, lane_of, stable_hash,
 };
+pub(crate) use pauses::RateLimits;
+pub use pauses::{PauseSet, RateLimit};
 pub use settle::{Completed, RunPart, Settled, Settlement, Verdict};
 pub use share::Share;
 pub(crate) use share::Sharer;
@@ -140,6 +147,7 @@ use std::sync::Arc;
 
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
+use crate::event::EventId;
 
 /// The optional features that a store supports. The store contract tests in `relaybus-testing` read these values, and
 /// do not require a feature that is set to `false`.
@@ -164,6 +172,10 @@ pub struct Capabilities {
     pub handler_transactions: Option<usize>,
     /// The store honours [`SessionRequest::parking`], which [`OnDead::Park`](crate::OnDead::Park) needs.
     pub parks_keys: bool,
+    /// The store keeps [queues] and rate limits, which event priorities and tenants need.
+    pub scheduling: bool,
+    /// The store implements [`EventStore::erase_payloads`] and [`EventStore::unerased_events`].
+    pub erases_payloads: bool,
     /// Whether [`EventStore::begin`] accepts every isolation level. When this is `true`, it takes
     /// precedence over `strictest_isolation`.
     #[deprecated(
@@ -187,6 +199,8 @@ impl Capabilities {
             strictest_isolation: None,
             handler_transactions: None,
             parks_keys: false,
+            scheduling: false,
+            erases_payloads: false,
             isolation_levels: false,
         }
     }
@@ -445,6 +459,37 @@ pub trait EventStore: Send + Sync + 'static {
         &'a self,
         request: &'a PurgeRequest,
     ) -> impl Future<Output = Result<Purged>> + Send + 'a;
+
+    /// Replaces the payloads and headers of finished events with [`ERASED_PAYLOAD`] and [`ERASED_HEADERS`], and returns
+    /// how many events it changed. The events stay stored for deduplication.
+    ///
+    /// An event with a pending or processing delivery is never erased, even if that delivery is added concurrently.
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
+    fn erase_payloads<'a>(
+        &'a self,
+        request: &'a EraseRequest<'a>,
+    ) -> impl Future<Output = Result<u64>> + Send + 'a {
+        let _ = request;
+        std::future::ready(Err(Error::configuration(format!(
+            "the {} store cannot erase payloads: implement `EventStore::erase_payloads` for it",
+            self.name()
+        ))))
+    }
+
+    /// Returns one page of the events that have not been erased, in any stable order. `after` is `None` for the first
+    /// page, or the cursor of the previous one. Each call reads a bounded number of events.
+    ///
+    /// The default returns an empty page.
+    fn unerased_events<'a>(
+        &'a self,
+        after: Option<&'a str>,
+    ) -> impl Future<Output = Result<operate::Page<EventId>>> + Send + 'a {
+        let _ = after;
+        let (items, next) = (Vec::new(), None);
+        std::future::ready(Ok(operate::Page { items, next }))
+    }
 
     /// Returns the store's current time, if it has a clock that workers on different machines share. The bus then
     /// uses that clock. Sessions also receive this time in [`Turn::store_time`].

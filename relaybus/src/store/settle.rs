@@ -1,6 +1,7 @@
 //! The ways in which a claim ends: the delivery is completed, rescheduled, dead-lettered or released.
 
 use super::lease::Lease;
+use super::pauses::RateLimit;
 use crate::clock::Timestamp;
 
 /// A delivery whose handler succeeded.
@@ -43,6 +44,9 @@ pub struct Settlement {
     /// The leases of later deliveries with the same ordering key that were claimed together with this one and never
     /// started. The store returns them to the queue unchanged, counts no attempt, and invalidates their leases.
     pub rest: Vec<Lease>,
+    /// A rate limit to store before the verdict is applied, whether or not the lease is still valid. It never shortens
+    /// a stored limit. It is set only for a store with [`Capabilities::scheduling`](super::Capabilities::scheduling).
+    pub rate_limit: Option<RateLimit>,
 }
 
 impl Settlement {
@@ -54,6 +58,7 @@ impl Settlement {
             lease,
             verdict,
             rest: Vec::new(),
+            rate_limit: None,
         }
     }
 }
@@ -70,8 +75,8 @@ pub enum Verdict {
         /// The failure, as the JSON text of an [`crate::error_info::ErrorInfo`].
         error: String,
     },
-    /// The attempt failed because of a database error, and is repeated at `due_at`. It does not count toward the
-    /// attempt limit.
+    /// The attempt is repeated at `due_at`, because of a database error or because the handler asked for it. It does
+    /// not count toward the attempt limit.
     Postpone {
         /// When the repeated attempt becomes due.
         due_at: Timestamp,

@@ -59,20 +59,14 @@ impl Route {
     /// current name.
     #[must_use]
     pub fn event<E: Event>(mut self) -> Self {
-        self.events.push(TakenType {
-            name: E::TYPE,
-            formerly: E::FORMERLY,
-        });
+        self.events.push(TakenType::new(E::TYPE, E::FORMERLY));
         self
     }
 
     /// Adds an event type to the route by name.
     #[must_use]
     pub fn event_type(mut self, event_type: EventType) -> Self {
-        self.events.push(TakenType {
-            name: event_type,
-            formerly: &[],
-        });
+        self.events.push(TakenType::new(event_type, &[]));
         self
     }
 

@@ -8,11 +8,12 @@ use mongodb::bson::spec::BinarySubtype;
 use mongodb::bson::{Document, RawArrayBuf, RawBinaryRef, RawBsonRef, RawDocumentBuf, doc};
 use relaybus::event::{EventId, EventType, OrderingKey};
 use relaybus::registry::HandlerId;
+use relaybus::store::queues::QueueId;
 use relaybus::store::{AppendBatch, AppendOutcome, NewEvent};
 use relaybus::{Result, clock::Timestamp};
 
 use crate::ids::uuid_bytes;
-use crate::mongodb::documents::{LARGE, Row, bucket_of, event_id, lane, long};
+use crate::mongodb::documents::{LARGE, Row, bucket_of, event_id, lane, long, queue_fields};
 
 pub(super) struct Plan<'b> {
     /// One for each id.
@@ -123,6 +124,17 @@ impl<'b> Plan<'b> {
         document.append(cstr!("h"), handler.as_str());
         document.append(due, self.by_store_clock(due_at));
         document.append(cstr!("l"), i32::from(bucket_of(lane)));
+        if planned.key.is_none() {
+            let (queue, tenant) = queue_fields(&planned.event.envelope.headers);
+            for (name, value) in [
+                (cstr!("q"), queue.as_ref().map(QueueId::as_str)),
+                (cstr!("tn"), tenant.as_deref()),
+            ] {
+                if let Some(value) = value {
+                    document.append(name, value);
+                }
+            }
+        }
         if due_at > self.given {
             document.append(cstr!("y"), true);
         }

@@ -22,7 +22,9 @@ type Events = HashMap<EventId, (Arc<Envelope<RawPayload>>, Timestamp)>;
 
 /// Takes what is due longest, as far as there is room. The next claim finds the rest again.
 pub(super) fn choose(session: &mut MongoSession, left: &mut Wanted<'_>, found: &mut Vec<Found>) {
-    found.sort_by_key(|run| run.rows.first().map(|row| (row.due, row.position)));
+    if left.queues.is_none() {
+        found.sort_by_key(|run| run.rows.first().map(|row| (row.due, row.position)));
+    }
     // A read that pauses may meet a document twice.
     let mut seen = HashSet::new();
     found.retain_mut(|Found { rows, is_all }| {
@@ -67,6 +69,7 @@ impl Inner {
         &self,
         session: &mut MongoSession,
         mut found: Vec<Found>,
+        is_queued: bool,
         now: Timestamp,
     ) -> Result<(Vec<Run>, Vec<HeldRun>)> {
         let mut commands = self.server.to("read events").within(session.limit());
@@ -79,12 +82,15 @@ impl Inner {
         take_events(&mut events, &mut rows(read)?);
         let (mut runs, mut held, mut burials) = (Vec::new(), Vec::new(), Vec::new());
         for Found { rows, is_all } in found {
-            let run = Run {
+            let mut run = Run {
                 deliveries: rows
                     .iter()
                     .map_while(|row| claimed(row, session.epoch, &events))
                     .collect(),
             };
+            if is_queued && let Some((head, row)) = run.deliveries.first_mut().zip(rows.first()) {
+                head.queue = Some(row.queue.clone().unwrap_or_default());
+            }
             if !run.deliveries.is_empty() {
                 let is_all = is_all && run.deliveries.len() == rows.len();
                 held.push(HeldRun {

@@ -10,6 +10,7 @@
 mod answer;
 mod clock;
 pub(super) mod paused;
+mod queues;
 mod runs;
 mod scan;
 pub(super) mod search;
@@ -54,16 +55,27 @@ impl Inner {
             .await?;
         let mut wanted = Wanted::new(request, session.held());
         let reads_pauses = !session.paused.is_current;
-        let scanned = if sweeps {
+        let mut scanned = if sweeps {
             self.sweep(session, request, began, &wanted, &mut turn)
                 .await?
         } else {
             self.scan(session, &wanted, Vec::new()).await?
         };
-        turn.paused = reads_pauses.then(|| session.paused.targets.iter().cloned().collect());
+        turn.paused = reads_pauses.then(|| session.paused.set.targets());
+        turn.rate_limits = session.rate_limits.take();
+        turn.found = std::mem::take(&mut scanned.found);
+        for (search, found) in request.searches.iter().zip(&mut turn.found) {
+            if let Some(after) = &search.after {
+                *found = self.first_of_queues(session, search, after).await?;
+            }
+        }
         let found = self.find(session, &mut wanted, scanned, &mut turn).await?;
         let held;
-        (turn.runs, held) = self.with_events(session, found, request.now).await?;
+        let chosen = found.len();
+        (turn.runs, held) = self
+            .with_events(session, found, wanted.queues.is_some(), request.now)
+            .await?;
+        turn.more |= wanted.queues.is_some() && turn.runs.len() < chosen;
         session.hand_back();
         // A turn that asks for nothing asks whether the session is still there.
         let is_bare = request.claim.is_none()
@@ -84,6 +96,7 @@ impl Inner {
         let asked = wanted
             .slots
             .keys()
+            .filter(|_| wanted.queues.is_none())
             .filter_map(|id| session.handlers.get(*id));
         turn.more |= asked
             .filter(|own| !own.buckets.claimed().is_empty())
@@ -140,10 +153,13 @@ impl Inner {
         turn: &mut Turn,
     ) -> Result<Vec<Found>> {
         let mut unkeyed = scanned.unkeyed;
-        unkeyed.sort_by_key(|row| row.due);
-        let last = unkeyed.get(wanted.runs.saturating_sub(1));
-        let before = last.map_or(i64::MAX, |row| row.due);
-        let mut found = self.read_runs(session, wanted, before).await?;
+        let mut found: Vec<Found> = Vec::new();
+        if wanted.queues.is_none() {
+            unkeyed.sort_by_key(|row| row.due);
+            let last = unkeyed.get(wanted.runs.saturating_sub(1));
+            let before = last.map_or(i64::MAX, |row| row.due);
+            found = self.read_runs(session, wanted, before).await?;
+        }
         found.extend(unkeyed.into_iter().map(|row| Found {
             rows: vec![row],
             is_all: true,

@@ -127,7 +127,7 @@ fn next_keys<'w>(
                 .buckets
                 .claimed()
                 .has(bucket_of(lane_of(candidate.key.as_str())))
-            && !session.paused.covers(id, Some(&candidate.key))
+            && !session.paused.set.blocks(id, Some(&candidate.key))
             && !handler.held.runs.contains_key(&candidate.key)
         {
             left.take_run(id);

@@ -1,16 +1,18 @@
 //! The first read of a turn: due deliveries without a key, keys that have due deliveries, and for a
 //! sweep the other sessions and the pauses. It is one command, so an idle worker sends no other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use mongodb::bson::{Bson, Document, RawDocument, RawDocumentBuf, doc};
 use relaybus::event::OrderingKey;
 use relaybus::registry::HandlerId;
-use relaybus::store::operate::PauseTarget;
+use relaybus::store::queues::QueueEntry;
+use relaybus::store::{PauseSet, RateLimit};
 use relaybus::{Result, clock::Timestamp};
 
 use super::paused::target_in;
+use super::queues::entry_in;
 use super::search::{Candidate, Search};
 use super::wanted::Wanted;
 use crate::background::instant;
@@ -20,6 +22,7 @@ use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::document::Peer;
 use crate::mongodb::lease::session::{Handler, MongoSession};
+use crate::mongodb::rate_limits::rate_limit_in;
 
 /// Deliveries of a window, and keys of a page of a walk.
 const WINDOW: usize = 256;
@@ -38,7 +41,10 @@ pub(super) struct Scanned {
     pub(super) server_time: Option<Timestamp>,
     /// When the newest event was stored, if that is in the future.
     pub(super) ahead: Option<Timestamp>,
-    paused: BTreeSet<PauseTarget>,
+    /// For each search, the oldest due deliveries if it asks for them.
+    pub(super) found: Vec<Vec<QueueEntry>>,
+    paused: PauseSet,
+    rate_limits: Vec<RateLimit>,
 }
 
 /// Handlers that share a query, and its limit.
@@ -59,10 +65,15 @@ impl Inner {
                 stages: vec![doc! { "$project": fields }],
             });
         }
+        let reads_limits = reads_pauses && self.options.scheduling;
+        queries.extend(reads_limits.then(|| self.all_rate_limits()));
         let mut scanned = self.scan_once(session, wanted, queries).await?;
-        if reads_pauses && scanned.paused != session.paused.targets {
+        if reads_limits {
+            session.rate_limits = Some(std::mem::take(&mut scanned.rate_limits));
+        }
+        if reads_pauses && scanned.paused != session.paused.set {
             // What was read beside them was chosen by the pauses before.
-            session.paused.targets = std::mem::take(&mut scanned.paused);
+            session.paused.set = std::mem::take(&mut scanned.paused);
             for handler in session.handlers.values_mut() {
                 handler.search = Search::default();
             }
@@ -78,7 +89,19 @@ impl Inner {
         wanted: &Wanted<'_>,
         mut queries: Vec<Query<'_>>,
     ) -> Result<Scanned> {
-        let (groups, keyed) = groups(session, wanted);
+        let (groups, keyed) = match wanted.queues {
+            Some(claim) => {
+                queries.extend(self.queue_reads(session, claim, wanted.now));
+                (Vec::new(), Vec::new())
+            }
+            None => groups(session, wanted),
+        };
+        let oldest = wanted
+            .searches
+            .iter()
+            .enumerate()
+            .filter(|(_, search)| search.after.is_none());
+        queries.extend(oldest.map(|(place, search)| self.oldest_queued(search, place, wanted.now)));
         queries.extend(
             groups
                 .iter()
@@ -91,6 +114,7 @@ impl Inner {
         );
         let mut commands = self.server.to("claim deliveries").within(session.limit());
         let (mut scanned, mut keys, sent) = (Scanned::default(), Vec::new(), instant());
+        scanned.found.resize(wanted.searches.len(), Vec::new());
         for document in commands.ask(queries).await? {
             match field(&document, "is").and_then(|is| is.as_str()) {
                 Some("session") => {
@@ -102,6 +126,13 @@ impl Inner {
                     scanned.ahead = number_at(&document, "at").map(Timestamp::from_micros)
                 }
                 Some("pause") => scanned.paused.extend(target_in(&document)),
+                Some("limit") => scanned.rate_limits.extend(rate_limit_in(&document)),
+                Some("queued") => {
+                    let place: Option<usize> = number_at(&document, "search");
+                    if let Some(found) = place.and_then(|place| scanned.found.get_mut(place)) {
+                        found.extend(entry_in(&document));
+                    }
+                }
                 Some(_) => keys.push(document),
                 None => scanned
                     .unkeyed
@@ -222,11 +253,13 @@ fn groups<'w>(
             .handlers
             .get_mut(id)
             .filter(|handler| !handler.buckets.claimed().is_empty())
-            .filter(|_| !session.paused.covers(id, None))
+            .filter(|_| !session.paused.set.blocks(id, None))
         else {
             continue;
         };
-        if limit < wanted.runs {
+        if session.scheduled.contains(id) {
+            // Only its keys are scanned.
+        } else if limit < wanted.runs {
             groups.push((vec![id], limit));
         } else {
             alike.entry(handler.claimed()).or_default().push(id);

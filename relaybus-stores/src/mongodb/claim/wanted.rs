@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use relaybus::registry::HandlerId;
+use relaybus::store::queues::{QueueClaim, QueueSearch};
 use relaybus::store::{ClaimRequest, TurnRequest};
 
 /// Deliveries that a session holds at most. Its document lists them all, with ids of up to 1.3 kB,
@@ -19,6 +20,8 @@ pub(super) struct Wanted<'r> {
     pub(super) run_length: usize,
     pub(super) deliveries: usize,
     pub(super) bytes: usize,
+    pub(super) queues: Option<&'r QueueClaim>,
+    pub(super) searches: &'r [QueueSearch],
 }
 
 impl<'r> Wanted<'r> {
@@ -38,6 +41,8 @@ impl<'r> Wanted<'r> {
             run_length: claim.run_length.clamp(1, MOST_HELD),
             deliveries,
             bytes: claim.bytes.max(1),
+            queues: claim.queues.filter(|_| runs > 0),
+            searches: request.searches,
         }
     }
 

@@ -9,7 +9,7 @@ use mongodb::bson::{Bson, Document, doc};
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
-use relaybus::store::{AfterCrash, Lease, SessionRequest};
+use relaybus::store::{AfterCrash, Lease, RateLimit, SessionRequest};
 
 use super::document::{epoch_of, pair};
 use crate::lanes::Mask;
@@ -37,6 +37,10 @@ pub struct MongoSession {
     pub(crate) patient_until: Option<Timestamp>,
     pub(crate) handlers: BTreeMap<HandlerId, Handler>,
     pub(crate) paused: Paused,
+    /// The handlers whose deliveries without a key it claims through queues only.
+    pub(crate) scheduled: Vec<HandlerId>,
+    /// The rate limits that the current turn has read.
+    pub(crate) rate_limits: Option<Vec<RateLimit>>,
     /// Its document may say something else than it remembers.
     pub(crate) must_record: bool,
     /// Its last turn did not come to its end.
@@ -118,6 +122,8 @@ impl MongoSession {
                 .map(|id| (id.clone(), Handler::default()))
                 .collect(),
             paused: Paused::default(),
+            scheduled: request.scheduled.clone(),
+            rate_limits: None,
             must_record: false,
             was_cut_off: false,
             earliest_heard,

@@ -3,15 +3,15 @@
 
 use std::collections::HashMap;
 
-use mongodb::bson::{Document, RawDocumentBuf, doc};
-use relaybus::event::EventId;
+use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
+use relaybus::event::{EventId, Headers};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::Delivery;
 use relaybus::{Result, clock::Timestamp};
 
 use crate::mongodb::connection::commands::{Commands, id_parts};
 use crate::mongodb::documents::{
-    Row, apart_id, bucket_of, due_field, event_id, lane, without_delivery,
+    Row, apart_id, bucket_of, due_field, event_id, lane, queue_fields, without_delivery,
 };
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
@@ -105,7 +105,7 @@ impl Inner {
         now: Timestamp,
     ) -> Result<usize> {
         let ids = events.iter().map(event_id).collect();
-        let fields = doc! { "n": 1, "t": 1, "k": 1, "ko": 1, "b": 1, "hs": 1, "da": 1 };
+        let fields = doc! { "n": 1, "t": 1, "k": 1, "ko": 1, "b": 1, "hs": 1, "da": 1, "hd": 1 };
         let (mut deliveries, mut gains) = (Vec::new(), Vec::new());
         for found in commands
             .by_ids(self.server.outbox.name(), ids, fields)
@@ -124,6 +124,15 @@ impl Inner {
             let mut shared = Document::try_from(found).map_err(malformed)?;
             shared.remove("hs");
             shared.remove("da");
+            if let (Some(Bson::String(headers)), None) = (shared.remove("hd"), &row.key) {
+                let (queue, tenant) = queue_fields(&Headers::stored(headers));
+                if let Some(queue) = queue {
+                    pending.insert("q", queue.as_str());
+                }
+                if let Some(tenant) = tenant {
+                    pending.insert("tn", tenant);
+                }
+            }
             let shared = RawDocumentBuf::try_from(&shared).map_err(malformed)?;
             deliveries.push(copy_for(shared, &event, handler, pending)?);
             gains.push(row.id);

@@ -118,6 +118,10 @@ impl AdminStore for Inner {
         self.in_turn(self.read_sessions(now, steady))
     }
 
+    fn rate_limits(&self) -> Answer<'_, Vec<relaybus::store::RateLimit>> {
+        self.in_turn(self.list_rate_limits())
+    }
+
     fn pauses(&self) -> Answer<'_, Vec<Pause>> {
         self.in_turn(self.read_pauses())
     }

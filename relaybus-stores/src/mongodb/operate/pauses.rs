@@ -48,9 +48,13 @@ impl Inner {
         target: &PauseTarget,
     ) -> Result<usize> {
         let statement = doc! { "q": named(target), "limit": 0 };
-        commands
+        let mut hits = commands
             .each("delete", &self.server.pauses, vec![statement])
-            .await
+            .await?;
+        if target.key.is_none() {
+            hits += self.end_rate_limits(commands, &target.handler).await?;
+        }
+        Ok(hits.min(1))
     }
 }
 

@@ -25,6 +25,8 @@ pub(super) enum FindKeys {
 #[derive(Debug)]
 pub(super) struct Cursors {
     pub(super) unkeyed: Cursor,
+    /// Its deliveries without a key are claimed through queues, so no scan reads them.
+    pub(super) is_scheduled: bool,
     pub(super) keyed: Cursor,
     /// How far the sweep has come; nothing where it is at its end.
     swept_unkeyed: Option<Cursor>,
@@ -42,6 +44,7 @@ pub(super) struct Cursors {
 impl Cursors {
     pub(super) const NEW: Self = Self {
         unkeyed: Cursor::START,
+        is_scheduled: false,
         keyed: Cursor::START,
         swept_unkeyed: None,
         swept_keyed: None,
@@ -60,7 +63,7 @@ impl Cursors {
     }
 
     pub(super) fn begin_sweep(&mut self) {
-        self.swept_unkeyed = Some(Cursor::START);
+        self.swept_unkeyed = (!self.is_scheduled).then_some(Cursor::START);
         self.swept_keyed = Some(Cursor::START);
         self.find_keys = FindKeys::ByDueTime;
     }
@@ -82,7 +85,10 @@ impl Cursors {
             ),
         };
         let (unkeyed, keyed) = match pass {
-            Pass::Normal => (Some(self.unkeyed), Some(self.keyed)),
+            Pass::Normal => (
+                (!self.is_scheduled).then_some(self.unkeyed),
+                Some(self.keyed),
+            ),
             Pass::Sweep => (self.swept_unkeyed, self.swept_keyed),
         };
         let look = |rows: usize| move |from: Cursor| Look { rows, from };

@@ -1,6 +1,8 @@
 //! Keys that a dispatch cycle claims directly instead of finding them by due time: keys whose run ends in this
 //! cycle, keys that became free earlier, and keys that are looked up one at a time.
 
+use std::collections::HashSet;
+
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
@@ -54,12 +56,13 @@ impl Inner {
             .bind("keys", i32::try_from(look.keys).unwrap_or(i32::MAX));
         let rows = session.connection.rows(&self.sql.loose, binds);
         let rows = rows.await.map_err(failed)?;
+        let paused: HashSet<(i16, i64)> = session.paused_keys().collect();
         let (mut last, before) = (None, keys.len());
         for row in &rows {
             let (key, at, lane) = first_of_key(row).map_err(failed)?;
             last = Some(key);
             let is_ours = u8::try_from(lane).is_ok_and(|lane| own.lanes.claimed().has(lane));
-            let is_paused = session.paused.contains(&(ask.handler, Some(key)));
+            let is_paused = paused.contains(&(own.id, key));
             // Counted as found, a key that stays in hand would call for one claim after another.
             let stays = session.runs.contains_key(&(own.id, key))
                 && !ended

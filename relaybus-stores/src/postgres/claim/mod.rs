@@ -36,6 +36,7 @@ mod cursors;
 #[cfg(test)]
 mod histories;
 mod keys;
+mod queues;
 pub(super) mod search;
 mod statement;
 mod unreadable;
@@ -72,6 +73,15 @@ impl Inner {
         }
         session.finish(request.finished);
         self.follow_the_clock(session, request).await?;
+        // These reads come first, so that nothing can fail between a claim and its return.
+        let mut found = Vec::new();
+        for search in request.searches {
+            found.push(self.search_queues(session, search, request.now).await?);
+        }
+        let mut rate_limits = None;
+        if request.sweep && self.builder.scheduling {
+            rate_limits = Some(self.rate_limits_for(session).await?);
+        }
         let ended = self.ended(session, request);
         let stays = session.held.len() - ended.ids.len() - ended.dropped.len();
         let room = MAX_HELD.saturating_sub(stays);
@@ -80,19 +90,45 @@ impl Inner {
             claim.limit = claim.limit.min(room);
         }
         let claim = claim.filter(|claim| claim.limit > 0);
+        let (answer, more) = match claim.and_then(|claim| Some((claim, claim.queues?))) {
+            Some((claim, queues)) => {
+                let answer = self
+                    .send_queued(session, request, &ended, &claim, queues)
+                    .await?;
+                let picks = answer.summary.picks;
+                let is_cut =
+                    answer.summary.heavy || picks >= claim.limit || picks > answer.picked.len();
+                (answer, is_cut)
+            }
+            None => {
+                self.send_in_due_order(session, request, &ended, claim)
+                    .await?
+            }
+        };
+        let mut turn = self.conclude(session, request, ended, answer).await?;
+        (turn.more, turn.found, turn.rate_limits) = (more, found, rate_limits);
+        turn.full = room == 0 && request.claim.is_some_and(|claim| claim.limit > 0);
+        Ok(turn)
+    }
+
+    /// Sends a turn that claims without queues, or claims nothing. Returns its answer, and whether more may be due.
+    async fn send_in_due_order(
+        &self,
+        session: &mut PostgresSession,
+        request: &TurnRequest<'_>,
+        ended: &Ended,
+        claim: Option<ClaimRequest<'_>>,
+    ) -> Result<(Answer, bool)> {
         let mut asks = claim.map_or_else(Asks::default, |claim| ask(session, &claim, request));
         let answer = match claim {
             Some(claim) if !asks.is_empty() => {
-                self.send_claim(session, request, &ended, &claim, &mut asks)
+                self.send_claim(session, request, ended, &claim, &mut asks)
                     .await?
             }
-            _ => self.send_settled(session, request, &ended).await?,
+            _ => self.send_settled(session, request, ended).await?,
         };
         let more = session.search.learn(&asks, &answer.read);
-        let mut turn = self.conclude(session, request, ended, answer).await?;
-        turn.more = more;
-        turn.full = room == 0 && request.claim.is_some_and(|claim| claim.limit > 0);
-        Ok(turn)
+        Ok((answer, more))
     }
 
     /// The part of a turn about other sessions: takes over dead ones, shares the lanes.
@@ -244,7 +280,8 @@ impl Inner {
             turn.look_again = None;
         }
         turn.store_time = session.told.take();
-        turn.paused = session.untold_pauses.take();
+        turn.paused =
+            std::mem::take(&mut session.has_untold_pauses).then(|| session.paused.targets());
         Ok(turn)
     }
 
@@ -315,7 +352,7 @@ impl Inner {
 fn ask(session: &mut PostgresSession, claim: &ClaimRequest<'_>, request: &TurnRequest<'_>) -> Asks {
     let free = claim.handlers.iter().filter_map(|slots| {
         let handler = session.place_of(&slots.handler)?;
-        let is_paused = session.paused.contains(&(handler, None));
+        let is_paused = session.paused.blocks(&slots.handler, None);
         (!is_paused).then(|| Free {
             handler,
             slots: slots.limit.min(claim.limit),

@@ -287,6 +287,12 @@ impl Search {
         self.open_since = open_for.map(|age| now.before(age.saturating_add(LOOK_BACK_MARGIN)));
     }
 
+    /// Leaves a handler's deliveries without a key to claims from queues.
+    pub(crate) fn leave_to_queues(&mut self, handler: usize) {
+        let handler = &mut self.handlers[handler];
+        (handler.is_scheduled, handler.is_at_work) = (true, false);
+    }
+
     /// The session got lanes of a handler that others looked after.
     pub(crate) fn begin_anew(&mut self, handler: usize) {
         let handler = &mut self.handlers[handler];

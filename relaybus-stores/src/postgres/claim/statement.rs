@@ -4,7 +4,7 @@
 //! The first claims nothing. The second claims only deliveries without a key, and is used while no keyed deliveries
 //! are active. The third claims both kinds. The second statement also reports whether any keyed delivery is due, so
 //! that the next cycle can switch to the third. A session uses the third statement for its first cycle, and after
-//! every cycle that found keyed deliveries.
+//! every cycle that found keyed deliveries. A claim from queues has its own statement: see `queues`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -14,7 +14,7 @@ use sqlx::postgres::PgRow;
 
 use super::answer::{Answer, Ended, Picked, Summary, broken};
 use super::asks::{Ask, Asks, Cursor, Look};
-use crate::postgres::args::{Binds, Time};
+use crate::postgres::args::{Binds, Tid, Time};
 use crate::postgres::error::TURN;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
@@ -27,6 +27,9 @@ const RUN_BUDGET: usize = 256;
 const LONG_RUNS_BUDGET: usize = 900;
 /// How often a turn is sent whose session's row moves meanwhile.
 const ATTEMPTS: usize = 3;
+
+/// The place and the id of a delivery whose event cannot be read.
+type Unreadable = (Tid, i64);
 
 impl Inner {
     /// A turn that claims nothing.
@@ -56,7 +59,7 @@ impl Inner {
     /// A turn finds the row where it was when the turn began. A turn before it that was given up
     /// may still run and move the row meanwhile: then this one has deleted what completed, and done
     /// nothing else. It goes again, with a new look at everything.
-    async fn send_turn(
+    pub(super) async fn send_turn(
         &self,
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
@@ -105,7 +108,6 @@ impl Inner {
         claim: &ClaimRequest<'_>,
         asks: &mut Asks,
     ) -> Result<Answer> {
-        let failed = |error| store_error(TURN, error);
         let goes_on = self.keys_that_go_on(session, request.now, ended, asks);
         let goes_on = goes_on.await?;
         asks.go_on_with(goes_on);
@@ -120,15 +122,7 @@ impl Inner {
             false => claim_binds(binds, session, ended, claim, asks),
         };
         let (summary, rows) = self.send_turn(session, request, ended, text, binds).await?;
-        let (mut picked, mut unread) = (Vec::with_capacity(rows.len()), Vec::new());
-        let name = |id: i16| session.handler(id).map(|own| own.name.clone());
-        // Each row is dropped when it is read: large events are in memory once.
-        for row in rows {
-            match Picked::read(&row, session.epoch, name) {
-                Ok(one) => picked.extend(one),
-                Err(error) => unread.push(broken(&row, error).map_err(failed)?),
-            }
-        }
+        let (picked, unread) = read_picked(session, rows)?;
         let read = summary.learn(&picked, asks, &ids_of(session, &asks.handlers));
         Ok(Answer {
             exhausted: asks.exhausted(&read),
@@ -138,6 +132,25 @@ impl Inner {
             broken: unread,
         })
     }
+}
+
+/// The deliveries in the rows of a claim, and the places and ids of those that cannot be read.
+pub(super) fn read_picked(
+    session: &PostgresSession,
+    rows: Vec<PgRow>,
+) -> Result<(Vec<Picked>, Vec<Unreadable>)> {
+    let (mut picked, mut unread) = (Vec::with_capacity(rows.len()), Vec::new());
+    let name = |id: i16| session.handler(id).map(|own| own.name.clone());
+    // Each row is dropped when it is read: large events are in memory once.
+    for row in rows {
+        match Picked::read(&row, session.epoch, name) {
+            Ok(one) => picked.extend(one),
+            Err(error) => {
+                unread.push(broken(&row, error).map_err(|error| store_error(TURN, error))?)
+            }
+        }
+    }
+    Ok((picked, unread))
 }
 
 /// What is in hand, with what ends in this turn, and may be found again behind the cursors.
@@ -318,10 +331,10 @@ fn settle_binds(
     (turn, binds, record)
 }
 
-fn int(number: usize) -> i32 {
+pub(super) fn int(number: usize) -> i32 {
     i32::try_from(number).unwrap_or(i32::MAX)
 }
 
-fn long(number: usize) -> i64 {
+pub(super) fn long(number: usize) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

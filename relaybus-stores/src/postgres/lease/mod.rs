@@ -42,6 +42,10 @@ impl Inner {
             // Only the revised statements respect keys that other workers have parked.
             self.look_for_additions().await?;
         }
+        if self.builder.scheduling && !self.sql.has_queues() {
+            self.look_for_additions().await?;
+            self.require_queues()?;
+        }
         self.forget_handlers();
         let numbers = self.handler_numbers(request.handlers.iter()).await?;
         let mut handlers: Vec<Own> = numbers
@@ -60,6 +64,11 @@ impl Inner {
         session.siblings = request.siblings;
         let parking = request.parking.iter().filter_map(|id| numbers.get(id));
         session.parking = parking.copied().collect();
+        for handler in &request.scheduled {
+            if let Some(place) = session.place_of(handler) {
+                session.search.leave_to_queues(place);
+            }
+        }
         // Its sign is there before its row tells of it.
         attend(&self.wakeups).await;
         self.wakeups.signs.add(request.alarm.clone());

@@ -8,8 +8,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use relaybus::store::operate::PauseTarget;
-use relaybus::store::{AfterCrash, Lease};
+use relaybus::store::{AfterCrash, Lease, PauseSet};
 use relaybus::{clock::Timestamp, registry::HandlerId};
 
 use super::liveness_lock::{Mark, Missed};
@@ -98,10 +97,10 @@ pub struct PostgresSession {
     pub(crate) next_dead: usize,
     /// What the server's clock showed at the last look.
     pub(crate) told: Option<Timestamp>,
-    /// What it does not claim: the place of a handler, and one of its keys or all of it.
-    pub(crate) paused: HashSet<(usize, Option<i64>)>,
-    /// The pauses of the last look, until a turn has told them.
-    pub(crate) untold_pauses: Option<Vec<PauseTarget>>,
+    /// What it does not claim.
+    pub(crate) paused: PauseSet,
+    /// The pauses were read, and no turn has returned them since.
+    pub(crate) has_untold_pauses: bool,
 }
 
 impl PostgresSession {
@@ -147,8 +146,8 @@ impl PostgresSession {
             no_takeover: None,
             next_dead: 0,
             told: None,
-            paused: HashSet::new(),
-            untold_pauses: None,
+            paused: PauseSet::default(),
+            has_untold_pauses: false,
         }
     }
 
@@ -212,8 +211,10 @@ impl PostgresSession {
 
     /// The keys that are paused, with the numbers of their handlers.
     pub(crate) fn paused_keys(&self) -> impl Iterator<Item = (i16, i64)> {
-        let paused = self.paused.iter();
-        paused.filter_map(|&(place, key)| Some((self.handlers[place].id, key?)))
+        self.handlers.iter().flat_map(|own| {
+            let keys = self.paused.keys_of(&own.name);
+            keys.map(|key| (own.id, key_number(key.as_str())))
+        })
     }
 
     /// What it holds under this lease, if it does.

@@ -126,6 +126,10 @@ impl AdminStore for Inner {
         self.answer(pauses::list(self))
     }
 
+    fn rate_limits(&self) -> Answer<'_, Vec<relaybus::store::RateLimit>> {
+        self.answer(pauses::rate_limits(self))
+    }
+
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
         self.answer(step::make(self, step, None))
     }

@@ -1,10 +1,9 @@
 //! Pauses, each stored as one row for a handler or for one of its keys. Every check of the lanes also reports
 //! whether any pauses exist, and a session only reads them if so.
 
-use std::collections::HashSet;
-
 use relaybus::Result;
 use relaybus::store::operate::{Pause, PauseTarget};
+use relaybus::store::{PauseSet, RateLimit};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
@@ -13,6 +12,7 @@ use super::rows;
 use crate::postgres::args::{Binds, Time, key_number};
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
+use crate::postgres::rate_limits::rate_limit;
 
 pub(super) async fn list(store: &Inner) -> Result<Vec<Pause>> {
     let question = AdminQuery::new("list pauses", &store.sql.all_pauses, Binds::default());
@@ -25,6 +25,18 @@ pub(super) async fn list(store: &Inner) -> Result<Vec<Pause>> {
         })
     });
     pauses.await
+}
+
+pub(super) async fn rate_limits(store: &Inner) -> Result<Vec<RateLimit>> {
+    if !store.look_for_queues().await? {
+        return Ok(Vec::new());
+    }
+    let question = AdminQuery::new(
+        "list rate limits",
+        &store.sql.all_rate_limits,
+        Binds::default(),
+    );
+    question.ask(store, rate_limit).await
 }
 
 fn target(row: &PgRow) -> sqlx::Result<PauseTarget> {
@@ -56,27 +68,25 @@ impl Inner {
         session: &mut PostgresSession,
         shares: &PgRow,
     ) -> sqlx::Result<()> {
-        let mut targets: Vec<PauseTarget> = Vec::new();
+        let mut paused = PauseSet::default();
         if shares.try_get("has_pauses")? {
             let rows = session
                 .connection
                 .rows(&self.sql.all_pauses, Binds::default());
-            targets = rows
+            paused = rows
                 .await?
                 .iter()
                 .map(target)
                 .collect::<sqlx::Result<_>>()?;
         }
-        let own = targets.iter().filter_map(|target| {
-            let key = target.key.as_ref().map(|key| key_number(key.as_str()));
-            Some((session.place_of(&target.handler)?, key))
-        });
-        let paused: HashSet<_> = own.collect();
-        for (resumed, _) in session.paused.difference(&paused) {
+        let earlier = std::mem::take(&mut session.paused);
+        for resumed in paused.resumed_since(&earlier) {
             // What has waited lies behind the cursors.
-            session.search.begin_anew(*resumed);
+            if let Some(place) = session.place_of(resumed) {
+                session.search.begin_anew(place);
+            }
         }
-        (session.paused, session.untold_pauses) = (paused, Some(targets));
+        (session.paused, session.has_untold_pauses) = (paused, true);
         Ok(())
     }
 }

@@ -126,6 +126,10 @@ impl<'a> Making<'a> {
             Change::Purge(_) => (LONG, store.slack_seconds().await?),
             _ => (SHORT, 0.0),
         };
+        if !named.is_empty() || matches!(step.change, Change::Resume(_)) {
+            // Scheduling may have been added since this process started.
+            store.look_for_queues().await?;
+        }
         if !named.is_empty() {
             // A dashboard may have been open since before the tables were restored.
             store.forget_handlers();
@@ -201,7 +205,16 @@ impl<'a> Making<'a> {
                 (&sql.give_up, binds)
             }
             Change::Pause(pause) => (&sql.pause, pauses::pause_binds(pause)),
-            Change::Resume(target) => (&sql.resume, pauses::target_binds(target)),
+            Change::Resume(target) => {
+                let mut hits = connection
+                    .rows(&sql.resume, pauses::target_binds(target))
+                    .await?;
+                if target.key.is_none() && sql.has_queues() {
+                    let binds = Binds::default().bind("handler", target.handler.as_str());
+                    hits.extend(connection.rows(&sql.end_rate_limits, binds).await?);
+                }
+                return Ok(Some((hits.len().min(1), false)));
+            }
             Change::Deliver(id) => {
                 let event = std::slice::from_ref(id.event_id());
                 let hits = deliver(sql, connection, event, number(id.handler()), now);

@@ -17,9 +17,9 @@ WITH e AS (
     :headers::json, :payload::json, :key{#revised}, {>delayed_until}{/revised} WHERE {>may_store_one}{^fresh}
   ON CONFLICT (id) DO NOTHING{/fresh} RETURNING 1
 )
-INSERT INTO {deliveries} (id, available_at, lane, handler, event_id, size, updated_at)
+INSERT INTO {deliveries} (id, available_at, lane, handler, event_id, size, updated_at{>queue_columns})
 SELECT nextval({numbers_literal}), {>available_at}, :lane, h, :id, {>size},
-  CASE WHEN :due::timestamptz <> coalesce(:now::timestamptz, 'epoch') THEN statement_timestamp() END
+  CASE WHEN :due::timestamptz <> coalesce(:now::timestamptz, 'epoch') THEN statement_timestamp() END{>queue_of_one}
 FROM (SELECT unnest(:handlers::smallint[]) AS h FROM e) e
 
 -- name: append_one_keyed
@@ -83,10 +83,11 @@ WITH {^keyed}s AS MATERIALIZED (SELECT 1 WHERE {>may_store}), {/keyed}{#keyed}{^
   -- Two batches with the same ids wait for each other in one order.
   ORDER BY id ON CONFLICT (id) DO NOTHING RETURNING id{/fresh}
 ){^fresh}, d AS ({/fresh}
-INSERT INTO {deliveries} (id, available_at, lane, handler, event_id, size{#keyed}, sequence, key{/keyed}, updated_at)
+INSERT INTO {deliveries} (id, available_at, lane, handler, event_id, size{#keyed}, sequence, key{/keyed}, updated_at{>queue_columns})
 SELECT nextval({numbers_literal}), {>available_at_by_column}, lane, handler, id, nullif(size, 0){#keyed}, nullif(sequence, 0), key{/keyed},
   CASE WHEN {#keyed}key IS NULL AND {/keyed}(coalesce(due, :due::timestamptz) <> coalesce(:now::timestamptz, 'epoch')
-    OR cardinality(:stored::timestamptz[]) > 0) THEN statement_timestamp() END
+    OR cardinality(:stored::timestamptz[]) > 0) THEN statement_timestamp() END{#queues},
+  coalesce({>queues_of_batch} ->> 0, '1'), {>queues_of_batch} ->> 1{/queues}
 FROM ({^fresh}
   SELECT n.* FROM ({/fresh}
   SELECT unnest(:event_ids::bytea[]) AS id, unnest(:lanes::smallint[]) AS lane, unnest(:due_times::timestamptz[]) AS due,
@@ -172,12 +173,13 @@ WITH n AS MATERIALIZED (
 ), u AS (
   UPDATE {events} e SET handlers = e.handlers || x.added FROM (SELECT id, array_agg(handler ORDER BY ord) AS added FROM n GROUP BY id) x
   WHERE e.id = x.id AND NOT e.handlers && x.added
-  RETURNING e.id, nullif(greatest(octet_length(e.payload::text) + coalesce(octet_length(e.headers::text), 0), 4096), 4096) AS size
+  RETURNING e.id, nullif(greatest(octet_length(e.payload::text) + coalesce(octet_length(e.headers::text), 0), 4096), 4096) AS size{#queues},
+    {queue_of_headers} AS queue, {tenant_of_headers} AS tenant{/queues}
 ), i AS (
-  INSERT INTO {deliveries} (id, available_at, sequence, key, lane, handler, event_id, size, updated_at)
+  INSERT INTO {deliveries} (id, available_at, sequence, key, lane, handler, event_id, size, updated_at{>queue_columns})
   SELECT nextval({numbers_literal}), {>available_at_by_column}, sequence, number, lane, handler, id, size,
-    CASE WHEN number IS NULL THEN statement_timestamp() END
-  FROM (SELECT n.*, u.size FROM n JOIN u ON u.id = n.id ORDER BY n.ord) x
+    CASE WHEN number IS NULL THEN statement_timestamp() END{>queue_columns}
+  FROM (SELECT n.*, u.size{#queues}, u.queue, u.tenant{/queues} FROM n JOIN u ON u.id = n.id ORDER BY n.ord) x
 )
 SELECT id FROM u
 

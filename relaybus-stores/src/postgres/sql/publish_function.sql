@@ -107,9 +107,17 @@ BEGIN
   lane := lane # (lane >> 32);
   lane := lane # (lane >> 16);
   lane := (lane # (lane >> 8)) & 255;
-  INSERT INTO {deliveries} (id, available_at, sequence, key, lane, handler, event_id, size)
-  SELECT nextval({numbers_literal}), statement_timestamp(), number, hash, lane, h, stored_id, nullif(greatest(bytes, 4096), 4096)
-  FROM unnest(takers) h;
+  -- The first statement is planned only on tables that have scheduling.
+  IF headers IS NOT NULL AND to_regclass('{rate_limits}') IS NOT NULL THEN
+    INSERT INTO {deliveries} (id, available_at, sequence, key, lane, handler, event_id, size, queue, tenant)
+    SELECT nextval({numbers_literal}), statement_timestamp(), number, hash, lane, h, stored_id, nullif(greatest(bytes, 4096), 4096),
+      {queue_of_headers}, {tenant_of_headers}
+    FROM unnest(takers) h;
+  ELSE
+    INSERT INTO {deliveries} (id, available_at, sequence, key, lane, handler, event_id, size)
+    SELECT nextval({numbers_literal}), statement_timestamp(), number, hash, lane, h, stored_id, nullif(greatest(bytes, 4096), 4096)
+    FROM unnest(takers) h;
+  END IF;
   IF FOUND AND wake THEN PERFORM pg_notify({channel_literal}, ''); END IF;
   RETURN id;
 END $$

@@ -28,6 +28,24 @@ DELETE FROM {deliveries} t USING (
 ) x
 WHERE t.ctid = x.tid AND t.dead RETURNING 1
 
+-- name: lock_unerased
+SELECT id FROM {events} WHERE id = ANY(:ids::bytea[]) AND NOT {>is_erased} ORDER BY id FOR UPDATE SKIP LOCKED
+
+-- name: erase
+-- Runs after `lock_unerased`, in a snapshot that has every delivery which was added before the locks were taken.
+-- binds: ids payload headers keeps_dead
+UPDATE {events} e SET payload = :payload::text::json, headers = :headers::text::json WHERE e.id = ANY(:ids::bytea[])
+  AND e.id NOT IN (
+    SELECT d.event_id FROM {deliveries} d
+    WHERE d.event_id = ANY(:ids::bytea[]) AND (:keeps_dead::boolean OR NOT d.dead{#revised} OR d.parked{/revised}))
+
+-- name: unerased_events
+-- binds: after headers limit
+SELECT id, {>is_erased} FROM {events} WHERE id > :after::bytea ORDER BY id LIMIT :limit::bigint
+
+-- name: is_erased
+coalesce(headers::text = :headers::text, false)
+
 -- name: purge_keys
 DELETE FROM {busy_keys} t USING (SELECT ctid AS tid FROM {busy_keys} LIMIT :limit FOR UPDATE SKIP LOCKED) x
 WHERE t.ctid = x.tid RETURNING 1

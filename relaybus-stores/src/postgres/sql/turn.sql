@@ -6,10 +6,13 @@
 -- row even where nothing was claimed. `row_at` is where that row was last written: while somebody
 -- holds an old snapshot, no version of it can be removed, and by its owner every turn would pass all.
 
+-- name: delete_done
+DELETE FROM {deliveries} d USING unnest(:done_at::tid[], :done_ids::bigint[], :done_claims::int[]) AS t(at, id, claims)
+  WHERE d.ctid = t.at AND d.id = t.id AND d.claims = t.claims AND NOT d.dead
+
 -- name: completed
 WITH done AS (
-  DELETE FROM {deliveries} d USING unnest(:done_at::tid[], :done_ids::bigint[], :done_claims::int[]) AS t(at, id, claims)
-  WHERE d.ctid = t.at AND d.id = t.id AND d.claims = t.claims AND NOT d.dead
+  {>delete_done}
   RETURNING d.id, d.event_id, d.handler, d.attempts, d.available_at
 ), late AS (
   INSERT INTO {completions} AS c (event_id, completed_at)
@@ -23,18 +26,59 @@ WITH done AS (
   SELECT id, handler, attempts, available_at, :now::timestamptz, event_id FROM done ON CONFLICT (event_id, handler) DO NOTHING
 ){/history}
 
--- name: recorded
--- The end of every turn that claims: finds the session's row and records in it what is in hand.
+-- name: session_row
 place AS MATERIALIZED (
   SELECT x.ctid AS tid, x.turn FROM {sessions} x WHERE x.ctid = :row_at::tid AND x.owner = :owner
   UNION ALL SELECT x.ctid, x.turn FROM {sessions} x WHERE x.owner = :owner LIMIT 1
-), rec AS MATERIALIZED (
-  UPDATE {sessions} s SET turn = :turn, scan_to = greatest(s.scan_to, :now::timestamptz),
+)
+
+-- name: renew_session
+UPDATE {sessions} s SET turn = :turn, scan_to = greatest(s.scan_to, :now::timestamptz),
     lease_expires_at = greatest(s.lease_expires_at, coalesce(:expiry::timestamptz, s.lease_expires_at)),
+
+-- name: recorded
+-- The end of every turn that claims: finds the session's row and records in it what is in hand.
+{>session_row}, rec AS MATERIALIZED (
+  {>renew_session}
     in_flight = :running::bigint[] || ARRAY(SELECT id FROM picked)
   WHERE s.ctid = (SELECT tid FROM place) AND s.owner = :owner AND s.turn < :turn AND (:always::boolean OR EXISTS (SELECT 1 FROM picked))
   RETURNING s.ctid AS tid
 )
+
+-- name: unkeyed_cursors
+unnest(:handlers::smallint[], :unkeyed_rows::int[], :unkeyed_at::timestamptz[], :unkeyed_id::bigint[], :masks::bytea[]) AS h(hid, cap, cat, cid, mask)
+
+-- name: due_unkeyed_rows
+FROM {deliveries} d
+      WHERE d.handler = h.hid AND NOT d.dead AND d.key IS NULL AND {>due_after_cursor}
+
+-- name: due_after_cursor
+-- Up to `h.cap` due deliveries after the cursor of `h`, in this session's lanes, that the session does not hold.
+d.available_at <= :now::timestamptz
+        AND (d.available_at, d.id) > (h.cat, h.cid) AND get_bit(h.mask, d.lane) <> 0 AND d.id NOT IN (SELECT id FROM own)
+      ORDER BY d.available_at, d.id LIMIT h.cap
+
+-- name: outcome
+(SELECT turn FROM place) AS turn, (SELECT tid FROM rec) AS recorded,
+  (SELECT count(*) FROM picked) AS picks
+
+-- name: is_heavy
+EXISTS (SELECT 1 FROM weighed WHERE before >= :bytes) AS heavy
+
+-- name: no_scan
+-- The columns about keyed deliveries, in a statement that scans none.
+NULL::smallint[] AS handlers, NULL::bigint[] AS rows, NULL::bigint[] AS ours, NULL::timestamptz[] AS ats, NULL::bigint[] AS ids,
+  NULL::bigint[] AS heads, NULL::bigint[] AS strangers
+
+-- name: no_summary
+-- The columns of the first row, in the rows of deliveries.
+NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+
+-- name: picked_events
+-- OFFSET keeps the look-up of each event one by its id: with a large backlog the planner believes that thousands are picked,
+-- and would read all events instead.
+e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation_id, e.causation_id, e.headers, e.payload
+FROM rec CROSS JOIN picked k CROSS JOIN LATERAL (SELECT * FROM {events} f WHERE f.id = k.event_id OFFSET 0) e
 
 -- name: no_delivery
 -- The columns of deliveries in the row that has none: their types are those of all rows.
@@ -55,13 +99,10 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
   SELECT unnest(:running::bigint[] || :done_ids::bigint[]) AS id
 ), unkeyed AS MATERIALIZED (
   SELECT c.*, row_number() OVER (PARTITION BY c.handler ORDER BY c.available_at, c.id) AS n FROM (
-    SELECT x.* FROM unnest(:handlers::smallint[], :unkeyed_rows::int[], :unkeyed_at::timestamptz[], :unkeyed_id::bigint[], :masks::bytea[]) AS h(hid, cap, cat, cid, mask)
+    SELECT x.* FROM {>unkeyed_cursors}
     CROSS JOIN LATERAL (
       SELECT d.id, d.event_id, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid AS tid
-      FROM {deliveries} d
-      WHERE d.handler = h.hid AND NOT d.dead AND d.key IS NULL AND d.available_at <= :now::timestamptz
-        AND (d.available_at, d.id) > (h.cat, h.cid) AND get_bit(h.mask, d.lane) <> 0 AND d.id NOT IN (SELECT id FROM own)
-      ORDER BY d.available_at, d.id LIMIT h.cap) x
+      {>due_unkeyed_rows}) x
     LIMIT :limit::int) c
 ), scanned AS MATERIALIZED (
   -- The mask is behind the limit: followers in the lanes of others may be a million, and are no reason to read on.
@@ -117,8 +158,7 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
 ), picked AS MATERIALIZED (
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint ORDER BY rn, pos
 ), {>recorded}
-SELECT (SELECT array_agg(id) FROM done) AS done, (SELECT turn FROM place) AS turn, (SELECT tid FROM rec) AS recorded,
-  (SELECT count(*) FROM picked) AS picks, (SELECT count(*) FROM unkeyed) AS unkeyed, EXISTS (SELECT 1 FROM weighed WHERE before >= :bytes) AS heavy,
+SELECT (SELECT array_agg(id) FROM done) AS done, {>outcome}, (SELECT count(*) FROM unkeyed) AS unkeyed, {>is_heavy},
   k.handlers, k.rows, k.ours, k.ats, k.ids, k.heads, k.strangers, NULL::boolean AS keyed_due,
 {>no_delivery}
 FROM (
@@ -128,12 +168,9 @@ FROM (
   FROM (SELECT DISTINCT ON (handler) handler, count(*) OVER w AS rows, count(*) FILTER (WHERE ours) OVER w AS ours, available_at, id
     FROM scanned WINDOW w AS (PARTITION BY handler) ORDER BY handler, available_at DESC, id DESC) y) k
 UNION ALL
-SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL,
+SELECT {>no_summary},
   k.rn, k.id, k.tid, k.handler, k.key, k.sequence, k.lane, k.attempts, k.claims, k.available_at,
-  e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation_id, e.causation_id, e.headers, e.payload
--- OFFSET keeps the look-up of each event one by its id: with a large backlog the planner believes that thousands are picked,
--- and would read all events instead.
-FROM rec CROSS JOIN picked k CROSS JOIN LATERAL (SELECT * FROM {events} f WHERE f.id = k.event_id OFFSET 0) e
+  {>picked_events}
 
 -- name: turn_unkeyed
 -- While nothing keyed is at work or known to be due: far less to plan and to run. `own` is what is in
@@ -142,28 +179,22 @@ FROM rec CROSS JOIN picked k CROSS JOIN LATERAL (SELECT * FROM {events} f WHERE 
 -- binds: masks unkeyed_rows unkeyed_at unkeyed_id keyed_handlers keyed_masks keyed_at keyed_id
 -- binds: bytes row_at
 WITH done AS (
-  DELETE FROM {deliveries} d USING unnest(:done_at::tid[], :done_ids::bigint[], :done_claims::int[]) AS t(at, id, claims)
-  WHERE d.ctid = t.at AND d.id = t.id AND d.claims = t.claims AND NOT d.dead
+  {>delete_done}
   RETURNING d.id{#history}, d.event_id, d.handler, d.attempts, d.available_at{/history}
 ){>kept}, own AS MATERIALIZED (
   SELECT unnest(:own::bigint[]) AS id
 ), weighed AS MATERIALIZED (
   SELECT c.*, sum(c.size) OVER (ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before FROM (
-    SELECT x.* FROM unnest(:handlers::smallint[], :unkeyed_rows::int[], :unkeyed_at::timestamptz[], :unkeyed_id::bigint[], :masks::bytea[]) AS h(hid, cap, cat, cid, mask)
+    SELECT x.* FROM {>unkeyed_cursors}
     CROSS JOIN LATERAL (
       SELECT d.id, d.event_id, d.handler, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid AS tid
-      FROM {deliveries} d
-      WHERE d.handler = h.hid AND NOT d.dead AND d.key IS NULL AND d.available_at <= :now::timestamptz
-        AND (d.available_at, d.id) > (h.cat, h.cid) AND get_bit(h.mask, d.lane) <> 0 AND d.id NOT IN (SELECT id FROM own)
-      ORDER BY d.available_at, d.id LIMIT h.cap) x
+      {>due_unkeyed_rows}) x
     LIMIT :limit::int) c
 ), picked AS MATERIALIZED (
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint
 ), {>recorded}
-SELECT ARRAY(SELECT id FROM done) AS done, (SELECT turn FROM place) AS turn, (SELECT tid FROM rec) AS recorded,
-  (SELECT count(*) FROM picked) AS picks, (SELECT count(*) FROM weighed) AS unkeyed, EXISTS (SELECT 1 FROM weighed WHERE before >= :bytes) AS heavy,
-  NULL::smallint[] AS handlers, NULL::bigint[] AS rows, NULL::bigint[] AS ours, NULL::timestamptz[] AS ats, NULL::bigint[] AS ids,
-  NULL::bigint[] AS heads, NULL::bigint[] AS strangers,
+SELECT ARRAY(SELECT id FROM done) AS done, {>outcome}, (SELECT count(*) FROM weighed) AS unkeyed, {>is_heavy},
+  {>no_scan},
   -- The first few tell; where all of them are in the lanes of others, the whole turn looks on.
   EXISTS (
     SELECT 1 FROM unnest(:keyed_handlers::smallint[], :keyed_masks::bytea[], :keyed_at::timestamptz[], :keyed_id::bigint[]) AS h(hid, mask, cat, cid)
@@ -176,21 +207,15 @@ SELECT ARRAY(SELECT id FROM done) AS done, (SELECT turn FROM place) AS turn, (SE
     WHERE x.due) AS keyed_due,
 {>no_delivery}
 UNION ALL
-SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL,
+SELECT {>no_summary},
   k.id, k.id, k.tid, k.handler, NULL, NULL, k.lane, k.attempts, k.claims, k.available_at,
-  e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation_id, e.causation_id, e.headers, e.payload
--- OFFSET keeps the look-up of each event one by its id, as in the whole turn.
-FROM rec CROSS JOIN picked k CROSS JOIN LATERAL (SELECT * FROM {events} f WHERE f.id = k.event_id OFFSET 0) e
+  {>picked_events}
 
 -- name: settle_turn
 -- Claims nothing.
 -- binds: owner now turn running done_at done_ids done_claims expiry always late row_at
-{>completed}{>kept}, place AS MATERIALIZED (
-  SELECT x.ctid AS tid, x.turn FROM {sessions} x WHERE x.ctid = :row_at::tid AND x.owner = :owner
-  UNION ALL SELECT x.ctid, x.turn FROM {sessions} x WHERE x.owner = :owner LIMIT 1
-), rec AS (
-  UPDATE {sessions} s SET turn = :turn, scan_to = greatest(s.scan_to, :now::timestamptz),
-    lease_expires_at = greatest(s.lease_expires_at, coalesce(:expiry::timestamptz, s.lease_expires_at)), in_flight = :running::bigint[]
+{>completed}{>kept}, {>session_row}, rec AS (
+  {>renew_session} in_flight = :running::bigint[]
   WHERE s.ctid = (SELECT tid FROM place) AND s.owner = :owner AND s.turn < :turn::bigint AND :always::boolean
   RETURNING s.ctid AS tid
 )

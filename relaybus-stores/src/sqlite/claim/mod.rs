@@ -23,12 +23,15 @@
 
 pub(super) mod answer;
 pub(super) mod paused;
+mod queues;
 mod runs;
 pub(super) mod statement;
 
 use std::sync::atomic::Ordering;
 
-use relaybus::store::{ClaimRequest, Completed, HandlerSlots, Settled, Turn, TurnRequest};
+use relaybus::store::{
+    ClaimRequest, Completed, HandlerSlots, PauseSet, Settled, Turn, TurnRequest,
+};
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
@@ -40,7 +43,6 @@ use super::lease::held::held_key;
 use super::lease::locate::gone_or_lost;
 use super::lease::session::SqliteSession;
 use crate::background::instant;
-use paused::Paused;
 use statement::Wanted;
 
 /// Handlers that one transaction reads; more take turns.
@@ -67,6 +69,13 @@ impl Inner {
             taken_over = self.look_around(session, request, began).await?;
         }
         let mut turn = Turn::default();
+        for search in request.searches {
+            turn.found
+                .push(self.search_queues(search, request.now).await?);
+        }
+        if request.sweep && self.builder.scheduling {
+            turn.rate_limits = Some(self.read_rate_limits().await?);
+        }
         let groups = session.groups(request.claim.as_ref());
         let limit = request.claim.as_ref().map_or(0, |claim| {
             claim.limit.min(MAX_RUNS).min(session.fitting(claim.bytes))
@@ -74,7 +83,7 @@ impl Inner {
         let mut settles = !request.completed.is_empty() || request.renew.is_some();
         if settles && session.paused.is_none() {
             let seen = self.read(&self.sql.fixed.paused, Binds::default()).await?;
-            session.paused = Some(self.column(Paused::read(&seen))?);
+            session.paused = Some(self.column(paused::read(&seen))?);
         }
         // More handlers than a text has room for are read group by group.
         for (index, mut handlers) in groups.into_iter().enumerate() {
@@ -102,9 +111,12 @@ impl Inner {
             self.write_turn(session, request, completed, wanted.as_ref(), &mut turn)
                 .await?;
         }
+        if request.claim.is_some_and(|claim| claim.queues.is_some()) {
+            queues::name_queues(&mut turn.runs);
+        }
         turn.taken_over = taken_over;
         if looks_at_pauses {
-            turn.paused = session.paused.as_ref().map(Paused::targets);
+            turn.paused = session.paused.as_ref().map(PauseSet::targets);
         }
         self.hold(&turn.runs);
         session.unanswered = false;
@@ -128,7 +140,7 @@ impl Inner {
             }
         };
         if session.paused.is_none() {
-            session.paused = Some(self.column(Paused::read(&outcomes))?);
+            session.paused = Some(self.column(paused::read(&outcomes))?);
         }
         let (alive, due) = match rows(&outcomes).first() {
             Some(row) => self.column(
@@ -234,7 +246,7 @@ impl Inner {
 impl SqliteSession {
     fn may_claim(&self, slots: &HandlerSlots) -> bool {
         let paused = self.paused.as_ref();
-        slots.limit > 0 && !paused.is_some_and(|paused| paused.has_handler(&slots.handler))
+        slots.limit > 0 && !paused.is_some_and(|paused| paused.blocks(&slots.handler, None))
     }
 
     /// How many events like those of the last claim have so many bytes: what is claimed beyond them
@@ -253,6 +265,7 @@ impl SqliteSession {
                 .handlers
                 .iter()
                 .filter(|slots| self.may_claim(slots))
+                .filter(|slots| claim.queues.is_some() || !self.scheduled.contains(&slots.handler))
                 .collect(),
             _ => Vec::new(),
         };

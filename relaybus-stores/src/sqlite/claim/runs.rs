@@ -99,7 +99,9 @@ impl Inner {
                 Err(broken) => claim.broken.push(broken),
             }
         }
-        claim.heads.sort_by_key(|head| (head.due_at, head.position));
+        if wanted.queues.is_none() {
+            claim.heads.sort_by_key(|head| (head.due_at, head.position));
+        }
         if wanted.followers {
             let packed: Option<&[u8]> = self.column(row.try_get_unchecked(2))?;
             let mut followers = Unpacker::new(packed.unwrap_or_default(), wanted.follower_cap());

@@ -3,10 +3,12 @@
 
 use std::sync::Arc;
 
+use relaybus::store::queues::QueueClaim;
 use relaybus::store::{ClaimRequest, Completed, HandlerSlots, RunPart, TurnRequest};
 use relaybus::{clock::Timestamp, registry::HandlerId};
 
-use super::paused::KeyList;
+use super::paused::{KeyList, key_list};
+use super::queues;
 use crate::sqlite::args::{Binds, integer};
 use crate::sqlite::connection::call::Call;
 use crate::sqlite::inner::Inner;
@@ -44,6 +46,7 @@ pub(crate) struct Wanted<'a> {
     pub(crate) bytes: usize,
     /// Whether followers are read along.
     pub(crate) followers: bool,
+    pub(crate) queues: Option<&'a QueueClaim>,
     paused_keys: Vec<KeyList>,
 }
 
@@ -61,6 +64,7 @@ impl<'a> Wanted<'a> {
             limit,
             run_length: claim.run_length,
             bytes: claim.bytes,
+            queues: claim.queues,
             followers,
         };
         if followers && limit.saturating_mul(claim.run_length) > MOST_DELIVERIES {
@@ -105,7 +109,7 @@ impl<'a> Wanted<'a> {
         self.handlers.iter().any(|slots| slots.limit < self.limit)
     }
 
-    /// Its binds in a text with room for so many handlers.
+    /// Its binds in a text with room for so many handlers, or for so many queues.
     fn bind(&self, binds: &mut Binds, room: usize) {
         binds.push("limit", integer(self.limit));
         if self.followers {
@@ -114,6 +118,14 @@ impl<'a> Wanted<'a> {
         binds.push("head_bytes", integer(self.head_cap()));
         if self.followers {
             binds.push("follower_bytes", integer(self.follower_cap()));
+        }
+        if let Some(claim) = self.queues {
+            return queues::bind(
+                binds,
+                claim,
+                self.paused_keys.first().cloned().flatten(),
+                room,
+            );
         }
         let limited = self.limited();
         for place in 0..room {
@@ -136,7 +148,14 @@ pub(crate) fn turn(
     wanted: Option<&Wanted<'_>>,
 ) -> Call {
     let done = room(completed.len());
-    let handlers = wanted.map_or(0, |wanted| room(wanted.handlers.len()));
+    let queues = wanted.and_then(|wanted| wanted.queues);
+    let (arms, arm_count) = match (queues, wanted) {
+        (Some(claim), _) => ("reads", room(claim.reads.len().max(1))),
+        (None, wanted) => (
+            "handlers",
+            wanted.map_or(0, |wanted| room(wanted.handlers.len())),
+        ),
+    };
     let limited = wanted.is_some_and(Wanted::limited);
     let followers = wanted.is_some_and(|wanted| wanted.followers);
     let has_paused_keys = wanted.is_some_and(|wanted| !wanted.paused_keys.is_empty());
@@ -150,10 +169,11 @@ pub(crate) fn turn(
             ("with_followers", usize::from(followers)),
             ("limited", usize::from(limited)),
             ("paused_keys", usize::from(has_paused_keys)),
-            ("handlers", handlers),
+            ("queued", usize::from(queues.is_some())),
+            (arms, arm_count),
         ],
     );
-    let mut binds = Binds::with_capacity(done * COMPLETION_BINDS + FIXED_BINDS + handlers * 2);
+    let mut binds = Binds::with_capacity(done * COMPLETION_BINDS + FIXED_BINDS + arm_count * 2);
     bind_completions(inner, &mut binds, completed, request.now);
     binds.fill((done - completed.len()) * COMPLETION_BINDS);
     binds.push("session", session);
@@ -164,7 +184,7 @@ pub(crate) fn turn(
         binds.push("renew", until.as_micros());
     }
     if let Some(wanted) = wanted {
-        wanted.bind(&mut binds, handlers);
+        wanted.bind(&mut binds, arm_count);
     }
     Call::new(&statement, binds)
 }
@@ -203,9 +223,16 @@ pub(crate) fn probe(
     Call::new(&inner.sql.shaped("probe", &parts), binds)
 }
 
+/// One list for each handler, or none if no handler has a paused key.
 fn paused_keys(session: &SqliteSession, handlers: &[&HandlerSlots]) -> Vec<KeyList> {
-    let paused = session.paused.as_ref();
-    paused.map_or_else(Vec::new, |paused| paused.keys_of(handlers))
+    let lists = handlers
+        .iter()
+        .map(|slots| key_list(session.paused.as_ref()?, &slots.handler));
+    if lists.clone().any(|list| list.is_some()) {
+        lists.collect()
+    } else {
+        Vec::new()
+    }
 }
 
 /// The handler at a place of a text, with its paused keys where the text asks for them.

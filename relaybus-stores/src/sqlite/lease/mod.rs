@@ -115,6 +115,7 @@ impl Inner {
             clock: Seen::new(request.now),
             after_crash,
             parking: request.parking.clone(),
+            scheduled: request.scheduled.clone(),
             paused: None,
         })
     }

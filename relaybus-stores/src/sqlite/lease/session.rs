@@ -1,11 +1,10 @@
 //! A dispatcher's session as its process knows it.
 
-use relaybus::store::AfterCrash;
+use relaybus::store::{AfterCrash, PauseSet};
 use relaybus::{Error, Result, registry::HandlerId};
 use sqlx::ConnectOptions;
 use sqlx::sqlite::SqliteConnection;
 
-use crate::sqlite::claim::paused::Paused;
 use crate::sqlite::clock::Seen;
 use crate::sqlite::inner::Inner;
 
@@ -32,8 +31,10 @@ pub struct SqliteSession {
     pub(crate) after_crash: AfterCrash,
     /// The handlers whose dead letters block their keys.
     pub(crate) parking: Vec<HandlerId>,
+    /// The handlers that it claims from through queues only.
+    pub(crate) scheduled: Vec<HandlerId>,
     /// What it does not claim; none before its first turn has looked.
-    pub(crate) paused: Option<Paused>,
+    pub(crate) paused: Option<PauseSet>,
 }
 
 impl SqliteSession {

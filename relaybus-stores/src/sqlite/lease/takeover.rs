@@ -10,7 +10,7 @@ use sqlx::sqlite::SqliteRow;
 use super::free::{Freeing, HeldRow};
 use super::session::SqliteSession;
 use crate::sqlite::args::Binds;
-use crate::sqlite::claim::paused::Paused;
+use crate::sqlite::claim::paused;
 use crate::sqlite::connection::call::rows;
 use crate::sqlite::inner::Inner;
 
@@ -56,7 +56,7 @@ impl Inner {
                 .with("session", session.id);
             let seen = self.read(&self.sql.fixed.look_around, binds).await?;
             if look == 0 {
-                session.paused = Some(self.column(Paused::read(&seen))?);
+                session.paused = Some(self.column(paused::read(&seen))?);
                 let newest = seen.get(1).and_then(|outcome| outcome.rows.first());
                 let newest = newest.map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
                 let newest: Option<(i64, i64)> = self.column(newest.transpose())?;

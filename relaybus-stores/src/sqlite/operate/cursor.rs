@@ -63,7 +63,7 @@ pub(super) fn page_of<T>(list: &str, mut rows: Vec<(T, Cursor)>, limit: usize) -
     }
 }
 
-pub(super) fn hex(bytes: &[u8]) -> String {
+pub(in crate::sqlite) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

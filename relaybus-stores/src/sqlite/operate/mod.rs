@@ -39,6 +39,8 @@ mod sessions;
 mod step;
 mod subscriptions;
 
+pub(super) use cursor::hex;
+
 use std::ops::Range;
 
 use relaybus::store::operate::{
@@ -121,6 +123,10 @@ impl AdminStore for Inner {
 
     fn pauses(&self) -> Answer<'_, Vec<Pause>> {
         Box::pin(pauses::pauses(self))
+    }
+
+    fn rate_limits(&self) -> Answer<'_, Vec<relaybus::store::RateLimit>> {
+        Box::pin(self.list_rate_limits())
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {

@@ -15,7 +15,7 @@ use crate::statements::Statement;
 
 impl Inner {
     /// The rows of a question of one statement, each as `read` makes it.
-    pub(super) async fn ask<T>(
+    pub(in crate::sqlite) async fn ask<T>(
         &self,
         statement: &Statement,
         binds: Binds,

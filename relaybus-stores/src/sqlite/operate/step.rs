@@ -105,7 +105,19 @@ async fn change(
             return deliver(store, connection, id.handler(), event, now).await;
         }
         Change::Pause(pause) => (&sql.pause, pause_binds(pause), 0..1),
-        Change::Resume(target) => (&sql.resume, target_binds(target), 0..1),
+        Change::Resume(target) => {
+            let mut hits = changes(
+                &run(connection, Call::new(&sql.resume, target_binds(target))).await?,
+                0,
+            );
+            if target.key.is_none() {
+                hits += store.end_rate_limits(connection, &target.handler).await?;
+            }
+            return Ok(Changed {
+                hits: hits.min(1),
+                has_more: false,
+            });
+        }
         Change::EndSession(owner) => {
             let binds = Binds::default().with("owner", owner.as_str());
             (&sql.end_session, binds, 0..1)

@@ -23,3 +23,20 @@ SELECT seq, handler FROM {dead} l WHERE died_at < :before AND NOT {>is_parked} O
 
 -- name: purge_dead
 DELETE FROM {dead} AS l WHERE seq = :seq AND handler = :handler AND died_at < :before AND NOT {>is_parked};
+
+-- name: finished_events
+-- The unerased events among `ids`, a JSON list of hexadecimal ids, that no delivery needs. It reads all unfinished
+-- deliveries, in one snapshot and outside any lock.
+-- binds: ids headers keeps_dead
+WITH wanted AS MATERIALIZED (
+  SELECT seq, handlers FROM {events} WHERE id IN (SELECT unhex(value) FROM json_each(:ids)) AND headers <> :headers)
+SELECT seq, handlers FROM wanted w
+WHERE seq NOT IN (SELECT seq FROM {ready} WHERE +seq IN (SELECT seq FROM wanted)
+    UNION ALL SELECT seq FROM {waiting} WHERE +seq IN (SELECT seq FROM wanted))
+  AND NOT (:keeps_dead AND EXISTS (SELECT 1 FROM {dead} d WHERE d.seq = w.seq));
+
+-- name: erase_event
+UPDATE {events} SET payload = :payload, headers = :headers WHERE seq = :seq AND handlers = :handlers;
+
+-- name: unerased_events
+SELECT seq, id, headers = :headers FROM {events} WHERE seq > :after ORDER BY seq LIMIT :limit + 0;

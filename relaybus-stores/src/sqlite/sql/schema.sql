@@ -157,3 +157,4 @@ CREATE TRIGGER IF NOT EXISTS {mark} INSTEAD OF INSERT ON {marks} BEGIN
   UPDATE {ready} SET session = NEW.session
     WHERE handler = NEW.handler AND due_at = NEW.due_at AND seq = NEW.seq AND session IS NULL;
 END;
+{#scheduling}{>scheduling_schema}{/scheduling}

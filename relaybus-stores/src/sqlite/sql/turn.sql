@@ -35,7 +35,7 @@ SELECT handler, key FROM {pauses};
 -- name: turn
 -- Its one row: whether the session lives, the heads, and the followers. The completions come first among the binds, so that they
 -- need no numbers: SQLite finds a number by walking over all of them.
--- binds: done session now renew limit followers head_bytes follower_bytes handlers
+-- binds: done session now renew limit followers head_bytes follower_bytes handlers handler skipped paused reads
 BEGIN IMMEDIATE;
 {#renewal}UPDATE {sessions} SET expires_at = max(expires_at, :renew) WHERE id = :session AND expires_at >= 0;
 {/renewal}{#completes}INSERT INTO {completions} (handler, due_at, seq, claims, key, next, late, session, now, history)
@@ -67,9 +67,9 @@ COMMIT;
 
 -- name: candidates
 -- The due rows of the handlers, oldest first.
-{#handlers " UNION ALL "}{#limited}SELECT * FROM ({/limited}SELECT handler, due_at, seq, claims, attempts, key FROM {ready}
+{#queued}{>queued_candidates}{/queued}{^queued}{#handlers " UNION ALL "}{#limited}SELECT * FROM ({/limited}SELECT handler, due_at, seq, claims, attempts, key FROM {ready}
  WHERE handler = :handlers.id AND due_at <= :now AND session IS NULL{>unpaused}{#limited} ORDER BY due_at, seq LIMIT :handlers.limit + 0){/limited}{/handlers}
- ORDER BY due_at, seq LIMIT :limit + 0
+ ORDER BY due_at, seq LIMIT :limit + 0{/queued}
 
 -- name: packed
 -- A delivery `c` with its event `e`: 16 numbers apart by commas and ended by a colon, then the texts they tell the lengths of.

@@ -97,6 +97,10 @@ impl AdminStore for MemoryStore {
         })
     }
 
+    fn rate_limits(&self) -> Answer<'_, Vec<crate::store::RateLimit>> {
+        self.answer(|state| Ok(state.rate_limits.list()))
+    }
+
     fn pauses(&self) -> Answer<'_, Vec<Pause>> {
         self.answer(|state| Ok(state.pauses.values().cloned().collect()))
     }

@@ -167,16 +167,15 @@ impl State {
             return None;
         }
         self.pauses.insert(pause.target.clone(), pause.clone());
-        let queue = self.queue_of(&pause.target.handler);
-        self.queues[queue].follow_pause(pause.target.key.as_ref(), Some(pause));
+        self.paused.extend([pause.target.clone()]);
         Some(())
     }
 
     fn resume(&mut self, target: &PauseTarget) -> Hit {
-        self.pauses.remove(target)?;
-        let queue = self.queue_of(&target.handler);
-        self.queues[queue].follow_pause(target.key.as_ref(), None);
-        Some(())
+        let was_limited = target.key.is_none() && self.rate_limits.end(&target.handler);
+        let was_paused = self.pauses.remove(target).is_some();
+        self.paused = self.pauses.keys().cloned().collect();
+        (was_limited || was_paused).then_some(())
     }
 
     fn end_session(&mut self, owner: &str, now: Timestamp) -> Hit {

@@ -233,7 +233,7 @@ fn check_queue(queue: &state::Queue, mut derived: Derived) {
     }
     let shown = |chain: &Chain| (chain.pending.clone(), chain.run.clone());
     assert_eq!(queue.counts, derived.counts);
-    assert_eq!(queue.due, derived.due);
+    assert_eq!(*queue.due, derived.due);
     assert_eq!(
         queue
             .keys

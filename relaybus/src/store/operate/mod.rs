@@ -39,6 +39,7 @@ use std::ops::Range;
 
 pub use futures_util::future::BoxFuture;
 
+use super::pauses::RateLimit;
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::EventId;
@@ -127,6 +128,15 @@ pub trait AdminStore: Send + Sync {
 
     /// Returns all active pauses.
     fn pauses(&self) -> Answer<'_, Vec<Pause>>;
+
+    /// Returns the stored rate limits, which may include expired ones. [`Change::Resume`] of a whole handler deletes
+    /// the handler's rate limits, and counts as a hit if it had any.
+    ///
+    /// The default returns none, which suits a store without
+    /// [`Capabilities::scheduling`](super::Capabilities::scheduling).
+    fn rate_limits(&self) -> Answer<'_, Vec<RateLimit>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
 
     /// Applies one step of an admin action, such as a requeue, and updates the action's audit log entry in the same
     /// transaction. Then wakes the workers, as publishing an event does. Returns the updated entry.

@@ -1,0 +1,109 @@
+//! Fetches from the queues of scheduled handlers. The dispatcher chooses the queues and keeps their cursors.
+//!
+//! The queries share the turn's one command, so they cannot name their index. They sort by `q`, which only the index
+//! `queued` can do without reading everything, so the planner prefers that index.
+
+use mongodb::bson::{Bson, RawDocument, doc};
+use relaybus::store::queues::{QueueClaim, QueueEntry, QueueId, QueueSearch, SEARCH_STEP};
+use relaybus::{Result, clock::Timestamp};
+
+use crate::mongodb::connection::commands::Query;
+use crate::mongodb::documents::{id_of, long, number_at};
+use crate::mongodb::inner::Inner;
+use crate::mongodb::lease::session::MongoSession;
+
+impl Inner {
+    /// One query for each read of the claim.
+    pub(super) fn queue_reads(
+        &self,
+        session: &MongoSession,
+        claim: &QueueClaim,
+        now: i64,
+    ) -> Vec<Query<'_>> {
+        let handler = session.handlers.get(&claim.handler).filter(|handler| {
+            !handler.buckets.claimed().is_empty()
+                && !session.paused.set.blocks(&claim.handler, None)
+        });
+        let Some(handler) = handler else {
+            return Vec::new();
+        };
+        let held: Vec<Bson> = handler.held.unkeyed.values().map(id_of).collect();
+        let reads = claim
+            .reads
+            .iter()
+            .filter(|read| read.limit > 0)
+            .map(|read| {
+                let queue = (read.queue != QueueId::default()).then(|| read.queue.as_str());
+                let from = read
+                    .after
+                    .map_or(i64::MIN, |(due_at, _)| due_at.as_micros());
+                let mut filter = doc! {
+                    "h": claim.handler.as_str(), "q": queue, "u": { "$gte": from, "$lte": now },
+                    "l": { "$in": handler.claimed() }, "n": { "$gte": i64::MIN },
+                };
+                if !held.is_empty() {
+                    filter.insert("_id", doc! { "$nin": &held });
+                }
+                if !claim.skipped_tenants.is_empty() {
+                    filter.insert("tn", doc! { "$nin": &claim.skipped_tenants });
+                }
+                self.server
+                    .query(filter)
+                    .first(read.limit, doc! { "h": 1, "q": 1, "u": 1 })
+            });
+        reads.collect()
+    }
+
+    /// The query of a search for the oldest due deliveries. Its results carry the search's `place` in the request.
+    pub(super) fn oldest_queued(&self, search: &QueueSearch, place: usize, now: i64) -> Query<'_> {
+        let fields = doc! { "_id": 0, "is": "queued", "search": { "$literal": long(place) }, "q": 1, "u": 1 };
+        self.server
+            .query(doc! { "h": search.handler.as_str(), "u": { "$lte": now } })
+            .first(SEARCH_STEP, doc! { "u": 1 })
+            .then(doc! { "$project": fields })
+    }
+
+    /// The first delivery of each queue after `after`. The server jumps from queue to queue in the index.
+    pub(super) async fn first_of_queues(
+        &self,
+        session: &MongoSession,
+        search: &QueueSearch,
+        after: &QueueId,
+    ) -> Result<Vec<QueueEntry>> {
+        let mut commands = self.server.to("claim deliveries").within(session.limit());
+        let of = |queue: Bson| {
+            let any = doc! { "$gte": i64::MIN };
+            let filter = doc! { "h": search.handler.as_str(), "q": queue, "u": &any, "n": any };
+            self.server
+                .query(filter)
+                .then(doc! { "$sort": { "h": 1, "q": 1, "u": 1 } })
+        };
+        let named = of(doc! { "$gt": after.as_str() }.into())
+            .then(doc! { "$group": { "_id": "$q", "u": { "$first": "$u" } } })
+            .first(SEARCH_STEP, doc! { "_id": 1 })
+            .then(doc! { "$project": { "q": "$_id", "u": 1 } });
+        let mut found = commands.ask_by("queued", named).await?;
+        // The default queue has no name in the documents.
+        if *after < QueueId::default() {
+            let first = of(Bson::Null)
+                .then(doc! { "$limit": 1 })
+                .then(doc! { "$project": { "u": 1 } });
+            found.extend(commands.ask_by("queued", first).await?);
+        }
+        let mut entries: Vec<QueueEntry> = found.iter().filter_map(|one| entry_in(one)).collect();
+        entries.sort_by(|one, other| one.queue.cmp(&other.queue));
+        entries.truncate(SEARCH_STEP);
+        Ok(entries)
+    }
+}
+
+pub(super) fn entry_in(document: &RawDocument) -> Option<QueueEntry> {
+    let queue = document
+        .get_str("q")
+        .map(QueueId::stored)
+        .unwrap_or_default();
+    Some(QueueEntry::new(
+        queue,
+        Timestamp::from_micros(number_at(document, "u")?),
+    ))
+}

@@ -1,0 +1,91 @@
+//! The collection `rate_limits`: one document for a handler, or for one of its tenants, with the field `until`.
+//!
+//! They are not documents of `pauses`, because release 0.2.0 would pause the whole handler for one, and forever.
+
+use mongodb::bson::{Document, RawDocument, doc};
+use relaybus::store::{RateLimit, Settlement};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+
+use super::connection::commands::{Commands, Query};
+use super::documents::number_at;
+use super::error::{UNAUTHORIZED, code_in};
+use super::inner::Inner;
+
+impl Inner {
+    /// Stores the rate limits that these settlements carry, and deletes expired ones.
+    pub(super) async fn add_rate_limits(
+        &self,
+        commands: &mut Commands<'_>,
+        settlements: &[Settlement],
+        now: Timestamp,
+    ) -> Result<()> {
+        let limits = settlements
+            .iter()
+            .filter_map(|settlement| settlement.rate_limit.as_ref());
+        let upserts: Vec<Document> = limits
+            .map(|limit| {
+                let id = doc! { "h": limit.handler.as_str(), "t": limit.tenant_text() };
+                doc! { "q": { "_id": id }, "u": { "$max": { "until": limit.until.as_micros() } }, "upsert": true }
+            })
+            .collect();
+        if upserts.is_empty() {
+            return Ok(());
+        }
+        let expired = doc! { "q": { "until": { "$lt": now.as_micros() } }, "limit": 0 };
+        commands
+            .each("delete", &self.server.rate_limits, vec![expired])
+            .await?;
+        commands
+            .each("update", &self.server.rate_limits, upserts)
+            .await
+            .map(drop)
+    }
+
+    pub(super) fn all_rate_limits(&self) -> Query<'_> {
+        Query::on(&self.server.rate_limits, doc! {}).then(doc! { "$set": { "is": "limit" } })
+    }
+
+    /// For an operator, whose role may list only the collections of a store without scheduling.
+    pub(super) async fn list_rate_limits(&self) -> Result<Vec<RateLimit>> {
+        match self
+            .server
+            .to("list rate limits")
+            .ask(vec![self.all_rate_limits()])
+            .await
+        {
+            Ok(found) => Ok(found.iter().filter_map(|one| rate_limit_in(one)).collect()),
+            Err(error) if !self.options.scheduling && code_in(&error) == Some(UNAUTHORIZED) => {
+                Ok(Vec::new())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Deletes a handler's rate limits, and returns how many it had.
+    pub(super) async fn end_rate_limits(
+        &self,
+        commands: &mut Commands<'_>,
+        handler: &HandlerId,
+    ) -> Result<usize> {
+        // Read outside the transaction, which a missing privilege would abort.
+        if !self
+            .list_rate_limits()
+            .await?
+            .iter()
+            .any(|limit| limit.handler == *handler)
+        {
+            return Ok(0);
+        }
+        let all = doc! { "q": { "_id.h": handler.as_str() }, "limit": 0 };
+        commands
+            .each("delete", &self.server.rate_limits, vec![all])
+            .await
+    }
+}
+
+pub(super) fn rate_limit_in(document: &RawDocument) -> Option<RateLimit> {
+    let id = document.get_document("_id").ok()?;
+    let handler = HandlerId::stored(id.get_str("h").ok()?.to_owned());
+    let until = Timestamp::from_micros(number_at(document, "until")?);
+    Some(RateLimit::new(handler, id.get_str("t").ok()?, until))
+}

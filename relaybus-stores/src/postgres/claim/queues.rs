@@ -1,0 +1,108 @@
+//! Fetches from the queues of scheduled handlers. The dispatcher chooses the queues and keeps their cursors.
+//!
+//! A queued claim completes, records and fences exactly as any other claim. Only its choice of rows differs.
+
+use relaybus::Result;
+use relaybus::clock::Timestamp;
+use relaybus::store::queues::{QueueClaim, QueueEntry, QueueId, QueueSearch, SEARCH_STEP};
+use relaybus::store::{ClaimRequest, TurnRequest};
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+
+use super::answer::{Answer, Ended};
+use super::asks::Cursor;
+use super::statement::{int, long, read_picked};
+use crate::postgres::args::{Binds, Time};
+use crate::postgres::error::{TURN, store_error};
+use crate::postgres::inner::Inner;
+use crate::postgres::lease::session::PostgresSession;
+
+impl Inner {
+    pub(super) async fn send_queued(
+        &self,
+        session: &mut PostgresSession,
+        request: &TurnRequest<'_>,
+        ended: &Ended,
+        claim: &ClaimRequest<'_>,
+        queues: &QueueClaim,
+    ) -> Result<Answer> {
+        let place = session.place_of(&queues.handler).filter(|&place| {
+            session.handlers[place].lanes.claimed().count() > 0
+                && !session.paused.blocks(&queues.handler, None)
+        });
+        let Some(place) = place else {
+            return self.send_settled(session, request, ended).await;
+        };
+        let reads = &queues.reads;
+        let names: Vec<&str> = reads.iter().map(|read| read.queue.as_str()).collect();
+        let limits: Vec<i32> = reads.iter().map(|read| int(read.limit)).collect();
+        let cursors = reads
+            .iter()
+            .map(|read| read.after.unwrap_or((Cursor::START.at, Cursor::START.id)));
+        let (times, ids): (Vec<Time>, Vec<i64>) =
+            cursors.map(|(at, id)| (Time::from(at), id)).unzip();
+        let binds = |session: &PostgresSession, binds: Binds| {
+            let own = &session.handlers[place];
+            binds
+                .bind("late", ended.late.as_slice())
+                .bind("limit", int(claim.limit))
+                .bind("handler", own.id)
+                .bind("mask", own.lanes.claimed().bytes())
+                .bind("queues", names.as_slice())
+                .bind("queue_rows", limits.as_slice())
+                .bind("queue_at", times.as_slice())
+                .bind("queue_id", ids.as_slice())
+                .bind("skipped", queues.skipped_tenants.as_slice())
+                .bind("bytes", long(claim.bytes))
+        };
+        let sent = self.send_turn(session, request, ended, &self.sql.turn_queued, binds);
+        let (summary, rows) = sent.await?;
+        let (mut picked, broken) = read_picked(session, rows)?;
+        for one in &mut picked {
+            let read = usize::try_from(one.run - 1)
+                .ok()
+                .and_then(|index| reads.get(index));
+            one.claimed.queue = read.map(|read| read.queue.clone());
+            // Each delivery is a run of its own.
+            one.run = one.id;
+        }
+        Ok(Answer {
+            summary,
+            picked,
+            broken,
+            ..Answer::default()
+        })
+    }
+
+    pub(super) async fn search_queues(
+        &self,
+        session: &mut PostgresSession,
+        search: &QueueSearch,
+        now: Timestamp,
+    ) -> Result<Vec<QueueEntry>> {
+        let Some(place) = session.place_of(&search.handler) else {
+            return Ok(Vec::new());
+        };
+        let binds = Binds::default()
+            .bind("handler", session.handlers[place].id)
+            .bind("limit", int(SEARCH_STEP));
+        let (statement, binds) = match &search.after {
+            None => (&self.sql.oldest_queued, binds.bind("now", Time::from(now))),
+            Some(after) => (
+                &self.sql.first_of_queues,
+                binds.bind("after", after.as_str()),
+            ),
+        };
+        let rows = session.connection.rows(statement, binds).await;
+        let entries = rows.and_then(|rows| rows.iter().map(entry).collect());
+        entries.map_err(|error| store_error(TURN, error))
+    }
+}
+
+fn entry(row: &PgRow) -> sqlx::Result<QueueEntry> {
+    let due_at: Time = row.try_get_unchecked(1)?;
+    Ok(QueueEntry::new(
+        QueueId::stored(row.try_get(0)?),
+        due_at.into(),
+    ))
+}

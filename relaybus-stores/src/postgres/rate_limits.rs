@@ -1,0 +1,74 @@
+//! The table of rate limits: one row for a handler, or for one of its tenants.
+//!
+//! They are not rows of `pauses`, because release 0.2.0 would pause the whole handler for such a row, and forever.
+
+use relaybus::store::{RateLimit, Settlement};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+
+use super::args::{Binds, Time};
+use super::error::store_error;
+use super::inner::Inner;
+use super::lease::session::PostgresSession;
+
+impl Inner {
+    /// Stores the rate limits that these settlements carry.
+    pub(super) async fn add_rate_limits(
+        &self,
+        session: &mut PostgresSession,
+        settlements: &[Settlement],
+        now: Timestamp,
+    ) -> Result<()> {
+        let (mut handlers, mut tenants, mut ends): (Vec<i16>, Vec<&str>, Vec<Time>) =
+            Default::default();
+        for limit in settlements
+            .iter()
+            .filter_map(|settlement| settlement.rate_limit.as_ref())
+        {
+            if let Some(place) = session.place_of(&limit.handler) {
+                handlers.push(session.handlers[place].id);
+                tenants.push(limit.tenant_text());
+                ends.push(limit.until.into());
+            }
+        }
+        if handlers.is_empty() {
+            return Ok(());
+        }
+        let binds = Binds::default()
+            .bind("handlers", handlers)
+            .bind("tenants", tenants)
+            .bind("ends", ends)
+            .bind("now", Time::from(now));
+        let added = session
+            .connection
+            .rows(&self.sql.add_rate_limits, binds)
+            .await;
+        added
+            .map(drop)
+            .map_err(|error| store_error("store a rate limit", error))
+    }
+
+    pub(super) async fn rate_limits_for(
+        &self,
+        session: &mut PostgresSession,
+    ) -> Result<Vec<RateLimit>> {
+        let rows = session
+            .connection
+            .rows(&self.sql.all_rate_limits, Binds::default())
+            .await;
+        let limits = rows.and_then(|rows| rows.iter().map(rate_limit).collect());
+        limits.map_err(|error| store_error("read the rate limits", error))
+    }
+}
+
+/// Reads a row of `all_rate_limits`.
+pub(super) fn rate_limit(row: &PgRow) -> sqlx::Result<RateLimit> {
+    let until: Time = row.try_get_unchecked("until")?;
+    let handler = HandlerId::stored(row.try_get("handler")?);
+    Ok(RateLimit::new(
+        handler,
+        row.try_get("tenant")?,
+        until.into(),
+    ))
+}

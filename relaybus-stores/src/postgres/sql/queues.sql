@@ -1,0 +1,84 @@
+-- Queues and rate limits. `dead < true` means `NOT dead`. Only the index of queues has this predicate together with
+-- `key IS NULL`, so the planner takes that index for these statements, and never takes it for another.
+
+-- name: turn_queued
+-- A dispatch cycle that claims from the queues of one handler. In a delivery's row, `rn` is the place of its queue in
+-- `queues`. The rows keep the order of the queues because the lateral join is a nested loop.
+-- binds: owner now turn running done_at done_ids done_claims expiry always late limit handler mask
+-- binds: queues queue_rows queue_at queue_id skipped bytes row_at
+{>completed}{>kept}, own AS MATERIALIZED (
+  SELECT unnest(:running::bigint[] || :done_ids::bigint[]) AS id
+), weighed AS MATERIALIZED (
+  SELECT c.*, sum(c.size) OVER (ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before FROM (
+    SELECT h.rn, x.* FROM (
+      SELECT q.*, :mask::bytea AS mask
+      FROM unnest(:queues::text[], :queue_rows::int[], :queue_at::timestamptz[], :queue_id::bigint[]) WITH ORDINALITY AS q(queue, cap, cat, cid, rn)) h
+    CROSS JOIN LATERAL (
+      SELECT d.id, d.event_id, d.handler, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid AS tid FROM {deliveries} d
+      WHERE {>is_queued} AND d.queue = h.queue AND (d.tenant IS NULL OR d.tenant <> ALL(:skipped::text[])) AND {>due_after_cursor}) x
+    LIMIT :limit::int) c
+), picked AS MATERIALIZED (
+  SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint
+), {>recorded}
+SELECT ARRAY(SELECT id FROM done) AS done, {>outcome}, (SELECT count(*) FROM weighed) AS unkeyed, {>is_heavy},
+  {>no_scan}, NULL::boolean AS keyed_due,
+{>no_delivery}
+UNION ALL
+SELECT {>no_summary},
+  k.rn, k.id, k.tid, k.handler, NULL, NULL, k.lane, k.attempts, k.claims, k.available_at,
+  {>picked_events}
+
+-- name: is_queued
+d.handler = :handler::smallint AND d.dead < true AND d.key IS NULL
+
+-- name: oldest_queued
+-- binds: handler limit now
+SELECT d.queue, d.available_at FROM {deliveries} d
+WHERE d.handler = :handler::smallint AND NOT d.dead AND d.key IS NULL AND d.available_at <= :now::timestamptz
+ORDER BY d.available_at, d.id LIMIT :limit::int
+
+-- name: first_of_queues
+-- One index lookup for each queue.
+-- binds: handler limit after
+WITH RECURSIVE q AS (
+  SELECT :after::text COLLATE "C" AS queue, NULL::timestamptz AS available_at, 0 AS n
+  UNION ALL
+  SELECT x.queue, x.available_at, q.n + 1 FROM q CROSS JOIN LATERAL (
+    SELECT d.queue, d.available_at FROM {deliveries} d WHERE {>is_queued} AND d.queue > q.queue
+    ORDER BY d.queue, d.available_at, d.id LIMIT 1) x
+  WHERE q.n < :limit::int
+)
+SELECT queue, available_at FROM q WHERE n > 0 ORDER BY n
+
+-- name: queue_columns
+{#queues}, queue, tenant{/queues}
+
+-- name: queue_of_one
+{#queues},
+  (SELECT {queue_of_headers} FROM (SELECT :headers::json AS headers) one),
+  (SELECT {tenant_of_headers} FROM (SELECT :headers::json AS headers) one){/queues}
+
+-- name: queues_of_batch
+-- The queues and tenants of a batch's events, by id. Unlike a join, a lookup in this object keeps the order of the rows.
+(SELECT jsonb_object_agg(encode(b.id, 'hex'), jsonb_build_array({queue_of_headers}, {tenant_of_headers}))
+  FROM (SELECT unnest(:ids::bytea[]) AS id, unnest(:headers::json[]) AS headers) b WHERE headers IS NOT NULL) -> encode(id, 'hex')
+
+-- name: all_rate_limits
+SELECT h.name AS handler, r.tenant, r.until FROM {rate_limits} r JOIN {handlers} h ON h.id = r.handler
+
+-- name: add_rate_limits
+-- Also deletes expired limits, except those that it is about to write. Rows are locked in one order.
+-- binds: handlers tenants ends now
+WITH n AS MATERIALIZED (
+  SELECT handler, tenant, max(until) AS until
+  FROM unnest(:handlers::smallint[], :tenants::text[], :ends::timestamptz[]) AS t(handler, tenant, until) GROUP BY 1, 2
+), expired AS (
+  DELETE FROM {rate_limits} WHERE ctid = ANY(ARRAY(
+    SELECT ctid FROM {rate_limits} WHERE until < :now::timestamptz AND (handler, tenant) NOT IN (SELECT handler, tenant FROM n)
+    FOR UPDATE SKIP LOCKED))
+)
+INSERT INTO {rate_limits} AS r (handler, tenant, until) SELECT * FROM n ORDER BY 1, 2
+ON CONFLICT (handler, tenant) DO UPDATE SET until = EXCLUDED.until WHERE r.until < EXCLUDED.until
+
+-- name: end_rate_limits
+DELETE FROM {rate_limits} WHERE handler = {>handler_number} RETURNING 1

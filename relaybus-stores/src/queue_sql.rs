@@ -1,0 +1,32 @@
+//! The SQL that derives a delivery's queue from its event's headers. PostgreSQL and SQLite both understand it.
+//!
+//! It repeats `QueueId::of`, so that SQL functions, triggers and older publishers get the same queue. The contract suite
+//! compares the two.
+
+use relaybus::event::{PRIORITY_HEADER, TENANT_HEADER, TENANT_LENGTH};
+
+/// The name of the queue, given an expression for the headers as JSON.
+pub(crate) fn queue_of(headers: &str) -> String {
+    let (priority, tenant) = (priority(headers), tenant(headers));
+    format!(
+        "CASE {priority} WHEN 'high' THEN '0' WHEN 'low' THEN '2' || {tenant} ELSE '1' || {tenant} END"
+    )
+}
+
+/// The tenant of a high-priority delivery, and null for any other. The other queues have their tenant in their name.
+pub(crate) fn tenant_of(headers: &str) -> String {
+    format!(
+        "CASE {} WHEN 'high' THEN {} END",
+        priority(headers),
+        tenant(headers)
+    )
+}
+
+/// `replace` handles the Turkish locale, in which `lower` turns `I` into a dotless letter.
+fn priority(headers: &str) -> String {
+    format!("lower(replace(trim({headers} ->> '{PRIORITY_HEADER}'), 'I', 'i'))")
+}
+
+fn tenant(headers: &str) -> String {
+    format!("coalesce(substr({headers} ->> '{TENANT_HEADER}', 1, {TENANT_LENGTH}), '')")
+}

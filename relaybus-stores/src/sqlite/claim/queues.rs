@@ -1,0 +1,81 @@
+//! Fetches from the queues of scheduled handlers. The dispatcher chooses the queues.
+//!
+//! A queued claim is an ordinary turn whose candidates come from the table `queued`. That table also has the heads of
+//! keys, so a claim without queues leaves scheduled handlers out.
+
+use relaybus::event::Priority;
+use relaybus::store::Run;
+use relaybus::store::queues::{QueueClaim, QueueEntry, QueueId, QueueSearch, SEARCH_STEP};
+use relaybus::{Result, clock::Timestamp};
+use sqlx::Row;
+use sqlx::sqlite::SqliteRow;
+
+use super::paused::KeyList;
+use crate::sqlite::args::{Binds, integer, json_list};
+use crate::sqlite::connection::call::rows;
+use crate::sqlite::inner::Inner;
+
+impl Inner {
+    pub(super) async fn search_queues(
+        &self,
+        search: &QueueSearch,
+        now: Timestamp,
+    ) -> Result<Vec<QueueEntry>> {
+        let binds = Binds::default()
+            .with("handler", search.handler.as_str())
+            .with("limit", integer(SEARCH_STEP));
+        let (statement, binds) = match &search.after {
+            None => (
+                &self.sql.queues.oldest_queued,
+                binds.with("now", now.as_micros()),
+            ),
+            Some(after) => (
+                &self.sql.queues.first_of_queues,
+                binds.with("after", after.as_str()),
+            ),
+        };
+        let outcomes = self.read(statement, binds).await?;
+        self.column(rows(&outcomes).iter().map(entry).collect())
+    }
+}
+
+fn entry(row: &SqliteRow) -> sqlx::Result<QueueEntry> {
+    Ok(QueueEntry::new(
+        QueueId::stored(row.try_get(0)?),
+        Timestamp::from_micros(row.try_get(1)?),
+    ))
+}
+
+/// Adds the binds of `queued_candidates`, in a text with room for so many reads.
+pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, room: usize) {
+    binds.push("handler", claim.handler.as_str());
+    binds.push(
+        "skipped",
+        json_list(claim.skipped_tenants.iter().map(String::as_str)),
+    );
+    binds.push("paused", paused);
+    for place in 0..room {
+        let read = claim.reads.get(place);
+        // SQLite keeps no entries of deleted rows, so only a queue with skipped tenants gains from its cursor. The
+        // default queue must ignore it, because a key's next head can be older than the previous one.
+        let cursor = read
+            .filter(|read| read.queue.priority() == Priority::High)
+            .and_then(|read| read.after);
+        binds.push("reads.queue", read.map(|read| read.queue.as_str()));
+        binds.push(
+            "reads.from",
+            cursor.map_or(i64::MIN, |(due_at, _)| due_at.as_micros()),
+        );
+        binds.push("reads.limit", read.map_or(0, |read| integer(read.limit)));
+    }
+}
+
+/// Tells each run its queue. The triggers derive the same queue from the same headers.
+pub(super) fn name_queues(runs: &mut [Run]) {
+    for head in runs.iter_mut().filter_map(|run| run.deliveries.first_mut()) {
+        head.queue = Some(match head.lease.key {
+            Some(_) => QueueId::default(),
+            None => QueueId::of(&head.event.headers),
+        });
+    }
+}

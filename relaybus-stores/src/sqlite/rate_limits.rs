@@ -1,0 +1,97 @@
+//! The table of rate limits: one row for a handler, or for one of its tenants.
+//!
+//! They are not rows of `pauses`, because release 0.2.0 would pause the whole handler for such a row, and forever.
+
+use relaybus::store::{RateLimit, Settlement};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use sqlx::Row;
+use sqlx::sqlite::{SqliteConnection, SqliteRow};
+
+use super::args::Binds;
+use super::connection::call::{Call, changes, rows, run};
+use super::inner::Inner;
+
+impl Inner {
+    /// Stores the rate limits that these settlements carry.
+    pub(super) async fn add_rate_limits(
+        &self,
+        settlements: &[Settlement],
+        now: Timestamp,
+    ) -> Result<()> {
+        let limits = settlements
+            .iter()
+            .filter_map(|settlement| settlement.rate_limit.as_ref());
+        let calls: Vec<Call> = limits
+            .map(|limit| {
+                let binds = Binds::default()
+                    .with("now", now.as_micros())
+                    .with("handler", limit.handler.as_str())
+                    .with("tenant", limit.tenant_text())
+                    .with("until", limit.until.as_micros());
+                Call::new(&self.sql.queues.add_rate_limit, binds)
+            })
+            .collect();
+        if !calls.is_empty() {
+            self.write_together("store a rate limit", calls).await?;
+        }
+        Ok(())
+    }
+
+    /// For a worker, whose file has the table.
+    pub(super) async fn read_rate_limits(&self) -> Result<Vec<RateLimit>> {
+        let outcomes = self
+            .read(&self.sql.queues.all_rate_limits, Binds::default())
+            .await?;
+        self.column(rows(&outcomes).iter().map(rate_limit).collect())
+    }
+
+    /// For an operator, who need not know whether the file has scheduling.
+    pub(super) async fn list_rate_limits(&self) -> Result<Vec<RateLimit>> {
+        let table = self.ask(
+            &self.sql.fixed.has_rate_limits,
+            Binds::default(),
+            |_| Ok(()),
+        );
+        if table.await?.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.ask(
+            &self.sql.queues.all_rate_limits,
+            Binds::default(),
+            rate_limit,
+        )
+        .await
+    }
+
+    /// Deletes a handler's rate limits, and returns how many it had.
+    pub(super) async fn end_rate_limits(
+        &self,
+        connection: &mut SqliteConnection,
+        handler: &HandlerId,
+    ) -> sqlx::Result<u64> {
+        let table = run(
+            connection,
+            Call::new(&self.sql.fixed.has_rate_limits, Binds::default()),
+        )
+        .await?;
+        if rows(&table).is_empty() {
+            return Ok(0);
+        }
+        let binds = Binds::default().with("handler", handler.as_str());
+        let outcomes = run(
+            connection,
+            Call::new(&self.sql.queues.end_rate_limits, binds),
+        )
+        .await?;
+        Ok(changes(&outcomes, 0))
+    }
+}
+
+fn rate_limit(row: &SqliteRow) -> sqlx::Result<RateLimit> {
+    let until = Timestamp::from_micros(row.try_get(2)?);
+    Ok(RateLimit::new(
+        HandlerId::stored(row.try_get(0)?),
+        row.try_get(1)?,
+        until,
+    ))
+}

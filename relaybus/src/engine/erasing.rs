@@ -1,0 +1,89 @@
+//! Erases the payloads of finished events, if the retention option `payloads` asks for it.
+//!
+//! Each bus collects the events whose deliveries it has finished, and erases them in batches. The store skips an event
+//! that has other unfinished deliveries; the bus that finishes the last one erases it. The regular purge walks over all
+//! events, and erases what a crash or an operator has left behind.
+
+use std::sync::{Mutex, PoisonError};
+
+use tokio::sync::Notify;
+
+use super::{Engine, RetainPayloads};
+use crate::error::Result;
+use crate::event::EventId;
+use crate::store::{EraseRequest, EventStore};
+
+/// The number of collected events at which they are erased early.
+const BATCH: usize = 10_000;
+/// If erasing falls this far behind, further events are left to the purge, so that memory stays bounded.
+const MAX_COLLECTED: usize = 10 * BATCH;
+/// The number of events in one store call.
+const CALL: usize = 2_000;
+
+/// The events of which this bus has finished a delivery since it last erased payloads.
+#[derive(Debug, Default)]
+pub(crate) struct FinishedEvents {
+    ids: Mutex<Vec<EventId>>,
+    full: Notify,
+}
+
+impl FinishedEvents {
+    /// Waits until a whole batch has been collected.
+    pub(crate) async fn full(&self) {
+        self.full.notified().await;
+    }
+
+    fn add(&self, id: &EventId) {
+        let mut ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
+        if ids.len() < MAX_COLLECTED {
+            ids.push(id.clone());
+        }
+        if ids.len() == BATCH {
+            self.full.notify_one();
+        }
+    }
+
+    fn take(&self) -> Vec<EventId> {
+        std::mem::take(&mut self.ids.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Engine {
+    pub(crate) fn erases_payloads(&self) -> bool {
+        self.options.retention.payloads != RetainPayloads::All
+    }
+
+    /// Records that a delivery of the event has completed or has been dead-lettered.
+    pub(crate) fn delivery_finished(&self, event: &EventId) {
+        if self.erases_payloads() {
+            self.finished_events.add(event);
+        }
+    }
+
+    /// Erases the collected events.
+    pub(crate) async fn erase_finished(&self) -> Result {
+        self.erase(&self.finished_events.take()).await
+    }
+
+    /// Erases every finished event in the store.
+    pub(crate) async fn erase_all(&self) -> Result {
+        let mut after: Option<String> = None;
+        loop {
+            let page = self.store.unerased_events(after.as_deref()).await?;
+            self.erase(&page.items).await?;
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn erase(&self, events: &[EventId]) -> Result {
+        for events in events.chunks(CALL) {
+            let mut request = EraseRequest::new(events);
+            request.keeps_dead = self.options.retention.payloads != RetainPayloads::None;
+            self.store.erase_payloads(&request).await?;
+        }
+        Ok(())
+    }
+}

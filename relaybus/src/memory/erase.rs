@@ -1,0 +1,51 @@
+//! Erases the payloads of finished events.
+
+use std::sync::Arc;
+
+use super::state::{State, Status};
+use crate::envelope::RawPayload;
+use crate::event::{EventId, Headers};
+use crate::store::operate::Page;
+use crate::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
+
+/// The number of events that one page looks at.
+const PAGE: usize = 2_000;
+
+impl State {
+    pub(super) fn erase_payloads(&mut self, request: &EraseRequest<'_>) -> u64 {
+        let needs_payload = |status: Status| match status {
+            Status::Pending | Status::Processing { .. } => true,
+            Status::Dead { is_parked, .. } => is_parked || request.keeps_dead,
+            Status::Completed { .. } => false,
+        };
+        let mut erased = 0;
+        for id in request.events {
+            if let Some(row) = self
+                .ids
+                .get(id)
+                .and_then(|position| self.events.get_mut(position))
+                && row.event.headers.as_json() != ERASED_HEADERS
+                && !row
+                    .deliveries
+                    .iter()
+                    .any(|delivery| needs_payload(delivery.status))
+            {
+                let event = Arc::make_mut(&mut row.event);
+                event.payload = RawPayload::stored(ERASED_PAYLOAD);
+                event.headers = Headers::stored(ERASED_HEADERS.to_owned());
+                erased += 1;
+            }
+        }
+        erased
+    }
+
+    pub(super) fn unerased_events(&self, after: Option<&str>) -> Page<EventId> {
+        let from: i64 = after.and_then(|text| text.parse().ok()).unwrap_or(0);
+        let mut rows = self.events.range(from..);
+        let events = rows.by_ref().take(PAGE).map(|(_, row)| &row.event);
+        let unerased = events.filter(|event| event.headers.as_json() != ERASED_HEADERS);
+        let items = unerased.map(|event| event.id.clone()).collect();
+        let next = rows.next().map(|(position, _)| position.to_string());
+        Page { items, next }
+    }
+}

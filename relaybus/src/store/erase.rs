@@ -1,0 +1,32 @@
+//! The request to erase the payloads of finished events, and what an erased event contains.
+
+use crate::event::EventId;
+
+/// The payload of an erased event, as JSON text.
+pub const ERASED_PAYLOAD: &str = r#""erased""#;
+/// The headers of an erased event, as JSON text.
+pub const ERASED_HEADERS: &str = r#"{"relaybus-erased":"true"}"#;
+/// The header that marks an erased event.
+pub(crate) const ERASED_HEADER: &str = "relaybus-erased";
+
+/// The events whose payloads [`EventStore::erase_payloads`](super::EventStore::erase_payloads) erases if they are
+/// finished.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct EraseRequest<'a> {
+    /// The events. Unknown and already erased events are ignored.
+    pub events: &'a [EventId],
+    /// Whether an event with a dead letter keeps its payload. A dead letter that parks its key always keeps it.
+    pub keeps_dead: bool,
+}
+
+impl<'a> EraseRequest<'a> {
+    /// Creates a request that keeps the payloads of dead letters.
+    #[must_use]
+    pub fn new(events: &'a [EventId]) -> Self {
+        Self {
+            events,
+            keeps_dead: true,
+        }
+    }
+}
