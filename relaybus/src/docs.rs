@@ -19,6 +19,9 @@ macro_rules! page {
         #[doc = "[publishing]: crate::docs::publishing"]
         #[doc = "[handlers]: crate::docs::handlers"]
         #[doc = "[subscriptions]: crate::docs::subscriptions"]
+        #[doc = "[scheduling]: crate::docs::scheduling"]
+        #[doc = "[rate-limits]: crate::docs::rate_limits"]
+        #[doc = "[data-at-rest]: crate::docs::data_at_rest"]
         #[doc = "[testing]: crate::docs::testing"]
         #[doc = "[catalogs]: crate::docs::catalogs"]
         #[doc = "[brokers]: crate::docs::brokers"]
@@ -55,6 +58,9 @@ page!(comparison, include_str!("../docs/comparison.md"));
 page!(publishing, include_str!("../docs/publishing.md"));
 page!(handlers, include_str!("../docs/handlers.md"));
 page!(subscriptions, include_str!("../docs/subscriptions.md"));
+page!(scheduling, include_str!("../docs/scheduling.md"));
+page!(rate_limits, include_str!("../docs/rate-limits.md"));
+page!(data_at_rest, include_str!("../docs/data-at-rest.md"));
 page!(testing, include_str!("../docs/testing.md"));
 page!(catalogs, include_str!("../docs/catalogs.md"));
 page!(brokers, include_str!("../docs/brokers.md"));
