@@ -21,6 +21,7 @@ mod pages;
 mod postgres;
 mod processes;
 mod results;
+mod scheduling;
 mod sqlite;
 
 use std::time::Duration;
@@ -71,6 +72,11 @@ fn main() -> Result<(), BoxError> {
         let measure = || mongodb::pages(smoke);
         run_group("mongodb-pages", mongodb::version()?, smoke, &measure)?;
     }
+    #[cfg(feature = "mongodb")]
+    if is_wanted("mongodb-scheduling") {
+        let measure = || mongodb::scheduling(smoke);
+        run_group("mongodb-scheduling", mongodb::version()?, smoke, &measure)?;
+    }
     #[cfg(feature = "postgres")]
     for group in postgres::GROUPS.iter().filter(|group| is_wanted(group)) {
         if !(smoke && wanted.is_empty() && postgres::is_slow(group)) {
@@ -84,7 +90,7 @@ fn main() -> Result<(), BoxError> {
 fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), BoxError> {
     let scale = |count: usize| if smoke { count / 100 } else { count };
     let rounds: usize = if smoke { 1 } else { 5 };
-    let groups: [(&str, &dyn Fn() -> Outcome); 10] = [
+    let groups: [(&str, &dyn Fn() -> Outcome); 11] = [
         ("memory-200", &|| {
             memory::deliveries(scale(1_000_000), None, 200, rounds)
         }),
@@ -100,6 +106,7 @@ fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), Box
             sqlite::backlog(scale(1_000_000).max(10_000))
         }),
         ("sqlite-pages", &|| pages::on_sqlite(smoke)),
+        ("sqlite-scheduling", &|| sqlite::scheduling(smoke)),
         ("sqlite-processes", &|| {
             processes::fairness(Duration::from_millis(if smoke { 200 } else { 5_000 }))
         }),

@@ -12,7 +12,7 @@ use mongodb::bson::{Document, Uuid, doc};
 use mongodb::options::{ClientOptions, ReadConcern, WriteConcern};
 use mongodb::{Client, Collection, Database, IndexModel};
 use relaybus::store::{
-    AppendBatch, EventStore, HandleOf, HandlerSlots, IsolationLevel, StoreTransaction,
+    AnyStore, AppendBatch, EventStore, HandleOf, HandlerSlots, IsolationLevel, StoreTransaction,
     TransactionOptions,
 };
 use relaybus::{BoxError, Envelope, Event, Handler, RelayBus, registry::HandlerId};
@@ -23,6 +23,7 @@ use crate::backlog::{Worker, fill};
 use crate::effort::{Effort, Watch, median};
 use crate::events::{HANDLER, HEADERS, PAYLOAD, event, id, runtime};
 use crate::figures::{Figure, Outcome};
+use crate::scheduling;
 
 /// The variable that tells where the server is.
 const SERVER: &str = "RELAYBUS_BENCH_MONGODB_URL";
@@ -307,4 +308,22 @@ async fn database() -> Result<Database, BoxError> {
     let mut options = ClientOptions::parse(url).await?;
     options.write_concern = Some(WriteConcern::majority());
     Ok(Client::with_options(options)?.database(DATABASE))
+}
+
+/// Priorities and tenants.
+pub(crate) fn scheduling(smoke: bool) -> Outcome {
+    runtime()?.block_on(async { scheduling::measure(database().await?, smoke).await })
+}
+
+impl scheduling::Database for Database {
+    const EVENTS: usize = 2_000;
+
+    async fn empty(&mut self) -> Result<(), BoxError> {
+        Ok(Database::drop(self).await?)
+    }
+
+    async fn open(&self, scheduling: bool) -> Result<AnyStore, BoxError> {
+        let options = MongoOptions::new().database(DATABASE).scheduling(scheduling);
+        Ok(AnyStore::new(Arc::new(options.connect(&std::env::var(SERVER)?).await?)))
+    }
 }

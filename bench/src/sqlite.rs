@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use relaybus::store::{
-    AppendBatch, ClaimRequest, Completed, HandlerSlots, NewEvent, RunPart, SessionRequest, Turn,
+    AnyStore, AppendBatch, ClaimRequest, Completed, HandlerSlots, NewEvent, RunPart, SessionRequest, Turn,
     TurnRequest,
 };
 use relaybus::{clock::Timestamp, event::OrderingKey, registry::HandlerId, store::EventStore};
@@ -19,6 +19,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Executor, SqlSafeStr};
 use crate::effort::{Effort, Watch, median};
 use crate::events::{HANDLER, HEADERS, PAYLOAD, event, id, runtime};
 use crate::figures::{Figure, Outcome};
+use crate::scheduling;
 
 struct Bench {
     store: SqliteStore,
@@ -370,5 +371,24 @@ impl Bench {
             .await?;
         assert_eq!(turn.runs.len(), 1, "the head is held");
         Ok(())
+    }
+}
+
+/// Priorities and tenants.
+pub(crate) fn scheduling(smoke: bool) -> Outcome {
+    runtime()?.block_on(scheduling::measure(tempfile::tempdir()?, smoke))
+}
+
+impl scheduling::Database for tempfile::TempDir {
+    const EVENTS: usize = 20_000;
+
+    async fn empty(&mut self) -> Result<(), relaybus::BoxError> {
+        *self = tempfile::tempdir()?;
+        Ok(())
+    }
+
+    async fn open(&self, scheduling: bool) -> Result<AnyStore, relaybus::BoxError> {
+        let builder = SqliteStore::builder(self.path().join("bench.db")).scheduling(scheduling);
+        Ok(AnyStore::new(Arc::new(builder.build().await?)))
     }
 }

@@ -27,6 +27,7 @@ struct Reading {
 struct Waiting {
     count: u64,
     oldest_age: Duration,
+    rate_limits: u64,
 }
 
 impl Backlog {
@@ -41,6 +42,11 @@ impl Backlog {
             names::HANDLER_OLDEST_AGE,
             |waiting| waiting.oldest_age.as_secs_f64(),
         );
+        backlog.gauge(meter, names::HANDLER_RATE_LIMITS, |reading, gauge| {
+            for (handler, waiting) in &reading.by_handler {
+                gauge.observe(waiting.rate_limits as f64, &[text(names::HANDLER, handler)]);
+            }
+        });
         backlog
     }
 
@@ -89,6 +95,7 @@ impl Backlog {
         reading.all = Waiting {
             count: report.statistics.pending,
             oldest_age: report.oldest_age,
+            rate_limits: 0,
         };
         // A store does not name a queue that has run empty: its line goes to zero.
         for waiting in reading.by_handler.values_mut() {
@@ -101,10 +108,14 @@ impl Backlog {
             let waiting = Waiting {
                 count: queue.waiting.number(),
                 oldest_age: age.unwrap_or_default(),
+                rate_limits: 0,
             };
             reading
                 .by_handler
                 .insert(queue.handler.to_string(), waiting);
+        }
+        for limit in report.rate_limits {
+            reading.by_handler.entry(limit.handler.to_string()).or_default().rate_limits += 1;
         }
     }
 

@@ -47,6 +47,7 @@ pub const METRICS: &[Metric] = &[
     OLDEST_AGE,
     HANDLER_WAITING,
     HANDLER_OLDEST_AGE,
+    HANDLER_RATE_LIMITS,
     FAILURES,
 ];
 
@@ -197,6 +198,14 @@ pub const HANDLER_WAITING: Metric = Metric {
     kind: Kind::Gauge,
     unit: "{delivery}",
     description: "Due deliveries that are waiting, per handler",
+    attributes: &[HANDLER],
+};
+/// The number of rate limits that are in force on a handler or on its tenants.
+pub const HANDLER_RATE_LIMITS: Metric = Metric {
+    name: "relaybus.handler.rate_limits",
+    kind: Kind::Gauge,
+    unit: "{limit}",
+    description: "Rate limits that are in force, per handler",
     attributes: &[HANDLER],
 };
 /// How long the oldest due delivery has been waiting, per handler.

@@ -26,6 +26,8 @@ const FILES: &[(&str, &str)] = &[
         "operate",
         concat!(
             include_str!("../src/store_suite/operate/changes.rs"),
+            include_str!("../src/store_suite/operate/erase.rs"),
+            include_str!("../src/store_suite/operate/queues.rs"),
             include_str!("../src/store_suite/operate/explain.rs"),
             include_str!("../src/store_suite/operate/hand_over.rs"),
             include_str!("../src/store_suite/operate/lists.rs"),

@@ -13,6 +13,7 @@ mod peers;
 mod plot;
 mod publish;
 mod report;
+mod scheduling;
 mod server;
 mod watched;
 mod watching;
@@ -34,6 +35,7 @@ pub(crate) const GROUPS: &[&str] = &[
     "postgres-claims",
     "postgres-latency",
     "postgres-workers",
+    "postgres-scheduling",
     "postgres-watched",
     "postgres-pages",
     "postgres-peers",
@@ -103,6 +105,7 @@ async fn group_of(
         "postgres-claims" => claims::run(server, rounds.min(3), percent).await,
         "postgres-latency" => latency::run(server, rounds.min(3), percent).await,
         "postgres-workers" => workers::run(server, rounds.min(3), percent).await,
+        "postgres-scheduling" => scheduling::run(server, percent < 100).await,
         "postgres-watched" => watched::cost(server, (rounds * rounds).min(24), percent).await,
         "postgres-pages" => watched::pages(server, percent).await,
         "postgres-peers" => peers::run(server, run, rounds.min(2), percent).await,

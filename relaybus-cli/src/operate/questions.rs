@@ -178,7 +178,7 @@ async fn handlers(
     );
     let mut text = tables.handlers(std::slice::from_ref(view), &overview.figures);
     for part in [
-        views::handler(view),
+        views::handler(view, overview.read_at),
         tables.deliveries(&next.items),
         tables.kinds(&errors.kinds),
     ] {

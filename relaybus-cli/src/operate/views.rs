@@ -5,6 +5,8 @@ use relaybus::admin::{
     ActionRecord, Count, Delivery, DeliveryStatus, Explanation, Found, HandlerState, HandlerView,
     Overview, Plan, Why,
 };
+use relaybus::clock::Timestamp;
+use relaybus::store::RateLimit;
 
 use super::tables::{self, Tables, or_dash};
 use super::text::{Text, Tone};
@@ -44,6 +46,14 @@ pub(super) fn totals(
     )
 }
 
+/// How many rate limits `status` lists. A provider may limit thousands of tenants at once.
+const RATE_LIMITS_SHOWN: usize = 10;
+
+fn rate_limit(limit: &RateLimit, now: Timestamp) -> String {
+    let what = limit.tenant.as_ref().map_or("all tenants".to_owned(), |tenant| format!("tenant {tenant}"));
+    format!("{what}, until {}", time(limit.until, now))
+}
+
 pub(super) fn status(overview: &Overview, width: usize) -> Text {
     let mut text = Text::of(title(overview));
     text.heading(if overview.needs.is_empty() {
@@ -65,6 +75,17 @@ pub(super) fn status(overview: &Overview, width: usize) -> Text {
         .line(format!("  {:indent$}  {}", "", need.detail))
         .toned(Tone::Command, format!("  {:indent$}  {}", "", need.command));
     }
+    let mut limits = overview.handlers.iter().flat_map(|view| &view.rate_limits).peekable();
+    if limits.peek().is_some() {
+        text.heading("RATE LIMITS");
+    }
+    for limit in limits.by_ref().take(RATE_LIMITS_SHOWN) {
+        let wait = span(limit.until.since(overview.read_at));
+        text.line(format!("  {}, {}, for another {wait}", limit.handler, rate_limit(limit, overview.read_at)));
+    }
+    if let more @ 1.. = limits.count() {
+        text.line(format!("  and {more} more: `relaybus handlers <id>` lists those of one handler"));
+    }
     text.line("").line(totals(overview));
     let troubled = overview
         .handlers
@@ -80,7 +101,7 @@ pub(super) fn status(overview: &Overview, width: usize) -> Text {
     text
 }
 
-pub(super) fn handler(view: &HandlerView) -> Text {
+pub(super) fn handler(view: &HandlerView, now: Timestamp) -> Text {
     let mut text = Text::default();
     let mut fact = |name: &str, value: String| _ = text.line(format!("{name:9} {value}"));
     if let Some(policy) = &view.policy {
@@ -123,6 +144,9 @@ pub(super) fn handler(view: &HandlerView) -> Text {
             "paused",
             format!("{what}, by {}: {}", pause.actor, pause.reason),
         );
+    }
+    for limit in &view.rate_limits {
+        fact("limited", rate_limit(limit, now));
     }
     text
 }

@@ -179,10 +179,10 @@ async fn gauges_follow_the_backlog_and_are_absent_when_nobody_knows_it() {
     bus.publish_detached(Placed {}).delay("31s").await.unwrap();
     assert_eq!(gauges(), [""; 0]);
     pass(35).await;
-    assert_eq!(gauges(), [": 2", ": 30", "ship: 1", "ship: 30"]);
+    assert_eq!(gauges(), [": 2", ": 30", "ship: 1", "ship: 30", "ship: 0"]);
     bus.drain().await.unwrap();
     pass(30).await;
-    assert_eq!(gauges(), [": 0", ": 0", "ship: 0", "ship: 0"]);
+    assert_eq!(gauges(), [": 0", ": 0", "ship: 0", "ship: 0", "ship: 0"]);
 
     bus.store()
         .faults()
@@ -197,4 +197,28 @@ async fn gauges_follow_the_backlog_and_are_absent_when_nobody_knows_it() {
     drop(bus);
     pass(1).await;
     assert_eq!(gauges(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_limit_is_counted_while_it_lasts() {
+    let meters = Meters::new();
+    let limit = async |_: Envelope<Placed>, _| -> relaybus::Result {
+        Err(relaybus::Error::rate_limited(std::time::Duration::from_secs(50)))
+    };
+    let bus = RelayBus::builder(MemoryStore::new())
+        .clock(clock())
+        .observer(meters.telemetry().observer())
+        .backlog_interval("30s")
+        .dispatcher(DispatcherOptions::default().enabled(false))
+        .handler(Handler::new("ship", limit))
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    bus.publish_detached(Placed {}).await.unwrap();
+    bus.drain().await.unwrap();
+    pass(35).await;
+    assert_eq!(meters.series(names::HANDLER_RATE_LIMITS), ["ship: 1"]);
+    pass(30).await;
+    assert_eq!(meters.series(names::HANDLER_RATE_LIMITS), ["ship: 0"]);
+    bus.stop().await.unwrap();
 }

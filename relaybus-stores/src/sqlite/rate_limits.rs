@@ -37,14 +37,6 @@ impl Inner {
         Ok(())
     }
 
-    /// For a worker, whose file has the table.
-    pub(super) async fn read_rate_limits(&self) -> Result<Vec<RateLimit>> {
-        let outcomes = self
-            .read(&self.sql.queues.all_rate_limits, Binds::default())
-            .await?;
-        self.column(rows(&outcomes).iter().map(rate_limit).collect())
-    }
-
     /// For an operator, who need not know whether the file has scheduling.
     pub(super) async fn list_rate_limits(&self) -> Result<Vec<RateLimit>> {
         let table = self.ask(
@@ -87,7 +79,7 @@ impl Inner {
     }
 }
 
-fn rate_limit(row: &SqliteRow) -> sqlx::Result<RateLimit> {
+pub(super) fn rate_limit(row: &SqliteRow) -> sqlx::Result<RateLimit> {
     let until = Timestamp::from_micros(row.try_get(2)?);
     Ok(RateLimit::new(
         HandlerId::stored(row.try_get(0)?),

@@ -16,6 +16,7 @@ use crate::proxy::{Fault, is_in_transaction};
 #[derive(Default)]
 struct Factory {
     history: bool,
+    scheduling: bool,
     places: Mutex<Vec<Place>>,
 }
 
@@ -23,7 +24,8 @@ impl Factory {
     async fn open(&self, database: &str) -> MongoStore {
         let options = MongoOptions::new()
             .database(database)
-            .completion_history(self.history);
+            .completion_history(self.history)
+.scheduling(self.scheduling);
         let (client, proxy) = proxied_client(url()).await;
         let mut commits = 0;
         proxy.harm(move |name, command| match name {
@@ -33,6 +35,8 @@ impl Factory {
             }
             // Reports have no fence: a late one is mended by the next.
             _ if command.get_str(name).ok() == Some("relaybus_reports") => None,
+            // A late rate limit restores one that a resume has ended, until it expires.
+            _ if command.get_str(name).ok() == Some("relaybus_rate_limits") => None,
             "update" | "delete" if !is_in_transaction(command) => Some(Fault::Twice),
             _ => None,
         });
@@ -58,5 +62,5 @@ impl StoreFactory for Factory {
 
 store_contract! {
     mod with_faults;
-    factory = Factory { history: relaybus_servers::halves::is_second(), ..Factory::default() };
+    factory = Factory { history: relaybus_servers::halves::is_second(), scheduling: relaybus_servers::halves::has_scheduling(), ..Factory::default() };
 }

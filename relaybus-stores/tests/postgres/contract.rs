@@ -8,7 +8,9 @@ use crate::kit::{SchemaFactory, builder};
 relaybus_testing::store_contract! {
     mod direct;
     factory = if halves::is_second() {
-        SchemaFactory::new(|schema| builder(schema).completion_history(true))
+        SchemaFactory::new(|schema| builder(schema).completion_history(true).scheduling(true))
+    } else if halves::has_scheduling() {
+ SchemaFactory::new(|schema| builder(schema).scheduling(true))
     } else {
         SchemaFactory::new(builder)
     };

@@ -1,4 +1,4 @@
-//! The contract suite, without and with a completion history; its peers are stores with
+//! The contract suite, without and with a completion history and scheduling; its peers are stores with
 //! connections of their own.
 
 use std::path::Path;
@@ -28,6 +28,7 @@ impl SqliteFactory {
     async fn open(&self, path: &Path) -> SqliteStore {
         SqliteStore::builder(path)
             .completion_history(self.history)
+            .scheduling(self.history)
             .build()
             .await
             .expect("a store")

@@ -273,6 +273,16 @@ macro_rules! store_cases {
                 a_page_goes_on_where_the_last_one_ended
                 a_paused_handler_starts_nothing
                 a_paused_key_holds_up_nothing_else
+                queues_are_read_in_the_given_order
+                any_headers_give_the_queue_that_the_core_expects
+                a_delivery_stays_in_its_queue
+                keys_and_pauses_work_beside_queues
+                a_skipped_tenant_blocks_no_other_in_the_high_queue
+                searches_find_every_queue
+                a_rate_limit_is_shared_until_a_resume
+                only_finished_events_are_erased
+                every_unerased_event_is_listed_once
+                erasing_races_with_a_new_delivery
                 a_parked_key_waits_until_its_dead_letter_is_requeued
                 a_parked_dead_letter_is_counted_as_dead_and_never_purged
                 a_parked_dead_letter_blocks_only_later_deliveries

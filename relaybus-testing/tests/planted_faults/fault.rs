@@ -37,4 +37,5 @@ faults! {
     TakesAnyCursor LocatesOnlyTheUnmoved KeepsFewFailures GivesTheTurnToTheEarliest CountsWithoutEnd HasWildcards
     ChangesBeforeItRecords RepeatsSteps ReplacesEveryReport DeletesTheEndOfARange OverrulesWorkers
     GivesUpWithoutAWord PausesWholeHandlers ResumesWholeHandlers CutsPausedKeys HandsOverWithoutEnd EndsNoSession HidesPauses
+    IgnoresPriorities LosesTheDefaultQueue SkipsNoTenant HidesLowQueues DropsRateLimits ChargesRateLimits KeepsRateLimits ErasesThePending
 }

@@ -9,6 +9,7 @@
 mod append;
 mod fault;
 mod operate;
+mod queues;
 mod settle;
 mod store;
 mod turn;
@@ -171,6 +172,14 @@ planted_faults! {
     it_hands_over_without_end: HandsOverWithoutEnd => operate::a_hand_over_keeps_the_order_of_a_key;
     it_ends_no_session: EndsNoSession => operate::a_session_is_listed_until_it_is_ended;
     it_purges_without_end_for_operators: PurgesWithoutEnd => operate::a_purge_is_recorded;
+    it_ignores_priorities: IgnoresPriorities => operate::queues_are_read_in_the_given_order;
+    it_loses_deliveries_without_a_queue: LosesTheDefaultQueue => operate::any_headers_give_the_queue_that_the_core_expects;
+    it_lets_a_limited_tenant_block_others: SkipsNoTenant => operate::a_skipped_tenant_blocks_no_other_in_the_high_queue;
+    it_starves_low_priority: HidesLowQueues => operate::searches_find_every_queue;
+    it_drops_rate_limits: DropsRateLimits => operate::a_rate_limit_is_shared_until_a_resume;
+    it_charges_rate_limits: ChargesRateLimits => operate::a_rate_limit_is_shared_until_a_resume;
+    it_keeps_rate_limits_after_a_resume: KeepsRateLimits => operate::a_rate_limit_is_shared_until_a_resume;
+    it_erases_pending_payloads: ErasesThePending => operate::only_finished_events_are_erased;
     it_hides_pauses: HidesPauses => operate::next_is_what_a_free_worker_takes;
     it_claims_less_than_is_explained: LosesClaims => operate::next_is_what_a_free_worker_takes;
 }

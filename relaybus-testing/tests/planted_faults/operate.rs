@@ -60,6 +60,10 @@ impl AdminStore for Mutant {
         )
     }
 
+    fn rate_limits(&self) -> Answer<'_, Vec<relaybus::store::RateLimit>> {
+        self.inner.rate_limits()
+    }
+
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
         Box::pin(async move {
             let mut located = self.inner.locate(event).await?;
@@ -203,6 +207,7 @@ impl Mutant {
             (Fault::GivesUpWithoutAWord, Change::GiveUp(_, error)) => error.clear(),
             (Fault::PausesWholeHandlers, Change::Pause(pause)) => pause.target.key = None,
             (Fault::ResumesWholeHandlers, Change::Resume(target)) => target.key = None,
+            (Fault::KeepsRateLimits, Change::Resume(target)) => target.key = Some(OrderingKey::new("no key")?),
             (Fault::CutsPausedKeys, Change::Pause(pause)) => {
                 let cut = |key: &OrderingKey| {
                     OrderingKey::new(key.as_str().chars().take(2_000).collect::<String>())

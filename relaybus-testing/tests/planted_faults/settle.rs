@@ -36,9 +36,10 @@ impl Mutant {
     async fn settle_one(
         &self,
         session: &mut Living,
-        settlement: Settlement,
+        mut settlement: Settlement,
         now: Timestamp,
     ) -> Result<Settled> {
+        self.spoil_rate_limit(&mut settlement, now);
         if self.is(Fault::DeletesTheBuried) && matches!(settlement.verdict, Verdict::Bury { .. }) {
             let completed = [Completed::new(settlement.lease, RunPart::Last)];
             let turn = self

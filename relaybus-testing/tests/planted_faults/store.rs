@@ -9,7 +9,7 @@ use relaybus::memory::{MemoryStore, MemoryTransaction};
 use relaybus::store::operate::AdminStore;
 use relaybus::store::{
     AfterCrash, AppendBatch, Appended, CommitError, Completed, DeliveryId, DeliveryPage,
-    DeliveryQuery, EventPage, EventQuery, Family, HandleOf, HandlerBacklog, Lease, LeaseState,
+    DeliveryQuery, EraseRequest, EventPage, EventQuery, Family, HandleOf, HandlerBacklog, Lease, LeaseState,
     PurgeRequest, Purged, Requeued, Run, SessionRequest, Settled, Settlement, Statistics,
     StoreTransaction, TransactionOptions, Turn, TurnRequest, WakeUp, WatchGuard, forward_store,
 };
@@ -310,6 +310,10 @@ impl EventStore for Mutant {
         self.inner.purge(&request).await
     }
 
+    async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
+        self.erase_spoiled(request).await
+    }
+
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
         if self.is(Fault::WakesTwice) {
             let twice = move || [(), ()].into_iter().for_each(|()| wake());
@@ -326,6 +330,6 @@ impl EventStore for Mutant {
         inner,
         except begin, append, append_alone, open_session, turn, settle, complete_in, inspect,
         close_session, list_deliveries, list_events, requeue, statistics, backlog, purge, watch,
-        operate
+        operate, erase_payloads
     );
 }

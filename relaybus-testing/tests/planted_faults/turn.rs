@@ -36,6 +36,7 @@ impl Mutant {
         let completed: Vec<Completed> = self.completions(request.completed);
         let slots = self.slots(&request).await?;
         let limit = self.limit(&request, session);
+        let queues = request.claim.and_then(|claim| claim.queues).map(|queues| self.spoiled_queues(queues));
         let claim = request.claim.map(|claim| {
             let run_length = if self.is(Fault::HasNoRuns) {
                 claim.run_length.min(1)
@@ -47,13 +48,16 @@ impl Mutant {
             } else {
                 claim.bytes
             };
-            ClaimRequest::new(&slots, limit, run_length).bytes(bytes)
+            let mut claim = ClaimRequest::new(&slots, limit, run_length).bytes(bytes);
+ claim.queues = queues.as_ref();
+ claim
         });
         let completed_before = request.completed;
         request.completed = &completed;
         request.claim = claim;
         let mut turn = self.inner.turn(&mut session.inner, &request).await?;
         turn.taken_over += taken_over;
+        self.spoil_searches(&mut turn);
         self.spoil_answers(&mut turn, completed_before);
         let ended = |lease: &Lease| {
             completed_before

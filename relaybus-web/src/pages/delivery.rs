@@ -89,7 +89,7 @@ fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
                     @if let Some(delivery) = &found.delivery { (error(delivery)) (behind) }
                     div.row.after {
                         (remedies)
-                        @if matches!(found.why, Why::NoWorker { .. } | Why::Paused(_)) {
+                        @if matches!(found.why, Why::NoWorker { .. } | Why::Paused(_) | Why::RateLimited(_)) {
                             (button(request, &Action::GiveUp { delivery: found.id.clone() }))
                         }
                     }

@@ -5,6 +5,7 @@ mod dead;
 mod delivery;
 mod lists;
 mod overview;
+mod rate_limits;
 mod subscriptions;
 
 use maud::html;

@@ -52,6 +52,7 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
     let body = html! {
         div.stack {
             (needs(request, overview.needs.iter()))
+            (super::rate_limits::of(request, &overview.handlers, overview.read_at))
             (five(overview, &overview.handlers, (totals.running, totals.slots, totals.workers)))
             (charts)
             (card("Handlers", all, tables::handlers(request, overview, HANDLERS)))
@@ -208,6 +209,7 @@ pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -
     let body = html! {
         div.stack {
             (needs(request, overview.needs.iter().filter(|need| need.handler.as_ref() == Some(&id))))
+            (super::rate_limits::of(request, std::slice::from_ref(view), overview.read_at))
             (five(overview, std::slice::from_ref(view), (view.running, view.slots, view.workers.len())))
             (charts)
             (card("Details", html! {}, facts(request, overview, view)))

@@ -32,7 +32,7 @@ pub(crate) fn state(mood: Mood, word: &str) -> Markup {
 pub(crate) fn handler_state(of: HandlerState) -> Markup {
     let mood = match of {
         HandlerState::Running => Mood::Well,
-        HandlerState::Paused => Mood::Paused,
+        HandlerState::Paused | HandlerState::RateLimited => Mood::Paused,
         HandlerState::NoWorker | HandlerState::Failing => Mood::Dead,
         _ => Mood::Troubled,
     };

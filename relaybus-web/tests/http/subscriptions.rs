@@ -30,7 +30,7 @@ async fn publish_without_handlers(store: &MemoryStore) {
 }
 
 /// Submits the form of a confirmation page, and returns the page that the dashboard redirects to.
-async fn confirm(router: &Router, plan_page: &str) -> String {
+pub(crate) async fn confirm(router: &Router, plan_page: &str) -> String {
     let (_, rest) = plan_page.split_once(r#"name="plan" value=""#).unwrap();
     let form: String = format!("plan={}", rest.split('"').next().unwrap());
     let (status, body, headers) = ask(router, "/act", &[TOKEN, FORM], &form).await;

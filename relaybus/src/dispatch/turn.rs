@@ -203,25 +203,14 @@ impl DispatchLoop {
         (searches, queues)
     }
 
-    /// Passes the store's response to the scheduler, and sets `turn.more` if the scheduler needs another claim.
+    /// Takes the rate limits from the store's response, and passes the response to the scheduler.
     fn learn(&mut self, request: &TurnRequest<'_>, turn: &mut Turn) {
-        let (scheduler, now) = (&mut self.scheduler, request.now);
         let mut limits = self.slots.queue.rate_limits.lock();
         if let Some(stored) = turn.rate_limits.take() {
             *limits = stored.iter().chain(self.failures.rate_limits()).collect();
-            limits.forget_expired(now);
+            limits.forget_expired(request.now);
         }
-        match request.claim.map(|claim| (claim.queues, claim.limit)) {
-            Some((Some(queues), limit)) => {
-                scheduler.claimed_queues(queues, limit, turn, now);
-                turn.more = !turn.full;
-            }
-            Some((None, _)) => scheduler.claimed_plainly(turn),
-            None => {}
-        }
-        scheduler.found(request.searches, std::mem::take(&mut turn.found), now);
-        let claimable = request.claim.map_or(&[][..], |claim| claim.handlers);
-        turn.more |= !turn.full && scheduler.has_work(claimable, &limits, now);
+        self.scheduler.learn(request, turn, &limits);
     }
 
     fn turned(&mut self, sent: &Sent, turn: Turn) {

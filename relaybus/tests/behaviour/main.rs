@@ -9,6 +9,7 @@
 mod admin;
 mod alarms;
 mod alone;
+mod at_rest;
 mod attempts_logged;
 mod bad_input;
 mod by_hand;
@@ -27,6 +28,7 @@ mod observers;
 mod options;
 mod panics;
 mod parked;
+mod priorities;
 mod publishing;
 mod registered;
 mod scheduling;

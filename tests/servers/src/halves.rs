@@ -14,3 +14,10 @@ pub fn is_second() -> bool {
     let is_second = name.len() % 2 == 1 || name.contains("::history::");
     is_second != variable(SWAP).is_some()
 }
+
+/// Whether the test of this thread gets a store with scheduling: those of the second half, and those about it.
+pub fn has_scheduling() -> bool {
+    let test = std::thread::current();
+    let name = test.name().unwrap_or_default();
+    is_second() || name.contains("queue") || name.contains("rate_limit")
+}

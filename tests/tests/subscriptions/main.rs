@@ -1,4 +1,4 @@
-//! Durable subscriptions on every store. The features `postgres` and `mongodb` add the stores that need a server.
+//! Durable subscriptions, scheduling and data at rest on every store. The features `postgres` and `mongodb` add the stores that need a server.
 #![cfg(unix)]
 #![allow(
     clippy::disallowed_methods,
@@ -7,9 +7,11 @@
     reason = "tests of real stores and processes"
 )]
 
+mod at_rest;
 mod place;
 mod processes;
 mod scenarios;
+mod scheduling;
 
 /// One test for each scenario on the store that `Place::$store` creates.
 macro_rules! on {
@@ -29,12 +31,24 @@ on! { memory:
     scenarios::every_event_arrives_from_any_publisher
     scenarios::start_waits_for_an_open_transaction
     scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
+    scheduling::priorities_go_first_and_tenants_take_turns
+    scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
+    scheduling::a_rate_limit_holds_on_every_worker_until_a_resume
+    scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
+    scheduling::deliveries_from_before_scheduling_are_handled
+    at_rest::payloads_are_sealed_and_then_erased
 }
 
 on! { sqlite:
     scenarios::every_event_arrives_from_any_publisher
     scenarios::start_waits_for_an_open_transaction
     scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
+    scheduling::priorities_go_first_and_tenants_take_turns
+    scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
+    scheduling::a_rate_limit_holds_on_every_worker_until_a_resume
+    scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
+    scheduling::deliveries_from_before_scheduling_are_handled
+    at_rest::payloads_are_sealed_and_then_erased
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }
@@ -45,6 +59,12 @@ on! { postgres:
     scenarios::start_waits_for_an_open_transaction
     scenarios::an_old_snapshot_sees_a_new_subscription
     scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
+    scheduling::priorities_go_first_and_tenants_take_turns
+    scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
+    scheduling::a_rate_limit_holds_on_every_worker_until_a_resume
+    scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
+    scheduling::deliveries_from_before_scheduling_are_handled
+    at_rest::payloads_are_sealed_and_then_erased
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }
@@ -54,6 +74,12 @@ on! { mongodb:
     scenarios::every_event_arrives_from_any_publisher
     scenarios::start_waits_for_an_open_transaction
     scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
+    scheduling::priorities_go_first_and_tenants_take_turns
+    scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
+    scheduling::a_rate_limit_holds_on_every_worker_until_a_resume
+    scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
+    scheduling::deliveries_from_before_scheduling_are_handled
+    at_rest::payloads_are_sealed_and_then_erased
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use relaybus::MemoryStore;
 use relaybus::store::AnyStore;
-use relaybus_tests::deployment::{KEYS, open};
+use relaybus_tests::deployment::{KEYS, open_with};
 use tempfile::TempDir;
 
 /// Everything that is waited for has happened by then, or never will.
@@ -65,9 +65,13 @@ impl Place {
 
     /// The store as a new process would open it.
     pub(crate) async fn open(&self) -> AnyStore {
+        self.open_with(false).await
+    }
+
+    pub(crate) async fn open_with(&self, scheduling: bool) -> AnyStore {
         match &self.memory {
             Some(store) => AnyStore::new(Arc::new(store.clone())),
-            None => open(&self.address, &self.name).await.unwrap(),
+            None => open_with(&self.address, &self.name, scheduling).await.unwrap(),
         }
     }
 

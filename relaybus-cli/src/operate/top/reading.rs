@@ -95,7 +95,7 @@ impl Reading {
         match &self.list {
             List::Handlers => rows.extend(overview.handlers.iter().map(|view| Row {
                 name: view.queue.handler.to_string(),
-                detail: Detail::Text(views::handler(view)),
+                detail: Detail::Text(views::handler(view, overview.read_at)),
                 actions: vec![
                     self.toggle(PauseTarget {
                         handler: view.queue.handler.clone(),

@@ -62,19 +62,15 @@ impl Inner {
             self.free_unknown(session, request.now).await?;
         }
         let looks_at_pauses = request.sweep || session.paused.is_none();
-        let mut taken_over = 0;
+        let mut turn = Turn::default();
         if request.sweep {
             self.check_file()?;
             self.keep_log_small().await;
-            taken_over = self.look_around(session, request, began).await?;
+            self.look_around(session, request, began, &mut turn).await?;
         }
-        let mut turn = Turn::default();
         for search in request.searches {
             turn.found
                 .push(self.search_queues(search, request.now).await?);
-        }
-        if request.sweep && self.builder.scheduling {
-            turn.rate_limits = Some(self.read_rate_limits().await?);
         }
         let groups = session.groups(request.claim.as_ref());
         let limit = request.claim.as_ref().map_or(0, |claim| {
@@ -92,7 +88,9 @@ impl Inner {
                 turn.more = true;
                 break;
             }
-            if !settles && !self.is_due(session, request.now, &handlers).await? {
+            // A search stands in for the probe if there is no other handler to ask about.
+            let only_searches = handlers.is_empty() && !request.searches.is_empty() && session.paused.is_some();
+            if !settles && (only_searches || !self.is_due(session, request.now, &handlers).await?) {
                 continue;
             }
             // A first turn knows the pauses only now.
@@ -114,7 +112,6 @@ impl Inner {
         if request.claim.is_some_and(|claim| claim.queues.is_some()) {
             queues::name_queues(&mut turn.runs);
         }
-        turn.taken_over = taken_over;
         if looks_at_pauses {
             turn.paused = session.paused.as_ref().map(PauseSet::targets);
         }

@@ -12,6 +12,8 @@ use super::session::SqliteSession;
 use crate::sqlite::args::Binds;
 use crate::sqlite::claim::paused;
 use crate::sqlite::connection::call::rows;
+use relaybus::store::Turn;
+use crate::sqlite::rate_limits::rate_limit;
 use crate::sqlite::inner::Inner;
 
 /// How long after its expiry a session is taken over at the earliest. All processes on one file
@@ -41,15 +43,15 @@ enum Ended {
 
 impl Inner {
     /// The part of a turn about other sessions and other clocks: takes over those that have
-    /// expired, or whose process is dead. How many.
+    /// expired, or whose process is dead. Its first read also fetches the pauses and rate limits.
     pub(crate) async fn look_around(
         &self,
         session: &mut SqliteSession,
         request: &TurnRequest<'_>,
         began: Instant,
-    ) -> Result<usize> {
+        turn: &mut Turn,
+    ) -> Result<()> {
         let limit = request.steady.before(TAKEOVER_MARGIN).as_micros();
-        let mut taken = 0;
         for look in 0..TAKEOVERS {
             let binds = Binds::default()
                 .with("limit", limit)
@@ -57,6 +59,9 @@ impl Inner {
             let seen = self.read(&self.sql.fixed.look_around, binds).await?;
             if look == 0 {
                 session.paused = Some(self.column(paused::read(&seen))?);
+                if let Some(limits) = seen.get(2).filter(|_| self.builder.scheduling) {
+                    turn.rate_limits = Some(self.column(limits.rows.iter().map(rate_limit).collect())?);
+                }
                 let newest = seen.get(1).and_then(|outcome| outcome.rows.first());
                 let newest = newest.map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
                 let newest: Option<(i64, i64)> = self.column(newest.transpose())?;
@@ -74,10 +79,10 @@ impl Inner {
             {
                 Ended::ByOthers => break,
                 Ended::Closed => {}
-                Ended::TakenOver => taken += 1,
+                Ended::TakenOver => turn.taken_over += 1,
             }
         }
-        Ok(taken)
+        Ok(())
     }
 
     /// Frees what the ended sessions of a handler still hold, which otherwise waits for a worker's sweep.

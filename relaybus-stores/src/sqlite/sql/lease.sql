@@ -27,10 +27,11 @@ COMMIT;
 
 -- name: look_around
 -- The other sessions, whether they have expired, and whether somebody is ending them; when the newest event was stored;
--- and what is paused.
+-- the rate limits; and what is paused.
 SELECT id, owner, expires_at < :limit, expires_at < 0 FROM {sessions} WHERE id <> :session ORDER BY expires_at;
 SELECT created_at, seq FROM {events} ORDER BY seq DESC LIMIT 1;
-{>paused}
+{#scheduling}{>all_rate_limits}
+{/scheduling}{>paused}
 
 -- name: fence_session
 -- From now on it neither claims nor renews.

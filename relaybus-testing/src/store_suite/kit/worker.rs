@@ -51,6 +51,15 @@ impl<S: EventStore> Worker<S> {
         Self::open_as(store, handlers, now, parking).await
     }
 
+    /// Starts a simulated worker, like [`Worker::open`], that claims these handlers' deliveries through queues.
+    pub async fn open_scheduled(store: &Arc<S>, handlers: &[&str], now: Timestamp) -> Self {
+        let scheduled = |mut request: SessionRequest| {
+            request.scheduled = request.handlers.clone();
+            request
+        };
+        Self::open_as(store, handlers, now, scheduled).await
+    }
+
     async fn open_as(
         store: &Arc<S>,
         handlers: &[&str],

@@ -6,19 +6,23 @@
 
 mod changes;
 mod desk;
+mod erase;
 mod explain;
 mod hand_over;
 mod lists;
 mod parked;
 mod pauses;
 mod questions;
+mod queues;
 mod records;
 
 pub use changes::*;
+pub use erase::*;
 pub use explain::*;
 pub use hand_over::*;
 pub use lists::*;
 pub use parked::*;
 pub use pauses::*;
 pub use questions::*;
+pub use queues::*;
 pub use records::*;

@@ -8,7 +8,7 @@
 //! 1. No claim includes a handler that is rate limited as a whole. The stores leave out what is paused, by
 //!    [`PauseSet`](crate::store::PauseSet).
 //! 2. Scheduled handlers with due queues take turns.
-//! 3. The two kinds alternate while plain claims find work. Otherwise every eighth claim is plain, and so is a sweep.
+//! 3. The two kinds alternate while plain claims find work. Otherwise every sixteenth claim is plain, and so is a sweep.
 //! 4. A queued claim is always followed by another claim, so the dispatcher rests only after a plain one.
 //!
 //! Without scheduled handlers, every claim is plain and there are no searches.
@@ -20,11 +20,11 @@ mod tests;
 use crate::clock::Timestamp;
 use crate::handler_id::HandlerId;
 use crate::store::queues::{QueueClaim, QueueEntry, QueueId, QueueRead, QueueSearch};
-use crate::store::{HandlerSlots, RateLimits, Turn};
+use crate::store::{HandlerSlots, RateLimits, Turn, TurnRequest};
 use queues::{Queues, Staleness};
 
 /// While plain claims find nothing, this many queued claims come between two of them.
-const QUEUED_IN_A_ROW: u32 = 7;
+const QUEUED_IN_A_ROW: u32 = 15;
 
 #[derive(Debug)]
 pub(super) struct Scheduler {
@@ -100,8 +100,25 @@ impl Scheduler {
         QueueClaim::new(handler.clone(), vec![QueueRead::new(queue.clone(), 1)])
     }
 
-    /// Records the results of `searches`.
-    pub(super) fn found(
+    /// Records the store's response, and sets `turn.more` if another claim is needed.
+    pub(super) fn learn(&mut self, request: &TurnRequest<'_>, turn: &mut Turn, limits: &RateLimits) {
+        match request.claim.map(|claim| (claim.queues, claim.limit)) {
+            Some((Some(queues), limit)) => {
+                self.claimed_queues(queues, limit, turn, request.now);
+                turn.more = !turn.full;
+            }
+            Some((None, _)) => {
+                let found_work = turn.more || !turn.runs.is_empty();
+                self.queued_left = if found_work { 1 } else { QUEUED_IN_A_ROW };
+            }
+            None => {}
+        }
+        self.found(request.searches, std::mem::take(&mut turn.found), request.now);
+        let claimable = request.claim.map_or(&[][..], |claim| claim.handlers);
+        turn.more |= !turn.full && self.has_work(claimable, limits, request.now);
+    }
+
+    fn found(
         &mut self,
         searches: &[QueueSearch],
         found: Vec<Vec<QueueEntry>>,
@@ -120,7 +137,7 @@ impl Scheduler {
     }
 
     /// Records the result of a queued claim for up to `limit` runs.
-    pub(super) fn claimed_queues(
+    fn claimed_queues(
         &mut self,
         claim: &QueueClaim,
         limit: usize,
@@ -152,14 +169,8 @@ impl Scheduler {
         self.handlers.rotate_left(place + 1);
     }
 
-    /// Records the result of a plain claim.
-    pub(super) fn claimed_plainly(&mut self, turn: &Turn) {
-        let found_work = turn.more || !turn.runs.is_empty();
-        self.queued_left = if found_work { 1 } else { QUEUED_IN_A_ROW };
-    }
-
     /// Whether a further claim may find queued deliveries for one of these handlers.
-    pub(super) fn has_work(
+    fn has_work(
         &mut self,
         claimable: &[HandlerSlots],
         limits: &RateLimits,

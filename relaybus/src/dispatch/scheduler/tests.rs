@@ -1,1 +1,246 @@
-//! Placeholder
+//! Properties of the scheduler, over random histories on the in-memory store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+
+use super::Scheduler;
+use crate::clock::Timestamp;
+use crate::envelope::{Envelope, RawPayload};
+use crate::event::{EventId, EventType, Headers, Priority, Scheduling};
+use crate::handler_id::HandlerId;
+use crate::memory::{MemorySession, MemoryStore};
+use crate::store::{
+    AppendBatch, ClaimRequest, EventStore, HandlerSlots, NewEvent, RateLimit, RateLimits, SessionRequest, TurnRequest,
+};
+
+const MAIL: HandlerId = HandlerId::from_static("mail");
+const SMS: HandlerId = HandlerId::from_static("sms");
+const PLAIN: HandlerId = HandlerId::from_static("plain");
+const PRIORITIES: [Priority; 3] = [Priority::High, Priority::Normal, Priority::Low];
+
+/// A delivery that a claim returned.
+#[derive(Debug, PartialEq, Eq)]
+struct Started {
+    handler: HandlerId,
+    number: usize,
+    priority: Priority,
+    tenant: String,
+}
+
+/// What a dispatcher does around the scheduler, without slots or completions.
+struct World {
+    store: MemoryStore,
+    session: MemorySession,
+    scheduler: Scheduler,
+    limits: RateLimits,
+    now: Timestamp,
+    published: usize,
+    claims: usize,
+}
+
+impl World {
+    fn new() -> Self {
+        let (store, now) = (MemoryStore::new(), Timestamp::from_micros(1 << 50));
+        let mut request = SessionRequest::new("worker", vec![MAIL, SMS, PLAIN], Duration::from_secs(1 << 20), now);
+        request.scheduled = vec![MAIL, SMS];
+        Self {
+            session: store.open_session(&request).now_or_never().unwrap().unwrap(),
+            scheduler: Scheduler::new(&request.scheduled),
+            limits: RateLimits::default(),
+            published: 0,
+            claims: 0,
+            store,
+            now,
+        }
+    }
+
+    fn publish(&mut self, handler: HandlerId, priority: Priority, tenant: &str, count: usize) {
+        let headers = Scheduling::new(priority).tenant(tenant).write_to(&Headers::default()).unwrap();
+        let events = (self.published..self.published + count).map(|number| {
+            let id = EventId::new(number.to_string()).unwrap();
+            let mut event = Envelope::new(id, EventType::from_static("t"), "test", RawPayload::stored("{}"), self.now);
+            event.headers = headers.clone();
+            NewEvent::new(event, Arc::from([handler.clone()]), self.now)
+        });
+        let batch = AppendBatch::new(events.collect(), self.now);
+        self.store.append_alone(&batch).now_or_never().unwrap().unwrap();
+        self.published += count;
+        self.scheduler.wake();
+    }
+
+    /// One dispatch cycle. Returns what it claimed, and whether the dispatcher would claim again at once.
+    fn claim(&mut self, slots: usize, sweeps: bool) -> (Vec<Started>, bool) {
+        let (scheduler, now) = (&mut self.scheduler, self.now);
+        if sweeps {
+            scheduler.rewind(None);
+        }
+        let searches = scheduler.searches();
+        let mut claimable = [MAIL, SMS, PLAIN].map(|id| HandlerSlots::new(id, slots)).to_vec();
+        let queues = scheduler.plan(&mut claimable, &self.limits, sweeps, now);
+        let mut claim = ClaimRequest::new(&claimable, slots, 1);
+        claim.queues = queues.as_ref();
+        let mut request = TurnRequest::new(now).claiming(claim);
+        request.searches = &searches;
+        let mut turn = self.store.turn(&mut self.session, &request).now_or_never().unwrap().unwrap();
+        scheduler.learn(&request, &mut turn, &self.limits);
+        self.claims += 1;
+        assert!(turn.runs.len() <= slots);
+        let started = turn.runs.iter().map(|run| {
+            let claimed = &run.deliveries[0];
+            let scheduling = Scheduling::of(&claimed.event.headers);
+            Started {
+                handler: claimed.lease.handler.clone(),
+                number: claimed.event.id.as_str().parse().unwrap(),
+                priority: scheduling.priority,
+                tenant: scheduling.tenant.unwrap_or_default(),
+            }
+        });
+        (started.collect(), turn.more)
+    }
+
+    /// Claims until the dispatcher would rest.
+    fn drain(&mut self, slots: usize, mut sweeps: bool) -> Vec<Started> {
+        let mut all: Vec<Started> = Vec::new();
+        for _ in 0..100_000 {
+            let (started, more) = self.claim(slots, std::mem::take(&mut sweeps));
+            all.extend(started);
+            if !more {
+                return all;
+            }
+        }
+        panic!("the dispatcher never rests");
+    }
+
+    /// Claims until `count` deliveries have started.
+    fn take(&mut self, slots: usize, count: usize) -> Vec<Started> {
+        let mut all: Vec<Started> = Vec::new();
+        while all.len() < count {
+            let (started, more) = self.claim(slots, false);
+            assert!(more || all.len() + started.len() >= count, "it rests after {}", all.len());
+            all.extend(started);
+        }
+        all
+    }
+}
+
+#[test]
+fn every_delivery_starts_once_and_never_under_a_rate_limit() {
+    for seed in 0..200 {
+        let (mut world, mut random) = (World::new(), fastrand::Rng::with_seed(seed));
+        let mut started: Vec<Started> = Vec::new();
+        for _ in 0..80 {
+            let handler = [MAIL, SMS, PLAIN][random.usize(0..3)].clone();
+            let tenant = ["", "a", "b", "c"][random.usize(0..4)];
+            match random.usize(0..10) {
+                0..3 => world.publish(handler, PRIORITIES[random.usize(0..3)], tenant, random.usize(1..20)),
+                3 if handler != PLAIN => {
+                    let until = world.now.after(Duration::from_secs(random.u64(1..100)));
+                    world.limits.add(&RateLimit::new(handler, tenant, until));
+                }
+                4 => world.now = world.now.after(Duration::from_secs(random.u64(0..40))),
+                _ => {
+                    let (new, _) = world.claim(random.usize(1..12), random.usize(0..5) == 0);
+                    for one in &new {
+                        assert_eq!(world.limits.on(&one.handler, Some(&one.tenant), world.now), None, "seed {seed}");
+                    }
+                    started.extend(new);
+                }
+            }
+        }
+        started.extend(world.drain(random.usize(1..12), false));
+        // One sweep after the last limit finds whatever is left.
+        world.now = world.now.after(Duration::from_secs(100));
+        started.extend(world.drain(random.usize(1..12), true));
+        let mut queues: BTreeMap<(&HandlerId, &str, &str), Vec<usize>> = BTreeMap::new();
+        for one in &started {
+            queues.entry((&one.handler, one.priority.as_str(), &one.tenant)).or_default().push(one.number);
+        }
+        assert!(queues.values().all(|numbers| numbers.is_sorted()), "seed {seed}: {queues:?}");
+        let numbers: BTreeSet<usize> = started.iter().map(|one| one.number).collect();
+        assert_eq!((started.len(), numbers.len()), (world.published, world.published), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_backlog_starts_by_priority_without_any_sweep() {
+    for seed in 0..30 {
+        let (mut world, mut random) = (World::new(), fastrand::Rng::with_seed(seed));
+        for _ in 0..random.usize(1..400) {
+            let tenant = random.usize(0..500).to_string();
+            world.publish(MAIL, PRIORITIES[random.usize(0..3)], &tenant, random.usize(1..4));
+        }
+        let started = world.drain(random.usize(1..60), false);
+        assert_eq!(started.len(), world.published, "seed {seed}");
+        assert!(started.is_sorted_by_key(|one| one.priority as u8), "seed {seed}");
+    }
+}
+
+#[test]
+fn tenants_with_backlogs_get_equal_shares() {
+    for (tenants, slots) in [(2, 1), (2, 10), (3, 10), (7, 3), (30, 4), (100, 200)] {
+        let mut world = World::new();
+        for tenant in 0..tenants {
+            world.publish(MAIL, Priority::Normal, &tenant.to_string(), 100 + tenant);
+        }
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        for one in world.take(slots, 50 * tenants) {
+            *counts.entry(one.tenant).or_default() += 1;
+        }
+        let (least, most) = (counts.values().min().unwrap(), counts.values().max().unwrap());
+        assert!(counts.len() == tenants && most - least <= 10, "{slots} slots: {counts:?}");
+    }
+}
+
+#[test]
+fn behind_a_backlog_high_priority_is_next_and_a_new_tenant_follows_one_sweep() {
+    for taken in 1..20 {
+        let mut world = World::new();
+        world.publish(MAIL, Priority::Normal, "big", 1_000);
+        world.take(1, taken);
+        world.publish(MAIL, Priority::High, "other", 1);
+        assert_eq!(world.take(1, 1)[0].priority, Priority::High);
+        world.publish(MAIL, Priority::Normal, "small", 1);
+        world.claim(1, true);
+        assert_eq!(world.take(1, 2)[1].tenant, "small");
+    }
+}
+
+#[test]
+fn overdue_priorities_get_one_claim_in_eight_under_a_flood() {
+    for (flood, expected) in [(Priority::High, [140, 10, 10]), (Priority::Normal, [0, 150, 10])] {
+        let mut world = World::new();
+        for priority in PRIORITIES.into_iter().skip_while(|priority| *priority != flood) {
+            world.publish(MAIL, priority, "a", 1_000);
+        }
+        assert!(world.take(1, 160).iter().all(|one| one.priority == flood));
+        world.now = world.now.after(Duration::from_secs(61));
+        let started = world.take(1, 160);
+        let counts = PRIORITIES.map(|priority| started.iter().filter(|one| one.priority == priority).count());
+        assert_eq!(counts, expected);
+    }
+}
+
+#[test]
+fn no_handler_waits_for_the_backlog_of_another() {
+    let mut world = World::new();
+    for handler in [MAIL, SMS, PLAIN] {
+        world.publish(handler, Priority::High, "a", 500);
+    }
+    let started = world.take(5, 400);
+    for handler in [MAIL, SMS, PLAIN] {
+        assert!(started.iter().filter(|one| one.handler == handler).count() >= 90, "{handler}");
+    }
+}
+
+#[test]
+fn an_idle_poll_is_one_claim_and_a_drain_wastes_few() {
+    let mut world = World::new();
+    world.drain(10, true);
+    assert_eq!(world.claims, 1);
+    world.publish(MAIL, Priority::Normal, "a", 7_000);
+    world.drain(10, false);
+    assert!(world.claims <= 750, "{} claims", world.claims);
+}

@@ -13,6 +13,7 @@
 
 mod compile;
 mod process;
+mod scheduling;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -58,6 +59,8 @@ async fn upgrade_and_rollback_on_sqlite() {
     let path = folder.path().join("bus.db");
     let open = async || SqliteStore::open(&path).await.unwrap();
     upgrade_and_roll_back(path.to_str().unwrap(), open).await;
+    let store = SqliteStore::builder(&path).scheduling(true).build().await.unwrap();
+    scheduling::enable_beside_the_old_worker(path.to_str().unwrap(), store).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,6 +70,7 @@ async fn upgrade_and_rollback_on_postgres() {
     let database = PostgresDatabase::create(&server).await.unwrap();
     let builder = PostgresStore::builder(database.url()).takeover_margin(TAKEOVER_MARGIN);
     upgrade_and_roll_back(&database.url(), async || builder.build().unwrap()).await;
+    scheduling::enable_beside_the_old_worker(&database.url(), builder.scheduling(true).build().unwrap()).await;
     database.remove().await.unwrap();
 }
 
@@ -79,6 +83,8 @@ async fn upgrade_and_rollback_on_mongodb() {
     let url = server.url().replace("/?", "/releases?");
     let options = MongoOptions::new().takeover_margin(TAKEOVER_MARGIN);
     upgrade_and_roll_back(&url, async || options.connect(&url).await.unwrap()).await;
+    let store = options.scheduling(true).connect(&url).await.unwrap();
+    scheduling::enable_beside_the_old_worker(&url, store).await;
 }
 
 async fn upgrade_and_roll_back<S: EventStore + Clone>(url: &str, open: impl AsyncFnOnce() -> S) {
