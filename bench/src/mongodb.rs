@@ -323,7 +323,11 @@ impl scheduling::Database for Database {
     }
 
     async fn open(&self, scheduling: bool) -> Result<AnyStore, BoxError> {
-        let options = MongoOptions::new().database(DATABASE).scheduling(scheduling);
-        Ok(AnyStore::new(Arc::new(options.connect(&std::env::var(SERVER)?).await?)))
+        let options = MongoOptions::new()
+            .database(DATABASE)
+            .scheduling(scheduling);
+        Ok(AnyStore::new(Arc::new(
+            options.connect(&std::env::var(SERVER)?).await?,
+        )))
     }
 }

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use relaybus::event::Priority;
 use relaybus::store::{AnyStore, EventStore};
-use relaybus::{BoxError, DispatcherOptions, Envelope, Error, Event, EventBatch, Handler, RelayBus};
+use relaybus::{
+    BoxError, DispatcherOptions, Envelope, Error, Event, EventBatch, Handler, RelayBus,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -41,7 +43,10 @@ struct Mail {
 struct PlainMail(Mail);
 
 fn mail(priority: Priority, tenant: impl ToString) -> Mail {
-    Mail { priority, tenant: tenant.to_string() }
+    Mail {
+        priority,
+        tenant: tenant.to_string(),
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -61,18 +66,31 @@ const DRAINS: [Drain; 8] = [
     Drain::new(4, 1, 1),
     Drain::new(4, 10, 1),
     Drain::new(4, 10, 100),
-    Drain { is_keyed: true, ..Drain::new(1, 10, 100) },
+    Drain {
+        is_keyed: true,
+        ..Drain::new(1, 10, 100)
+    },
 ];
 
 pub(crate) async fn measure<D: Database>(mut database: D, smoke: bool) -> Outcome {
-    let (rounds, events, backlog): (usize, usize, usize) = if smoke { (1, 50, 1_000) } else { (5, D::EVENTS, 200_000) };
+    let (rounds, events, backlog): (usize, usize, usize) = if smoke {
+        (1, 50, 1_000)
+    } else {
+        (5, D::EVENTS, 200_000)
+    };
     let mut figures: Vec<Figure> = Vec::new();
     // These come first, while the process has no freed memory that could hide growth.
     for size in [backlog / 10, backlog] {
-        figures.extend(behind_a_backlog(&mut database, size, if smoke { 1 } else { 9 }, events).await?);
+        figures.extend(
+            behind_a_backlog(&mut database, size, if smoke { 1 } else { 9 }, events).await?,
+        );
     }
     for drain in &DRAINS[if smoke { 6 } else { 0 }..] {
-        let count: usize = if drain.concurrency == 1 { events / 5 } else { events };
+        let count: usize = if drain.concurrency == 1 {
+            events / 5
+        } else {
+            events
+        };
         let (mut off, mut on): (Vec<f64>, Vec<f64>) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
             off.push(drain.rate(&mut database, false, count).await?);
@@ -93,11 +111,22 @@ fn median(name: &str, mut samples: Vec<f64>, unit: &'static str) -> Figure {
     Figure::new(name, samples[samples.len() / 2], unit).with_samples(samples)
 }
 
-fn bus(store: AnyStore, options: DispatcherOptions, handler: Handler<AnyStore>) -> relaybus::Result<RelayBus> {
-    RelayBus::builder(store).dispatcher(options.poll_interval(POLL)).handler(handler).build()
+fn bus(
+    store: AnyStore,
+    options: DispatcherOptions,
+    handler: Handler<AnyStore>,
+) -> relaybus::Result<RelayBus> {
+    RelayBus::builder(store)
+        .dispatcher(options.poll_interval(POLL))
+        .handler(handler)
+        .build()
 }
 
-async fn fill<E: Event>(bus: &RelayBus, count: usize, event: impl Fn(usize) -> E) -> Result<(), BoxError> {
+async fn fill<E: Event>(
+    bus: &RelayBus,
+    count: usize,
+    event: impl Fn(usize) -> E,
+) -> Result<(), BoxError> {
     for first in (0..count).step_by(1_000) {
         let batch: EventBatch = (first..count.min(first + 1_000)).map(&event).collect();
         bus.publish_all_detached(batch).await?;
@@ -112,18 +141,34 @@ struct KeyedMail(Mail);
 
 impl Drain {
     const fn new(workers: usize, concurrency: usize, tenants: usize) -> Self {
-        Self { workers, concurrency, tenants, is_keyed: false }
+        Self {
+            workers,
+            concurrency,
+            tenants,
+            is_keyed: false,
+        }
     }
 
     fn name(self) -> String {
         let what: &str = if self.is_keyed { "keys" } else { "tenants" };
-        format!("{} x {}, {} {what}", self.workers, self.concurrency, self.tenants)
+        format!(
+            "{} x {}, {} {what}",
+            self.workers, self.concurrency, self.tenants
+        )
     }
 
     /// Events per second, from the first call of the handler to the last.
-    async fn rate(self, database: &mut impl Database, scheduling: bool, count: usize) -> Result<f64, BoxError> {
+    async fn rate(
+        self,
+        database: &mut impl Database,
+        scheduling: bool,
+        count: usize,
+    ) -> Result<f64, BoxError> {
         database.empty().await?;
-        let (calls, (ends, mut times)) = (Arc::new(AtomicUsize::new(0)), mpsc::unbounded_channel::<Instant>());
+        let (calls, (ends, mut times)) = (
+            Arc::new(AtomicUsize::new(0)),
+            mpsc::unbounded_channel::<Instant>(),
+        );
         let call = move || {
             let number: usize = calls.fetch_add(1, Ordering::Relaxed) + 1;
             if number == 1 || number == count {
@@ -153,7 +198,11 @@ impl Drain {
         for started in futures_util::future::join_all(workers.iter().map(RelayBus::start)).await {
             started?;
         }
-        let (first, last) = times.recv().await.zip(times.recv().await).ok_or("the workers stopped")?;
+        let (first, last) = times
+            .recv()
+            .await
+            .zip(times.recv().await)
+            .ok_or("the workers stopped")?;
         for worker in workers {
             worker.stop().await?;
         }
@@ -163,24 +212,40 @@ impl Drain {
 
 /// A bus that stores deliveries and does not run them.
 fn publisher<E: Event>(store: AnyStore) -> relaybus::Result<RelayBus> {
-    bus(store, DispatcherOptions::default().enabled(false), Handler::new("send", async |_: Envelope<E>, _| {}))
+    bus(
+        store,
+        DispatcherOptions::default().enabled(false),
+        Handler::new("send", async |_: Envelope<E>, _| {}),
+    )
 }
 
-async fn publish<E: Event>(store: AnyStore, count: usize, event: impl Fn(usize) -> E) -> Result<(), BoxError> {
+async fn publish<E: Event>(
+    store: AnyStore,
+    count: usize,
+    event: impl Fn(usize) -> E,
+) -> Result<(), BoxError> {
     let bus: RelayBus = publisher::<E>(store)?;
     fill(&bus, count, event).await?;
     Ok(bus.stop().await?)
 }
 
 /// One worker at concurrency 10 works on one tenant's backlog, whose mails take 20 ms each.
-async fn behind_a_backlog(database: &mut impl Database, size: usize, rounds: usize, events: usize) -> Outcome {
+async fn behind_a_backlog(
+    database: &mut impl Database,
+    size: usize,
+    rounds: usize,
+    events: usize,
+) -> Outcome {
     database.empty().await?;
     let store: AnyStore = database.open(true).await?;
     store.setup().await?;
     let sender: RelayBus = publisher::<Mail>(store)?;
     fill(&sender, size, |_| mail(Priority::Normal, BIG)).await?;
 
-    let (sent, is_limited) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+    let (sent, is_limited) = (
+        Arc::new(AtomicUsize::new(0)),
+        Arc::new(AtomicBool::new(false)),
+    );
     let (starts, mut started) = mpsc::unbounded_channel::<(Instant, usize)>();
     let (count, limit) = (Arc::clone(&sent), Arc::clone(&is_limited));
     let send = Handler::new("send", move |event: Envelope<Mail>, _| {
@@ -197,16 +262,26 @@ async fn behind_a_backlog(database: &mut impl Database, size: usize, rounds: usi
             Ok(())
         }
     });
-    let worker: RelayBus = bus(database.open(true).await?, DispatcherOptions::default().concurrency(10), send)?;
+    let worker: RelayBus = bus(
+        database.open(true).await?,
+        DispatcherOptions::default().concurrency(10),
+        send,
+    )?;
     worker.start().await?;
     let (mut polls, mut overtaken): (Vec<f64>, Vec<f64>) = (Vec::new(), Vec::new());
     for round in 0..rounds {
         // Each round begins at another point of the poll interval.
         tokio::time::sleep(POLL + POLL.mul_f64(round as f64 / rounds as f64)).await;
-        sender.publish_detached(mail(Priority::Normal, round)).await?;
+        sender
+            .publish_detached(mail(Priority::Normal, round))
+            .await?;
         let published = Instant::now();
         let (start, _) = started.recv().await.ok_or("the worker stopped")?;
-        polls.push(start.saturating_duration_since(published).div_duration_f64(POLL));
+        polls.push(
+            start
+                .saturating_duration_since(published)
+                .div_duration_f64(POLL),
+        );
         sender.publish_detached(mail(Priority::High, round)).await?;
         let before: usize = sent.load(Ordering::Relaxed);
         let (_, after) = started.recv().await.ok_or("the worker stopped")?;
@@ -221,16 +296,31 @@ async fn behind_a_backlog(database: &mut impl Database, size: usize, rounds: usi
     fill(&sender, events, |_| mail(Priority::Normal, "small")).await?;
     sender.stop().await?;
     let send = Handler::new("send", async |_: Envelope<Mail>, _| {});
-    let worker: RelayBus = bus(database.open(true).await?, DispatcherOptions::default().concurrency(10), send)?;
+    let worker: RelayBus = bus(
+        database.open(true).await?,
+        DispatcherOptions::default().concurrency(10),
+        send,
+    )?;
     let began = Instant::now();
     let drained = worker.drain().await?;
     let rate: f64 = drained as f64 / began.elapsed().as_secs_f64();
     worker.stop().await?;
     Ok(vec![
-        median(&format!("behind {size}: a new tenant waits"), polls, "poll intervals"),
-        median(&format!("behind {size}: mails that start before a high one"), overtaken, "mails"),
+        median(
+            &format!("behind {size}: a new tenant waits"),
+            polls,
+            "poll intervals",
+        ),
+        median(
+            &format!("behind {size}: mails that start before a high one"),
+            overtaken,
+            "mails",
+        ),
         Figure::new(&format!("behind {size}: resident memory"), memory, "MiB"),
-        Figure::rate(&format!("behind {size}: another tenant while it is rate limited"), rate),
+        Figure::rate(
+            &format!("behind {size}: another tenant while it is rate limited"),
+            rate,
+        ),
     ])
 }
 

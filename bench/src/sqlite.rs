@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use relaybus::store::{
-    AnyStore, AppendBatch, ClaimRequest, Completed, HandlerSlots, NewEvent, RunPart, SessionRequest, Turn,
-    TurnRequest,
+    AnyStore, AppendBatch, ClaimRequest, Completed, HandlerSlots, NewEvent, RunPart,
+    SessionRequest, Turn, TurnRequest,
 };
 use relaybus::{clock::Timestamp, event::OrderingKey, registry::HandlerId, store::EventStore};
 use relaybus_stores::SqliteStore;

@@ -115,7 +115,11 @@ impl Backlog {
                 .insert(queue.handler.to_string(), waiting);
         }
         for limit in report.rate_limits {
-            reading.by_handler.entry(limit.handler.to_string()).or_default().rate_limits += 1;
+            reading
+                .by_handler
+                .entry(limit.handler.to_string())
+                .or_default()
+                .rate_limits += 1;
         }
     }
 

@@ -69,16 +69,25 @@ pub async fn open(address: &str, name: &str) -> Result<AnyStore> {
 pub async fn open_with(address: &str, name: &str, scheduling: bool) -> Result<AnyStore> {
     #[cfg(feature = "postgres")]
     if address.starts_with("postgres") {
-        let builder = relaybus_stores::PostgresStore::builder(address).schema(name).scheduling(scheduling);
+        let builder = relaybus_stores::PostgresStore::builder(address)
+            .schema(name)
+            .scheduling(scheduling);
         return Ok(AnyStore::new(Arc::new(builder.max_connections(3).build()?)));
     }
     #[cfg(feature = "mongodb")]
     if address.starts_with("mongodb") {
-        let options = relaybus_stores::mongodb::MongoOptions::new().database(name).scheduling(scheduling);
+        let options = relaybus_stores::mongodb::MongoOptions::new()
+            .database(name)
+            .scheduling(scheduling);
         return Ok(AnyStore::new(Arc::new(options.connect(address).await?)));
     }
     let path = Path::new(address).join(name);
-    Ok(AnyStore::new(Arc::new(SqliteStore::builder(path).scheduling(scheduling).build().await?)))
+    Ok(AnyStore::new(Arc::new(
+        SqliteStore::builder(path)
+            .scheduling(scheduling)
+            .build()
+            .await?,
+    )))
 }
 
 /// Starts a bus. On MongoDB, a registration also waits for the transactions of other tests, and may time out.

@@ -15,7 +15,11 @@ const DATABASE: &str = "relaybus_bench_scheduling";
 pub(super) async fn run(server: &mut Server, smoke: bool) -> Result<Report, BoxError> {
     let mut report = Report::new("postgres-scheduling");
     for figure in measure(&mut *server, smoke).await? {
-        let goal: Goal = if figure.unit == "ratio" { Goal::AtLeast(0.9) } else { Goal::None };
+        let goal: Goal = if figure.unit == "ratio" {
+            Goal::AtLeast(0.9)
+        } else {
+            Goal::None
+        };
         report.add(figure, goal);
     }
     server.drop(DATABASE).await?;

@@ -50,7 +50,12 @@ pub(super) fn totals(
 const RATE_LIMITS_SHOWN: usize = 10;
 
 fn rate_limit(limit: &RateLimit, now: Timestamp) -> String {
-    let what = limit.tenant.as_ref().map_or("all tenants".to_owned(), |tenant| format!("tenant {tenant}"));
+    let what = limit
+        .tenant
+        .as_ref()
+        .map_or("all tenants".to_owned(), |tenant| {
+            format!("tenant {tenant}")
+        });
     format!("{what}, until {}", time(limit.until, now))
 }
 
@@ -75,16 +80,26 @@ pub(super) fn status(overview: &Overview, width: usize) -> Text {
         .line(format!("  {:indent$}  {}", "", need.detail))
         .toned(Tone::Command, format!("  {:indent$}  {}", "", need.command));
     }
-    let mut limits = overview.handlers.iter().flat_map(|view| &view.rate_limits).peekable();
+    let mut limits = overview
+        .handlers
+        .iter()
+        .flat_map(|view| &view.rate_limits)
+        .peekable();
     if limits.peek().is_some() {
         text.heading("RATE LIMITS");
     }
     for limit in limits.by_ref().take(RATE_LIMITS_SHOWN) {
         let wait = span(limit.until.since(overview.read_at));
-        text.line(format!("  {}, {}, for another {wait}", limit.handler, rate_limit(limit, overview.read_at)));
+        text.line(format!(
+            "  {}, {}, for another {wait}",
+            limit.handler,
+            rate_limit(limit, overview.read_at)
+        ));
     }
     if let more @ 1.. = limits.count() {
-        text.line(format!("  and {more} more: `relaybus handlers <id>` lists those of one handler"));
+        text.line(format!(
+            "  and {more} more: `relaybus handlers <id>` lists those of one handler"
+        ));
     }
     text.line("").line(totals(overview));
     let troubled = overview

@@ -21,25 +21,46 @@ fn status_and_explain_show_rate_limits_and_resume_ends_them() {
     let evening = Evening::on_sqlite();
     evening.runtime.block_on(async {
         let file = evening.folder.path().join("orders.db");
-        let store = SqliteStore::builder(file).scheduling(true).build().await.unwrap();
+        let store = SqliteStore::builder(file)
+            .scheduling(true)
+            .build()
+            .await
+            .unwrap();
         store.setup().await.unwrap();
-        let send = Handler::new("mail.send", async |_: Envelope<Requested>, _| -> relaybus::Result {
-            Err(Error::tenant_rate_limited(Duration::from_secs(3_600)))
-        });
+        let send = Handler::new(
+            "mail.send",
+            async |_: Envelope<Requested>, _| -> relaybus::Result {
+                Err(Error::tenant_rate_limited(Duration::from_secs(3_600)))
+            },
+        );
         let bus = RelayBus::builder(store).handler(send).build().unwrap();
         for (id, tenant) in [("m-1", "acme"), ("m-2", HOSTILE)] {
             let tenant: String = tenant.to_owned();
-            bus.publish_detached(Requested { tenant }).id(id).await.unwrap();
+            bus.publish_detached(Requested { tenant })
+                .id(id)
+                .await
+                .unwrap();
         }
         assert_eq!(bus.drain().await.unwrap(), 2);
     });
-    for command in ["status || true", "handlers mail.send", "explain 'mail.send#m-1'"] {
+    for command in [
+        "status || true",
+        "handlers mail.send",
+        "explain 'mail.send#m-1'",
+    ] {
         let text: String = evening.sh(0, &format!("relaybus {command}"));
-        assert!(text.contains("acme") && text.to_lowercase().contains("limit"), "{command}: {text}");
-        assert!(!text.contains(['\u{1b}', '\u{9b}', '\u{202e}']), "{command}: {text:?}");
+        assert!(
+            text.contains("acme") && text.to_lowercase().contains("limit"),
+            "{command}: {text}"
+        );
+        assert!(
+            !text.contains(['\u{1b}', '\u{9b}', '\u{202e}']),
+            "{command}: {text:?}"
+        );
     }
     let limits = || -> usize {
-        let handler: Value = serde_json::from_str(&evening.sh(0, "relaybus handlers mail.send --json")).unwrap();
+        let handler: Value =
+            serde_json::from_str(&evening.sh(0, "relaybus handlers mail.send --json")).unwrap();
         handler["rateLimits"].as_array().map_or(0, Vec::len)
     };
     assert_eq!(limits(), 2);

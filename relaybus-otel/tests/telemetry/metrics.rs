@@ -203,7 +203,9 @@ async fn gauges_follow_the_backlog_and_are_absent_when_nobody_knows_it() {
 async fn a_rate_limit_is_counted_while_it_lasts() {
     let meters = Meters::new();
     let limit = async |_: Envelope<Placed>, _| -> relaybus::Result {
-        Err(relaybus::Error::rate_limited(std::time::Duration::from_secs(50)))
+        Err(relaybus::Error::rate_limited(
+            std::time::Duration::from_secs(50),
+        ))
     };
     let bus = RelayBus::builder(MemoryStore::new())
         .clock(clock())

@@ -8,7 +8,10 @@ use crate::kit::Fixture;
 
 /// Texts that walk over whole tables, each with the reason. None is on the way of an event.
 const WALKS: [(&str, &str); 16] = [
-    ("finished_events", "as `purge_busy`, once for each 2,000 events that are erased"),
+    (
+        "finished_events",
+        "as `purge_busy`, once for each 2,000 events that are erased",
+    ),
     (
         "orphans",
         "a takeover reads what the dead session held, outside the lock",

@@ -207,7 +207,9 @@ impl Mutant {
             (Fault::GivesUpWithoutAWord, Change::GiveUp(_, error)) => error.clear(),
             (Fault::PausesWholeHandlers, Change::Pause(pause)) => pause.target.key = None,
             (Fault::ResumesWholeHandlers, Change::Resume(target)) => target.key = None,
-            (Fault::KeepsRateLimits, Change::Resume(target)) => target.key = Some(OrderingKey::new("no key")?),
+            (Fault::KeepsRateLimits, Change::Resume(target)) => {
+                target.key = Some(OrderingKey::new("no key")?)
+            }
             (Fault::CutsPausedKeys, Change::Pause(pause)) => {
                 let cut = |key: &OrderingKey| {
                     OrderingKey::new(key.as_str().chars().take(2_000).collect::<String>())

@@ -1,11 +1,11 @@
 //! Faults of queues, rate limits and erasing.
 
+use relaybus::Result;
 use relaybus::clock::Timestamp;
 use relaybus::event::Priority;
 use relaybus::store::operate::{AdminStore, Change, Step};
 use relaybus::store::queues::{QueueClaim, QueueId};
 use relaybus::store::{EraseRequest, EventStore, Settlement, Turn};
-use relaybus::Result;
 use relaybus_testing::store_suite::kit::{again, at, failure};
 
 use super::fault::Fault;
@@ -16,7 +16,9 @@ impl Mutant {
         let mut claim = claim.clone();
         match self.fault {
             Fault::IgnoresPriorities => claim.reads.reverse(),
-            Fault::LosesTheDefaultQueue => claim.reads.retain(|read| read.queue != QueueId::default()),
+            Fault::LosesTheDefaultQueue => {
+                claim.reads.retain(|read| read.queue != QueueId::default())
+            }
             Fault::SkipsNoTenant => claim.skipped_tenants.clear(),
             _ => {}
         }
@@ -24,7 +26,11 @@ impl Mutant {
     }
 
     pub(crate) fn spoil_searches(&self, turn: &mut Turn) {
-        for found in turn.found.iter_mut().filter(|_| self.is(Fault::HidesLowQueues)) {
+        for found in turn
+            .found
+            .iter_mut()
+            .filter(|_| self.is(Fault::HidesLowQueues))
+        {
             found.retain(|entry| entry.queue.priority() != Priority::Low);
         }
     }
@@ -32,15 +38,27 @@ impl Mutant {
     pub(crate) fn spoil_rate_limit(&self, settlement: &mut Settlement, now: Timestamp) {
         match self.fault {
             Fault::DropsRateLimits => settlement.rate_limit = None,
-            Fault::ChargesRateLimits if settlement.rate_limit.is_some() => settlement.verdict = again(now),
+            Fault::ChargesRateLimits if settlement.rate_limit.is_some() => {
+                settlement.verdict = again(now)
+            }
             _ => {}
         }
     }
 
     pub(crate) async fn erase_spoiled(&self, request: &EraseRequest<'_>) -> Result<u64> {
-        for id in request.events.iter().filter(|_| self.is(Fault::ErasesThePending)) {
+        for id in request
+            .events
+            .iter()
+            .filter(|_| self.is(Fault::ErasesThePending))
+        {
             // The in-memory store erases no pending event, so its deliveries are dead-lettered first.
-            for delivery in self.inner.locate(id).await?.into_iter().flat_map(|found| found.deliveries) {
+            for delivery in self
+                .inner
+                .locate(id)
+                .await?
+                .into_iter()
+                .flat_map(|found| found.deliveries)
+            {
                 let step = Step {
                     plan: format!("{} {}", delivery.id, delivery.claims),
                     steps_before: 0,

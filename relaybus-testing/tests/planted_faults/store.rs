@@ -9,9 +9,10 @@ use relaybus::memory::{MemoryStore, MemoryTransaction};
 use relaybus::store::operate::AdminStore;
 use relaybus::store::{
     AfterCrash, AppendBatch, Appended, CommitError, Completed, DeliveryId, DeliveryPage,
-    DeliveryQuery, EraseRequest, EventPage, EventQuery, Family, HandleOf, HandlerBacklog, Lease, LeaseState,
-    PurgeRequest, Purged, Requeued, Run, SessionRequest, Settled, Settlement, Statistics,
-    StoreTransaction, TransactionOptions, Turn, TurnRequest, WakeUp, WatchGuard, forward_store,
+    DeliveryQuery, EraseRequest, EventPage, EventQuery, Family, HandleOf, HandlerBacklog, Lease,
+    LeaseState, PurgeRequest, Purged, Requeued, Run, SessionRequest, Settled, Settlement,
+    Statistics, StoreTransaction, TransactionOptions, Turn, TurnRequest, WakeUp, WatchGuard,
+    forward_store,
 };
 use relaybus::{
     Result, clock::Timestamp, event::OrderingKey, registry::HandlerId, store::EventStore,

@@ -36,7 +36,10 @@ impl Mutant {
         let completed: Vec<Completed> = self.completions(request.completed);
         let slots = self.slots(&request).await?;
         let limit = self.limit(&request, session);
-        let queues = request.claim.and_then(|claim| claim.queues).map(|queues| self.spoiled_queues(queues));
+        let queues = request
+            .claim
+            .and_then(|claim| claim.queues)
+            .map(|queues| self.spoiled_queues(queues));
         let claim = request.claim.map(|claim| {
             let run_length = if self.is(Fault::HasNoRuns) {
                 claim.run_length.min(1)
@@ -49,8 +52,8 @@ impl Mutant {
                 claim.bytes
             };
             let mut claim = ClaimRequest::new(&slots, limit, run_length).bytes(bytes);
- claim.queues = queues.as_ref();
- claim
+            claim.queues = queues.as_ref();
+            claim
         });
         let completed_before = request.completed;
         request.completed = &completed;

@@ -16,10 +16,16 @@ struct Requested {
 
 #[tokio::test]
 async fn a_rate_limit_is_listed_as_text_and_ended_only_with_full_access() {
-    let send = Handler::new("send", async |_: Envelope<Requested>, _| -> relaybus::Result {
-        Err(Error::tenant_rate_limited(Duration::from_secs(3_600)))
-    });
-    let bus = RelayBus::builder(MemoryStore::new()).handler(send).build().unwrap();
+    let send = Handler::new(
+        "send",
+        async |_: Envelope<Requested>, _| -> relaybus::Result {
+            Err(Error::tenant_rate_limited(Duration::from_secs(3_600)))
+        },
+    );
+    let bus = RelayBus::builder(MemoryStore::new())
+        .handler(send)
+        .build()
+        .unwrap();
     let tenant: String = "<i>acme".to_owned();
     bus.publish_detached(Requested { tenant }).await.unwrap();
     bus.drain().await.unwrap();
@@ -27,10 +33,19 @@ async fn a_rate_limit_is_listed_as_text_and_ended_only_with_full_access() {
     for path in ["", "/handlers?id=send"] {
         for who in [TOKEN, LOOK] {
             let html: String = ask(router, path, &[who], "").await.1;
-            assert!(html.contains("Rate limits") && html.contains("&lt;i&gt;acme") && !html.contains("<i>"), "{html}");
+            assert!(
+                html.contains("Rate limits")
+                    && html.contains("&lt;i&gt;acme")
+                    && !html.contains("<i>"),
+                "{html}"
+            );
             assert_eq!(html.contains("/plan?resume=send"), who == TOKEN, "{path}");
         }
     }
     confirm(router, &page(router, "/plan?resume=send").await).await;
-    assert!(!page(router, "/handlers?id=send").await.contains("Rate limits"));
+    assert!(
+        !page(router, "/handlers?id=send")
+            .await
+            .contains("Rate limits")
+    );
 }

@@ -2,7 +2,10 @@
 
 use relaybus::clock::{Clock, VirtualClock};
 use relaybus::event::Priority;
-use relaybus::{BoxError, DispatcherOptions, Envelope, Error, Event, EventBatch, Handler, HandlerContext, MemoryStore, RelayBus};
+use relaybus::{
+    BoxError, DispatcherOptions, Envelope, Error, Event, EventBatch, Handler, HandlerContext,
+    MemoryStore, RelayBus,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::kit::*;
@@ -15,7 +18,10 @@ struct Mail {
 }
 
 fn mail(priority: Priority, tenant: &str) -> Mail {
-    Mail { priority, tenant: tenant.to_owned() }
+    Mail {
+        priority,
+        tenant: tenant.to_owned(),
+    }
 }
 
 fn without_scheduling() -> Probe {
@@ -28,7 +34,10 @@ fn without_scheduling() -> Probe {
 async fn a_scheduled_handler_needs_a_store_with_scheduling() {
     let send = Handler::new("send", async |_: Envelope<Mail>, _| {});
     let message: String = refusal(builder(without_scheduling()).handler(send));
-    assert!(message.contains("`send`") && message.contains(".scheduling(true)"), "{message}");
+    assert!(
+        message.contains("`send`") && message.contains(".scheduling(true)"),
+        "{message}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -39,8 +48,14 @@ async fn low_priority_waits_for_a_minute_behind_a_backlog_and_no_longer() {
         keep.push(event.payload.tenant);
         pass(secs(1))
     });
-    let bus = memory().dispatcher(DispatcherOptions::default().concurrency(1)).handler(send).build().unwrap();
-    bus.publish_detached(mail(Priority::Low, "low")).await.unwrap();
+    let bus = memory()
+        .dispatcher(DispatcherOptions::default().concurrency(1))
+        .handler(send)
+        .build()
+        .unwrap();
+    bus.publish_detached(mail(Priority::Low, "low"))
+        .await
+        .unwrap();
     let backlog: EventBatch = (0..200).map(|_| mail(Priority::High, "high")).collect();
     bus.publish_all_detached(backlog).await.unwrap();
     bus.start().await.unwrap();
@@ -63,8 +78,15 @@ async fn a_suspected_poison_message_runs_alone_whatever_its_queue() {
             keep.push(format!("end {}", event.payload.tenant));
         }
     });
-    let bus = RelayBus::builder(store.clone()).clock(clock).retry(soon(3)).handler(send).build().unwrap();
-    bus.publish_detached(mail(Priority::Low, "poison")).await.unwrap();
+    let bus = RelayBus::builder(store.clone())
+        .clock(clock)
+        .retry(soon(3))
+        .handler(send)
+        .build()
+        .unwrap();
+    bus.publish_detached(mail(Priority::Low, "poison"))
+        .await
+        .unwrap();
     for _ in 0..3 {
         assert_eq!(crash_with_everything(&store, clock.now(), "send").await, 1);
         pass(secs(31)).await;
@@ -77,7 +99,11 @@ async fn a_suspected_poison_message_runs_alone_whatever_its_queue() {
     let (mut running, steps) = (0, seen.all());
     for (place, step) in steps.iter().enumerate() {
         if step == "start poison" {
-            assert_eq!((running, steps[place + 1].as_str()), (0, "end poison"), "{steps:?}");
+            assert_eq!(
+                (running, steps[place + 1].as_str()),
+                (0, "end poison"),
+                "{steps:?}"
+            );
         }
         running += if step.starts_with("start") { 1 } else { -1 };
     }
@@ -100,7 +126,11 @@ async fn without_scheduling_a_rate_limit_pauses_the_handler_on_its_own_bus() {
         let refused: BoxError = Refused(Error::tenant_rate_limited(secs(60))).into();
         async move { if is_first { Err(refused) } else { Ok(()) } }
     });
-    let bus = builder(without_scheduling()).retry(soon(1)).handler(send).build().unwrap();
+    let bus = builder(without_scheduling())
+        .retry(soon(1))
+        .handler(send)
+        .build()
+        .unwrap();
     bus.start().await.unwrap();
     bus.publish_detached(note("rejected")).await.unwrap();
     pass(secs(1)).await;

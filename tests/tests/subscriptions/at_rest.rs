@@ -26,7 +26,9 @@ impl Sealer for Mirror {
     }
 
     fn open(&self, event: &Envelope, sealed: &str) -> Result<String, BoxError> {
-        let mirrored = sealed.strip_prefix(&format!("{}:", event.id)).ok_or("it was sealed for another event")?;
+        let mirrored = sealed
+            .strip_prefix(&format!("{}:", event.id))
+            .ok_or("it was sealed for another event")?;
         Ok(mirrored.chars().rev().collect())
     }
 }
@@ -39,42 +41,96 @@ pub(crate) async fn payloads_are_sealed_and_then_erased(place: &Place) {
         let send = Handler::new("send", move |event: Envelope<Reset>, _| {
             let fails = event.payload.link.ends_with("fails");
             seen.lock().unwrap().push(event.payload.link);
-            async move { if fails { Err(Error::non_retryable("rejected")) } else { Ok(()) } }
+            async move {
+                if fails {
+                    Err(Error::non_retryable("rejected"))
+                } else {
+                    Ok(())
+                }
+            }
         });
-        let builder = RelayBus::builder(store).source(source).sealer(Mirror).handler(send);
-        builder.retention(RetentionOptions::default().payloads(keep)).build().unwrap()
+        let builder = RelayBus::builder(store)
+            .source(source)
+            .sealer(Mirror)
+            .handler(send);
+        builder
+            .retention(RetentionOptions::default().payloads(keep))
+            .build()
+            .unwrap()
     };
     let publish = async |bus: &RelayBus<AnyStore>, id: &str, link: &str| {
-        let reset = Reset { link: link.to_owned() };
+        let reset = Reset {
+            link: link.to_owned(),
+        };
         bus.publish_detached(reset).id(id).await.unwrap()
     };
-    let (first, second) = (bus("one", RetainPayloads::Dead).await, bus("two", RetainPayloads::None).await);
+    let (first, second) = (
+        bus("one", RetainPayloads::Dead).await,
+        bus("two", RetainPayloads::None).await,
+    );
     let reader = place.open().await;
     let stored = async || -> Vec<String> {
         let events = reader.list_events(&EventQuery::all()).await.unwrap().events;
-        events.iter().map(|event| event.payload.as_str().to_owned()).collect()
+        events
+            .iter()
+            .map(|event| event.payload.as_str().to_owned())
+            .collect()
     };
     publish(&first, "a", "secret 1").await;
     publish(&first, "b", "secret fails").await;
     // The same id from another source is stored under an alias, and must still open.
     publish(&second, "a", "secret 2").await;
-    assert!(stored().await.iter().all(|payload| payload.starts_with('"') && !payload.contains("secret")));
+    assert!(
+        stored()
+            .await
+            .iter()
+            .all(|payload| payload.starts_with('"') && !payload.contains("secret"))
+    );
 
     first.start().await.unwrap();
-    crate::place::until("every event is handled", async || seen.lock().unwrap().len() == 3).await;
+    crate::place::until("every event is handled", async || {
+        seen.lock().unwrap().len() == 3
+    })
+    .await;
     first.stop().await.unwrap();
     seen.lock().unwrap().sort();
-    assert_eq!(*seen.lock().unwrap(), ["secret 1", "secret 2", "secret fails"]);
-    let erased = async || stored().await.iter().filter(|payload| *payload == ERASED_PAYLOAD).count();
-    assert_eq!(erased().await, 2, "a stop erases what the bus has finished, but no dead letter");
+    assert_eq!(
+        *seen.lock().unwrap(),
+        ["secret 1", "secret 2", "secret fails"]
+    );
+    let erased = async || {
+        stored()
+            .await
+            .iter()
+            .filter(|payload| *payload == ERASED_PAYLOAD)
+            .count()
+    };
+    assert_eq!(
+        erased().await,
+        2,
+        "a stop erases what the bus has finished, but no dead letter"
+    );
     assert!(publish(&second, "a", "secret 2").await.is_known());
 
     second.purge_expired().await.unwrap();
-    assert_eq!(erased().await, 3, "the purge erases what another bus has finished");
+    assert_eq!(
+        erased().await,
+        3,
+        "the purge erases what another bus has finished"
+    );
     let dead = ["send#b".parse().unwrap()];
     second.requeue(&dead).await.unwrap();
     second.drain().await.unwrap();
-    let letter = second.admin().explain(&dead[0]).await.unwrap().delivery.unwrap();
-    assert!(format!("{letter:?}").contains("RELAYBUS_PAYLOAD_ERASED") && letter.died_at.is_some(), "{letter:?}");
+    let letter = second
+        .admin()
+        .explain(&dead[0])
+        .await
+        .unwrap()
+        .delivery
+        .unwrap();
+    assert!(
+        format!("{letter:?}").contains("RELAYBUS_PAYLOAD_ERASED") && letter.died_at.is_some(),
+        "{letter:?}"
+    );
     assert_eq!(seen.lock().unwrap().len(), 3);
 }

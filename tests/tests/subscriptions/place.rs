@@ -71,7 +71,9 @@ impl Place {
     pub(crate) async fn open_with(&self, scheduling: bool) -> AnyStore {
         match &self.memory {
             Some(store) => AnyStore::new(Arc::new(store.clone())),
-            None => open_with(&self.address, &self.name, scheduling).await.unwrap(),
+            None => open_with(&self.address, &self.name, scheduling)
+                .await
+                .unwrap(),
         }
     }
 

@@ -9,7 +9,9 @@ use relaybus::admin::{Action, Actor, HandlerState, Why};
 use relaybus::event::{Priority, TENANT_HEADER};
 use relaybus::store::operate::PauseTarget;
 use relaybus::store::{AnyStore, DeliveryId};
-use relaybus::{DispatcherOptions, Envelope, Error, Event, EventBatch, Handler, RelayBus, Result, RetryPolicy};
+use relaybus::{
+    DispatcherOptions, Envelope, Error, Event, EventBatch, Handler, RelayBus, Result, RetryPolicy,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
@@ -40,16 +42,30 @@ impl Sent {
     }
 
     fn of(&self, tenant: &str) -> usize {
-        self.0.lock().unwrap().iter().filter(|mail| mail.tenant == tenant).count()
+        self.0
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|mail| mail.tenant == tenant)
+            .count()
     }
 }
 
 fn mails(priority: Priority, tenant: &str, count: usize) -> Vec<Mail> {
-    (0..count).map(|number| Mail { priority, tenant: tenant.to_owned(), number }).collect()
+    (0..count)
+        .map(|number| Mail {
+            priority,
+            tenant: tenant.to_owned(),
+            number,
+        })
+        .collect()
 }
 
 async fn publish(bus: &RelayBus<AnyStore>, mails: Vec<Mail>) -> DeliveryId {
-    let receipts = bus.publish_all_detached(EventBatch::from(mails)).await.unwrap();
+    let receipts = bus
+        .publish_all_detached(EventBatch::from(mails))
+        .await
+        .unwrap();
     format!("send#{}", receipts[0].id).parse().unwrap()
 }
 
@@ -73,8 +89,15 @@ async fn worker<F: Future<Output = Result> + Send + 'static>(
     relaybus::store::EventStore::setup(&store).await.unwrap();
     let mut once = RetryPolicy::default();
     once.attempts = Some(1);
-    let options = DispatcherOptions::default().concurrency(concurrency).poll_interval("100ms");
-    RelayBus::builder(store).dispatcher(options).retry(once).handler(send).build().unwrap()
+    let options = DispatcherOptions::default()
+        .concurrency(concurrency)
+        .poll_interval("100ms");
+    RelayBus::builder(store)
+        .dispatcher(options)
+        .retry(once)
+        .handler(send)
+        .build()
+        .unwrap()
 }
 
 pub(crate) async fn priorities_go_first_and_tenants_take_turns(place: &Place) {
@@ -90,15 +113,19 @@ pub(crate) async fn priorities_go_first_and_tenants_take_turns(place: &Place) {
 }
 
 pub(crate) async fn a_backlog_delays_neither_high_priority_nor_a_new_tenant(place: &Place) {
-    let (sent, waiting, gate) = (Sent::default(), Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
+    let (sent, waiting, gate) = (
+        Sent::default(),
+        Arc::new(Semaphore::new(0)),
+        Arc::new(Semaphore::new(0)),
+    );
     let (arrives, passes) = (waiting.clone(), gate.clone());
     let bus = worker(place, 1, &sent, move |_| {
         let (arrives, passes) = (arrives.clone(), passes.clone());
         async move {
             arrives.add_permits(1);
             if let Ok(permit) = passes.acquire().await {
- permit.forget();
- }
+                permit.forget();
+            }
             Ok(())
         }
     })
@@ -132,7 +159,11 @@ pub(crate) async fn a_rate_limit_holds_on_every_worker_until_a_resume(place: &Pl
         let is_rejecting = rejects.clone();
         let first = worker(place, 1, &sent, move |mail| {
             let is_rejected = mail.tenant == "a" && is_rejecting.load(Ordering::SeqCst);
-            let limit = if of_tenant { Error::tenant_rate_limited(HOUR) } else { Error::rate_limited(HOUR) };
+            let limit = if of_tenant {
+                Error::tenant_rate_limited(HOUR)
+            } else {
+                Error::rate_limited(HOUR)
+            };
             async move { if is_rejected { Err(limit) } else { Ok(()) } }
         })
         .await;
@@ -143,24 +174,56 @@ pub(crate) async fn a_rate_limit_holds_on_every_worker_until_a_resume(place: &Pl
         // Neither a new worker nor the first one sends anything that the limit covers.
         let second = worker(place, 4, &sent, |_| async { Ok(()) }).await;
         for priority in [Priority::High, Priority::Normal, Priority::Low] {
-            publish(&second, [mails(priority, "a", 10), mails(priority, "b", 2)].concat()).await;
+            publish(
+                &second,
+                [mails(priority, "a", 10), mails(priority, "b", 2)].concat(),
+            )
+            .await;
         }
         second.drain().await.unwrap();
         first.drain().await.unwrap();
-        assert_eq!((sent.of("a"), sent.of("b")), (0, if of_tenant { 6 } else { 0 }));
+        assert_eq!(
+            (sent.of("a"), sent.of("b")),
+            (0, if of_tenant { 6 } else { 0 })
+        );
         second.start().await.unwrap();
         first.start().await.unwrap();
         let admin = second.admin();
         let limits = admin.rate_limits().await.unwrap();
-        assert_eq!(limits.iter().map(|limit| limit.tenant.as_deref()).collect::<Vec<_>>(), [of_tenant.then_some("a")]);
-        assert_eq!(admin.explain(&rejected).await.unwrap().why, Why::RateLimited(limits[0].clone()));
-        until("the workers have reported", async || admin.overview().await.unwrap().totals.workers > 0).await;
+        assert_eq!(
+            limits
+                .iter()
+                .map(|limit| limit.tenant.as_deref())
+                .collect::<Vec<_>>(),
+            [of_tenant.then_some("a")]
+        );
+        assert_eq!(
+            admin.explain(&rejected).await.unwrap().why,
+            Why::RateLimited(limits[0].clone())
+        );
+        until("the workers have reported", async || {
+            admin.overview().await.unwrap().totals.workers > 0
+        })
+        .await;
         let overview = admin.overview().await.unwrap();
-        let state = if of_tenant { HandlerState::Running } else { HandlerState::RateLimited };
-        assert_eq!((&overview.needs[..], overview.handlers[0].state), (&[][..], state));
+        let state = if of_tenant {
+            HandlerState::Running
+        } else {
+            HandlerState::RateLimited
+        };
+        assert_eq!(
+            (&overview.needs[..], overview.handlers[0].state),
+            (&[][..], state)
+        );
 
-        let resume = Action::Resume(PauseTarget { handler: rejected.handler().clone(), key: None });
-        admin.act(admin.plan(resume).await.unwrap(), &Actor::new("test"), "").await.unwrap();
+        let resume = Action::Resume(PauseTarget {
+            handler: rejected.handler().clone(),
+            key: None,
+        });
+        admin
+            .act(admin.plan(resume).await.unwrap(), &Actor::new("test"), "")
+            .await
+            .unwrap();
         until("every mail is sent", async || sent.all().len() >= 37).await;
         first.stop().await.unwrap();
         let left = second.statistics().await.unwrap();
@@ -194,7 +257,13 @@ pub(crate) async fn limits_and_postponements_end_by_themselves_and_cost_no_attem
     assert_eq!(bus.statistics().await.unwrap().dead, 0);
     bus.stop().await.unwrap();
     let keyed = sent.all().into_iter().filter(|mail| mail.tenant == "keyed");
-    assert_eq!((keyed.map(|mail| mail.number).collect::<Vec<_>>(), sent.all().len()), (vec![0, 1, 2], 15));
+    assert_eq!(
+        (
+            keyed.map(|mail| mail.number).collect::<Vec<_>>(),
+            sent.all().len()
+        ),
+        (vec![0, 1, 2], 15)
+    );
 }
 
 pub(crate) async fn deliveries_from_before_scheduling_are_handled(place: &Place) {
@@ -205,7 +274,10 @@ pub(crate) async fn deliveries_from_before_scheduling_are_handled(place: &Place)
     let publish_old = async || {
         for mail in mails(Priority::Normal, "a", 2) {
             old.publish_detached(OldMail(mail.clone())).await.unwrap();
-            old.publish_detached(OldMail(mail)).header(TENANT_HEADER, "a").await.unwrap();
+            old.publish_detached(OldMail(mail))
+                .header(TENANT_HEADER, "a")
+                .await
+                .unwrap();
         }
     };
     publish_old().await;

@@ -89,7 +89,8 @@ impl Inner {
                 break;
             }
             // A search stands in for the probe if there is no other handler to ask about.
-            let only_searches = handlers.is_empty() && !request.searches.is_empty() && session.paused.is_some();
+            let only_searches =
+                handlers.is_empty() && !request.searches.is_empty() && session.paused.is_some();
             if !settles && (only_searches || !self.is_due(session, request.now, &handlers).await?) {
                 continue;
             }

@@ -12,9 +12,9 @@ use super::session::SqliteSession;
 use crate::sqlite::args::Binds;
 use crate::sqlite::claim::paused;
 use crate::sqlite::connection::call::rows;
-use relaybus::store::Turn;
-use crate::sqlite::rate_limits::rate_limit;
 use crate::sqlite::inner::Inner;
+use crate::sqlite::rate_limits::rate_limit;
+use relaybus::store::Turn;
 
 /// How long after its expiry a session is taken over at the earliest. All processes on one file
 /// share one clock that only passes, so this covers only the time between reading it and writing.
@@ -60,7 +60,8 @@ impl Inner {
             if look == 0 {
                 session.paused = Some(self.column(paused::read(&seen))?);
                 if let Some(limits) = seen.get(2).filter(|_| self.builder.scheduling) {
-                    turn.rate_limits = Some(self.column(limits.rows.iter().map(rate_limit).collect())?);
+                    turn.rate_limits =
+                        Some(self.column(limits.rows.iter().map(rate_limit).collect())?);
                 }
                 let newest = seen.get(1).and_then(|outcome| outcome.rows.first());
                 let newest = newest.map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));

@@ -27,9 +27,16 @@ pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
         event("running").to(&["runs"]),
         event("parked").key("p").to(&["parks"]),
     ];
-    let all: Vec<EventId> = events.iter().map(|draft| draft.envelope.id.clone()).chain([event_id("unknown")]).collect();
+    let all: Vec<EventId> = events
+        .iter()
+        .map(|draft| draft.envelope.id.clone())
+        .chain([event_id("unknown")])
+        .collect();
     rig.append(events, at(0)).await;
-    assert_eq!(rig.worker(&["done"], at(1)).await.drain(at(1)).await.len(), 3);
+    assert_eq!(
+        rig.worker(&["done"], at(1)).await.drain(at(1)).await.len(),
+        3
+    );
     let mut worker = Worker::open_parking(rig.store(), &["dead", "parks", "runs"], at(1)).await;
     for claimed in worker.claim_all(4, at(1)).await {
         if claimed.lease.handler != *"runs" {
@@ -40,12 +47,25 @@ pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
     assert_eq!(rig.store().erase_payloads(&request).await.unwrap(), 2);
     assert_eq!(rig.store().erase_payloads(&request).await.unwrap(), 0);
     let erased = rig.locate("done").await.unwrap().event.envelope;
-    assert_eq!((erased.payload.as_str(), erased.headers.as_json()), (ERASED_PAYLOAD, ERASED_HEADERS));
-    assert_eq!(rig.append([done], at(2)).await, [AppendOutcome::Known { added: 0 }]);
+    assert_eq!(
+        (erased.payload.as_str(), erased.headers.as_json()),
+        (ERASED_PAYLOAD, ERASED_HEADERS)
+    );
+    assert_eq!(
+        rig.append([done], at(2)).await,
+        [AppendOutcome::Known { added: 0 }]
+    );
 
     request.keeps_dead = false;
     rig.store().erase_payloads(&request).await.unwrap();
-    let mut needed = vec!["delayed", "follower", "follower too", "parked", "pending", "running"];
+    let mut needed = vec![
+        "delayed",
+        "follower",
+        "follower too",
+        "parked",
+        "pending",
+        "running",
+    ];
     needed.retain(|id| *id != "parked" || rig.store().capabilities().parks_keys);
     assert_eq!(unerased(&rig).await, needed);
     rig.close().await;
@@ -55,9 +75,16 @@ pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
 pub async fn every_unerased_event_is_listed_once<F: StoreFactory>(f: &F) {
     let Some(rig) = erasing(f).await else { return };
     let names: Vec<String> = (0..2_100).map(|n| format!("e{n:04}")).collect();
-    rig.append(names.iter().map(|name| event(name).to(&[]).fresh()), at(0)).await;
+    rig.append(names.iter().map(|name| event(name).to(&[]).fresh()), at(0))
+        .await;
     let first: Vec<EventId> = names[..50].iter().map(|name| event_id(name)).collect();
-    assert_eq!(rig.store().erase_payloads(&EraseRequest::new(&first)).await.unwrap(), 50);
+    assert_eq!(
+        rig.store()
+            .erase_payloads(&EraseRequest::new(&first))
+            .await
+            .unwrap(),
+        50
+    );
     assert_eq!(unerased(&rig).await, names[50..]);
     rig.close().await;
 }
@@ -65,7 +92,9 @@ pub async fn every_unerased_event_is_listed_once<F: StoreFactory>(f: &F) {
 /// Checks that a delivery which is added while its event is being erased sees one payload for good: an event that has
 /// its payload after the delivery was added keeps it.
 pub async fn erasing_races_with_a_new_delivery<F: StoreFactory>(f: &F) {
-    let Some(mut rig) = erasing(f).await else { return };
+    let Some(mut rig) = erasing(f).await else {
+        return;
+    };
     let eraser = rig.another().await;
     for round in 0..15 {
         let name = format!("e{round}");
@@ -73,7 +102,11 @@ pub async fn erasing_races_with_a_new_delivery<F: StoreFactory>(f: &F) {
         let ids = [event_id(&name)];
         let payload = async || rig.locate(&name).await.unwrap().event.envelope.payload;
         let adding = async {
-            assert_eq!(rig.change(Change::Deliver(delivery("h", &name)), at(1)).await, 1);
+            assert_eq!(
+                rig.change(Change::Deliver(delivery("h", &name)), at(1))
+                    .await,
+                1
+            );
             payload().await
         };
         let erasing = async {
@@ -81,10 +114,17 @@ pub async fn erasing_races_with_a_new_delivery<F: StoreFactory>(f: &F) {
             for _ in 0..round % 5 {
                 payload().await;
             }
-            eraser.erase_payloads(&EraseRequest::new(&ids)).await.unwrap()
+            eraser
+                .erase_payloads(&EraseRequest::new(&ids))
+                .await
+                .unwrap()
         };
         let (seen, _) = tokio::join!(adding, erasing);
-        assert_eq!(payload().await.as_str(), seen.as_str(), "a pending delivery lost its payload");
+        assert_eq!(
+            payload().await.as_str(),
+            seen.as_str(),
+            "a pending delivery lost its payload"
+        );
     }
     rig.close().await;
 }
@@ -95,7 +135,12 @@ async fn erasing<F: StoreFactory>(f: &F) -> Option<Rig<'_, F>> {
     if rig.store().capabilities().erases_payloads {
         return Some(rig);
     }
-    assert!(rig.store().erase_payloads(&EraseRequest::new(&[])).await.is_err());
+    assert!(
+        rig.store()
+            .erase_payloads(&EraseRequest::new(&[]))
+            .await
+            .is_err()
+    );
     rig.close().await;
     None
 }

@@ -101,7 +101,12 @@ impl Scheduler {
     }
 
     /// Records the store's response, and sets `turn.more` if another claim is needed.
-    pub(super) fn learn(&mut self, request: &TurnRequest<'_>, turn: &mut Turn, limits: &RateLimits) {
+    pub(super) fn learn(
+        &mut self,
+        request: &TurnRequest<'_>,
+        turn: &mut Turn,
+        limits: &RateLimits,
+    ) {
         match request.claim.map(|claim| (claim.queues, claim.limit)) {
             Some((Some(queues), limit)) => {
                 self.claimed_queues(queues, limit, turn, request.now);
@@ -113,17 +118,16 @@ impl Scheduler {
             }
             None => {}
         }
-        self.found(request.searches, std::mem::take(&mut turn.found), request.now);
+        self.found(
+            request.searches,
+            std::mem::take(&mut turn.found),
+            request.now,
+        );
         let claimable = request.claim.map_or(&[][..], |claim| claim.handlers);
         turn.more |= !turn.full && self.has_work(claimable, limits, request.now);
     }
 
-    fn found(
-        &mut self,
-        searches: &[QueueSearch],
-        found: Vec<Vec<QueueEntry>>,
-        now: Timestamp,
-    ) {
+    fn found(&mut self, searches: &[QueueSearch], found: Vec<Vec<QueueEntry>>, now: Timestamp) {
         let mut found = found.into_iter();
         for search in searches {
             if let Some((_, queues)) = self
@@ -137,13 +141,7 @@ impl Scheduler {
     }
 
     /// Records the result of a queued claim for up to `limit` runs.
-    fn claimed_queues(
-        &mut self,
-        claim: &QueueClaim,
-        limit: usize,
-        turn: &Turn,
-        now: Timestamp,
-    ) {
+    fn claimed_queues(&mut self, claim: &QueueClaim, limit: usize, turn: &Turn, now: Timestamp) {
         self.queued_left = self.queued_left.saturating_sub(1);
         let Some(place) = self
             .handlers

@@ -13,7 +13,8 @@ use crate::event::{EventId, EventType, Headers, Priority, Scheduling};
 use crate::handler_id::HandlerId;
 use crate::memory::{MemorySession, MemoryStore};
 use crate::store::{
-    AppendBatch, ClaimRequest, EventStore, HandlerSlots, NewEvent, RateLimit, RateLimits, SessionRequest, TurnRequest,
+    AppendBatch, ClaimRequest, EventStore, HandlerSlots, NewEvent, RateLimit, RateLimits,
+    SessionRequest, TurnRequest,
 };
 
 const MAIL: HandlerId = HandlerId::from_static("mail");
@@ -44,10 +45,19 @@ struct World {
 impl World {
     fn new() -> Self {
         let (store, now) = (MemoryStore::new(), Timestamp::from_micros(1 << 50));
-        let mut request = SessionRequest::new("worker", vec![MAIL, SMS, PLAIN], Duration::from_secs(1 << 20), now);
+        let mut request = SessionRequest::new(
+            "worker",
+            vec![MAIL, SMS, PLAIN],
+            Duration::from_secs(1 << 20),
+            now,
+        );
         request.scheduled = vec![MAIL, SMS];
         Self {
-            session: store.open_session(&request).now_or_never().unwrap().unwrap(),
+            session: store
+                .open_session(&request)
+                .now_or_never()
+                .unwrap()
+                .unwrap(),
             scheduler: Scheduler::new(&request.scheduled),
             limits: RateLimits::default(),
             published: 0,
@@ -58,15 +68,28 @@ impl World {
     }
 
     fn publish(&mut self, handler: HandlerId, priority: Priority, tenant: &str, count: usize) {
-        let headers = Scheduling::new(priority).tenant(tenant).write_to(&Headers::default()).unwrap();
+        let headers = Scheduling::new(priority)
+            .tenant(tenant)
+            .write_to(&Headers::default())
+            .unwrap();
         let events = (self.published..self.published + count).map(|number| {
             let id = EventId::new(number.to_string()).unwrap();
-            let mut event = Envelope::new(id, EventType::from_static("t"), "test", RawPayload::stored("{}"), self.now);
+            let mut event = Envelope::new(
+                id,
+                EventType::from_static("t"),
+                "test",
+                RawPayload::stored("{}"),
+                self.now,
+            );
             event.headers = headers.clone();
             NewEvent::new(event, Arc::from([handler.clone()]), self.now)
         });
         let batch = AppendBatch::new(events.collect(), self.now);
-        self.store.append_alone(&batch).now_or_never().unwrap().unwrap();
+        self.store
+            .append_alone(&batch)
+            .now_or_never()
+            .unwrap()
+            .unwrap();
         self.published += count;
         self.scheduler.wake();
     }
@@ -78,13 +101,20 @@ impl World {
             scheduler.rewind(None);
         }
         let searches = scheduler.searches();
-        let mut claimable = [MAIL, SMS, PLAIN].map(|id| HandlerSlots::new(id, slots)).to_vec();
+        let mut claimable = [MAIL, SMS, PLAIN]
+            .map(|id| HandlerSlots::new(id, slots))
+            .to_vec();
         let queues = scheduler.plan(&mut claimable, &self.limits, sweeps, now);
         let mut claim = ClaimRequest::new(&claimable, slots, 1);
         claim.queues = queues.as_ref();
         let mut request = TurnRequest::new(now).claiming(claim);
         request.searches = &searches;
-        let mut turn = self.store.turn(&mut self.session, &request).now_or_never().unwrap().unwrap();
+        let mut turn = self
+            .store
+            .turn(&mut self.session, &request)
+            .now_or_never()
+            .unwrap()
+            .unwrap();
         scheduler.learn(&request, &mut turn, &self.limits);
         self.claims += 1;
         assert!(turn.runs.len() <= slots);
@@ -119,7 +149,11 @@ impl World {
         let mut all: Vec<Started> = Vec::new();
         while all.len() < count {
             let (started, more) = self.claim(slots, false);
-            assert!(more || all.len() + started.len() >= count, "it rests after {}", all.len());
+            assert!(
+                more || all.len() + started.len() >= count,
+                "it rests after {}",
+                all.len()
+            );
             all.extend(started);
         }
         all
@@ -135,7 +169,12 @@ fn every_delivery_starts_once_and_never_under_a_rate_limit() {
             let handler = [MAIL, SMS, PLAIN][random.usize(0..3)].clone();
             let tenant = ["", "a", "b", "c"][random.usize(0..4)];
             match random.usize(0..10) {
-                0..3 => world.publish(handler, PRIORITIES[random.usize(0..3)], tenant, random.usize(1..20)),
+                0..3 => world.publish(
+                    handler,
+                    PRIORITIES[random.usize(0..3)],
+                    tenant,
+                    random.usize(1..20),
+                ),
                 3 if handler != PLAIN => {
                     let until = world.now.after(Duration::from_secs(random.u64(1..100)));
                     world.limits.add(&RateLimit::new(handler, tenant, until));
@@ -144,7 +183,11 @@ fn every_delivery_starts_once_and_never_under_a_rate_limit() {
                 _ => {
                     let (new, _) = world.claim(random.usize(1..12), random.usize(0..5) == 0);
                     for one in &new {
-                        assert_eq!(world.limits.on(&one.handler, Some(&one.tenant), world.now), None, "seed {seed}");
+                        assert_eq!(
+                            world.limits.on(&one.handler, Some(&one.tenant), world.now),
+                            None,
+                            "seed {seed}"
+                        );
                     }
                     started.extend(new);
                 }
@@ -156,11 +199,21 @@ fn every_delivery_starts_once_and_never_under_a_rate_limit() {
         started.extend(world.drain(random.usize(1..12), true));
         let mut queues: BTreeMap<(&HandlerId, &str, &str), Vec<usize>> = BTreeMap::new();
         for one in &started {
-            queues.entry((&one.handler, one.priority.as_str(), &one.tenant)).or_default().push(one.number);
+            queues
+                .entry((&one.handler, one.priority.as_str(), &one.tenant))
+                .or_default()
+                .push(one.number);
         }
-        assert!(queues.values().all(|numbers| numbers.is_sorted()), "seed {seed}: {queues:?}");
+        assert!(
+            queues.values().all(|numbers| numbers.is_sorted()),
+            "seed {seed}: {queues:?}"
+        );
         let numbers: BTreeSet<usize> = started.iter().map(|one| one.number).collect();
-        assert_eq!((started.len(), numbers.len()), (world.published, world.published), "seed {seed}");
+        assert_eq!(
+            (started.len(), numbers.len()),
+            (world.published, world.published),
+            "seed {seed}"
+        );
     }
 }
 
@@ -170,11 +223,19 @@ fn a_backlog_starts_by_priority_without_any_sweep() {
         let (mut world, mut random) = (World::new(), fastrand::Rng::with_seed(seed));
         for _ in 0..random.usize(1..400) {
             let tenant = random.usize(0..500).to_string();
-            world.publish(MAIL, PRIORITIES[random.usize(0..3)], &tenant, random.usize(1..4));
+            world.publish(
+                MAIL,
+                PRIORITIES[random.usize(0..3)],
+                &tenant,
+                random.usize(1..4),
+            );
         }
         let started = world.drain(random.usize(1..60), false);
         assert_eq!(started.len(), world.published, "seed {seed}");
-        assert!(started.is_sorted_by_key(|one| one.priority as u8), "seed {seed}");
+        assert!(
+            started.is_sorted_by_key(|one| one.priority as u8),
+            "seed {seed}"
+        );
     }
 }
 
@@ -189,8 +250,14 @@ fn tenants_with_backlogs_get_equal_shares() {
         for one in world.take(slots, 50 * tenants) {
             *counts.entry(one.tenant).or_default() += 1;
         }
-        let (least, most) = (counts.values().min().unwrap(), counts.values().max().unwrap());
-        assert!(counts.len() == tenants && most - least <= 10, "{slots} slots: {counts:?}");
+        let (least, most) = (
+            counts.values().min().unwrap(),
+            counts.values().max().unwrap(),
+        );
+        assert!(
+            counts.len() == tenants && most - least <= 10,
+            "{slots} slots: {counts:?}"
+        );
     }
 }
 
@@ -210,15 +277,26 @@ fn behind_a_backlog_high_priority_is_next_and_a_new_tenant_follows_one_sweep() {
 
 #[test]
 fn overdue_priorities_get_one_claim_in_eight_under_a_flood() {
-    for (flood, expected) in [(Priority::High, [140, 10, 10]), (Priority::Normal, [0, 150, 10])] {
+    for (flood, expected) in [
+        (Priority::High, [140, 10, 10]),
+        (Priority::Normal, [0, 150, 10]),
+    ] {
         let mut world = World::new();
-        for priority in PRIORITIES.into_iter().skip_while(|priority| *priority != flood) {
+        for priority in PRIORITIES
+            .into_iter()
+            .skip_while(|priority| *priority != flood)
+        {
             world.publish(MAIL, priority, "a", 1_000);
         }
         assert!(world.take(1, 160).iter().all(|one| one.priority == flood));
         world.now = world.now.after(Duration::from_secs(61));
         let started = world.take(1, 160);
-        let counts = PRIORITIES.map(|priority| started.iter().filter(|one| one.priority == priority).count());
+        let counts = PRIORITIES.map(|priority| {
+            started
+                .iter()
+                .filter(|one| one.priority == priority)
+                .count()
+        });
         assert_eq!(counts, expected);
     }
 }
@@ -231,7 +309,10 @@ fn no_handler_waits_for_the_backlog_of_another() {
     }
     let started = world.take(5, 400);
     for handler in [MAIL, SMS, PLAIN] {
-        assert!(started.iter().filter(|one| one.handler == handler).count() >= 90, "{handler}");
+        assert!(
+            started.iter().filter(|one| one.handler == handler).count() >= 90,
+            "{handler}"
+        );
     }
 }
 

@@ -59,7 +59,11 @@ async fn upgrade_and_rollback_on_sqlite() {
     let path = folder.path().join("bus.db");
     let open = async || SqliteStore::open(&path).await.unwrap();
     upgrade_and_roll_back(path.to_str().unwrap(), open).await;
-    let store = SqliteStore::builder(&path).scheduling(true).build().await.unwrap();
+    let store = SqliteStore::builder(&path)
+        .scheduling(true)
+        .build()
+        .await
+        .unwrap();
     scheduling::enable_beside_the_old_worker(path.to_str().unwrap(), store).await;
 }
 
@@ -70,7 +74,11 @@ async fn upgrade_and_rollback_on_postgres() {
     let database = PostgresDatabase::create(&server).await.unwrap();
     let builder = PostgresStore::builder(database.url()).takeover_margin(TAKEOVER_MARGIN);
     upgrade_and_roll_back(&database.url(), async || builder.build().unwrap()).await;
-    scheduling::enable_beside_the_old_worker(&database.url(), builder.scheduling(true).build().unwrap()).await;
+    scheduling::enable_beside_the_old_worker(
+        &database.url(),
+        builder.scheduling(true).build().unwrap(),
+    )
+    .await;
     database.remove().await.unwrap();
 }
 

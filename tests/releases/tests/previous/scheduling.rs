@@ -28,9 +28,20 @@ struct Scheduled {
 pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventStore + Clone) {
     let sender = publisher::<Scheduled>(store.clone(), "apply");
     let publish = async || {
-        for (round, priority) in (0..STEP).zip([Priority::High, Priority::Normal, Priority::Low].into_iter().cycle()) {
+        for (round, priority) in (0..STEP).zip(
+            [Priority::High, Priority::Normal, Priority::Low]
+                .into_iter()
+                .cycle(),
+        ) {
             let account: String = format!("tenant {}", round % 2);
-            sender.publish_detached(Scheduled { priority, account, round }).await.unwrap();
+            sender
+                .publish_detached(Scheduled {
+                    priority,
+                    account,
+                    round,
+                })
+                .await
+                .unwrap();
         }
     };
     let is_drained = async || {
@@ -42,7 +53,10 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     let mut old_publisher = Process::start(&["publish", url]);
     let mut old = Process::start(&["work", url, "old"]);
     old_publisher.send("first 0");
-    until("the old worker handles an event", async || old.count("handled") >= 1).await;
+    until("the old worker handles an event", async || {
+        old.count("handled") >= 1
+    })
+    .await;
     store.setup().await.unwrap();
     publish().await;
     until("the old worker handles scheduled events", is_drained).await;
@@ -51,27 +65,48 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     let (is_limited, handled) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicU64::new(0)));
     let (limit, count) = (Arc::clone(&is_limited), Arc::clone(&handled));
     let apply = Handler::new("apply", move |event: Envelope<Scheduled>, _| {
-        let is_rejected: bool = event.payload.account == "tenant 0" && limit.swap(false, Ordering::SeqCst);
+        let is_rejected: bool =
+            event.payload.account == "tenant 0" && limit.swap(false, Ordering::SeqCst);
         count.fetch_add(u64::from(!is_rejected), Ordering::SeqCst);
-        async move { if is_rejected { Err(Error::tenant_rate_limited(Duration::from_secs(3_600))) } else { Ok(()) } }
+        async move {
+            if is_rejected {
+                Err(Error::tenant_rate_limited(Duration::from_secs(3_600)))
+            } else {
+                Ok(())
+            }
+        }
     });
-    let options = DispatcherOptions::default().concurrency(1).poll_interval("50ms");
-    let new = RelayBus::builder(store.clone()).dispatcher(options).handler(apply).build().unwrap();
+    let options = DispatcherOptions::default()
+        .concurrency(1)
+        .poll_interval("50ms");
+    let new = RelayBus::builder(store.clone())
+        .dispatcher(options)
+        .handler(apply)
+        .build()
+        .unwrap();
 
     // The new worker handles what the old publisher stores, and leaves a rate limited tenant's events.
     publish().await;
     old_publisher.send("second 0");
     new.start().await.unwrap();
-    until("the new worker handles the other tenants", async || handled.load(Ordering::SeqCst) == STEP / 2 + 1).await;
+    until("the new worker handles the other tenants", async || {
+        handled.load(Ordering::SeqCst) == STEP / 2 + 1
+    })
+    .await;
     new.stop().await.unwrap();
     old_publisher.stop().await;
     assert_eq!(new.admin().rate_limits().await.unwrap().len(), 1);
 
     // An old worker starts on this schema. It does not know the limit, and only the rejected delivery keeps waiting.
     let mut old = Process::start(&["work", url, "restarted"]);
-    until("the old worker handles the rest", async || old.count("handled") >= STEP / 2 - 1).await;
+    until("the old worker handles the rest", async || {
+        old.count("handled") >= STEP / 2 - 1
+    })
+    .await;
     old.stop().await;
     let backlog = store.backlog().await.unwrap();
-    let left = backlog.iter().filter(|left| left.handler.as_str() == "apply");
+    let left = backlog
+        .iter()
+        .filter(|left| left.handler.as_str() == "apply");
     assert_eq!(left.map(|left| left.pending).sum::<u64>(), 1);
 }
