@@ -1,0 +1,58 @@
+//! What the tests share: a database for each test, SMTP servers, a clock and a way to wait.
+
+mod clock;
+mod mailpit;
+mod rig;
+mod scripted;
+
+use std::time::{Duration, Instant};
+
+use mail_outbox::{MailRequested, NewJob};
+use relaybus::event::Priority;
+use serde_json::json;
+
+pub(crate) use clock::ShiftedClock;
+pub(crate) use mailpit::Mailpit;
+pub(crate) use rig::{Rig, on_both_stores, on_mongodb, on_sqlite, work_options};
+pub(crate) use scripted::{Reply, Scripted};
+
+pub(crate) const HOUR: Duration = Duration::from_secs(3600);
+pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// The secret part of the reset link in every [`job`].
+pub(crate) const TOKEN: &str = "t0ken5f1c9a";
+
+/// Only a test that hangs waits this long.
+const HANG_GUARD: Duration = Duration::from_secs(60);
+
+/// Returns a password reset mail to `<name>@example.com`, with `name` as its key.
+pub(crate) fn job(name: &str) -> NewJob {
+    job_of("default", name)
+}
+
+pub(crate) fn job_of(tenant: &str, name: &str) -> NewJob {
+    let context = json!({ "name": "Ada", "url": format!("https://example.com/reset/{TOKEN}") });
+    NewJob {
+        key: name.to_owned(),
+        mail: MailRequested {
+            priority: Priority::Normal,
+            tenant: tenant.to_owned(),
+            template: "reset-password".to_owned(),
+            context: serde_json::from_value(context).unwrap(),
+            from: "Shop <no-reply@example.com>".to_owned(),
+            to: format!("{name}@example.com"),
+        },
+        delay: None,
+        correlation_id: None,
+    }
+}
+
+/// Waits until `condition` holds.
+pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let began: Instant = Instant::now();
+    while !condition().await {
+        assert!(began.elapsed() < HANG_GUARD, "gave up waiting until {what}");
+        // sleep: other processes and servers do not notify the test.
+        tokio::time::sleep(Duration::from_millis(30)).await;
+    }
+}

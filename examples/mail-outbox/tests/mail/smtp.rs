@@ -1,0 +1,87 @@
+//! The SMTP client: TLS, authentication and the reading of replies.
+
+use mail_outbox::{Failure, Job, JobState};
+use relaybus_servers::Certificates;
+
+use crate::kit::{Mailpit, Reply, Scripted, job, on_sqlite};
+
+#[test]
+fn tls_and_starttls_verify_the_certificate_and_log_in() {
+    on_sqlite(async |rig| {
+        let certificates: Certificates = Certificates::new().unwrap();
+        let passwords = rig.folder.path().join("passwords");
+        std::fs::write(&passwords, "shop:p@ss/w0rd\n").unwrap();
+        let trust: String = format!("--smtp-ca {}", certificates.certificate("ca").display());
+        for (scheme, query, mode) in [
+            ("smtps", "", "--smtp-require-tls"),
+            ("smtp", "?tls=required", "--smtp-require-starttls"),
+        ] {
+            let mailpit = Mailpit::start_with(&[
+                mode,
+                &format!(
+                    "--smtp-tls-cert={}",
+                    certificates.certificate("server").display()
+                ),
+                &format!("--smtp-tls-key={}", certificates.key("server").display()),
+                &format!("--smtp-auth-file={}", passwords.display()),
+            ]);
+            let url = |password: &str| {
+                format!(
+                    "{scheme}://shop:{password}@127.0.0.1:{}{query}",
+                    mailpit.port
+                )
+            };
+            let id: String = rig.enqueue(job(scheme)).await;
+            // Neither mistake is the mail's fault, so the job is retried.
+            for (password, trust, code) in [
+                ("p%40ss%2Fw0rd", "", "SMTP_CONNECTION"),
+                ("wrong-w0rd", &*trust, "SMTP_535"),
+            ] {
+                rig.drain(&url(password), &format!("--retry-delay 365d {trust}"))
+                    .await;
+                let job: Job = rig.get(&id).await;
+                assert_eq!(
+                    (job.state, job.failure.unwrap().code.as_str()),
+                    (JobState::Delayed, code)
+                );
+                rig.run_now(&id).await;
+            }
+            rig.drain(&url("p%40ss%2Fw0rd"), &trust).await;
+            assert_eq!(mailpit.recipients().await, [scheme]);
+        }
+        assert!(!rig.database_contains("w0rd").await);
+    });
+}
+
+#[test]
+fn required_starttls_never_falls_back_to_plain_text() {
+    on_sqlite(async |rig| {
+        let server = Scripted::start(Reply::Accept);
+        let id: String = rig.enqueue(job("ada")).await;
+        rig.drain(&format!("{}?tls=required", server.url()), "--attempts 1")
+            .await;
+        let reason: String = rig.get(&id).await.failure.unwrap().reason;
+        assert!(reason.contains("STARTTLS is not supported"), "{reason}");
+        assert!(server.taken().is_empty());
+    });
+}
+
+#[test]
+fn a_quoted_address_is_not_stored_and_is_no_rate_limit() {
+    on_sqlite(async |rig| {
+        let server = Scripted::start(Reply::Reject(
+            "450 <throttle@example.com>: mailbox busy \u{1b}[2J",
+        ));
+        let id: String = rig.enqueue(job("throttle")).await;
+        rig.drain(&server.url(), "--attempts 1").await;
+        let job: Job = rig.get(&id).await;
+        let failure: Failure = job.failure.unwrap();
+        assert_eq!(job.state, JobState::Failed);
+        assert!(
+            failure
+                .reason
+                .ends_with(r"<[address]>: mailbox busy \u{1b}[2J"),
+            "{failure}"
+        );
+    });
+}
