@@ -20,7 +20,11 @@ fn entry(micros: i64, attempt: u32, kind: Kind) -> Entry {
 async fn append(rig: &Rig, entries: &[Entry], commits: bool) {
     let mut tx = rig.outbox.bus().begin().await.unwrap();
     for entry in entries {
-        rig.outbox.tables().append(&mut tx, entry).await.unwrap();
+        rig.outbox
+            .tables()
+            .append(tx.store_transaction(), entry)
+            .await
+            .unwrap();
     }
     if commits {
         tx.commit().await.unwrap();

@@ -39,8 +39,13 @@ fn check_01_a_job_commits_and_rolls_back_with_the_callers_writes() {
         for (name, commits) in [("committed", true), ("abandoned", false)] {
             let own: String = format!("own write, {name}");
             let mut tx = rig.outbox.bus().begin().await.unwrap();
-            write_own(rig, &mut tx, &own).await.unwrap();
-            let id: String = rig.outbox.enqueue(&mut tx, &job(name)).await.unwrap().id;
+            write_own(rig, tx.store_transaction(), &own).await.unwrap();
+            let id: String = rig
+                .outbox
+                .enqueue(tx.store_transaction(), &job(name))
+                .await
+                .unwrap()
+                .id;
             if commits {
                 tx.commit().await.unwrap();
             } else {
@@ -90,9 +95,21 @@ fn check_03_a_known_key_is_a_duplicate_and_the_transaction_continues() {
         again.mail.to = "somebody-else@example.com".to_owned();
 
         let mut tx = rig.outbox.bus().begin().await.unwrap();
-        let duplicate: Enqueued = rig.outbox.enqueue(&mut tx, &again).await.unwrap();
-        let next: Enqueued = rig.outbox.enqueue(&mut tx, &job("bob")).await.unwrap();
-        let next_again: Enqueued = rig.outbox.enqueue(&mut tx, &job("bob")).await.unwrap();
+        let duplicate: Enqueued = rig
+            .outbox
+            .enqueue(tx.store_transaction(), &again)
+            .await
+            .unwrap();
+        let next: Enqueued = rig
+            .outbox
+            .enqueue(tx.store_transaction(), &job("bob"))
+            .await
+            .unwrap();
+        let next_again: Enqueued = rig
+            .outbox
+            .enqueue(tx.store_transaction(), &job("bob"))
+            .await
+            .unwrap();
         tx.commit().await.unwrap();
 
         assert_eq!(

@@ -24,7 +24,11 @@ async fn indexes(rig: &Rig) -> Vec<String> {
         let mut tx = rig.outbox.bus().begin().await.unwrap();
         let query = sqlx::query_scalar("SELECT name FROM sqlite_schema WHERE type = 'index'");
         names = query
-            .fetch_all(tx.connection::<SqliteConnection>().unwrap())
+            .fetch_all(
+                tx.store_transaction()
+                    .connection::<SqliteConnection>()
+                    .unwrap(),
+            )
             .await
             .unwrap();
         tx.rollback().await.unwrap();

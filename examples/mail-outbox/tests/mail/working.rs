@@ -40,7 +40,10 @@ fn check_06_worker_processes_share_the_queue_each_with_its_own_concurrency() {
         let names: Vec<String> = (10..40).map(|number| format!("user{number}")).collect();
         let mut tx = rig.outbox.bus().begin().await.unwrap();
         for name in &names {
-            rig.outbox.enqueue(&mut tx, &job(name)).await.unwrap();
+            rig.outbox
+                .enqueue(tx.store_transaction(), &job(name))
+                .await
+                .unwrap();
         }
         tx.commit().await.unwrap();
 
