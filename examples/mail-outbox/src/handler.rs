@@ -162,6 +162,10 @@ impl Attempt<'_> {
                 (Kind::RateLimited, limit.into(), failure)
             }
         };
+        if matches!(kind, Kind::Deferred | Kind::RateLimited) {
+            // The bus warns only about jobs that have failed permanently.
+            tracing::warn!(%failure, "the mail was not sent and will be retried");
+        }
         let change: KeyChange<'_> = match kind {
             Kind::UnknownDelivery => KeyChange::Keep,
             _ => KeyChange::Release(key),

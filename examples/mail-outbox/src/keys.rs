@@ -1,8 +1,8 @@
 //! The idempotency keys that prevent a second send.
 //!
 //! A worker commits a job's key before it contacts the SMTP server. It then either records the receipt, or deletes the
-//! key because it knows that nothing was sent. If the key is still only reserved at its deadline, the
-//! delivery is unknown.
+//! key because it knows that nothing was sent. If the key is still only reserved at its deadline, the delivery is
+//! unknown.
 
 use relaybus::clock::Timestamp;
 use serde::{Deserialize, Serialize};

@@ -35,6 +35,8 @@ pub(crate) fn print_error(error: &(dyn Error + 'static)) {
             text = format!("{text}: {cause}");
         }
     }
+    // The bus lists its configuration errors on separate lines.
+    let text: String = text.replace(":\n  - ", ": ").replace("\n  - ", "; ");
     let _ = writeln!(stderr(), "{}", printable(&text));
 }
 

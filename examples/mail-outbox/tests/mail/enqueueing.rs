@@ -14,8 +14,11 @@ use crate::kit::{HOUR, Mailpit, Rig, job, job_of, on_both_stores, on_sqlite};
 /// Makes one of the application's own writes.
 async fn write_own(rig: &Rig, tx: &mut AnyTransaction, text: &str) -> Result {
     if let Some(database) = &rig.mongodb {
-        let resets = database.collection::<Document>("resets");
         let session: &mut ClientSession = tx.connection()?;
+        let resets = session
+            .client()
+            .database(database.name())
+            .collection::<Document>("resets");
         resets
             .insert_one(doc! { "text": text })
             .session(session)

@@ -67,6 +67,21 @@ fn required_starttls_never_falls_back_to_plain_text() {
 }
 
 #[test]
+fn a_non_ascii_address_needs_a_server_with_smtputf8() {
+    on_sqlite(async |rig| {
+        let (without, mailpit) = (Scripted::start(Reply::Accept), Mailpit::start());
+        let id: String = rig.enqueue(job("zoë")).await;
+        rig.drain(&without.url(), "").await;
+        let reason: String = rig.get(&id).await.failure.unwrap().reason;
+        assert!(reason.contains("SMTPUTF8"), "{reason}");
+
+        rig.outbox.retry(&id, false).await.unwrap();
+        rig.drain(&mailpit.url(), "").await;
+        assert_eq!(mailpit.recipients().await, ["zoë"]);
+    });
+}
+
+#[test]
 fn a_quoted_address_is_not_stored_and_is_no_rate_limit() {
     on_sqlite(async |rig| {
         let server = Scripted::start(Reply::Reject(

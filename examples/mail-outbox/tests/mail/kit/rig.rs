@@ -20,7 +20,7 @@ use relaybus_servers::{Folder, Process};
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
-use super::{ShiftedClock, eventually};
+use super::{DAY, ShiftedClock, eventually, job};
 
 const TEMPLATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/templates");
 
@@ -278,6 +278,13 @@ impl Rig {
     pub(crate) async fn purge_at(&self, elapsed: Duration) {
         let defaults: WorkOptions = work_options("smtp://127.0.0.1", "");
         if self.mongodb.is_none() {
+            // The SQLite store never purges its newest event.
+            let newest: String = format!("newest{}", elapsed.as_secs());
+            self.enqueue(NewJob {
+                delay: Some(100 * DAY),
+                ..job(&newest)
+            })
+            .await;
             let clock = ShiftedClock::default();
             clock.advance(elapsed);
             let worker: Outbox = Outbox::open(&self.options, Some(&defaults), clock)
