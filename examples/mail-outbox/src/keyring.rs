@@ -30,7 +30,8 @@ impl Keyring {
         for (item, number) in list.split(',').zip(1_usize..) {
             let (id, cipher) = parse_key(item.trim()).ok_or_else(|| {
                 format!(
-                    "sealing key number {number} is malformed: write `<id>:<key>`, with an id of up to {MAX_ID_BYTES} letters, digits and `-`, and a key from `openssl rand -base64 32`"
+                    "sealing key number {number} is malformed: write `<id>:<key>`, with an id of up to {MAX_ID_BYTES} \
+                     letters, digits and `-`, and a key from `openssl rand -base64 32`"
                 )
             })?;
             if keyring.cipher(id).is_some() {

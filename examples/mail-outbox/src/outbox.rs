@@ -52,7 +52,9 @@ impl Outbox {
                 let (store, tables) = tables::mongodb::open(&options.store).await?;
                 Self::build(store, Arc::new(tables), options, work, clock)
             }
-            _ => Err("the store URL is not supported: write `sqlite://<path>`, or `mongodb://..` in a build with `--features mongodb`".into()),
+            _ => Err("the store URL is not supported: write `sqlite://<path>`, \
+                or `mongodb://..` in a build with `--features mongodb`"
+                .into()),
         }
     }
 

@@ -35,7 +35,8 @@ impl Templates {
             .set_undefined_behavior(UndefinedBehavior::Strict);
         let entries: fs::ReadDir = fs::read_dir(folder).map_err(|error| {
             format!(
-                "cannot read the template folder `{}` ({error}): set `--templates` to a folder with one subfolder per template",
+                "cannot read the template folder `{}` ({error}): set `--templates` to a folder \
+                 with one subfolder per template",
                 folder.display()
             )
         })?;
@@ -77,7 +78,8 @@ impl Templates {
             return Err(Failure::new(
                 "TEMPLATE",
                 format!(
-                    "there is no template `{name}`: check the name, or add `{name}/{SUBJECT}` and `{name}/{TEXT}` to the template folder"
+                    "there is no template `{name}`: check the name, \
+                     or add `{name}/{SUBJECT}` and `{name}/{TEXT}` to the template folder"
                 ),
             ));
         };
