@@ -114,7 +114,7 @@ fn median(name: &str, mut samples: Vec<f64>, unit: &'static str) -> Figure {
 fn bus(
     store: AnyStore,
     options: DispatcherOptions,
-    handler: Handler<AnyStore>,
+    handler: Handler,
 ) -> relaybus::Result<RelayBus> {
     RelayBus::builder(store)
         .dispatcher(options.poll_interval(POLL))
@@ -187,7 +187,7 @@ impl Drain {
         let mut workers: Vec<RelayBus> = Vec::new();
         for _ in 0..self.workers {
             let call = call.clone();
-            let handler: Handler<AnyStore> = if scheduling {
+            let handler: Handler = if scheduling {
                 Handler::new("send", move |_: Envelope<Mail>, _| call())
             } else {
                 Handler::new("send", move |_: Envelope<PlainMail>, _| call())
@@ -226,7 +226,8 @@ async fn publish<E: Event>(
 ) -> Result<(), BoxError> {
     let bus: RelayBus = publisher::<E>(store)?;
     fill(&bus, count, event).await?;
-    Ok(bus.stop().await?)
+    bus.stop().await?;
+    Ok(())
 }
 
 /// One worker at concurrency 10 works on one tenant's backlog, whose mails take 20 ms each.
@@ -295,16 +296,7 @@ async fn behind_a_backlog(
     worker.stop().await?;
     fill(&sender, events, |_| mail(Priority::Normal, "small")).await?;
     sender.stop().await?;
-    let send = Handler::new("send", async |_: Envelope<Mail>, _| {});
-    let worker: RelayBus = bus(
-        database.open(true).await?,
-        DispatcherOptions::default().concurrency(10),
-        send,
-    )?;
-    let began = Instant::now();
-    let drained = worker.drain().await?;
-    let rate: f64 = drained as f64 / began.elapsed().as_secs_f64();
-    worker.stop().await?;
+    let rate: f64 = drain_rate(database).await?;
     Ok(vec![
         median(
             &format!("behind {size}: a new tenant waits"),
@@ -322,6 +314,21 @@ async fn behind_a_backlog(
             rate,
         ),
     ])
+}
+
+/// Events per second of one worker that drains what is due.
+async fn drain_rate(database: &impl Database) -> Result<f64, BoxError> {
+    let send = Handler::new("send", async |_: Envelope<Mail>, _| {});
+    let worker: RelayBus = bus(
+        database.open(true).await?,
+        DispatcherOptions::default().concurrency(10),
+        send,
+    )?;
+    let began = Instant::now();
+    let drained = worker.drain().await?;
+    let rate: f64 = drained as f64 / began.elapsed().as_secs_f64();
+    worker.stop().await?;
+Ok(rate)
 }
 
 /// Returns 0 where the system has no `/proc`.

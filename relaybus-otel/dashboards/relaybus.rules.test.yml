@@ -130,6 +130,16 @@ tests:
       - { expr: *firing, eval_time: 12m, exp_samples: [{ labels: '{alertname="RelayBusRetriesRise", service_name="orders"}', value: 1 }] }
       - { expr: *firing, eval_time: 30m, exp_samples: [] }
 
+  - name: a handler that meets rate limits does not fail
+    interval: 1m
+    input_series:
+      - series: 'relaybus_deliveries_retried_total{service_name="orders", messaging_consumer_group_name="mail", error_type="RELAYBUS_RATE_LIMITED"}'
+        values: 0+30x20
+      - series: 'relaybus_end_to_end_latency_seconds_count{service_name="orders", messaging_consumer_group_name="mail"}'
+        values: 0+100x20
+    promql_expr_test:
+      - { expr: *firing, eval_time: 15m, exp_samples: [] }
+
   - name: a tenth of the attempts fail
     interval: 1m
     input_series:

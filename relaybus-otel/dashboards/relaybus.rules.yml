@@ -33,7 +33,8 @@ groups:
       # The latency is recorded at every attempt, also of routes, which have no `messaging_process_duration`.
       - alert: RelayBusRetriesRise
         expr: |
-          sum by (service_name, messaging_consumer_group_name) (rate(relaybus_deliveries_retried_total[5m]))
+          sum by (service_name, messaging_consumer_group_name) (
+            rate(relaybus_deliveries_retried_total{error_type!~"RELAYBUS_POSTPONED|RELAYBUS_RATE_LIMITED"}[5m]))
           / sum by (service_name, messaging_consumer_group_name) (rate(relaybus_end_to_end_latency_seconds_count[5m]))
           > 0.2
         for: 10m

@@ -357,8 +357,8 @@ impl Error {
         }
     }
 
-    /// Return this from a handler to run the delivery again after `delay`. The attempt does not count toward the
-    /// attempt limit. Like a retry, a postponed delivery blocks its ordering key.
+    /// Return this from a handler to run the delivery again after `delay`, or after 100 ms if that is longer. The attempt
+    /// does not count toward the attempt limit. Like a retry, a postponed delivery blocks its ordering key.
     #[doc(alias("snooze", "defer"))]
     #[must_use]
     pub fn postponed(delay: Duration) -> Self {

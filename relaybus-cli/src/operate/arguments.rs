@@ -30,6 +30,9 @@ pub(crate) struct Options {
     /// Pass this to `setup` and `purge` if the store keeps completed deliveries (completion history).
     #[arg(long, global = true)]
     pub(super) completion_history: bool,
+    /// Pass this to `setup` to add what priorities, tenants and shared rate limits need.
+    #[arg(long, global = true)]
+    pub(super) scheduling: bool,
     /// Comma-separated payload and header fields to redact, in addition to password, secret, token,
     /// authorization, card and the fields in `RELAYBUS_HIDE`.
     #[arg(long, global = true, value_delimiter = ',')]

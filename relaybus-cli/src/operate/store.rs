@@ -168,7 +168,10 @@ fn place(options: &Options) -> Result<Place> {
                 builder = builder.schema(schema);
             }
             return Ok(Place::Postgres(Box::new(
-                builder.table_prefix(prefix).completion_history(history),
+                builder
+                    .table_prefix(prefix)
+                    .completion_history(history)
+                    .scheduling(options.scheduling),
             )));
         }
         #[cfg(feature = "mongodb")]
@@ -179,7 +182,8 @@ fn place(options: &Options) -> Result<Place> {
             }
             let builder = builder
                 .collection_prefix(prefix)
-                .completion_history(history);
+                .completion_history(history)
+                .scheduling(options.scheduling);
             return Ok(Place::MongoDb(Box::new(builder), address));
         }
         _ if address.starts_with("sqlite:") => SqliteStore::from_url(&address)?,
@@ -198,7 +202,10 @@ fn place(options: &Options) -> Result<Place> {
         ));
     }
     Ok(Place::Sqlite(
-        builder.table_prefix(prefix).completion_history(history),
+        builder
+            .table_prefix(prefix)
+            .completion_history(history)
+            .scheduling(options.scheduling),
     ))
 }
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use relaybus::store::EventStore;
 use relaybus::{Envelope, Error, Event, Handler, RelayBus};
 use relaybus_stores::SqliteStore;
 use serde::{Deserialize, Serialize};
@@ -19,6 +18,7 @@ struct Requested {
 #[test]
 fn status_and_explain_show_rate_limits_and_resume_ends_them() {
     let evening = Evening::on_sqlite();
+    evening.sh(0, "relaybus setup --scheduling");
     evening.runtime.block_on(async {
         let file = evening.folder.path().join("orders.db");
         let store = SqliteStore::builder(file)
@@ -26,7 +26,6 @@ fn status_and_explain_show_rate_limits_and_resume_ends_them() {
             .build()
             .await
             .unwrap();
-        store.setup().await.unwrap();
         let send = Handler::new(
             "mail.send",
             async |_: Envelope<Requested>, _| -> relaybus::Result {

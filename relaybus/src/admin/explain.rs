@@ -223,7 +223,7 @@ impl Facts {
             .find(|pause| pause.target.covers(handler, key))
         {
             Why::Paused(pause.clone())
-        } else if let Some(limit) = rate_limit.filter(|limit| delivery.due_at < limit.until) {
+        } else if let Some(limit) = rate_limit.filter(|limit| delivery.due_at <= limit.until) {
             Why::RateLimited(limit)
         } else if delivery.due_at > self.now {
             let allowed = self.policy(handler).and_then(|policy| policy.attempts);

@@ -126,11 +126,9 @@ impl Why {
                 worker,
                 lease_until,
                 ..
-            } if *lease_until <= now => {
-                format!(
-                    "The lease of worker {worker} has expired: the next worker that polls takes over the delivery"
-                )
-            }
+            } if *lease_until <= now => format!(
+                "The lease of worker {worker} has expired: the next worker that polls takes over the delivery"
+            ),
             Self::Running {
                 worker,
                 attempt,
@@ -148,14 +146,7 @@ impl Why {
             }
             Self::Behind { .. } => BEHIND.into(),
             Self::Paused(pause) => paused(pause, now),
-            Self::RateLimited(limit) => {
-                let what = match &limit.tenant {
-                    Some(tenant) => format!("tenant {tenant}"),
-                    None => "handler".to_owned(),
-                };
-                let (at, wait) = (time(limit.until, now), span(limit.until.since(now)));
-                format!("The delivery's {what} is rate limited until {at}, which is in {wait}")
-            }
+            Self::RateLimited(limit) => rate_limited(limit, now),
             Self::Later {
                 due_at,
                 attempts: 0,
@@ -248,6 +239,15 @@ fn handled_or_removed(actions: &[ActionRecord]) -> String {
         .collect();
     let numbers = numbers.join(" or ");
     format!("The delivery was either handled or removed by admin action {numbers}")
+}
+
+fn rate_limited(limit: &RateLimit, now: Timestamp) -> String {
+    let what = match &limit.tenant {
+        Some(tenant) => format!("tenant {tenant}"),
+        None => "handler".to_owned(),
+    };
+    let (at, wait) = (time(limit.until, now), span(limit.until.since(now)));
+    format!("The delivery's {what} is rate limited until {at}, which is in {wait}")
 }
 
 fn paused(pause: &Pause, now: Timestamp) -> String {

@@ -162,6 +162,8 @@ impl Judge<'_> {
         let now = (self.now)();
         let (verdict, delay, trouble) = match wait {
             Wait::Postponed(delay) => {
+                // No attempt limit applies, so without a minimum the worker could spin.
+                let delay = delay.max(RATE_LIMITS.0);
                 let (due_at, error) = (now.after(delay), info.to_json());
                 (Verdict::Postpone { due_at, error }, delay, None)
             }

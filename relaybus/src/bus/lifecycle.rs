@@ -325,6 +325,9 @@ impl Lifecycle {
         if engine.sealer.is_some() {
             engine.store.require_revision("sealed payloads").await?;
         }
+        if engine.erases_payloads() {
+            engine.store.require_revision("erased payloads").await?;
+        }
         Ok(())
     }
 

@@ -43,7 +43,7 @@ async fn stored(store: &MemoryStore) -> Vec<String> {
         .collect()
 }
 
-fn reads(seen: &Seen) -> Handler<MemoryStore> {
+fn reads(seen: &Seen) -> Handler {
     let keep = seen.clone();
     Handler::new("notes", move |event: Envelope<Note>, _| {
         keep.handled(event.payload.text)
@@ -148,7 +148,7 @@ async fn a_missing_key_loses_nothing() {
 async fn a_running_bus_erases_a_payload_within_a_minute_of_its_last_delivery() {
     let seen = Seen::default();
     let retention = RetentionOptions::default().payloads(RetainPayloads::Dead);
-    let slow = Handler::new("slow", |_: Envelope<Note>, _| pass(secs(100))).timeout("10m");
+    let slow = Handler::new("slow", |_: Envelope<Note>, _| pass(secs(100))).timeout(secs(600));
     let bus = memory()
         .retention(retention)
         .handler(reads(&seen))

@@ -33,31 +33,37 @@ impl Sealer for Mirror {
     }
 }
 
+async fn bus(
+    place: &Place,
+    seen: &Arc<Mutex<Vec<String>>>,
+    source: &str,
+    keep: RetainPayloads,
+) -> RelayBus<AnyStore> {
+    let (store, seen) = (place.open().await, seen.clone());
+    store.setup().await.unwrap();
+    let send = Handler::new("send", move |event: Envelope<Reset>, _| {
+        let fails = event.payload.link.ends_with("fails");
+        seen.lock().unwrap().push(event.payload.link);
+        async move {
+            if fails {
+                Err(Error::non_retryable("rejected"))
+            } else {
+                Ok(())
+            }
+        }
+    });
+    let builder = RelayBus::builder(store)
+        .source(source)
+        .sealer(Mirror)
+        .handler(send);
+    builder
+        .retention(RetentionOptions::default().payloads(keep))
+        .build()
+        .unwrap()
+}
+
 pub(crate) async fn payloads_are_sealed_and_then_erased(place: &Place) {
     let seen: Arc<Mutex<Vec<String>>> = Arc::default();
-    let bus = async |source: &str, keep: RetainPayloads| -> RelayBus<AnyStore> {
-        let (store, seen) = (place.open().await, seen.clone());
-        store.setup().await.unwrap();
-        let send = Handler::new("send", move |event: Envelope<Reset>, _| {
-            let fails = event.payload.link.ends_with("fails");
-            seen.lock().unwrap().push(event.payload.link);
-            async move {
-                if fails {
-                    Err(Error::non_retryable("rejected"))
-                } else {
-                    Ok(())
-                }
-            }
-        });
-        let builder = RelayBus::builder(store)
-            .source(source)
-            .sealer(Mirror)
-            .handler(send);
-        builder
-            .retention(RetentionOptions::default().payloads(keep))
-            .build()
-            .unwrap()
-    };
     let publish = async |bus: &RelayBus<AnyStore>, id: &str, link: &str| {
         let reset = Reset {
             link: link.to_owned(),
@@ -65,8 +71,8 @@ pub(crate) async fn payloads_are_sealed_and_then_erased(place: &Place) {
         bus.publish_detached(reset).id(id).await.unwrap()
     };
     let (first, second) = (
-        bus("one", RetainPayloads::Dead).await,
-        bus("two", RetainPayloads::None).await,
+        bus(place, &seen, "one", RetainPayloads::Dead).await,
+        bus(place, &seen, "two", RetainPayloads::None).await,
     );
     let reader = place.open().await;
     let stored = async || -> Vec<String> {

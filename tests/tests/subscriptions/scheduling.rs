@@ -87,8 +87,10 @@ async fn worker<F: Future<Output = Result> + Send + 'static>(
     });
     let store = place.open_with(true).await;
     relaybus::store::EventStore::setup(&store).await.unwrap();
-    let mut once = RetryPolicy::default();
-    once.attempts = Some(1);
+    let once = RetryPolicy {
+        attempts: Some(1),
+        ..RetryPolicy::default()
+    };
     let options = DispatcherOptions::default()
         .concurrency(concurrency)
         .poll_interval("100ms");

@@ -15,7 +15,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use smallvec::SmallVec;
 
-use super::state::{Chain, Counts, Due, Place, State, Status};
+use super::due::Due;
+use super::state::{Chain, Counts, Place, State, Status};
 use super::*;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, EventType, OrderingKey};

@@ -73,7 +73,7 @@ async fn upgrade_and_rollback_on_postgres() {
     LazyLock::force(&PROGRAM);
     let database = PostgresDatabase::create(&server).await.unwrap();
     let builder = PostgresStore::builder(database.url()).takeover_margin(TAKEOVER_MARGIN);
-    upgrade_and_roll_back(&database.url(), async || builder.build().unwrap()).await;
+    upgrade_and_roll_back(&database.url(), async || builder.clone().build().unwrap()).await;
     scheduling::enable_beside_the_old_worker(
         &database.url(),
         builder.scheduling(true).build().unwrap(),
@@ -90,7 +90,7 @@ async fn upgrade_and_rollback_on_mongodb() {
     LazyLock::force(&PROGRAM);
     let url = server.url().replace("/?", "/releases?");
     let options = MongoOptions::new().takeover_margin(TAKEOVER_MARGIN);
-    upgrade_and_roll_back(&url, async || options.connect(&url).await.unwrap()).await;
+    upgrade_and_roll_back(&url, async || options.clone().connect(&url).await.unwrap()).await;
     let store = options.scheduling(true).connect(&url).await.unwrap();
     scheduling::enable_beside_the_old_worker(&url, store).await;
 }

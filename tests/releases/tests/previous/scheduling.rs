@@ -62,29 +62,7 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     until("the old worker handles scheduled events", is_drained).await;
     old.stop().await;
 
-    let (is_limited, handled) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicU64::new(0)));
-    let (limit, count) = (Arc::clone(&is_limited), Arc::clone(&handled));
-    let apply = Handler::new("apply", move |event: Envelope<Scheduled>, _| {
-        let is_rejected: bool =
-            event.payload.account == "tenant 0" && limit.swap(false, Ordering::SeqCst);
-        count.fetch_add(u64::from(!is_rejected), Ordering::SeqCst);
-        async move {
-            if is_rejected {
-                Err(Error::tenant_rate_limited(Duration::from_secs(3_600)))
-            } else {
-                Ok(())
-            }
-        }
-    });
-    let options = DispatcherOptions::default()
-        .concurrency(1)
-        .poll_interval("50ms");
-    let new = RelayBus::builder(store.clone())
-        .dispatcher(options)
-        .handler(apply)
-        .build()
-        .unwrap();
-
+    let (new, handled) = new_worker(store.clone());
     // The new worker handles what the old publisher stores, and leaves a rate limited tenant's events.
     publish().await;
     old_publisher.send("second 0");
@@ -108,5 +86,33 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     let left = backlog
         .iter()
         .filter(|left| left.handler.as_str() == "apply");
-    assert_eq!(left.map(|left| left.pending).sum::<u64>(), 1);
+    assert_eq!(left.map(|left| left.unfinished).sum::<u64>(), 1);
+}
+
+/// A worker that reports one rate limit for `tenant 0`, and the number of events that it has handled.
+fn new_worker<S: EventStore>(store: S) -> (RelayBus<S>, Arc<AtomicU64>) {
+    let (is_limited, handled) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicU64::new(0)));
+    let (limit, count) = (Arc::clone(&is_limited), Arc::clone(&handled));
+    let apply = Handler::new("apply", move |event: Envelope<Scheduled>, _| {
+        let is_rejected: bool =
+            event.payload.account == "tenant 0" && limit.swap(false, Ordering::SeqCst);
+        count.fetch_add(u64::from(!is_rejected), Ordering::SeqCst);
+        async move {
+            if is_rejected {
+                Err(Error::tenant_rate_limited(Duration::from_secs(3_600)))
+            } else {
+                Ok(())
+            }
+        }
+    });
+    let options = DispatcherOptions::default()
+        .concurrency(1)
+        .poll_interval("50ms");
+    let new = RelayBus::builder(store)
+        .dispatcher(options)
+        .handler(apply)
+        .build()
+        .unwrap();
+
+(new, handled)
 }
