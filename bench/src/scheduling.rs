@@ -328,7 +328,7 @@ async fn drain_rate(database: &impl Database) -> Result<f64, BoxError> {
     let drained = worker.drain().await?;
     let rate: f64 = drained as f64 / began.elapsed().as_secs_f64();
     worker.stop().await?;
-Ok(rate)
+    Ok(rate)
 }
 
 /// Returns 0 where the system has no `/proc`.

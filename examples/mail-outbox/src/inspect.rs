@@ -312,6 +312,14 @@ fn last_failure(delivery: Option<&Delivery>, entries: &[Entry]) -> Option<Failur
     };
     if let Some(error) = delivery.and_then(|delivery| delivery.error.as_ref()) {
         let code: &str = error.code.as_deref().unwrap_or("ERROR");
+        let was_sending: bool = entries
+            .last()
+            .is_some_and(|entry| entry.kind == Kind::Sending);
+        if was_sending && code == "RELAYBUS_ATTEMPTS_EXHAUSTED" {
+            return Some(Failure::unknown_delivery(
+                "a worker stopped during the last attempt",
+            ));
+        }
         let is_recorded: bool = recorded().any(|failure| error.message.contains(&failure.code));
         if !is_recorded && !OWN_PAUSES.contains(&code) {
             return Some(Failure::new(code, &error.message));

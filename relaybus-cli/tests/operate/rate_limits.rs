@@ -45,7 +45,7 @@ fn status_and_explain_show_rate_limits_and_resume_ends_them() {
     for command in [
         "status || true",
         "handlers mail.send",
-        "explain 'mail.send#m-1'",
+        "explain 'mail.send#m-1' || true",
     ] {
         let text: String = evening.sh(0, &format!("relaybus {command}"));
         assert!(

@@ -39,10 +39,13 @@ async fn a_rate_limit_is_listed_as_text_and_ended_only_with_full_access() {
                     && !html.contains("<i>"),
                 "{html}"
             );
-            assert_eq!(html.contains("/plan?resume=send"), who == TOKEN, "{path}");
+            assert_eq!(html.contains("Resume…"), who == TOKEN, "{path}");
         }
     }
-    confirm(router, &page(router, "/plan?resume=send").await).await;
+    let html: String = page(router, "").await;
+    let (before, _) = html.split_once(r#"">Resume…"#).unwrap();
+    let (_, link) = before.rsplit_once(r#"href="/ops"#).unwrap();
+    confirm(router, &page(router, link).await).await;
     assert!(
         !page(router, "/handlers?id=send")
             .await

@@ -28,11 +28,9 @@ use crate::task::Chance;
 
 /// How long a delivery is postponed when only another version of its handler takes its event type.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(5);
-/// The bounds of a rate limit. Without the lower one, a limit of zero would call the handler in a busy loop.
-const RATE_LIMITS: (Duration, Duration) = (
-    Duration::from_millis(100),
-    Duration::from_secs(365 * 86_400),
-);
+/// The shortest postponement or rate limit. No attempt limit applies, so a wait of zero would be a busy loop.
+const MIN_WAIT: Duration = Duration::from_millis(100);
+const MAX_RATE_LIMIT: Duration = Duration::from_secs(365 * 86_400);
 
 /// What happens to a delivery after an attempt.
 #[derive(Debug)]
@@ -162,13 +160,12 @@ impl Judge<'_> {
         let now = (self.now)();
         let (verdict, delay, trouble) = match wait {
             Wait::Postponed(delay) => {
-                // No attempt limit applies, so without a minimum the worker could spin.
-                let delay = delay.max(RATE_LIMITS.0);
+                let delay = delay.max(MIN_WAIT);
                 let (due_at, error) = (now.after(delay), info.to_json());
                 (Verdict::Postpone { due_at, error }, delay, None)
             }
             Wait::RateLimited { delay, of_tenant } => {
-                let delay = delay.clamp(RATE_LIMITS.0, RATE_LIMITS.1);
+                let delay = delay.clamp(MIN_WAIT, MAX_RATE_LIMIT);
                 let tenant = Scheduling::of(&claimed.event.headers)
                     .tenant
                     .filter(|_| of_tenant);

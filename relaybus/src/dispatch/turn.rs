@@ -206,7 +206,9 @@ impl DispatchLoop {
     /// Takes the rate limits from the store's response, and passes the response to the scheduler.
     fn learn(&mut self, request: &TurnRequest<'_>, turn: &mut Turn) {
         let mut limits = self.slots.queue.rate_limits.lock();
-        if let Some(stored) = turn.rate_limits.take() {
+        // A wrapper may hide the scheduling of its store, which then does not get this bus's limits.
+        let stored = turn.rate_limits.take();
+        if let Some(stored) = stored.filter(|_| self.engine.store.capabilities().scheduling) {
             *limits = stored.iter().chain(self.failures.rate_limits()).collect();
             limits.forget_expired(request.now);
         }

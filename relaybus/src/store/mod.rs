@@ -464,6 +464,8 @@ pub trait EventStore: Send + Sync + 'static {
     /// how many events it changed. The events stay stored for deduplication.
     ///
     /// An event with a pending or processing delivery is never erased, even if that delivery is added concurrently.
+    /// The exception is a concurrent requeue of a dead letter that the request does not keep, which may have the same
+    /// result as a requeue after the call.
     ///
     /// # Errors
     /// The default implementation returns `RELAYBUS_CONFIGURATION`.

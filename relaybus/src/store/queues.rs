@@ -70,12 +70,6 @@ impl QueueId {
             _ => Priority::Normal,
         }
     }
-
-    /// Returns the tenant of the queue's deliveries, if the queue belongs to one.
-    #[must_use]
-    pub fn tenant(&self) -> Option<&str> {
-        self.0.get(1..).filter(|tenant| !tenant.is_empty())
-    }
 }
 
 /// The queue of normal priority without a tenant.

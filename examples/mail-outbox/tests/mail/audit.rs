@@ -108,7 +108,7 @@ fn check_27_a_job_that_crashed_is_failed_without_a_final_entry() {
         let failed: Job = rig
             .work_until(&server.url(), "--attempts 1", &crashed, JobState::Failed)
             .await;
-        assert_eq!(failed.failure.unwrap().code, "RELAYBUS_ATTEMPTS_EXHAUSTED");
+        assert_eq!(failed.failure.unwrap().code, "UNKNOWN_DELIVERY");
 
         let audit: Value = rig.cli(&["audit", "order-7"]);
         let list = |name: &str, field: &str| -> Value {

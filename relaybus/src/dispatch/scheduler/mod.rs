@@ -5,10 +5,11 @@
 //!
 //! # Rules
 //!
-//! 1. No claim includes a handler that is rate limited as a whole. The stores leave out what is paused, by
-//!    [`PauseSet`](crate::store::PauseSet).
+//! 1. No claim includes a handler that is rate limited as a whole, and no claim reads the queues of a paused handler. The
+//!    stores leave out the other paused deliveries, by the same [`PauseSet`].
 //! 2. Scheduled handlers with due queues take turns.
-//! 3. The two kinds alternate while plain claims find work. Otherwise every sixteenth claim is plain, and so is a sweep.
+//! 3. The two kinds alternate while plain claims find work. Otherwise every sixteenth claim is plain. A sweep brings the
+//!    next plain claim forward, but never ahead of the one queued claim that may follow each plain one.
 //! 4. A queued claim is always followed by another claim, so the dispatcher rests only after a plain one.
 //!
 //! Without scheduled handlers, every claim is plain and there are no searches.
@@ -20,7 +21,7 @@ mod tests;
 use crate::clock::Timestamp;
 use crate::handler_id::HandlerId;
 use crate::store::queues::{QueueClaim, QueueEntry, QueueId, QueueRead, QueueSearch};
-use crate::store::{HandlerSlots, RateLimits, Turn, TurnRequest};
+use crate::store::{HandlerSlots, PauseSet, RateLimits, Turn, TurnRequest};
 use queues::{Queues, Staleness};
 
 /// While plain claims find nothing, this many queued claims come between two of them.
@@ -31,6 +32,8 @@ pub(super) struct Scheduler {
     handlers: Vec<(HandlerId, Queues)>,
     /// How many queued claims may come before the next plain one.
     queued_left: u32,
+    last_was_plain: bool,
+    paused: PauseSet,
 }
 
 impl Scheduler {
@@ -41,6 +44,8 @@ impl Scheduler {
                 .map(|id| (id.clone(), Queues::new()))
                 .collect(),
             queued_left: 0,
+            last_was_plain: false,
+            paused: PauseSet::default(),
         }
     }
 
@@ -77,11 +82,14 @@ impl Scheduler {
         now: Timestamp,
     ) -> Option<QueueClaim> {
         claimable.retain(|slots| limits.on(&slots.handler, None, now).is_none());
-        if sweeps || self.queued_left == 0 {
+        if sweeps {
+            self.queued_left = self.queued_left.min(u32::from(self.last_was_plain));
+        }
+        if self.queued_left == 0 {
             return None;
         }
         let claim = self.handlers.iter_mut().find_map(|(id, queues)| {
-            let slots = claimable.iter().find(|slots| slots.handler == *id)?;
+            let slots = slots_of(id, claimable, &self.paused)?;
             let skipped_tenants = limits.tenants(id, now);
             queues.forget_tenants(&skipped_tenants);
             let reads = queues.reads(slots.limit, now);
@@ -107,6 +115,12 @@ impl Scheduler {
         turn: &mut Turn,
         limits: &RateLimits,
     ) {
+        if let Some(paused) = turn.paused.as_ref().filter(|_| !self.handlers.is_empty()) {
+            self.paused = paused.iter().cloned().collect();
+        }
+        self.last_was_plain = request
+            .claim
+            .map_or(self.last_was_plain, |claim| claim.queues.is_none());
         match request.claim.map(|claim| (claim.queues, claim.limit)) {
             Some((Some(queues), limit)) => {
                 self.claimed_queues(queues, limit, turn, request.now);
@@ -124,7 +138,11 @@ impl Scheduler {
             request.now,
         );
         let claimable = request.claim.map_or(&[][..], |claim| claim.handlers);
-        turn.more |= !turn.full && self.has_work(claimable, limits, request.now);
+        for (id, queues) in &mut self.handlers {
+            queues.forget_tenants(&limits.tenants(id, request.now));
+            turn.more |=
+                !turn.full && queues.has_work() && slots_of(id, claimable, &self.paused).is_some();
+        }
     }
 
     fn found(&mut self, searches: &[QueueSearch], found: Vec<Vec<QueueEntry>>, now: Timestamp) {
@@ -166,17 +184,14 @@ impl Scheduler {
         }
         self.handlers.rotate_left(place + 1);
     }
+}
 
-    /// Whether a further claim may find queued deliveries for one of these handlers.
-    fn has_work(
-        &mut self,
-        claimable: &[HandlerSlots],
-        limits: &RateLimits,
-        now: Timestamp,
-    ) -> bool {
-        self.handlers.iter_mut().any(|(id, queues)| {
-            queues.forget_tenants(&limits.tenants(id, now));
-            queues.has_work() && claimable.iter().any(|slots| slots.handler == *id)
-        })
-    }
+/// The free slots of a handler, unless it has none or is paused.
+fn slots_of<'a>(
+    id: &HandlerId,
+    claimable: &'a [HandlerSlots],
+    paused: &PauseSet,
+) -> Option<&'a HandlerSlots> {
+    let slots = claimable.iter().find(|slots| slots.handler == *id);
+    slots.filter(|_| !paused.blocks(id, None))
 }

@@ -12,6 +12,7 @@ use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, EventType, Headers, Priority, Scheduling};
 use crate::handler_id::HandlerId;
 use crate::memory::{MemorySession, MemoryStore};
+use crate::store::operate::PauseTarget;
 use crate::store::{
     AppendBatch, ClaimRequest, EventStore, HandlerSlots, NewEvent, RateLimit, RateLimits,
     SessionRequest, TurnRequest,
@@ -37,6 +38,8 @@ struct World {
     session: MemorySession,
     scheduler: Scheduler,
     limits: RateLimits,
+    /// The pauses that the store reports at a sweep.
+    paused: Vec<PauseTarget>,
     now: Timestamp,
     published: usize,
     claims: usize,
@@ -60,6 +63,7 @@ impl World {
                 .unwrap(),
             scheduler: Scheduler::new(&request.scheduled),
             limits: RateLimits::default(),
+            paused: Vec::new(),
             published: 0,
             claims: 0,
             store,
@@ -115,6 +119,7 @@ impl World {
             .now_or_never()
             .unwrap()
             .unwrap();
+        turn.paused = sweeps.then(|| self.paused.clone());
         scheduler.learn(&request, &mut turn, &self.limits);
         self.claims += 1;
         assert!(turn.runs.len() <= slots);
@@ -324,4 +329,43 @@ fn an_idle_poll_is_one_claim_and_a_drain_wastes_few() {
     world.publish(MAIL, Priority::Normal, "a", 7_000);
     world.drain(10, false);
     assert!(world.claims <= 750, "{} claims", world.claims);
+}
+
+#[test]
+fn no_handler_starves_when_every_claim_is_a_sweep() {
+    let mut world = World::new();
+    for handler in [MAIL, SMS, PLAIN] {
+        world.publish(handler, Priority::Normal, "a", 50);
+    }
+    let started: usize = (0..100).map(|_| world.claim(5, true).0.len()).sum();
+    assert_eq!(started, 150);
+}
+
+#[test]
+fn a_sweep_without_free_slots_makes_the_next_claim_plain() {
+    let mut world = World::new();
+    world.publish(MAIL, Priority::Normal, "a", 100);
+    world.take(1, 1);
+    world.publish(PLAIN, Priority::Normal, "", 1);
+    world
+        .scheduler
+        .plan(&mut Vec::new(), &world.limits, true, world.now);
+    assert_eq!(world.take(1, 1)[0].handler, PLAIN);
+}
+
+#[test]
+fn a_paused_handler_costs_one_claim_per_sweep_and_resumes_at_a_sweep() {
+    let mut world = World::new();
+    world.paused = vec![PauseTarget {
+        handler: MAIL,
+        key: None,
+    }];
+    for tenant in 0..1_000 {
+        world.publish(MAIL, Priority::Normal, &tenant.to_string(), 1);
+    }
+    for sweep in 1..=3 {
+        assert_eq!((world.drain(10, true).len(), world.claims), (0, sweep));
+    }
+    world.paused.clear();
+    assert_eq!(world.drain(10, true).len(), 1_000);
 }

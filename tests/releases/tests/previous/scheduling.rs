@@ -114,5 +114,5 @@ fn new_worker<S: EventStore>(store: S) -> (RelayBus<S>, Arc<AtomicU64>) {
         .build()
         .unwrap();
 
-(new, handled)
+    (new, handled)
 }
