@@ -234,17 +234,21 @@ impl Queues {
         } else {
             reads.len()
         };
+        let first_tenant = reads.iter().position(|read| read.queue != self.high.queue);
         self.high_filled_claim = false;
         for (index, read) in reads.iter().enumerate().take(reached) {
             let may_be_cut = is_cut && index + 1 == reached;
             let served = served.get(&read.queue);
             let goes_on = served.filter(|(count, _)| *count >= read.limit || may_be_cut);
-            self.move_on(&read.queue, goes_on.map(|(_, cursor)| *cursor), now);
+            // A queue that got less than its share goes first next time. Only once, or it could keep that place forever.
+            let is_short = served.is_some_and(|(count, _)| *count < read.limit);
+            let stays = is_short && first_tenant.is_some_and(|first| first < index);
+            self.move_on(&read.queue, goes_on.map(|(_, cursor)| *cursor), stays, now);
         }
     }
 
-    /// Moves a queue that was read to the back, or forgets it if it has no `cursor` because it ran empty.
-    fn move_on(&mut self, queue: &QueueId, cursor: Option<Cursor>, now: Timestamp) {
+    /// Moves a queue that was read to the back, unless it `stays`. Without a `cursor` it ran empty, and is forgotten.
+    fn move_on(&mut self, queue: &QueueId, cursor: Option<Cursor>, stays: bool, now: Timestamp) {
         if queue.priority() == Priority::High {
             (self.has_high, self.high_filled_claim) = (cursor.is_some(), cursor.is_some());
             let recent = (now.before(LOOK_BACK), 0);
@@ -254,11 +258,17 @@ impl Queues {
         let rotation = self.rotation(queue.priority());
         let place = rotation.iter().position(|known| known.queue == *queue);
         match (place.and_then(|place| rotation.remove(place)), cursor) {
-            (Some(known), Some((due_at, _))) => rotation.push_back(Known {
-                after: cursor,
-                due_at,
-                ..known
-            }),
+            (Some(known), Some((due_at, _))) => {
+                let place = if stays { 0 } else { rotation.len() };
+                rotation.insert(
+                    place,
+                    Known {
+                        after: cursor,
+                        due_at,
+                        ..known
+                    },
+                );
+            }
             _ => drop(self.names.remove(queue)),
         }
     }

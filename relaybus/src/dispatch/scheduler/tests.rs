@@ -369,3 +369,19 @@ fn a_paused_handler_costs_one_claim_per_sweep_and_resumes_at_a_sweep() {
     world.paused.clear();
     assert_eq!(world.drain(10, true).len(), 1_000);
 }
+
+#[test]
+fn tenants_share_the_slots_that_high_priority_leaves() {
+    let mut world = World::new();
+    for tenant in ["a", "b", "c"] {
+        world.publish(MAIL, Priority::Normal, tenant, 100);
+    }
+    let mut started: Vec<Started> = Vec::new();
+    for _ in 0..30 {
+        world.publish(MAIL, Priority::High, "urgent", 9);
+        started.extend(world.take(10, 10));
+    }
+    let counts =
+        ["a", "b", "c"].map(|tenant| started.iter().filter(|one| one.tenant == tenant).count());
+    assert_eq!(counts, [10, 10, 10]);
+}
