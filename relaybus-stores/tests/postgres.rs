@@ -67,6 +67,8 @@ mod proxy;
 mod publishing;
 #[path = "postgres/questions.rs"]
 mod questions;
+#[path = "postgres/queues.rs"]
+mod queues;
 #[path = "postgres/retention.rs"]
 mod retention;
 #[path = "postgres/scale.rs"]
@@ -83,6 +85,8 @@ mod signs;
 mod sql_publish;
 #[path = "postgres/subscriptions.rs"]
 mod subscriptions;
+#[path = "shared/tenants.rs"]
+mod tenants;
 #[path = "postgres/transactions.rs"]
 mod transactions;
 #[path = "postgres/upgrade.rs"]

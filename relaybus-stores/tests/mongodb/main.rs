@@ -30,11 +30,14 @@ mod parked;
 mod parked_keys;
 mod proxy;
 mod questions;
+mod queues;
 mod revision;
 mod setup;
 mod steps;
 mod subscriptions;
 mod takeover;
+#[path = "../shared/tenants.rs"]
+mod tenants;
 mod transactions;
 mod upgrade;
 mod wakeups;

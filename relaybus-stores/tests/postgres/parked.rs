@@ -13,7 +13,7 @@ use crate::parked_keys::{
 /// Returns the live rows that have been read from the deliveries table, directly or through an index. Old row versions
 /// are left out, because their number depends on the snapshots of other tests. A connection reports its counts when it
 /// ends, so this closes the store and opens a new one.
-async fn rows_read(desk: &mut Desk) -> i64 {
+pub async fn rows_read(desk: &mut Desk) -> i64 {
     const READ: &str = "SELECT sum(pg_stat_get_tuples_fetched(oid)
             + CASE relkind WHEN 'r' THEN pg_stat_get_tuples_returned(oid) ELSE 0 END)::bigint FROM pg_class
         WHERE relnamespace = $1::regnamespace AND relname ~ 'deliveries'";

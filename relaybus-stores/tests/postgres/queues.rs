@@ -1,0 +1,61 @@
+//! What a claim from one tenant's queue reads, and the queues of events that SQL publishes.
+
+use std::sync::{Arc, Mutex};
+
+use relaybus::store::EventStore;
+use relaybus::{DispatcherOptions, Envelope, Event, Handler, RelayBus};
+use serde::{Deserialize, Serialize};
+
+use crate::desk::Desk;
+use crate::kit::at;
+use crate::parked::rows_read;
+use crate::tenants::{BACKLOG, claim_small, fill, worker};
+
+#[tokio::test]
+async fn claims_and_searches_do_not_read_the_backlog_of_another_tenant() {
+    let mut desk = Desk::new().await;
+    let builder = desk.schema.builder().scheduling(true);
+    let store = builder.clone().build().unwrap();
+    store.setup().await.unwrap();
+    fill(&store).await;
+    store.close().await.unwrap();
+    let before: i64 = rows_read(&mut desk).await;
+    let mut worker = worker(builder.build().unwrap()).await;
+    claim_small(&mut worker).await;
+    let store = Arc::clone(worker.store());
+    worker.close(at(3)).await;
+    store.close().await.unwrap();
+    let read: i64 = rows_read(&mut desk).await - before;
+    assert!((100..i64::from(BACKLOG) / 4).contains(&read), "{read}");
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("mail.v1", priority = "low")]
+struct Mail(u32);
+
+#[tokio::test]
+async fn the_sql_function_takes_the_priority_and_the_tenant_from_the_headers() {
+    let (desk, sent) = (Desk::new().await, Arc::<Mutex<Vec<u32>>>::default());
+    let keep = Arc::clone(&sent);
+    let send = Handler::new("send", move |mail: Envelope<Mail>, _| {
+        keep.lock().unwrap().push(mail.payload.0);
+        async {}
+    });
+    let store = desk.schema.builder().scheduling(true).build().unwrap();
+    let by_hand = DispatcherOptions::default().enabled(false).concurrency(1);
+    let bus = RelayBus::builder(store)
+        .durable_subscriptions(true)
+        .dispatcher(by_hand)
+        .handler(send)
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    desk.run(
+        "SELECT @relaybus_publish('mail.v1', to_json(n), headers => json_build_object('relaybus-priority', p, 'relaybus-tenant', t))
+         FROM (VALUES (5, 'low', 'a'), (2, 'normal', 'a'), (4, 'normal', 'a'), (3, 'normal', 'b'), (1, 'High', 'b')) v(n, p, t)",
+    )
+    .await;
+    bus.drain().await.unwrap();
+    assert_eq!(*sent.lock().unwrap(), [1, 2, 3, 4, 5]);
+    bus.stop().await.unwrap();
+}
