@@ -155,7 +155,7 @@ impl Outbox {
             state: state_in_queue(&explanation)
                 .or(entries.last().map(state_after))
                 .unwrap_or(JobState::Completed),
-            explanation: explanation.sentence.clone(),
+            explanation: sentence(&explanation, entries.last()),
             tenant: queued.and_then(|entry| entry.tenant.clone()),
             priority: queued.and_then(|entry| entry.priority),
             correlation_id: event.correlation_id.clone(),
@@ -288,6 +288,21 @@ fn state_in_queue(explanation: &Explanation) -> Option<JobState> {
         DeliveryStatus::Completed => JobState::Completed,
         DeliveryStatus::Dead => JobState::Failed,
     })
+}
+
+/// Returns the bus's explanation, unless the audit knows more about the mail.
+fn sentence(explanation: &Explanation, last: Option<&Entry>) -> String {
+    let status: Option<DeliveryStatus> = explanation
+        .delivery
+        .as_ref()
+        .map(|delivery| delivery.status);
+    match (last.map(|entry| entry.kind), status) {
+        (Some(Kind::Sent | Kind::AlreadySent), _) => "The SMTP server accepted the mail".to_owned(),
+        (Some(Kind::Sending | Kind::Postponed), Some(DeliveryStatus::Pending)) => {
+            "An earlier attempt has recorded no result. Unless it does, the job fails as an unknown delivery".to_owned()
+        }
+        _ => explanation.sentence.clone(),
+    }
 }
 
 fn state_after(entry: &Entry) -> JobState {

@@ -6,7 +6,7 @@ use lettre::message::Mailbox;
 use relaybus::Event;
 use relaybus::admin::words::is_deceptive;
 use relaybus::clock::Timestamp;
-use relaybus::event::Priority;
+use relaybus::event::{Priority, TENANT_LENGTH};
 use relaybus::registry::HandlerId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -95,6 +95,11 @@ impl NewJob {
         self.mail.mailboxes()?;
         check_name("idempotency key", &self.key)?;
         check_name("tenant", &self.mail.tenant)?;
+        if self.mail.tenant.chars().count() > TENANT_LENGTH {
+            return Err(
+                format!("the tenant is too long: use at most {TENANT_LENGTH} characters").into(),
+            );
+        }
         check_name("template name", &self.mail.template)?;
         match &self.correlation_id {
             Some(id) => check_name("correlation id", id),

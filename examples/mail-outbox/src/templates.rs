@@ -19,7 +19,7 @@ const SUBJECT: &str = "subject.txt";
 const TEXT: &str = "body.txt";
 const HTML: &str = "body.html";
 
-/// The compiled templates. An undefined variable is an error, and values in `body.html` are HTML-escaped.
+/// The compiled templates. Printing an undefined or null value is an error, and values in `body.html` are HTML-escaped.
 #[derive(Debug)]
 pub struct Templates(Environment<'static>);
 
@@ -33,6 +33,12 @@ impl Templates {
         templates
             .0
             .set_undefined_behavior(UndefinedBehavior::Strict);
+        templates.0.set_formatter(|out, state, value| {
+            if value.is_none() {
+                return Err(minijinja::ErrorKind::UndefinedError.into());
+            }
+            minijinja::escape_formatter(out, state, value)
+        });
         let entries: fs::ReadDir = fs::read_dir(folder).map_err(|error| {
             format!(
                 "cannot read the template folder `{}` ({error}): set `--templates` to a folder \
@@ -48,6 +54,10 @@ impl Templates {
                     templates.add(&entry.path().join(file), format!("{name}/{file}"))?;
                 }
             }
+        }
+        if templates.0.templates().next().is_none() {
+            let shown = folder.display();
+            return Err(format!("`{shown}` has no templates: set `--templates` to a folder with one subfolder per template").into());
         }
         Ok(templates)
     }
@@ -127,7 +137,10 @@ impl Templates {
     ) -> Failure {
         let mut missing: Vec<String> = template.undeclared_variables(false).into_iter().collect();
         missing.retain(|name| {
-            !mail.context.contains_key(name) && self.0.globals().all(|(global, _)| global != name)
+            mail.context
+                .get(name)
+                .is_none_or(serde_json::Value::is_null)
+                && self.0.globals().all(|(global, _)| global != name)
         });
         missing.sort();
         let fix: String = if missing.is_empty() {

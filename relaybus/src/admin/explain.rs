@@ -16,6 +16,7 @@ use crate::error::Result;
 use crate::event::Scheduling;
 use crate::handler_id::HandlerId;
 use crate::reports::{HandlerPolicy, worker_of};
+use crate::store::is_erased;
 use crate::store::operate::{Chain, Count, Delivery, Listing, Pause, StoredEvent};
 use crate::store::{DeliveryId, DeliveryStatus, RateLimits};
 
@@ -105,6 +106,14 @@ impl Admin {
                 event.envelope.event_type
             );
             remedies.clear();
+        }
+        if matches!(why, Why::Dead { .. } | Why::Parked { .. })
+            && event
+                .as_ref()
+                .is_some_and(|event| is_erased(&event.envelope))
+        {
+            sentence += ". Its payload has been erased, so it cannot run again";
+            remedies.retain(|remedy| matches!(remedy, Action::Discard { .. }));
         }
         Ok(Explanation {
             id: id.clone(),

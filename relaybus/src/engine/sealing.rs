@@ -4,15 +4,16 @@
 //! JSON object, it could run a handler with an event whose fields all have their defaults.
 
 use std::borrow::Cow;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::Engine;
 use crate::envelope::{Envelope, RawPayload, check_storable};
 use crate::error::{BoxError, Error, Result};
 use crate::headers::Headers;
-use crate::panics::guarded_sync;
+use crate::panics::panic_text;
 use crate::seal::{SEALED_HEADER, is_sealed};
-use crate::store::{Claimed, ERASED_HEADER, ERASED_PAYLOAD};
+use crate::store::{Claimed, ERASED_HEADER, is_erased};
 
 impl Engine {
     /// Prepares a published or received event for the store.
@@ -31,7 +32,7 @@ impl Engine {
             ),
             source: Some(source),
         };
-        let Some(sealed) = guarded_sync(|| sealer.seal(event).map_err(failed))? else {
+        let Some(sealed) = guarded(|| sealer.seal(event)).map_err(failed)? else {
             return Ok(());
         };
         let sealed = serde_json::Value::from(sealed).to_string();
@@ -43,7 +44,7 @@ impl Engine {
 
     /// The event with its payload opened, or `None` if it is not sealed.
     pub(crate) fn opened(&self, event: &Envelope) -> Result<Option<Envelope>> {
-        if event.payload.as_str() == ERASED_PAYLOAD && event.headers.get(ERASED_HEADER).is_some() {
+        if is_erased(event) {
             return Err(Error::PayloadErased);
         }
         if !is_sealed(event) {
@@ -61,13 +62,10 @@ impl Engine {
                 .map_err(|_| "the result is not JSON")?;
             Ok(payload)
         };
-        let payload = guarded_sync(|| {
-            open().map_err(|source| Error::Seal {
-                message:
-                    "the sealer could not open the payload, for example because it lacks the key"
-                        .to_owned(),
-                source: Some(source),
-            })
+        let payload = guarded(open).map_err(|source| Error::Seal {
+            message: "the sealer could not open the payload, for example because it lacks the key"
+                .to_owned(),
+            source: Some(source),
         })?;
         let mut opened = event.clone();
         opened.payload = RawPayload::stored(payload);
@@ -86,6 +84,11 @@ impl Engine {
             }
         })
     }
+}
+
+fn guarded<T>(call: impl FnOnce() -> Result<T, BoxError>) -> Result<T, BoxError> {
+    let result = catch_unwind(AssertUnwindSafe(call));
+    result.unwrap_or_else(|panic| Err(format!("the sealer panicked: {}", panic_text(panic)).into()))
 }
 
 fn without_markers(headers: &Headers) -> Result<Headers> {

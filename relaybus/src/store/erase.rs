@@ -1,5 +1,6 @@
 //! The request to erase the payloads of finished events, and what an erased event contains.
 
+use crate::envelope::Envelope;
 use crate::event::EventId;
 
 /// The payload of an erased event, as JSON text.
@@ -29,4 +30,8 @@ impl<'a> EraseRequest<'a> {
             keeps_dead: true,
         }
     }
+}
+
+pub(crate) fn is_erased(event: &Envelope) -> bool {
+    event.payload.as_str() == ERASED_PAYLOAD && event.headers.get(ERASED_HEADER).is_some()
 }

@@ -122,6 +122,7 @@ pub use claim::{ClaimRequest, Claimed, HandlerSlots, Run, Turn, TurnRequest};
 pub use database::Database;
 pub(crate) use database::{inside, with_marks};
 pub(crate) use erase::ERASED_HEADER;
+pub(crate) use erase::is_erased;
 pub use erase::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 pub use fault::StoreFault;
 pub use handle::{Family, HandleOf, Lends, TypeRef};

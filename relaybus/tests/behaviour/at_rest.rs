@@ -26,6 +26,7 @@ impl Sealer for Key {
     }
 
     fn open(&self, _: &Envelope, sealed: &str) -> Result<String, BoxError> {
+        assert_ne!(self.0, "panics");
         Ok(sealed
             .strip_prefix(self.0)
             .ok_or("unknown key")?
@@ -112,7 +113,7 @@ async fn a_received_event_is_sealed_even_if_its_sender_marks_it_as_sealed() {
 #[tokio::test(start_paused = true)]
 async fn a_missing_key_loses_nothing() {
     let (store, seen) = (MemoryStore::new(), Seen::default());
-    let worker = || builder(store.clone()).retry(soon(5)).handler(reads(&seen));
+    let worker = || builder(store.clone()).retry(soon(10)).handler(reads(&seen));
     let unable = worker().sealer(Key("")).build().unwrap();
     let error = unable.publish_detached(note("secret")).await.unwrap_err();
     assert_eq!(
@@ -125,6 +126,7 @@ async fn a_missing_key_loses_nothing() {
     for (wrong, cause) in [
         (worker(), "has no sealer"),
         (worker().sealer(Key("b")), "unknown key"),
+        (worker().sealer(Key("panics")), "the sealer panicked"),
     ] {
         let wrong = wrong.build().unwrap();
         wrong.start().await.unwrap();

@@ -125,6 +125,11 @@ pub(crate) async fn payloads_are_sealed_and_then_erased(place: &Place) {
         "the purge erases what another bus has finished"
     );
     let dead = ["send#b".parse().unwrap()];
+    let explained = second.admin().explain(&dead[0]).await.unwrap();
+    assert!(
+        explained.sentence.contains("erased") && explained.remedies.len() == 1,
+        "{explained:?}"
+    );
     second.requeue(&dead).await.unwrap();
     second.drain().await.unwrap();
     let letter = second

@@ -83,7 +83,7 @@ pub(crate) struct Enqueue {
     #[arg(long, default_value = "normal")]
     priority: Priority,
     /// How long to wait before sending, such as `10m`
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = delay)]
     delay: Option<Duration>,
     /// Groups the audit entries of related jobs
     #[arg(long, value_name = "ID")]
@@ -124,4 +124,11 @@ impl Enqueue {
             correlation_id: self.correlation_id,
         })
     }
+}
+
+fn delay(text: &str) -> Result<Duration, &'static str> {
+    let delay: Option<Duration> = humantime::parse_duration(text).ok();
+    delay
+        .filter(|delay| delay.as_secs() <= 365 * 24 * 3600)
+        .ok_or("write a duration of at most `365d`, such as `30s` or `5m`")
 }

@@ -170,11 +170,14 @@ fn not_sent(error: &Error, envelope: &Envelope) -> SendError {
     let reply: String = without_addresses(&error.to_string(), envelope);
     let failure = Failure::new(format!("SMTP_{status}"), &reply);
     let reply: String = reply.to_lowercase();
+    // A limit on one mailbox must not pause the mail to all others. Status codes 4.2.x concern the mailbox.
+    let is_about_recipient: bool = reply.contains(" 4.2.") || reply.contains("recipient");
     if error.is_permanent() {
         SendError::Permanent(failure)
-    } else if RATE_LIMIT_PHRASES
-        .iter()
-        .any(|phrase| reply.contains(phrase))
+    } else if !is_about_recipient
+        && RATE_LIMIT_PHRASES
+            .iter()
+            .any(|phrase| reply.contains(phrase))
     {
         SendError::RateLimited(failure)
     } else {

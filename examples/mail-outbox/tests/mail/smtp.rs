@@ -1,6 +1,6 @@
 //! The SMTP client: TLS, authentication and the reading of replies.
 
-use mail_outbox::{Failure, Job, JobState};
+use mail_outbox::{Failure, Job, JobState, Templates};
 use relaybus_servers::Certificates;
 
 use crate::kit::{Mailpit, Reply, Scripted, job, on_sqlite};
@@ -99,4 +99,45 @@ fn a_quoted_address_is_not_stored_and_is_no_rate_limit() {
             "{failure}"
         );
     });
+}
+
+#[test]
+fn a_limit_on_one_recipient_does_not_pause_other_mail() {
+    on_sqlite(async |rig| {
+        let server = Scripted::start(Reply::Accept);
+        server.reply_to("status", Reply::Reject("450 4.2.1 Too many messages"));
+        server.reply_to("words", Reply::Reject("451 Rate limit for this recipient"));
+        let mut ids: Vec<String> = Vec::new();
+        for name in ["status", "words", "healthy"] {
+            ids.push(rig.enqueue(job(name)).await);
+        }
+        rig.drain(&server.url(), "--attempts 1 --concurrency 1")
+            .await;
+        for (id, state) in ids
+            .iter()
+            .zip([JobState::Failed, JobState::Failed, JobState::Completed])
+        {
+            assert_eq!(rig.get(id).await.state, state);
+        }
+    });
+}
+
+#[test]
+fn a_null_value_and_a_folder_without_templates_are_errors() {
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("templates");
+    let mut mail = job("null").mail;
+    mail.context
+        .insert("name".to_owned(), serde_json::Value::Null);
+    let failure: Failure = Templates::load(&folder)
+        .unwrap()
+        .compose(&mail, "id")
+        .unwrap_err();
+    assert!(
+        failure.code == "TEMPLATE" && failure.reason.contains("`name`"),
+        "{failure}"
+    );
+    let error: String = Templates::load(&folder.join("reset-password"))
+        .unwrap_err()
+        .to_string();
+    assert!(error.contains("has no templates"), "{error}");
 }

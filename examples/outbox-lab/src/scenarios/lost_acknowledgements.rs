@@ -20,7 +20,7 @@ pub(super) async fn run(lab: &mut Lab) -> Result<Report> {
     report.explain(
         "Customers place 20 orders with totals from 1000 to 20000. Three sends fail because the broker is \
         unavailable. Four more reach the broker, but their acknowledgements are lost. The relay cannot distinguish \
-        the two cases, so it repeats all seven sends.",
+        the two cases, so it repeats all seven sends. That makes 27 sends, of which 24 reach the broker.",
     );
     for number in 1..=20 {
         let order = OrderPlaced::new(

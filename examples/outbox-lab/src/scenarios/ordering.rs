@@ -21,8 +21,8 @@ pub(super) async fn run(lab: &mut Lab) -> Result<Report> {
     let service: RelayBus = orders::open(lab, "ordering", transport, Attempts::Unlimited).await?;
 
     report.explain(
-        "Order o7 is placed, paid and shipped, and then order o8 is placed. The relay runs once, and its first send \
-        for o7 fails.",
+        "Order o7 is placed, paid and shipped, and then order o8 is placed. The order id is each event's ordering \
+        key. The relay runs once, and its first send for o7 fails.",
     );
     orders::place(&service, OrderPlaced::new("o7", "Sara", 7_000)).await?;
     service

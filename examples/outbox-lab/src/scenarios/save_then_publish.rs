@@ -22,7 +22,8 @@ pub(super) async fn run(lab: &mut Lab) -> Result<Report> {
     };
 
     report.explain(
-        "The service commits an order to its database and then publishes the event to the broker. This is called \
+        "An order service publishes events, and a billing service turns them into invoices. The order service \
+        commits an order to its database and then publishes the event to the broker. This is called \
         a dual write. The process crashes between the two writes.",
     );
     place_order(OrderPlaced::new("n1", "Mahmoud", 500), true).await?;

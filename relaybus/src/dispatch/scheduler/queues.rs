@@ -4,8 +4,8 @@
 //!
 //! 1. *High priority goes first.* Every claim reads the high queue, which all tenants share.
 //! 2. *Tenants take turns.* A claim then reads the known normal queues in rotation, or the low queues if no normal one
-//!    is known. It reads up to twice as many queues as it has slots, each for an equal share. A queue that was served
-//!    moves to the back, and one that runs empty is forgotten.
+//!    is known. It reads as many queues as it has slots, each for an equal share, or twice as many while queues run
+//!    empty. A queue that was served moves to the back, and one that runs empty is forgotten.
 //! 3. *Nothing starves.* In every eighth claim, a priority that has waited for more than a minute goes first. It
 //!    overtakes high priority only if that filled the previous claim.
 //! 4. *Searches find the queues.* A search starts at every sweep, and at a wake-up while no queue is known. It looks at
@@ -74,6 +74,8 @@ pub(super) struct Queues {
     /// Whether a search has found high-priority deliveries that no claim has exhausted since.
     has_high: bool,
     high_filled_claim: bool,
+    /// Whether a tenant's queue ran empty in the previous claim.
+    ran_empty: bool,
     normal: VecDeque<Known>,
     low: VecDeque<Known>,
     /// The names of the queues in `normal` and `low`.
@@ -89,6 +91,7 @@ impl Queues {
             high: QueueRead::new(QueueId::new(&Scheduling::new(Priority::High)), 0),
             has_high: false,
             high_filled_claim: false,
+            ran_empty: false,
             normal: VecDeque::new(),
             low: VecDeque::new(),
             names: HashSet::new(),
@@ -174,7 +177,12 @@ impl Queues {
         if rotation.is_empty() && !self.has_high {
             return Vec::new();
         }
-        let count = rotation.len().min(slots.saturating_mul(2)).min(MAX_READS);
+        let wanted = if self.ran_empty {
+            slots.saturating_mul(2)
+        } else {
+            slots
+        };
+        let count = rotation.len().min(wanted).min(MAX_READS);
         let reads = rotation.iter().take(count).map(|known| QueueRead {
             queue: known.queue.clone(),
             limit: slots.div_ceil(count),
@@ -235,7 +243,7 @@ impl Queues {
             reads.len()
         };
         let first_tenant = reads.iter().position(|read| read.queue != self.high.queue);
-        self.high_filled_claim = false;
+        (self.high_filled_claim, self.ran_empty) = (false, false);
         for (index, read) in reads.iter().enumerate().take(reached) {
             let may_be_cut = is_cut && index + 1 == reached;
             let served = served.get(&read.queue);
@@ -269,7 +277,7 @@ impl Queues {
                     },
                 );
             }
-            _ => drop(self.names.remove(queue)),
+            _ => self.ran_empty |= self.names.remove(queue),
         }
     }
 
