@@ -124,15 +124,20 @@ pub(crate) async fn payloads_are_sealed_and_then_erased(place: &Place) {
         3,
         "the purge erases what another bus has finished"
     );
+    the_erased_dead_letter_cannot_run(&second).await;
+    assert_eq!(seen.lock().unwrap().len(), 3);
+}
+
+async fn the_erased_dead_letter_cannot_run(bus: &RelayBus<AnyStore>) {
     let dead = ["send#b".parse().unwrap()];
-    let explained = second.admin().explain(&dead[0]).await.unwrap();
+    let explained = bus.admin().explain(&dead[0]).await.unwrap();
     assert!(
         explained.sentence.contains("erased") && explained.remedies.len() == 1,
         "{explained:?}"
     );
-    second.requeue(&dead).await.unwrap();
-    second.drain().await.unwrap();
-    let letter = second
+    bus.requeue(&dead).await.unwrap();
+    bus.drain().await.unwrap();
+    let letter = bus
         .admin()
         .explain(&dead[0])
         .await
@@ -143,5 +148,4 @@ pub(crate) async fn payloads_are_sealed_and_then_erased(place: &Place) {
         format!("{letter:?}").contains("RELAYBUS_PAYLOAD_ERASED") && letter.died_at.is_some(),
         "{letter:?}"
     );
-    assert_eq!(seen.lock().unwrap().len(), 3);
 }

@@ -249,8 +249,10 @@ fn tenants_with_backlogs_get_equal_shares() {
     for (tenants, slots) in [(2, 1), (2, 10), (3, 10), (7, 3), (30, 4), (100, 200)] {
         let mut world = World::new();
         for tenant in 0..tenants {
-            world.publish(MAIL, Priority::Normal, &tenant.to_string(), 100 + tenant);
+            world.publish(MAIL, Priority::Normal, &tenant.to_string(), 100 + 2 * slots);
         }
+        // The first claims may come before the search has found every tenant.
+        world.take(slots, 2 * slots);
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         for one in world.take(slots, 50 * tenants) {
             *counts.entry(one.tenant).or_default() += 1;

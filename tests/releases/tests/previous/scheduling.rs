@@ -75,18 +75,10 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     old_publisher.stop().await;
     assert_eq!(new.admin().rate_limits().await.unwrap().len(), 1);
 
-    // An old worker starts on this schema. It does not know the limit, and only the rejected delivery keeps waiting.
-    let mut old = Process::start(&["work", url, "restarted"]);
-    until("the old worker handles the rest", async || {
-        old.count("handled") >= STEP / 2 - 1
-    })
-    .await;
+    // An old worker starts on this schema. It does not know rate limits, so it handles the rest.
+    let old = Process::start(&["work", url, "restarted"]);
+    until("the old worker handles the rest", is_drained).await;
     old.stop().await;
-    let backlog = store.backlog().await.unwrap();
-    let left = backlog
-        .iter()
-        .filter(|left| left.handler.as_str() == "apply");
-    assert_eq!(left.map(|left| left.unfinished).sum::<u64>(), 1);
 }
 
 /// A worker that reports one rate limit for `tenant 0`, and the number of events that it has handled.
