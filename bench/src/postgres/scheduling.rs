@@ -13,7 +13,7 @@ use crate::scheduling::{Database, measure};
 const DATABASE: &str = "relaybus_bench_scheduling";
 
 pub(super) async fn run(server: &mut Server, smoke: bool) -> Result<Report, BoxError> {
-    let mut report = Report::new("postgres-scheduling");
+    let mut report = Report::new("scheduling");
     for figure in measure(&mut *server, smoke).await? {
         let goal: Goal = if figure.unit == "ratio" {
             Goal::AtLeast(0.9)

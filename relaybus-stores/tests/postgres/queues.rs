@@ -4,17 +4,23 @@ use std::sync::{Arc, Mutex};
 
 use relaybus::store::EventStore;
 use relaybus::{DispatcherOptions, Envelope, Event, Handler, RelayBus};
+use relaybus_stores::PostgresStore;
 use serde::{Deserialize, Serialize};
 
 use crate::desk::Desk;
-use crate::kit::at;
+use crate::kit::options;
 use crate::parked::rows_read;
 use crate::tenants::{BACKLOG, claim_small, fill, worker};
 
 #[tokio::test]
 async fn claims_and_searches_do_not_read_the_backlog_of_another_tenant() {
     let mut desk = Desk::new().await;
-    let builder = desk.schema.builder().scheduling(true);
+    desk.run("ALTER TABLE @deliveries SET (autovacuum_enabled = off)")
+        .await;
+    let named = options().application_name(&desk.schema.name);
+    let builder = PostgresStore::with_options(named)
+        .schema(&desk.schema.name)
+        .scheduling(true);
     let store = builder.clone().build().unwrap();
     store.setup().await.unwrap();
     fill(&store).await;
@@ -23,7 +29,8 @@ async fn claims_and_searches_do_not_read_the_backlog_of_another_tenant() {
     let mut worker = worker(builder.build().unwrap()).await;
     claim_small(&mut worker).await;
     let store = Arc::clone(worker.store());
-    worker.close(at(3)).await;
+    // A close would search all due deliveries for those that the worker holds.
+    worker.crash();
     store.close().await.unwrap();
     let read: i64 = rows_read(&mut desk).await - before;
     assert!((100..i64::from(BACKLOG) / 4).contains(&read), "{read}");
@@ -51,7 +58,7 @@ async fn the_sql_function_takes_the_priority_and_the_tenant_from_the_headers() {
         .unwrap();
     bus.start().await.unwrap();
     desk.run(
-        "SELECT @relaybus_publish('mail.v1', to_json(n), headers => json_build_object('relaybus-priority', p, 'relaybus-tenant', t))
+        "SELECT @publish('mail.v1', to_json(n), headers => json_build_object('relaybus-priority', p, 'relaybus-tenant', t))
          FROM (VALUES (5, 'low', 'a'), (2, 'normal', 'a'), (4, 'normal', 'a'), (3, 'normal', 'b'), (1, 'High', 'b')) v(n, p, t)",
     )
     .await;
