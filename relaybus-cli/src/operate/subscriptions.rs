@@ -65,7 +65,7 @@ pub(super) fn show_idle_handler(
         .toned(Tone::Command, format!("  {}", unsubscribe.command()));
     let mut view: Value = json!({
         "state": HandlerState::NoWorker, "policy": null, "workers": [], "running": 0, "slots": 0,
-        "perMinute": 0, "recent": Figure::default(), "pauses": [], "heldKeys": [],
+        "perMinute": 0, "recent": Figure::default(), "pauses": [], "rateLimits": [], "heldKeys": [],
     });
     let queue: Value = serde_json::to_value(Queue::new(id.clone()))?;
     for (name, value) in queue.as_object().into_iter().flatten() {

@@ -8,7 +8,7 @@ use relaybus_stores::PostgresStore;
 use serde::{Deserialize, Serialize};
 
 use crate::desk::Desk;
-use crate::kit::options;
+use crate::kit::{at, options};
 use crate::parked::rows_read;
 use crate::tenants::{BACKLOG, claim_small, fill, worker};
 
@@ -29,8 +29,7 @@ async fn claims_and_searches_do_not_read_the_backlog_of_another_tenant() {
     let mut worker = worker(builder.build().unwrap()).await;
     claim_small(&mut worker).await;
     let store = Arc::clone(worker.store());
-    // A close would search all due deliveries for those that the worker holds.
-    worker.crash();
+    worker.close(at(3)).await;
     store.close().await.unwrap();
     let read: i64 = rows_read(&mut desk).await - before;
     assert!((100..i64::from(BACKLOG) / 4).contains(&read), "{read}");

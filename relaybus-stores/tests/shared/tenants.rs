@@ -24,7 +24,7 @@ pub async fn fill(store: &impl EventStore) {
     }
 }
 
-/// Searches for the queues and claims ten deliveries of the small tenant, until it has none left.
+/// Searches for the queues and handles ten deliveries of the small tenant, until it has none left.
 pub async fn claim_small<S: EventStore>(worker: &mut Worker<S>) {
     let slots = [HandlerSlots::new(handler("h"), 10)];
     let searches = [QueueSearch::new(handler("h"), Some(QueueId::stored("")))];
@@ -44,6 +44,9 @@ pub async fn claim_small<S: EventStore>(worker: &mut Worker<S>) {
         );
         let last = &turn.runs[9].deliveries[0].lease;
         queues.reads[0].after = Some((last.due_at, last.position));
+        for run in &turn.runs {
+            worker.complete(&run.deliveries[0], at(2)).await;
+        }
     }
 }
 
