@@ -208,7 +208,7 @@ impl DispatchLoop {
         let mut limits = self.slots.queue.rate_limits.lock();
         // A wrapper may hide the scheduling of its store, which then does not get this bus's limits.
         let stored = turn.rate_limits.take();
-        if let Some(stored) = stored.filter(|_| self.engine.store.capabilities().scheduling) {
+        if let Some(stored) = stored.filter(|_| self.stores_rate_limits) {
             *limits = stored.iter().chain(self.failures.rate_limits()).collect();
             limits.forget_expired(request.now);
         }

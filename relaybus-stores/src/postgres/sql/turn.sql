@@ -37,7 +37,7 @@ UPDATE {sessions} s SET turn = :turn, scan_to = greatest(s.scan_to, :now::timest
     lease_expires_at = greatest(s.lease_expires_at, coalesce(:expiry::timestamptz, s.lease_expires_at)),
 
 -- name: recorded
--- The end of every turn that claims: finds the session's row and records in it what is in hand.
+-- The end of every turn that claims: finds the session's row and records the claimed deliveries in it.
 {>session_row}, rec AS MATERIALIZED (
   {>renew_session}
     in_flight = :running::bigint[] || ARRAY(SELECT id FROM picked)

@@ -89,8 +89,8 @@ pub async fn every_unerased_event_is_listed_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that a delivery which is added while its event is being erased sees one payload for good: an event that has
-/// its payload after the delivery was added keeps it.
+/// Checks adding a delivery while its event is being erased. If the event still has its payload after the delivery was
+/// added, it must keep it.
 pub async fn erasing_races_with_a_new_delivery<F: StoreFactory>(f: &F) {
     let Some(mut rig) = erasing(f).await else {
         return;
