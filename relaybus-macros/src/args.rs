@@ -117,6 +117,7 @@ const TABLE: &[Argument] = &[
     value("timeout", "a duration string, or `false`", r#"timeout = "30s""#, SETTINGS),
     value("concurrency", "a whole number of at least 1", "concurrency = 4", SETTINGS),
     Argument { name: "transactional", kind: Kind::Flag, places: SETTINGS, example: "transactional" },
+    value("batch", "a whole number of at least 1", "batch = 100", SETTINGS),
     value("order", r#"`"strict"` or `"replay"`"#, r#"order = "replay""#, SETTINGS),
     value("on_dead", r#"`"release"` or `"park"`"#, r#"on_dead = "park""#, SETTINGS),
     value("companion", "a name for the generated companion type", "companion = ShipHandler", &[Place::Consumer]),

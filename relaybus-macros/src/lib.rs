@@ -112,6 +112,8 @@ pub fn derive_event(input: TokenStream) -> TokenStream {
 ///   Defaults to the bus's concurrency.
 /// - `transactional`: runs the handler in a database transaction, and marks the delivery as completed in that same
 ///   transaction.
+/// - `batch = 100`: lets up to this many events share one transaction. A function that takes `&[OrderPlaced]` or
+///   `Vec<Envelope<OrderPlaced>>` is called once per batch, and need not be transactional. See `relaybus::docs::batches`.
 /// - `order = "strict"` (the default) or `"replay"`: with `"strict"`, the next event with the same ordering key waits
 ///   until the previous event's completion is stored durably. With `"replay"` it does not wait, so after a crash
 ///   several events of that key may be handled again, in order.
@@ -289,8 +291,9 @@ pub fn catalog(arguments: TokenStream, item: TokenStream) -> TokenStream {
 ///   level. A function with an explicit level can only join a transaction that the same bus opened at that level. In
 ///   any other transaction it returns `RELAYBUS_TRANSACTION_ISOLATION_CONFLICT`.
 /// - `attempts = 5`: the maximum number of times that the body runs when the database reports serialization failures.
-///   Each attempt gets a new transaction with its own timeout. Defaults to 3 at `"repeatable read"` and
-///   `"serializable"`; other levels are never retried. To allow retries, values that the body consumes are cloned for
+///   Each attempt gets a new transaction with its own timeout. By default, the body is retried at
+///   `"repeatable read"` and `"serializable"` until the bus's transaction timeout has passed since the first run. Other
+///   levels are never retried. To allow retries, values that the body consumes are cloned for
 ///   each attempt, and the error type must implement `IsSerializationFailure`. Observers and the dispatcher are
 ///   notified only of the events of the attempt that commits.
 /// - `crate`: the path to relaybus, if you use it through a crate that re-exports it.

@@ -43,7 +43,7 @@ pub(crate) async fn to_its_end<T: Send + 'static>(
 }
 
 /// Runs `future` while nobody waits for it, if there is a runtime: for what a `Drop` must send.
-#[cfg(feature = "mongodb")]
+#[cfg(any(feature = "mongodb", feature = "postgres"))]
 pub(crate) fn detach(future: impl Future<Output = ()> + Send + 'static) {
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         drop(runtime.spawn(future));

@@ -21,6 +21,8 @@ mod backlogs;
 mod clocks;
 #[path = "shared/clones.rs"]
 mod clones;
+#[path = "postgres/commits.rs"]
+mod commits;
 #[path = "postgres/conflicts.rs"]
 mod conflicts;
 #[path = "postgres/contract.rs"]
@@ -87,6 +89,8 @@ mod sql_publish;
 mod subscriptions;
 #[path = "shared/tenants.rs"]
 mod tenants;
+#[path = "postgres/totals.rs"]
+mod totals;
 #[path = "postgres/transactions.rs"]
 mod transactions;
 #[path = "postgres/upgrade.rs"]

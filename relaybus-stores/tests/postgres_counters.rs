@@ -22,6 +22,8 @@
 mod kit;
 #[path = "postgres/proxy.rs"]
 mod proxy;
+#[path = "postgres/totals.rs"]
+mod totals;
 
 use std::collections::BTreeMap;
 
@@ -185,7 +187,55 @@ async fn round(budgets: &mut Budgets) -> bool {
     }
     store.close().await.unwrap();
     rows(&mut watch, &schema.name, budgets).await;
+    main_job(budgets).await;
     counts_wal
+}
+
+/// Counts what transactional handlers and `bus.transaction` send. The application's one statement is included.
+async fn main_job(budgets: &mut Budgets) {
+    const EVENTS: i32 = 1_000;
+    for (name, form, keys) in [
+        ("transactional in runs", totals::Form::Single, 50),
+        ("transactional without keys", totals::Form::Single, 0),
+        ("shared by 20", totals::Form::Shared, 50),
+        ("batch of 20", totals::Form::Bulk, 50),
+    ] {
+        let (schema, proxy) = (Schema::new(), Proxy::start(options()).await);
+        let store = PostgresStore::with_options(proxy.options()).schema(&schema.name);
+        let store = store.wake_up(relaybus_stores::postgres::WakeUpMode::Poll);
+        let (bus, _) = totals::bus(store.build().unwrap(), form).await;
+        let mut count = |name: &str, before: proxy::Counts, events: i32| {
+            let sent = proxy.counts().since(&before);
+            for (what, count) in [
+                ("statements", sent.statements),
+                ("round trips", sent.answered),
+            ] {
+                budgets.check(
+                    &format!("{name}: {what} an event"),
+                    count as f64 / f64::from(events),
+                );
+            }
+        };
+        // The first round opens connections and prepares statements.
+        for _ in 0..2 {
+            totals::publish(&bus, EVENTS, keys, |number| number % 50).await;
+            let before = proxy.counts();
+            bus.drain().await.unwrap();
+            count(name, before, EVENTS);
+        }
+        let before = proxy.counts();
+        for row in 0..200 {
+            let event = totals::Added {
+                key: Some(row.to_string()),
+                row,
+            };
+            let publish =
+                bus.transaction::<_, relaybus::Error>(async |tx| bus.publish(tx, event).await);
+            publish.await.unwrap();
+        }
+        count("bus.transaction with a publish", before, 200);
+        bus.stop().await.unwrap();
+    }
 }
 
 /// Makes the batch of a number.

@@ -19,3 +19,5 @@ mod kit;
 mod log;
 #[path = "postgres/pooled.rs"]
 mod pooled;
+#[path = "postgres/totals.rs"]
+mod totals;

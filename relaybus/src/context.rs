@@ -11,15 +11,19 @@ use crate::error::Result;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::registry::{State, States};
-use crate::store::{Claimed, DeliveryId, Lease, LeaseToken};
+use crate::store::{Claimed, DeliveryId, Lease, LeaseToken, stable_hash};
 
 /// Information about the delivery that a handler is processing: its ids, the attempt number and a cancellation token.
+///
+/// In a handler that takes a batch of events, it describes the first delivery of the batch.
 pub struct HandlerContext {
     lease: Lease,
     key: Option<OrderingKey>,
     attempt: u32,
     max_attempts: Option<u32>,
     stored_at: Timestamp,
+    /// A hash of the ids of the other events, in a call for a batch of several.
+    others: Option<u64>,
     session: Cancel,
     states: Arc<States>,
     /// Shared by the clones of this context: they are made with it.
@@ -39,10 +43,18 @@ impl HandlerContext {
             attempt: claimed.attempts.saturating_add(1),
             max_attempts,
             stored_at: claimed.stored_at,
+            others: None,
             session,
             states,
             token: OnceLock::new(),
         }
+    }
+
+    /// Makes this the context of a call that also takes these deliveries.
+    pub(crate) fn with_others(mut self, others: &[Claimed]) -> Self {
+        let ids = others.iter().map(|other| other.lease.event_id.as_str());
+        self.others = Some(stable_hash(&ids.collect::<Vec<&str>>().join("\n")));
+        self
     }
 
     /// The handler's id.
@@ -71,10 +83,16 @@ impl HandlerContext {
 
     /// A string that is unique to this delivery and the same in all of its attempts. Pass it to external systems that
     /// deduplicate requests by idempotency key.
+    ///
+    /// In a handler that takes a batch, the string identifies the whole batch. A retry can group the events
+    /// differently, so deduplicate by each event's id there.
     #[doc(alias = "deduplication")]
     #[must_use]
     pub fn idempotency_key(&self) -> String {
-        self.delivery_id().to_string()
+        match self.others {
+            None => self.delivery_id().to_string(),
+            Some(others) => format!("{}+{others:016x}", self.delivery_id()),
+        }
     }
 
     /// The number of this attempt, starting at 1.
@@ -180,6 +198,7 @@ impl Clone for HandlerContext {
             attempt: self.attempt,
             max_attempts: self.max_attempts,
             stored_at: self.stored_at,
+            others: self.others,
             session: self.session.clone(),
             states: self.states.clone(),
             token: OnceLock::from(self.cancellation()),

@@ -18,6 +18,7 @@ macro_rules! page {
         #[doc = "[comparison]: crate::docs::comparison"]
         #[doc = "[publishing]: crate::docs::publishing"]
         #[doc = "[handlers]: crate::docs::handlers"]
+        #[doc = "[batches]: crate::docs::batches"]
         #[doc = "[subscriptions]: crate::docs::subscriptions"]
         #[doc = "[scheduling]: crate::docs::scheduling"]
         #[doc = "[rate-limits]: crate::docs::rate_limits"]
@@ -59,6 +60,7 @@ page!(publishing, include_str!("../docs/publishing.md"));
 page!(handlers, include_str!("../docs/handlers.md"));
 page!(subscriptions, include_str!("../docs/subscriptions.md"));
 page!(scheduling, include_str!("../docs/scheduling.md"));
+page!(batches, include_str!("../docs/batches.md"));
 page!(rate_limits, include_str!("../docs/rate-limits.md"));
 page!(data_at_rest, include_str!("../docs/data-at-rest.md"));
 page!(testing, include_str!("../docs/testing.md"));

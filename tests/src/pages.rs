@@ -26,6 +26,8 @@ page!(Errors, include_str!("../../docs/errors.md"));
 page!(Start, include_str!("../../docs/start.md"));
 page!(Publishing, include_str!("../../docs/publishing.md"));
 page!(Handlers, include_str!("../../docs/handlers.md"));
+#[cfg(feature = "postgres")]
+page!(Batches, include_str!("../../docs/batches.md"));
 page!(Subscriptions, include_str!("../../docs/subscriptions.md"));
 page!(Scheduling, include_str!("../../docs/scheduling.md"));
 page!(RateLimits, include_str!("../../docs/rate-limits.md"));

@@ -111,6 +111,7 @@ pub(crate) fn implementation(handler: &HandlerType<'_>) -> TokenStream {
     let name = hidden(function);
     let id = id(handler);
     let needs = needs(handler);
+    let batches = constants(handler, &quote!(IS_BATCH));
     let transactional = settings.transactional;
     let options = settings.options();
     let call = call(handler);
@@ -126,6 +127,7 @@ pub(crate) fn implementation(handler: &HandlerType<'_>) -> TokenStream {
             type Event = #event;
             const ID: &'static __relaybus::str = #id;
             const NEEDS: &'static [__relaybus::Needs] = &[#needs];
+            const BATCHES: &'static [__relaybus::bool] = &[#batches];
             const TRANSACTIONAL: __relaybus::bool = #transactional;
             const OPTIONS: __relaybus::ConsumerOptions = #options;
             const LOCATION: &'static __relaybus::str =
@@ -163,11 +165,17 @@ fn needs(handler: &HandlerType<'_>) -> TokenStream {
     let this = handler
         .this
         .map(|this| quote!(__relaybus::Needs::Instance(__relaybus::TypeRef::of::<#this>()),));
+    let arguments = constants(handler, &quote!(NEEDS));
+    quote!(#this #arguments)
+}
+
+/// A constant of `FromDelivery` for each argument, separated by commas.
+fn constants(handler: &HandlerType<'_>, name: &TokenStream) -> TokenStream {
     let arguments = handler.function.arguments().map(|(cfgs, ty)| {
         let extractor = extractor(handler, ty);
-        quote!(#(#cfgs)* #extractor::NEEDS)
+        quote!(#(#cfgs)* #extractor::#name)
     });
-    quote!(#this #(#arguments),*)
+    quote!(#(#arguments),*)
 }
 
 /// Takes the arguments, then calls the function: no state machine of its own beside the function's.

@@ -17,6 +17,7 @@ pub(crate) struct Settings {
     retry: Retry,
     timeout: Option<Timeout>,
     concurrency: Option<usize>,
+    batch: Option<usize>,
     replay: bool,
     parks: bool,
 }
@@ -56,6 +57,7 @@ impl Settings {
                 .unwrap_or_default(),
             timeout: timeout(arguments, diag),
             concurrency: arguments.count("concurrency", diag),
+            batch: batch(arguments, diag),
             replay: choice(arguments, "order", &["strict", "replay"], diag) == Some("replay"),
             parks: choice(arguments, "on_dead", &["release", "park"], diag) == Some("park"),
         }
@@ -63,7 +65,8 @@ impl Settings {
 
     /// The value of `Consumer::OPTIONS`.
     pub(crate) fn options(&self) -> TokenStream {
-        let options = self.options_without_backfill();
+        let mut options = self.basic_options();
+        options.extend(self.batch.map(|events| quote!(.with_batch(#events))));
         match self.backfill {
             Some(Backfill::Last(millis)) => {
                 let period = duration(millis);
@@ -74,7 +77,7 @@ impl Settings {
         }
     }
 
-    fn options_without_backfill(&self) -> TokenStream {
+    fn basic_options(&self) -> TokenStream {
         if self.retry.is_empty()
             && self.timeout.is_none()
             && self.concurrency.is_none()
@@ -169,6 +172,17 @@ fn timeout(arguments: &Arguments, diag: &mut Diagnostics) -> Option<Timeout> {
     arguments
         .duration("timeout", diag)
         .map(|duration| Timeout::After(duration.value))
+}
+
+fn batch(arguments: &Arguments, diag: &mut Diagnostics) -> Option<usize> {
+    let events = arguments.count("batch", diag)?;
+    if let Some(order) = arguments.expr("order") {
+        diag.over(
+            order,
+            "`order` has no effect with `batch`, because a batch holds several events of a key and is retried in their order: remove `order`",
+        );
+    }
+    Some(events)
 }
 
 fn backfill(arguments: &Arguments, diag: &mut Diagnostics) -> Option<Backfill> {

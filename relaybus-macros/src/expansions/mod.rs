@@ -11,7 +11,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 
 /// Most lines of one consumer's expansion, its own function apart.
-const CONSUMER_LINES: usize = 60;
+const CONSUMER_LINES: usize = 62;
 
 fn formatted(tokens: &TokenStream) -> String {
     let mut rustfmt = Command::new("rustfmt")

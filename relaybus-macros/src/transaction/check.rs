@@ -43,7 +43,7 @@ pub(crate) fn model<'m>(model: &'m Model, diag: &mut Diagnostics) -> Option<Hand
     }
     let handle = handle(signature, diag);
     let output = output(signature, diag);
-    if model.attempts > 1 {
+    if model.attempts != Some(1) {
         reruns(signature, diag);
     }
     let (argument, ty) = handle?;

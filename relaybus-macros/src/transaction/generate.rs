@@ -69,9 +69,12 @@ fn run(model: &Model, handle: &Handle<'_>, scope: &Ident, work: &TokenStream) ->
     };
     let variant = format_ident!("{}", isolation.variant());
     let level = quote!(#krate::__private::IsolationLevel::#variant);
-    if model.attempts == 1 {
+    if model.attempts == Some(1) {
         return quote_spanned!(at=> #krate::__private::run_transaction_at(#scope, #level, #work).await);
     }
-    let attempts = model.attempts;
+    let attempts = match model.attempts {
+        Some(attempts) => quote!(#krate::__private::Option::Some(#attempts)),
+        None => quote!(#krate::__private::Option::None),
+    };
     quote_spanned!(at=> #krate::__private::rerun_transaction(#scope, #level, #attempts, #work).await)
 }

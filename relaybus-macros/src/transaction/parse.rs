@@ -11,16 +11,12 @@ use crate::diag::Diagnostics;
 use crate::lint::Written;
 use crate::value::{At, text_of, wrong_kind};
 
-/// Attempts of a transaction that is rerun and does not say how many: as many as those of
-/// `bus.transaction_at` in the docs.
-const DEFAULT_ATTEMPTS: u32 = 3;
-
 /// What the attribute was given and stands on.
 pub(crate) struct Model {
     pub(crate) function: Written,
     pub(crate) isolation: Option<Isolation>,
-    /// At most so many runs; one where nothing is rerun.
-    pub(crate) attempts: u32,
+    /// The maximum number of runs, or `None` to retry until the transaction timeout.
+    pub(crate) attempts: Option<u32>,
     /// The path of relaybus, where it is given.
     krate: Option<syn::Path>,
 }
@@ -95,7 +91,11 @@ fn isolation(arguments: &Arguments, diag: &mut Diagnostics) -> Option<Isolation>
     level
 }
 
-fn attempts(arguments: &Arguments, isolation: Option<Isolation>, diag: &mut Diagnostics) -> u32 {
+fn attempts(
+    arguments: &Arguments,
+    isolation: Option<Isolation>,
+    diag: &mut Diagnostics,
+) -> Option<u32> {
     let is_rerun = isolation.is_some_and(Isolation::is_rerun);
     let span = arguments.expr("attempts").map(Spanned::span);
     let given = arguments
@@ -103,7 +103,7 @@ fn attempts(arguments: &Arguments, isolation: Option<Isolation>, diag: &mut Diag
         .zip(span)
         .map(|(value, span)| At { value, span });
     match given {
-        Some(attempts) if is_rerun => attempts.value,
+        Some(attempts) if is_rerun => Some(attempts.value),
         Some(attempts) => {
             // An isolation that is wrong was reported, and may have been meant to be
             // one that is rerun.
@@ -114,10 +114,10 @@ fn attempts(arguments: &Arguments, isolation: Option<Isolation>, diag: &mut Diag
                      level: add `isolation = \"serializable\"`, or remove `attempts`",
                 );
             }
-            1
+            Some(1)
         }
-        None if is_rerun => DEFAULT_ATTEMPTS,
-        None => 1,
+        None if is_rerun => None,
+        None => Some(1),
     }
 }
 

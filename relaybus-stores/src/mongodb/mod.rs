@@ -303,6 +303,16 @@ impl EventStore for MongoStore {
             .await
     }
 
+    async fn complete_all_in(
+        &self,
+        transaction: &mut MongoTransaction,
+        completed: &[Completed],
+        now: Timestamp,
+    ) -> Result<bool> {
+        let leases: Vec<&Lease> = completed.iter().map(|one| &one.lease).collect();
+        self.inner.complete_all_in(transaction, &leases, now).await
+    }
+
     async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
         self.inner.inspect(lease).await
     }

@@ -136,20 +136,29 @@ impl Inner {
         lease: &Lease,
         now: Timestamp,
     ) -> Result<Settled> {
+        if self.complete_all_in(transaction, &[lease], now).await? {
+            return Ok(Settled::Applied);
+        }
+        let mut commands = self.server.to(COMPLETING).inside(transaction);
+        Ok(if unfinished(&mut commands, &[lease]).await?.is_empty() {
+            Settled::Gone
+        } else {
+            Settled::Lost
+        })
+    }
+
+    pub(super) async fn complete_all_in(
+        &self,
+        transaction: &mut MongoTransaction,
+        leases: &[&Lease],
+        now: Timestamp,
+    ) -> Result<bool> {
         // Outside of a transaction the completion would stand without the handler's writes.
         if !is_open(transaction).await {
             return Err(ended_early());
         }
         let mut commands = self.server.to(COMPLETING).inside(transaction);
-        Ok(
-            if self.write_completions(&mut commands, &[lease], now).await? == 1 {
-                Settled::Applied
-            } else if unfinished(&mut commands, &[lease]).await?.is_empty() {
-                Settled::Gone
-            } else {
-                Settled::Lost
-            },
-        )
+        Ok(self.write_completions(&mut commands, leases, now).await? == leases.len())
     }
 
     pub(super) async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {

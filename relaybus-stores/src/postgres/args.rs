@@ -1,5 +1,7 @@
 //! Conversions to and from PostgreSQL values: timestamps, physical row locations and key hashes.
 
+use std::fmt;
+
 use relaybus::clock::Timestamp;
 use sqlx::encode::IsNull;
 use sqlx::error::BoxDynError;
@@ -64,6 +66,27 @@ pub(crate) struct Time(i64);
 impl Time {
     /// Behind every point in time.
     pub(crate) const MAX: Self = Self(i64::MAX);
+}
+
+/// Writes a literal with a Julian day, which covers the server's whole range and does not depend on `DateStyle`.
+impl fmt::Display for Time {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const DAY: i64 = 86_400_000_000;
+        const JULIAN_EPOCH: i64 = 2_451_545;
+        if *self == Self::MAX {
+            return f.write_str("infinity");
+        }
+        let (day, micros) = (
+            self.0.div_euclid(DAY) + JULIAN_EPOCH,
+            self.0.rem_euclid(DAY),
+        );
+        let (seconds, fraction) = (micros / 1_000_000, micros % 1_000_000);
+        let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+        write!(
+            f,
+            "J{day} {hour:02}:{minute:02}:{second:02}.{fraction:06}+00"
+        )
+    }
 }
 
 impl From<Timestamp> for Time {

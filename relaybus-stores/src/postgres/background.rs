@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub(super) use crate::background::{
-    AbortOnDrop, instant, passed_since, pause, spawn, to_its_end, within,
+    AbortOnDrop, detach, instant, passed_since, pause, spawn, to_its_end, within,
 };
 
 /// How long a connection may take to open, and a test to answer.

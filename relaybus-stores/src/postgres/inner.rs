@@ -1,6 +1,6 @@
 //! The state that all clones of a store share: SQL statements, connections and in-process caches.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use relaybus::Result;
@@ -12,6 +12,7 @@ use super::append::contended_keys::HeldKeys;
 use super::append::own_locks::OwnLocks;
 use super::append::shared_connections::Publishing;
 use super::background::{AbortOnDrop, spawn};
+use super::connection::kept::Kept;
 use super::connection::login::Login;
 use super::connection::pooler::Way;
 use super::connection::read_only::replace;
@@ -31,6 +32,9 @@ pub(super) struct Inner {
     /// Transactions; the application's, or the store's own.
     pub(super) pool: PgPool,
     pub(super) owns_pool: bool,
+    pub(super) kept: Arc<Kept>,
+    /// Whether `complete` can use its function.
+    pub(super) has_complete_function: AtomicBool,
     pub(super) login: Login,
     /// For the store's own statements that belong to no session.
     pub(super) work_pool: PgPool,
@@ -71,6 +75,8 @@ impl Inner {
         Ok(Self {
             _replacing: spawn(replacing),
             work_pool,
+            kept: Kept::new(pool.clone()),
+            has_complete_function: AtomicBool::new(false),
             questions: Arc::new(Semaphore::new(WORK_CONNECTIONS as usize / 2)),
             steps: Arc::new(Semaphore::new(2)),
             lock_class: names.lock_class(),

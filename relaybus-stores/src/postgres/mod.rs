@@ -48,13 +48,14 @@
 //! - `lease`: sessions, lane assignment, detection of dead workers, and takeover.
 //! - `connection`: transactions, connection poolers and failover.
 //! - `operate`: admin actions that run concurrently with workers and publishers.
-//! - `settle`, `purge`, `setup`, `wakeups` and `handler_numbers`: the races of the operation with that name.
+//! - `complete`, `settle`, `purge`, `setup`, `wakeups` and `handler_numbers`: the races of the operation with that name.
 
 mod admin;
 mod append;
 mod args;
 mod background;
 mod claim;
+mod complete;
 mod connection;
 mod erase;
 mod error;
@@ -79,10 +80,10 @@ use relaybus::event::EventId;
 use relaybus::store::operate::{AdminStore, Page};
 use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
-    AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery, EraseRequest,
-    EventPage, EventQuery, IsolationLevel, Lease, LeaseState, PurgeRequest, Purged, SessionRequest,
-    Settled, Settlement, Share, StoreFault, TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp,
-    WatchGuard,
+    AppendBatch, Appended, Capabilities, CommitRequest, Completed, CompletionError, DeliveryPage,
+    DeliveryQuery, EraseRequest, EventPage, EventQuery, IsolationLevel, Lease, LeaseState,
+    PurgeRequest, Purged, SessionRequest, Settled, Settlement, Share, StoreFault,
+    TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
 };
 use relaybus::{Error, Result, clock::Timestamp, store::EventStore};
 use sqlx::PgPool;
@@ -327,6 +328,21 @@ impl EventStore for PostgresStore {
         now: Timestamp,
     ) -> Result<Settled> {
         self.inner.complete_in(transaction, completed, now).await
+    }
+
+    async fn complete_and_commit(
+        &self,
+        transaction: PgTransaction,
+        request: &CommitRequest<'_>,
+    ) -> Result<Option<PgTransaction>, CompletionError> {
+        let call = self.inner.completion_call(request).await;
+        match call.map_err(CompletionError::rolled_back)? {
+            Some(call) => {
+                let committed = transaction.commit_after(&call, request.chains).await;
+                committed.map_err(CompletionError::Commit)
+            }
+            None => request.in_two_steps(self, transaction).await,
+        }
     }
 
     async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {

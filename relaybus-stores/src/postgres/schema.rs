@@ -91,6 +91,7 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         Step::Addition("ALTER TABLE {events} ADD COLUMN IF NOT EXISTS due_at timestamptz"),
         Step::Addition("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS parked boolean"),
         Step::Addition(include_str!("sql/publish_function.sql").trim_ascii_end()),
+        Step::Addition(include_str!("sql/complete_function.sql").trim_ascii_end()),
         // The last addition: its sequence shows that all of them are applied.
         Step::Addition(include_str!("sql/subscriptions_schema.sql").trim_ascii_end()),
         // Release 0.2.0 built the next four indexes as part of revision 3, so its tables already have them.

@@ -97,6 +97,7 @@ impl Inner {
         let has_additions = self.has_table("subscriptions_version").await?;
         if has_additions {
             self.look_for_queues().await?;
+            self.look_for_complete_function().await?;
         }
         self.sql.set_has_additions(has_additions);
         Ok(has_additions)

@@ -28,7 +28,8 @@ pub(super) struct Names {
 }
 
 /// Suffixes of tables, sequences and functions by the word the texts use.
-const TABLES: [(&str, &str); 18] = [
+const TABLES: [(&str, &str); 19] = [
+    ("complete", "complete"),
     ("rate_limits", "rate_limits"),
     ("subscriptions", "subscriptions"),
     ("subscriptions_version", "subscriptions_version"),
@@ -212,6 +213,7 @@ statements! {
         known_handlers;
         add_handler_names;
         table_there;
+        may_complete;
         settings;
         clock;
         queues;

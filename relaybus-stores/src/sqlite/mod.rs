@@ -445,6 +445,17 @@ impl EventStore for SqliteStore {
         self.inner.complete_in(transaction, completed, now).await
     }
 
+    async fn complete_all_in(
+        &self,
+        transaction: &mut SqliteTransaction,
+        completed: &[Completed],
+        now: Timestamp,
+    ) -> Result<bool> {
+        self.inner
+            .complete_all_in(transaction, completed, now)
+            .await
+    }
+
     async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
         self.inner.inspect(lease).await
     }

@@ -25,6 +25,9 @@ use super::lease::locate::gone_or_lost;
 use super::lease::session::SqliteSession;
 use super::sql::Frame;
 
+/// The maximum number of completions in one statement of a handler's transaction.
+const MAX_COMPLETIONS: usize = 64;
+
 /// A delivery that a session holds, by everything that its row is found by.
 struct HeldRow<'a> {
     handler: &'a str,
@@ -216,18 +219,35 @@ impl Inner {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
-        let lease = &completed.lease;
-        let mut binds = Binds::default();
-        bind_completions(self, &mut binds, std::slice::from_ref(completed), now);
-        binds.push("session", lease.token.epoch);
-        binds.push("now", now.as_micros());
-        let watched = ("watched", usize::from(transaction.is_watched()));
-        let statement = self.sql.shaped("complete_in", &[watched, ("done", 1)]);
-        if transaction.complete(Call::new(&statement, binds)).await? {
+        let all = std::slice::from_ref(completed);
+        if self.complete_all_in(transaction, all, now).await? {
             return Ok(Settled::Applied);
         }
         // The caller rolls back; until then nobody else can change the row, and a reader sees
         // what was committed.
-        Ok(gone_or_lost(self.locate(lease).await?))
+        Ok(gone_or_lost(self.locate(&completed.lease).await?))
+    }
+
+    pub(super) async fn complete_all_in(
+        &self,
+        transaction: &mut SqliteTransaction,
+        mut completed: &[Completed],
+        now: Timestamp,
+    ) -> Result<bool> {
+        while let Some(first) = completed.first() {
+            // Powers of two keep the number of prepared statements small.
+            let count = 1 << completed.len().min(MAX_COMPLETIONS).ilog2();
+            let mut binds = Binds::default();
+            bind_completions(self, &mut binds, &completed[..count], now);
+            binds.push("session", first.lease.token.epoch);
+            binds.push("now", now.as_micros());
+            let watched = ("watched", usize::from(transaction.is_watched()));
+            let statement = self.sql.shaped("complete_in", &[watched, ("done", count)]);
+            if !transaction.complete(Call::new(&statement, binds)).await? {
+                return Ok(false);
+            }
+            completed = &completed[count..];
+        }
+        Ok(true)
     }
 }

@@ -335,3 +335,32 @@ async fn a_first_command_that_comes_behind_the_abort_opens_nothing() {
     proxy.deliver().await;
     append(&*place.store().await, [event("next").key("k")], at(0)).await;
 }
+
+#[relaybus::transaction(isolation = "repeatable read")]
+async fn order(
+    tx: &mut MongoTransaction,
+    bus: &RelayBus<MongoStore>,
+    store: &MongoStore,
+) -> Result<(), BoxError> {
+    collection(store, "orders")
+        .insert_one(doc! {})
+        .session(&mut *tx)
+        .await?;
+    bus.publish(tx, Paid {}).key("busy").await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_attribute_retries_until_every_request_on_a_busy_key_has_committed() {
+    let place = Place::new();
+    let store = place.store().await;
+    let bus = bus(&store, Duration::from_secs(60)).await;
+    let client = async |_| {
+        for _ in 0..5 {
+            order(&bus, &bus, &store).await.unwrap();
+        }
+    };
+    join_all((0..10).map(client)).await;
+    assert_eq!(count(&store, "orders").await, 50);
+    assert_eq!(bus.statistics().await.unwrap().pending, 50);
+}

@@ -60,6 +60,19 @@ relaybus_testing::store_contract! {
     };
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn chained_and_shared_transactions_work_through_the_pooler() {
+    for form in crate::totals::FORMS {
+        let schema = Schema::new();
+        let store = builder(true, &schema.name).build().unwrap();
+        let (bus, totals) = crate::totals::bus(store, form).await;
+        crate::totals::publish(&bus, 200, 10, |number| number % 10).await;
+        assert_eq!(bus.drain().await.unwrap(), 200);
+        assert_eq!(totals.sum().await, 200, "{form:?}");
+        bus.stop().await.unwrap();
+    }
+}
+
 async fn works(store: &PostgresStore, id: &str) {
     store
         .append_alone(&named(&[id], Some("k"), at(0)))

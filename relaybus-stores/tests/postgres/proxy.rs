@@ -13,8 +13,10 @@ use tokio::sync::Notify;
 /// What was sent so far.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
-    /// Statements that were run.
+    /// Messages that ran statements.
     pub executed: u64,
+    /// Statements that were run. One simple query can hold several.
+    pub statements: u64,
     /// Statements that were parsed.
     pub parsed: u64,
     /// Times the server was asked to answer.
@@ -25,6 +27,7 @@ impl Counts {
     pub fn since(&self, before: &Self) -> Self {
         Self {
             executed: self.executed - before.executed,
+            statements: self.statements - before.statements,
             parsed: self.parsed - before.parsed,
             answered: self.answered - before.answered,
         }
@@ -34,6 +37,8 @@ impl Counts {
 #[derive(Debug, Default)]
 struct Shared {
     executed: AtomicU64,
+    /// The statements of simple queries beyond the first of each.
+    further: AtomicU64,
     parsed: AtomicU64,
     answered: AtomicU64,
     /// Questions until the answer to one is lost, and its connection with it; 0 for never.
@@ -47,6 +52,7 @@ struct Shared {
 }
 
 /// The proxy; it ends with the runtime of its test.
+#[derive(Clone)]
 pub struct Proxy {
     port: u16,
     server: PgConnectOptions,
@@ -96,6 +102,7 @@ impl Proxy {
         let read = |counter: &AtomicU64| counter.load(Ordering::SeqCst);
         Counts {
             executed: read(&self.shared.executed),
+            statements: read(&self.shared.executed) + read(&self.shared.further),
             parsed: read(&self.shared.parsed),
             answered: read(&self.shared.answered),
         }
@@ -174,6 +181,9 @@ async fn requests(
                 b'P' => drop(shared.parsed.fetch_add(1, Ordering::SeqCst)),
                 b'S' => drop(shared.answered.fetch_add(1, Ordering::SeqCst)),
                 b'Q' => {
+                    let text = String::from_utf8_lossy(&message[5..message.len() - 1]);
+                    let further = text.trim_end_matches([';', ' ']).matches(';').count();
+                    shared.further.fetch_add(further as u64, Ordering::SeqCst);
                     shared.executed.fetch_add(1, Ordering::SeqCst);
                     shared.answered.fetch_add(1, Ordering::SeqCst);
                 }

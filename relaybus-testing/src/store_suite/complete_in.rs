@@ -7,9 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use relaybus::Error;
 use relaybus::store::{
-    CommitError, Completed, DeliveryQuery, EventStore, LeaseState, RunPart, Settled,
-    StoreTransaction, Verdict,
+    CommitError, CommitRequest, Completed, CompletionError, DeliveryQuery, EventStore, LeaseState,
+    RunPart, Settled, StoreTransaction, Verdict,
 };
 
 use super::StoreFactory;
@@ -191,6 +192,51 @@ pub async fn a_run_is_completed_by_transactions<F: StoreFactory>(f: &F) {
         }
     }
     assert_eq!(ids(&worker.drain(at(3)).await), ["e4"]);
+    rig.close().await;
+}
+
+/// Checks that one transaction completes deliveries with and without keys, and only if it holds the lease of each.
+pub async fn a_batch_commits_with_all_of_its_leases_or_not_at_all<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    let store = &**rig.store();
+    rig.append((1..=4).map(|n| event(&format!("e{n}")).key("k")), at(0))
+        .await;
+    let mut worker = rig.worker(&["h"], at(1)).await;
+    let run = worker.claim_run(3, &["e1", "e2", "e3"], at(1)).await;
+    rig.append([event("alone")], at(1)).await;
+    let alone = worker.claim_all(1, at(1)).await;
+    let parts = [
+        RunPart::Continues,
+        RunPart::Continues,
+        RunPart::Last,
+        RunPart::Last,
+    ];
+    let valid: Vec<Completed> = (run.iter().chain(&alone).zip(parts))
+        .map(|(claimed, part)| Completed::new(claimed.lease.clone(), part))
+        .collect();
+    let mut stale = valid.clone();
+    stale[3].lease.token.claims += 1;
+    for (effect, completed, state) in [
+        ("lost", &stale, LeaseState::Held),
+        ("kept", &valid, LeaseState::Gone),
+    ] {
+        let mut tx = begin(store).await;
+        append_in(store, &mut tx, [event(effect).to(&["x"])], at(2)).await;
+        let mut request = CommitRequest::new(completed, at(2));
+        request.chains = true;
+        match store.complete_and_commit(tx, &request).await {
+            Ok(Some(next)) => next.rollback().await.expect("rollback"),
+            Ok(None) | Err(CompletionError::Commit(CommitError::RolledBack(Error::LeaseLost))) => {}
+            Err(error) => panic!("{effect}: {error:?}"),
+        }
+        for one in &valid {
+            assert_eq!(store.inspect(&one.lease).await.unwrap(), state, "{effect}");
+        }
+    }
+    valid.iter().for_each(|one| worker.finish(&one.lease));
+    assert_eq!(ids(&worker.drain(at(3)).await), ["e4"]);
+    let mut effects = rig.worker(&["x"], at(4)).await;
+    assert_eq!(ids(&effects.drain(at(4)).await), ["kept"]);
     rig.close().await;
 }
 

@@ -38,6 +38,7 @@ macro_rules! store_cases {
                 complete_in_is_fenced
                 complete_in_applies_once
                 a_run_is_completed_by_transactions
+                a_batch_commits_with_all_of_its_leases_or_not_at_all
                 a_takeover_after_complete_in_charges_the_next_element
                 a_takeover_and_a_commit_exclude_each_other
                 inspect_tells_what_became_of_a_lease

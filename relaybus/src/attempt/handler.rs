@@ -23,6 +23,8 @@ pub(super) struct Attempt<'a> {
     pub(super) states: &'a Arc<States>,
     pub(super) spec: &'a Arc<HandlerSpec>,
     pub(super) claimed: &'a Claimed,
+    /// The other deliveries of the call, if the handler takes a batch.
+    pub(super) others: &'a [Claimed],
     pub(super) context: &'a HandlerContext,
     pub(super) cancel: &'a Cancel,
     pub(super) span: Option<&'a dyn TraceSpan>,
@@ -46,7 +48,8 @@ impl Attempt<'_> {
         if self.engine.middleware.is_some() {
             Ok(Box::new(()))
         } else {
-            self.spec.kind.decode(&self.claimed.event)
+            let others = self.others.iter().map(|other| &*other.event);
+            self.spec.decode(&self.claimed.event, others)
         }
     }
 
@@ -58,6 +61,10 @@ impl Attempt<'_> {
         let transaction = Arc::new(Mutex::new(transaction));
         let call = HandlerCall::new(
             self.claimed.event.clone(),
+            self.others
+                .iter()
+                .map(|other| other.event.clone())
+                .collect(),
             self.context.clone(),
             self.spec.clone(),
             self.states.clone(),
@@ -98,6 +105,10 @@ impl Attempt<'_> {
             &self.cancel.token,
             self.span,
         );
+        if self.spec.takes_batch() {
+            // No single event is the cause of what the handler publishes.
+            return running.await;
+        }
         cause::within(&self.claimed.event, running).await
     }
 }

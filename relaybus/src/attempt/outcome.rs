@@ -38,7 +38,7 @@ pub(crate) enum Ending<F = Failure> {
 ///
 /// The error itself never leaves the slot. It is user code, and a panic in its `Display` or `Drop` implementation would
 /// otherwise crash the dispatcher.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub(super) info: ErrorInfo,
     pub(super) is_retryable: bool,
@@ -62,7 +62,7 @@ pub(super) enum Wait {
 
 impl Wait {
     /// Finds the request among an error's causes. A non-retryable error around it takes precedence.
-    fn of(error: &Error) -> Option<Self> {
+    pub(super) fn of(error: &Error) -> Option<Self> {
         let wait = causes(error).find_map(|cause| match *cause.downcast_ref::<Error>()? {
             Error::Postponed { delay } => Some(Self::Postponed(delay)),
             Error::RateLimited { delay, of_tenant } => Some(Self::RateLimited { delay, of_tenant }),
@@ -157,6 +157,13 @@ impl Ending<Error> {
             Self::Stopped => Ending::Stopped,
             Self::LeaseLost => Ending::LeaseLost,
         }
+    }
+}
+
+impl<F> Ending<F> {
+    /// Whether the handler succeeded, so that the next delivery of its key may start.
+    pub(crate) fn is_success(&self) -> bool {
+        matches!(self, Self::Succeeded | Self::Committed | Self::FoundGone)
     }
 }
 

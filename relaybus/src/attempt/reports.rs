@@ -21,6 +21,28 @@ pub(super) fn started(
     spec: &HandlerSpec,
     deliveries: &[Claimed],
 ) -> Option<Started> {
+    started_ago(engine, spec, deliveries, Duration::ZERO)
+}
+
+/// Reports both the start and the end of an attempt in a batch, which took `duration`. Only the end of a batch shows
+/// which of its deliveries had an attempt.
+pub(super) fn attempted(
+    engine: &Engine,
+    spec: &HandlerSpec,
+    claimed: &Claimed,
+    duration: Duration,
+    error: Option<&Error>,
+) {
+    let started = started_ago(engine, spec, std::slice::from_ref(claimed), duration);
+    finished(engine, spec, claimed, started, error);
+}
+
+fn started_ago(
+    engine: &Engine,
+    spec: &HandlerSpec,
+    deliveries: &[Claimed],
+    ago: Duration,
+) -> Option<Started> {
     let weight = if engine.options.reports {
         spec.meter.start()
     } else {
@@ -29,7 +51,7 @@ pub(super) fn started(
     if weight == 0 && !engine.observers.want(Interest::HANDLER) {
         return None;
     }
-    let now = engine.now();
+    let now = engine.now().before(ago);
     for claimed in deliveries {
         spec.meter.waited(now.since(claimed.lease.due_at), weight);
         let attempt = claimed.info();
@@ -48,7 +70,7 @@ pub(super) fn started(
         });
     }
     Some(Started {
-        at: engine.clock.monotonic(),
+        at: engine.clock.monotonic().saturating_sub(ago),
         weight,
     })
 }

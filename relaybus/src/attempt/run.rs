@@ -10,7 +10,7 @@ use tracing::Instrument;
 use super::handler::Attempt;
 use super::outcome::{Ending, Failure};
 use super::reports;
-use super::transactional::run_in_transaction;
+use super::transactional::{Chain, run_in_transaction};
 use super::verdict::{exhausted, misdirected};
 use crate::cancel::Cancel;
 use crate::context::HandlerContext;
@@ -27,6 +27,7 @@ pub(crate) async fn run_delivery(
     spec: &Arc<HandlerSpec>,
     claimed: &Claimed,
     part: RunPart,
+    chain: &mut Chain,
     cancel: &Cancel,
 ) -> Ending {
     let event_type = &claimed.event.event_type;
@@ -61,12 +62,13 @@ pub(crate) async fn run_delivery(
                     states,
                     spec,
                     claimed,
+                    others: &[],
                     context: &context,
                     cancel,
                     span: span.as_deref(),
                 };
                 if spec.transactional {
-                    run_in_transaction(&attempt, part).await
+                    run_in_transaction(&attempt, part, chain).await
                 } else {
                     attempt.run().await
                 }

@@ -332,6 +332,7 @@ mod tests {
             on_dead: crate::OnDead::Release,
             backfill: None,
             transactional: false,
+            batch: None,
         }
     }
 

@@ -127,6 +127,7 @@ impl Handler {
             }),
             // It needs nothing else than its transaction.
             transactional: !needs.is_empty(),
+            takes_batch: false,
             needs,
             options: ConsumerOptions::NONE,
             kind: Kind::Closure {
@@ -173,6 +174,7 @@ impl Handler {
             id,
             types,
             transactional: false,
+            takes_batch: false,
             needs: Vec::new(),
             options: ConsumerOptions::NONE,
             kind: Kind::Closure {
@@ -219,6 +221,14 @@ impl Handler {
     #[must_use]
     pub fn concurrency(mut self, concurrency: usize) -> Self {
         self.given.options.concurrency = Some(concurrency);
+        self
+    }
+
+    /// Lets up to `events` events share one transaction. The handler must be [transactional](Self::transactional). By
+    /// default, each event has its own transaction.
+    #[must_use]
+    pub fn batch(mut self, events: usize) -> Self {
+        self.given.options.batch = Some(events);
         self
     }
 

@@ -2,6 +2,7 @@
 
 use std::any::{Any, TypeId, type_name};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
@@ -10,6 +11,10 @@ use super::transaction::{IsSerializationFailure, Unfinished, Work, attempt};
 use crate::engine::{Engine, Isolated};
 use crate::error::{Error, Result};
 use crate::store::{AnyTransaction, EventStore, IsolationLevel, Lends, StoreTransaction};
+
+/// How long a `#[transaction]` function is retried on a bus without a transaction timeout. MongoDB's drivers use the
+/// same limit.
+const RETRY_WITHOUT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The argument that callers pass to a `#[transaction]` function for its `&mut H` parameter: either a bus or an open
 /// transaction.
@@ -138,12 +143,12 @@ where
 }
 
 /// Runs the body of a `#[transaction]` function, and retries it after a serialization failure, up to `attempts` times
-/// in total (at least 1). A body that joins its caller's transaction is not retried. Used by generated code.
+/// in total, or until the transaction timeout has passed. A body that joins its caller's transaction is not retried. Used by generated code.
 #[doc(hidden)]
 pub fn rerun_transaction<'s, H, T, E, F>(
     scope: impl TransactionScope<H> + 's,
     level: IsolationLevel,
-    attempts: u32,
+    attempts: Option<u32>,
     work: F,
 ) -> BoxFuture<'s, Result<T, E>>
 where
@@ -158,9 +163,13 @@ where
             Where::Open(engine) => engine,
             Where::Join(handle) => return join(handle, Some(level), work).await,
         };
-        for run in 1..attempts {
+        let timeout = engine.options.transaction_timeout;
+        let until =
+            (engine.clock.monotonic()).saturating_add(timeout.unwrap_or(RETRY_WITHOUT_TIMEOUT));
+        for run in 1..attempts.unwrap_or(u32::MAX) {
+            let is_in_time = || attempts.is_some() || engine.clock.monotonic() < until;
             match attempt(engine, &engine.store, Some(level), lend, work.clone()).await {
-                Err(unfinished) if unfinished.may_run_again(&engine.store) => {}
+                Err(unfinished) if unfinished.may_run_again(&engine.store) && is_in_time() => {}
                 ended => return ended.map_err(Unfinished::into_error),
             }
             engine.pause_after_conflict(run).await;

@@ -206,6 +206,7 @@ pub const fn entries<const N: usize>(
         } = handlers[i];
         let event = events[0].name;
         entries[i] = Entry {
+            takes_batch: false,
             id: ids[i].0.as_str(),
             event,
             events,

@@ -65,6 +65,12 @@ impl CatalogOptions {
         self.set(|options| options.concurrency = Some(concurrency))
     }
 
+    /// Lets up to `events` events of one handler share a transaction. The handlers must be transactional. By default,
+    /// each event has its own transaction.
+    pub fn batch(self, events: usize) -> Self {
+        self.set(|options| options.batch = Some(events))
+    }
+
     /// Sets how strictly the handlers keep events with the same ordering key in order. Defaults to [`Order::Strict`].
     pub fn order(self, order: Order) -> Self {
         self.set(|options| options.order = order)
@@ -93,6 +99,7 @@ impl CatalogOptions {
             types: entry.events.iter().map(taken).collect(),
             needs: entry.needs.to_vec(),
             transactional: entry.transactional,
+            takes_batch: false,
             options: self.options.unwrap_or(ConsumerOptions::NONE),
             kind: Kind::Entry {
                 decode: entry.decode,

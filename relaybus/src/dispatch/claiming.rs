@@ -9,7 +9,7 @@ use super::schedule::{Aim, Next};
 impl DispatchLoop {
     /// The number of unoccupied slots.
     pub(super) fn free(&self) -> usize {
-        let taken = self.in_flight.active() + self.held.len();
+        let taken = self.in_flight.occupied() + self.held.len();
         self.assignment.options.concurrency.saturating_sub(taken)
     }
 

@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 use super::Phase;
 use super::assignment::Assignment;
 use super::backoff::{self, Backoff};
+use super::batch_claims::BatchClaims;
 use super::completions::Completions;
 use super::failures::Failures;
 use super::in_flight::{Ending, InFlight, Running};
@@ -57,7 +58,7 @@ pub(crate) struct DispatchLoop {
     pub(super) assignment: Arc<Assignment>,
     wake: Wake,
     pub(super) slots: Slots,
-    /// The number of jobs that the slots have not finished.
+    /// The number of runs that the slots have not finished.
     pub(super) in_slots: usize,
     pub(super) session: Option<AnySession>,
     pub(super) lease_deadline: LeaseDeadline,
@@ -65,6 +66,7 @@ pub(crate) struct DispatchLoop {
     pub(super) cancel: Cancel,
     pub(super) schedule: Schedule,
     pub(super) scheduler: Scheduler,
+    pub(super) batch_claims: BatchClaims,
     /// Whether the store keeps rate limits.
     pub(super) stores_rate_limits: bool,
     pub(super) poison: PoisonIsolation,
@@ -127,6 +129,7 @@ impl DispatchLoop {
         Self {
             slots: Slots::start(&engine, states, options.concurrency, rate_limits),
             scheduler: Scheduler::new(&[]),
+            batch_claims: BatchClaims::new(&assignment),
             stores_rate_limits,
             in_slots: 0,
             session: None,

@@ -37,6 +37,9 @@ impl Running {
     }
 }
 
+/// A slot that several runs occupy together. It is free when the last of them has ended.
+pub(super) type SharedSlot = Arc<()>;
+
 /// A run that a slot is processing, or whose next delivery is waiting for the previous completion.
 #[derive(Debug)]
 pub(super) struct ActiveRun {
@@ -55,6 +58,8 @@ pub(super) struct ActiveRun {
     pub(super) running: Option<Running>,
     /// The deliveries that the slot already has and will process next.
     pub(super) behind: VecDeque<Running>,
+    /// `None` if the run has a slot of its own.
+    pub(super) slot: Option<SharedSlot>,
 }
 
 impl ActiveRun {
@@ -70,6 +75,7 @@ impl ActiveRun {
             orphaned: false,
             running: None,
             behind,
+            slot: None,
         }
     }
 
@@ -109,7 +115,7 @@ impl Subject {
 #[derive(Debug)]
 struct HandlerCount {
     spec: Arc<HandlerSpec>,
-    /// The maximum number of concurrent runs.
+    /// The maximum number of slots that the handler may occupy.
     limit: usize,
     running: usize,
     /// The last claim returned fewer runs than requested, so the handler had no more due deliveries.
@@ -141,6 +147,8 @@ pub(super) struct InFlight {
     runs: Vec<Option<ActiveRun>>,
     vacant: Vec<usize>,
     active: usize,
+    /// The number of slots that the runs occupy.
+    occupied: usize,
     handlers: Vec<HandlerCount>,
     index: HashMap<HandlerId, usize>,
     orphans: usize,
@@ -173,6 +181,7 @@ impl InFlight {
             runs: Vec::new(),
             vacant: Vec::new(),
             active: 0,
+            occupied: 0,
             handlers: counts,
             index,
             orphans: 0,
@@ -190,10 +199,38 @@ impl InFlight {
         Some((index, self.handlers[index].spec.clone()))
     }
 
+    pub(super) fn occupied(&self) -> usize {
+        self.occupied
+    }
+
+    pub(super) fn is_running(&self, handler: &HandlerId) -> bool {
+        let index = self.index.get(handler);
+        index.is_some_and(|&index| self.handlers[index].running > 0)
+    }
+
+    /// The number of further slots that a handler's own limit allows.
+    pub(super) fn free_of(&self, handler: usize) -> usize {
+        let count = &self.handlers[handler];
+        count.limit.saturating_sub(count.running)
+    }
+
+    /// Adds a run that shares its slot. The caller must drop `slot` before any of its runs ends.
+    pub(super) fn add_to(&mut self, slot: &SharedSlot, mut run: ActiveRun) -> usize {
+        let is_first = Arc::strong_count(slot) == 1;
+        run.slot = Some(slot.clone());
+        self.insert(run, usize::from(is_first))
+    }
+
+    /// Adds a run that has a slot of its own.
     pub(super) fn add(&mut self, run: ActiveRun) -> usize {
+        self.insert(run, 1)
+    }
+
+    fn insert(&mut self, run: ActiveRun, new_slots: usize) -> usize {
         self.active += 1;
+        self.occupied += new_slots;
         self.bytes = self.bytes.saturating_add(run.bytes);
-        self.handlers[run.handler].running += 1;
+        self.handlers[run.handler].running += new_slots;
         if let Some(place) = self.vacant.pop() {
             self.runs[place] = Some(run);
             return place;
@@ -211,11 +248,14 @@ impl InFlight {
     }
 
     pub(super) fn remove(&mut self, run: usize) -> Option<ActiveRun> {
-        let removed = self.runs.get_mut(run)?.take()?;
+        let mut removed = self.runs.get_mut(run)?.take()?;
         self.vacant.push(run);
         self.active -= 1;
         self.bytes = self.bytes.saturating_sub(removed.bytes);
-        self.handlers[removed.handler].running -= 1;
+        if (removed.slot.take()).is_none_or(|slot| Arc::into_inner(slot).is_some()) {
+            self.occupied -= 1;
+            self.handlers[removed.handler].running -= 1;
+        }
         if removed.orphaned {
             self.orphans -= 1;
         }

@@ -2,64 +2,86 @@
 //!
 //! A claim returns *runs*, which are consecutive deliveries of one key. A strict run passes its deliveries to a slot
 //! one at a time, each after the previous completion is durable. A chained run ([`HandlerSpec::is_chained`]) goes to a
-//! slot as a whole. If a handler from a lost session is still running, it blocks its key, and the retry waits until
+//! slot as a whole, and several runs of a handler with `batch` share one slot. If a handler from a lost session is still running, it blocks its key, and the retry waits until
 //! that handler has ended.
 //!
 //! [`HandlerSpec::is_chained`]: crate::engine::HandlerSpec::is_chained
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use smallvec::SmallVec;
 
+use super::batch_slot::Member;
 use super::dispatch_loop::DispatchLoop;
 use super::failures::PendingFailure;
-use super::in_flight::{ActiveRun, Subject};
+use super::in_flight::{ActiveRun, SharedSlot, Subject};
 use super::poison::Suspect;
-use super::slots::Job;
+use super::slots::{Job, Work};
 use crate::attempt::{Standing, held_back};
 use crate::error::{Error, ErrorInfo};
-use crate::store::{Claimed, Run, Settlement, Verdict};
+use crate::store::{Claimed, Run, RunPart, Settlement, Verdict};
 
 impl DispatchLoop {
-    /// Gives a claimed run to the slots.
-    pub(super) fn start(&mut self, run: Run) {
-        let Some(first) = run.deliveries.first() else {
-            return;
-        };
-        let Some((handler, spec)) = self.in_flight.spec(&first.lease.handler) else {
-            return;
-        };
+    /// Gives claimed runs to the slots.
+    pub(super) fn start(&mut self, runs: Vec<Run>) {
+        let mut batched: BTreeMap<usize, Vec<(ActiveRun, Run)>> = BTreeMap::new();
+        for run in runs {
+            let Some((active, run, standing)) = self.admit(run) else {
+                continue;
+            };
+            if active.spec.batch.is_some() && standing != Standing::LastRun {
+                batched
+                    .entry(active.handler)
+                    .or_default()
+                    .push((active, run));
+            } else {
+                self.start_alone(active, run, standing);
+            }
+        }
+        for (handler, runs) in batched {
+            self.start_batches(handler, runs);
+        }
+    }
+
+    /// Returns a run that may start now. Any other run is held back or returned to the store.
+    fn admit(&mut self, run: Run) -> Option<(ActiveRun, Run, Standing)> {
+        let first = run.deliveries.first()?;
+        let (handler, spec) = self.in_flight.spec(&first.lease.handler)?;
         if let Some(limit) = self.slots.queue.rate_limits.on(first, || self.engine.now()) {
             let verdict = held_back(first, &limit, self.engine.now());
-            return self.give_back(run, verdict);
+            self.give_back(run, verdict);
+            return None;
         }
         let subject = Subject::of(&first.lease);
         let is_blocked = self.in_flight.blocks(&subject);
-        let is_suspect = Standing::of(&spec, first.attempts) == Standing::LastRun;
-        if is_suspect && (is_blocked || !self.poison.is_searching()) {
-            return self.run_alone_later(run);
+        let standing = Standing::of(&spec, first.attempts);
+        if standing == Standing::LastRun && (is_blocked || !self.poison.is_searching()) {
+            self.run_alone_later(run);
+            return None;
         }
         if is_blocked {
             self.held.push(run);
-            return;
+            return None;
         }
         self.in_flight.got(handler);
-        let bytes = bytes_of(&run);
-        let mut deliveries = run.deliveries;
-        let mut rest = VecDeque::new();
-        if !spec.is_chained() {
-            rest.extend(deliveries.drain(1..));
-        }
-        let followed = !rest.is_empty();
-        let mut active = ActiveRun {
-            rest,
-            bytes,
-            ..ActiveRun::new(spec.clone(), handler, subject)
+        let active = ActiveRun {
+            bytes: bytes_of(&run),
+            ..ActiveRun::new(spec, handler, subject)
         };
+        Some((active, run, standing))
+    }
+
+    /// Gives a run a slot of its own.
+    fn start_alone(&mut self, mut active: ActiveRun, run: Run, standing: Standing) {
+        let (spec, mut deliveries) = (active.spec.clone(), run.deliveries);
+        if !spec.is_chained() {
+            active.rest.extend(deliveries.drain(1..));
+        }
+        let followed = !active.rest.is_empty();
         let now = self.engine.clock.monotonic();
         active.begins(&deliveries, now);
         let run = self.in_flight.add(active);
-        if is_suspect {
+        if standing == Standing::LastRun {
             self.poison.runs(run, now);
         }
         self.submit(Job {
@@ -71,9 +93,49 @@ impl DispatchLoop {
         });
     }
 
+    /// Divides the runs of a handler with `batch` among as few slots as fill its batches.
+    fn start_batches(&mut self, handler: usize, runs: Vec<(ActiveRun, Run)>) {
+        let Some(spec) = runs.first().map(|(active, _)| active.spec.clone()) else {
+            return;
+        };
+        let size = spec.batch.as_ref().map_or(1, |batch| batch.size);
+        let slots = self.free().min(self.in_flight.free_of(handler)).max(1);
+        let deliveries: usize = runs.iter().map(|(_, run)| run.deliveries.len()).sum();
+        let share = size.max(deliveries.div_ceil(slots));
+        let now = self.engine.clock.monotonic();
+        let mut runs = runs.into_iter().peekable();
+        for slots_left in (0..slots).rev() {
+            let (slot, mut members) = (SharedSlot::default(), VecDeque::<Member>::new());
+            while let Some((mut active, run)) = runs.next_if(|(_, run)| {
+                slots_left == 0
+                    || members.is_empty()
+                    || members.len() + run.deliveries.len() <= share
+            }) {
+                active.begins(&run.deliveries, now);
+                let (index, length) = (self.in_flight.add_to(&slot, active), run.deliveries.len());
+                self.in_slots += 1;
+                members.extend((1..).zip(run.deliveries).map(|(number, claimed)| Member {
+                    run: index,
+                    claimed,
+                    is_first: number == 1,
+                    part: if number == length {
+                        RunPart::Last
+                    } else {
+                        RunPart::Continues
+                    },
+                }));
+            }
+            if members.is_empty() {
+                return;
+            }
+            let work = Work::Batches(spec.clone(), members, self.cancel.clone());
+            self.slots.queue.submit(work);
+        }
+    }
+
     fn submit(&mut self, job: Job) {
         self.in_slots += 1;
-        self.slots.queue.submit(job);
+        self.slots.queue.submit(Work::Run(job));
     }
 
     /// Starts the next delivery of a strict run, now that the previous completion is durable.
@@ -120,9 +182,8 @@ impl DispatchLoop {
             self.schedule.wake();
         }
         if !self.held.is_empty() {
-            for held in std::mem::take(&mut self.held) {
-                self.start(held);
-            }
+            let held = std::mem::take(&mut self.held);
+            self.start(held);
         }
     }
 

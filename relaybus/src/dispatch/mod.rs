@@ -13,6 +13,7 @@
 //!
 //! - [`schedule`] decides when to claim.
 //! - [`scheduler`] decides which handlers and queues a claim reads.
+//! - [`batch_claims`] decides how much a claim takes for a handler with `batch`.
 //! - [`turn`] makes one dispatch cycle: a single store call that completes, renews and claims.
 //! - [`in_flight`] tracks the claimed runs.
 //! - [`lease_deadline`] computes how long the session's lease is certainly valid.
@@ -23,6 +24,8 @@
 
 mod assignment;
 mod backoff;
+mod batch_claims;
+mod batch_slot;
 mod batches;
 mod bus_sessions;
 mod claiming;

@@ -59,8 +59,10 @@ pub(super) fn report(in_flight: &mut InFlight, engine: &Engine, now: Duration) -
             continue;
         };
         let ran = now.saturating_sub(running.began);
-        // A transactional one also waits for a connection, and runs again after conflicts.
+        // A transactional one also waits for a connection, and runs again after conflicts. A batch runs again
+        // in parts after a failure.
         let blocks = !active.spec.transactional
+            && active.spec.batch.is_none()
             && active
                 .spec
                 .timeout

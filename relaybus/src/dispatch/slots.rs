@@ -11,8 +11,9 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::sync::{Notify, Semaphore};
 
+use super::batch_slot::{Member, run_batches};
 use super::rate_limits::KnownLimits;
-use crate::attempt::{Ending, Outcome, Sent, run_delivery, send_run};
+use crate::attempt::{Chain, Ending, Outcome, Sent, run_delivery, send_run};
 use crate::cancel::Cancel;
 use crate::engine::{Engine, HandlerSpec, Kind};
 use crate::registry::States;
@@ -32,6 +33,18 @@ pub(super) struct Job {
     pub(super) cancel: Cancel,
 }
 
+/// The next task of a slot.
+#[derive(Debug)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a box would cost each delivery an allocation"
+)]
+pub(super) enum Work {
+    Run(Job),
+    /// The deliveries of several runs, for a handler with `batch`.
+    Batches(Arc<HandlerSpec>, VecDeque<Member>, Cancel),
+}
+
 /// What a slot reports after each delivery.
 #[derive(Debug)]
 pub(super) struct Report {
@@ -46,7 +59,7 @@ pub(super) struct Report {
 /// The queue of jobs for the slots, and the reports that the slots send back.
 #[derive(Debug, Default)]
 pub(super) struct JobQueue {
-    jobs: Mutex<VecDeque<Job>>,
+    jobs: Mutex<VecDeque<Work>>,
     available: Option<Semaphore>,
     reports: Mutex<Vec<Report>>,
     reported: Notify,
@@ -70,8 +83,8 @@ impl JobQueue {
         }
     }
 
-    pub(super) fn submit(&self, job: Job) {
-        lock(&self.jobs).push_back(job);
+    pub(super) fn submit(&self, work: Work) {
+        lock(&self.jobs).push_back(work);
         if let Some(available) = &self.available {
             available.add_permits(1);
         }
@@ -94,7 +107,7 @@ impl JobQueue {
         micros(now) < self.valid_until.load(Ordering::Acquire)
     }
 
-    fn may_start(&self, engine: &Engine, cancel: &Cancel) -> bool {
+    pub(super) fn may_start(&self, engine: &Engine, cancel: &Cancel) -> bool {
         !cancel.token.is_cancelled() && self.is_valid(engine.clock.monotonic())
     }
 
@@ -109,16 +122,21 @@ impl JobQueue {
             || self.rate_limits.on(claimed, || engine.now()).is_some()
     }
 
+    /// Whether a slot that has begun its work must stop before this delivery.
+    pub(super) fn halts(&self, engine: &Engine, claimed: &Claimed) -> bool {
+        self.draining.load(Ordering::Acquire) || self.is_paused(engine, claimed)
+    }
+
     pub(super) fn drain(&self) {
         self.draining.store(true, Ordering::Release);
     }
 
-    fn report(&self, reports: impl IntoIterator<Item = Report>) {
+    pub(super) fn report(&self, reports: impl IntoIterator<Item = Report>) {
         lock(&self.reports).extend(reports);
         self.reported.notify_one();
     }
 
-    async fn next(&self) -> Option<Job> {
+    async fn next(&self) -> Option<Work> {
         let permit = self.available.as_ref()?.acquire().await.ok()?;
         permit.forget();
         lock(&self.jobs).pop_front()
@@ -165,7 +183,18 @@ impl Slots {
 }
 
 async fn slot(engine: Arc<Engine>, states: Arc<States>, queue: Arc<JobQueue>) {
-    while let Some(job) = queue.next().await {
+    while let Some(work) = queue.next().await {
+        let job = match work {
+            Work::Run(job) => job,
+            Work::Batches(spec, members, cancel) => {
+                // Boxed, so that the slots of a bus without batches stay small.
+                Box::pin(run_batches(
+                    &engine, &states, &queue, &spec, members, &cancel,
+                ))
+                .await;
+                continue;
+            }
+        };
         let Kind::Route(route) = &job.spec.kind else {
             run_job(&engine, &states, &queue, job).await;
             continue;
@@ -210,6 +239,7 @@ async fn run_job(engine: &Engine, states: &Arc<States>, queue: &JobQueue, job: J
     let _slot = spec.meter.occupy();
     let mut rest = deliveries.into_iter();
     let mut began_before = false;
+    let mut chain = Chain::default();
     while let Some(claimed) = rest.next() {
         let last_here = rest.len() == 0;
         let part = if last_here && !followed {
@@ -217,20 +247,17 @@ async fn run_job(engine: &Engine, states: &Arc<States>, queue: &JobQueue, job: J
         } else {
             RunPart::Continues
         };
-        let halts = began_before
-            && (queue.draining.load(Ordering::Acquire) || queue.is_paused(engine, &claimed));
+        chain.continues = !last_here;
+        let halts = began_before && queue.halts(engine, &claimed);
         let ending = if !halts && queue.may_start(engine, &cancel) {
-            run_delivery(engine, states, &spec, &claimed, part, &cancel).await
+            run_delivery(engine, states, &spec, &claimed, part, &mut chain, &cancel).await
         } else {
             // The delivery never started, so it is released unchanged. If its lease is gone, the store has already
             // released it.
             Ending::Stopped
         };
         began_before = true;
-        let goes_on = matches!(
-            ending,
-            Ending::Succeeded | Ending::Committed | Ending::FoundGone
-        );
+        let goes_on = ending.is_success();
         let unstarted = if goes_on {
             SmallVec::new()
         } else {

@@ -12,6 +12,7 @@ use super::scheduler::Scheduler;
 use crate::clock::Timestamp;
 use crate::engine::DispatcherOptions;
 use crate::error::{Error, Result};
+use crate::handler_id::HandlerId;
 use crate::observe::{ClaimFinished, Interest, Stage};
 use crate::store::queues::{QueueClaim, QueueSearch};
 use crate::store::{ClaimRequest, Completed, EventStore, Lease, Settled, Turn, TurnRequest};
@@ -88,6 +89,7 @@ impl DispatchLoop {
             let mut claim =
                 ClaimRequest::new(&claimable, limit, options.run_length).bytes(room.max(1));
             claim.queues = queues.as_ref();
+            self.batch_claims.fit(&mut claim);
             claim
         });
         let living = self.shared.bus_sessions.beside(self.assignment.number);
@@ -176,6 +178,8 @@ impl DispatchLoop {
         if let Some(suspect) = sought {
             self.claimable
                 .retain(|slots| slots.handler == suspect.handler);
+        } else {
+            self.batch_claims.widen(&mut self.claimable, room);
         }
         self.ending = ending;
         (limit, room)
@@ -200,6 +204,9 @@ impl DispatchLoop {
                 .scheduler
                 .plan(&mut self.claimable, &limits, sent.sweeps, sent.now),
         };
+        if queues.is_none() {
+            self.batch_claims.narrow(&mut self.claimable, sent.sweeps);
+        }
         (searches, queues)
     }
 
@@ -211,6 +218,10 @@ impl DispatchLoop {
         if let Some(stored) = stored.filter(|_| self.stores_rate_limits) {
             *limits = stored.iter().chain(self.failures.rate_limits()).collect();
             limits.forget_expired(request.now);
+        }
+        if let Some(claim) = &request.claim {
+            let is_running = |handler: &HandlerId| self.in_flight.is_running(handler);
+            self.batch_claims.learn(claim, turn, is_running);
         }
         self.scheduler.learn(request, turn, &limits);
     }
@@ -262,9 +273,7 @@ impl DispatchLoop {
         } else {
             Left::Nothing
         };
-        for run in turn.runs {
-            self.start(run);
-        }
+        self.start(turn.runs);
         if sent.aim == Aim::Claim {
             self.in_flight.claim_ended(left);
             if let Some(batch) = &mut self.manual_run {

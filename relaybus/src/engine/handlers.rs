@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use super::batching::Batching;
+use crate::envelope::Envelope;
 use crate::error::Result;
 use crate::event::{EventType, TakenType, TakenTypes};
 use crate::handler_id::HandlerId;
 use crate::on_dead::OnDead;
-use crate::registry::{Backfill, CallFn, DecodeFn, Order, Parts};
+use crate::registry::{Backfill, CallFn, DecodeFn, DecodedBatch, Order, Parts};
 use crate::reports::Meter;
 use crate::retry::RetryPolicy;
 use crate::transport::Transport;
@@ -33,6 +35,7 @@ pub(crate) struct HandlerSpec {
     pub(crate) order: Order,
     pub(crate) on_dead: OnDead,
     pub(crate) transactional: bool,
+    pub(crate) batch: Option<Batching>,
     pub(crate) meter: Meter,
 }
 
@@ -72,15 +75,35 @@ impl HandlerSpec {
     }
 
     /// Whether the next delivery of a key may start before the dispatcher has written the previous completion. This is
-    /// true if the handler's own commit makes each completion durable, or if the handler uses `Order::Replay`.
+    /// true if the handler's own commit makes each completion durable, or if the handler uses `Order::Replay`. A batch
+    /// handler always works like that, because one call can hold several events of a key.
     pub(crate) fn is_chained(&self) -> bool {
-        self.transactional || self.order == Order::Replay
+        self.transactional || self.order == Order::Replay || self.batch.is_some()
+    }
+
+    /// Whether one call of the handler takes several events.
+    pub(crate) fn takes_batch(&self) -> bool {
+        self.batch.as_ref().is_some_and(|batch| batch.is_one_call)
+    }
+
+    /// Decodes the events of one call. Only a handler that takes a batch has `others`.
+    pub(crate) fn decode<'e>(
+        &self,
+        first: &'e Envelope,
+        others: impl Iterator<Item = &'e Envelope>,
+    ) -> Result<Box<dyn Any + Send>> {
+        if !self.takes_batch() {
+            return self.kind.decode(first);
+        }
+        let events = std::iter::once(first).chain(others);
+        let decoded = events.map(|event| self.kind.decode(event));
+        Ok(Box::new(DecodedBatch::new(decoded.collect::<Result<_>>()?)))
     }
 }
 
 impl Kind {
     /// Decodes an event for a local handler; a route has nothing to decode.
-    pub(crate) fn decode(&self, event: &crate::Envelope) -> Result<Box<dyn Any + Send>> {
+    fn decode(&self, event: &Envelope) -> Result<Box<dyn Any + Send>> {
         match self {
             Self::Entry { decode, .. } | Self::Closure { decode, .. } => decode(event),
             Self::Route(_) => Ok(Box::new(())),
@@ -112,6 +135,8 @@ pub struct HandlerInfo {
     pub concurrency: Option<usize>,
     /// Whether a dead letter blocks the later events of its ordering key.
     pub on_dead: OnDead,
+    /// The maximum number of events in one transaction or call, if the handler runs in batches.
+    pub batch: Option<usize>,
 }
 
 /// The handlers of a bus.
@@ -193,6 +218,7 @@ impl Handlers {
             timeout: spec.timeout,
             concurrency: spec.concurrency,
             on_dead: spec.on_dead,
+            batch: spec.batch.as_ref().map(|batch| batch.size),
         };
         self.by_id
             .values()

@@ -22,10 +22,13 @@ use crate::store::AnyTransaction;
 
 /// The request that `tower` middleware layers receive for one attempt of a handler.
 pub struct HandlerCall {
-    /// The event, with its payload not yet decoded.
+    /// The event, with its payload not yet decoded. For a handler that takes a batch, this is the first of
+    /// [`events`](Self::events).
     pub event: Arc<Envelope<RawPayload>>,
     /// The context of the delivery.
     pub context: HandlerContext,
+    /// The other events of a batch.
+    others: Vec<Arc<Envelope<RawPayload>>>,
     spec: Arc<HandlerSpec>,
     states: Arc<States>,
     transaction: TransactionSlot,
@@ -38,6 +41,7 @@ pub(crate) type TransactionSlot = Arc<Mutex<Option<AnyTransaction>>>;
 impl HandlerCall {
     pub(crate) fn new(
         event: Arc<Envelope<RawPayload>>,
+        others: Vec<Arc<Envelope<RawPayload>>>,
         context: HandlerContext,
         spec: Arc<HandlerSpec>,
         states: Arc<States>,
@@ -46,16 +50,24 @@ impl HandlerCall {
         Self {
             event,
             context,
+            others,
             spec,
             states,
             transaction,
         }
     }
 
+    /// Returns all events of the call. There is more than one only for a handler that takes a batch.
+    pub fn events(&self) -> impl Iterator<Item = &Envelope<RawPayload>> {
+        std::iter::once(&self.event)
+            .chain(&self.others)
+            .map(Arc::as_ref)
+    }
+
     async fn run(self) -> Result<()> {
         // Decoding first: a layer that makes do without the handler's success still has
         // its transaction.
-        let mut slot = guarded_sync(|| self.spec.kind.decode(&self.event))?;
+        let mut slot = guarded_sync(|| self.spec.decode(&self.event, self.events().skip(1)))?;
         let mut transaction = self
             .transaction
             .lock()

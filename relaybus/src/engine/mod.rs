@@ -5,6 +5,7 @@
 
 mod after_commit;
 mod appending;
+mod batching;
 mod erasing;
 mod forgotten;
 mod handlers;
@@ -20,6 +21,7 @@ mod subscribers;
 mod wake;
 
 pub(crate) use appending::Appending;
+pub(crate) use batching::Batching;
 pub(crate) use forgotten::{is_left_out, unknown_names};
 pub use handlers::HandlerInfo;
 pub(crate) use handlers::{DynCall, HandlerSpec, Handlers, Kind, RouteTarget};

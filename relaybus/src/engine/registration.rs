@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::batching::Batching;
 use super::handlers::{HandlerSpec, Handlers, Kind, RouteTarget};
 use crate::error::{Error, Result};
 use crate::event::{EventType, HashedType, TakenType, TakenTypes};
@@ -20,6 +21,7 @@ pub(crate) struct Given {
     pub(crate) types: TakenTypes,
     pub(crate) needs: Vec<Needs>,
     pub(crate) transactional: bool,
+    pub(crate) takes_batch: bool,
     pub(crate) options: ConsumerOptions,
     pub(crate) kind: Kind,
     pub(crate) location: &'static str,
@@ -39,6 +41,7 @@ impl Given {
             types: entry.events.iter().map(taken).collect::<Result<_>>()?,
             needs: entry.needs.to_vec(),
             transactional: entry.transactional,
+            takes_batch: entry.takes_batch,
             options: entry.options,
             kind: Kind::Entry {
                 decode: entry.decode,
@@ -153,12 +156,7 @@ fn local_spec(
             handler.id, taken.name, around.store
         ));
     }
-    if handler.options.concurrency == Some(0) {
-        faults.push(format!(
-            "concurrency of handler `{}` is 0: expected at least 1",
-            handler.id
-        ));
-    }
+    faults.extend(check_limits(&handler));
     let id = match HandlerId::new(handler.id) {
         Ok(id) => id,
         Err(error) => {
@@ -181,7 +179,26 @@ fn local_spec(
         order: handler.options.order,
         on_dead: handler.options.on_dead,
         transactional: handler.transactional,
+        batch: (handler.options.batch).map(|size| Batching::new(size, handler.takes_batch)),
     })
+}
+
+fn check_limits(handler: &Given) -> Vec<String> {
+    let (id, options) = (&handler.id, &handler.options);
+    let limits = [
+        ("concurrency", options.concurrency),
+        ("batch", options.batch),
+    ];
+    let zeros = limits.iter().filter(|(_, limit)| *limit == Some(0));
+    let mut faults: Vec<String> = zeros
+        .map(|(name, _)| format!("{name} of handler `{id}` is 0: expected at least 1"))
+        .collect();
+    if options.batch.is_some() && !handler.transactional && !handler.takes_batch {
+        faults.push(format!(
+            "handler `{id}` has a batch size, but is not transactional and takes one event at a time: make it transactional, or remove the batch size"
+        ));
+    }
+    faults
 }
 
 fn check_needs(handler: &Given, around: &Surroundings<'_>) -> Vec<String> {
@@ -254,6 +271,7 @@ fn add_route(
         },
         on_dead: route.on_dead,
         transactional: false,
+        batch: None,
     });
     if !matches!(&spec.kind, Kind::Route(known) if known.destination == route.destination) {
         return Err(Error::configuration(format!(

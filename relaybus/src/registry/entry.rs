@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::backfill::Backfill;
+use super::batch::{check_batch, has_batch};
 use super::consumable::Consumable;
 use super::extract::{Needs, Parts, check_arguments};
 use crate::envelope::{Envelope, RawPayload};
@@ -37,6 +38,8 @@ pub struct Entry {
     pub needs: &'static [Needs],
     /// Whether the handler runs in a database transaction in which the bus also marks the delivery as completed.
     pub transactional: bool,
+    /// Whether one call of the handler takes several events.
+    pub takes_batch: bool,
     /// The handler's own settings.
     pub options: ConsumerOptions,
     /// Decodes the handler's event.
@@ -57,6 +60,7 @@ impl Entry {
             events: C::Event::TYPES,
             needs: C::NEEDS,
             transactional: C::TRANSACTIONAL,
+            takes_batch: has_batch(C::BATCHES),
             options: C::OPTIONS,
             decode: decode_any::<C::Event>,
             call: C::call,
@@ -71,6 +75,7 @@ impl Entry {
         events: &[],
         needs: &[],
         transactional: false,
+        takes_batch: false,
         options: ConsumerOptions::NONE,
         decode: |_| Ok(Box::new(())),
         call: |_| Ok(Box::pin(std::future::ready(Ok(())))),
@@ -107,6 +112,8 @@ pub trait Consumer: 'static {
     const ID: &'static str;
     /// What the bus must supply for the handler's arguments, such as shared state or a transaction.
     const NEEDS: &'static [Needs];
+    /// For each argument, whether it takes a batch of events.
+    const BATCHES: &'static [bool] = &[];
     /// Whether the handler runs in a database transaction in which the bus also marks the delivery as completed.
     const TRANSACTIONAL: bool;
     /// The handler's own settings.
@@ -143,11 +150,12 @@ impl<F: Lends<H>, H, L: LentBy<F>> LentBy<F> for (H, L) {}
 ///
 /// # Panics
 /// Panics if two of the handler's arguments take the event, two take the transaction, or a handler without
-/// `transactional` takes a transaction. Also panics if the handler's default id is longer than 255 bytes or contains a
+/// `transactional` takes a transaction, or if `batch` does not fit the arguments. Also panics if the handler's default id is longer than 255 bytes or contains a
 /// `#`. The default id is the function's path, so a raw identifier such as `r#type` puts a `#` in it.
 #[track_caller]
 pub const fn check<C: Consumer>() {
     check_arguments(C::NEEDS, C::TRANSACTIONAL);
+    check_batch(has_batch(C::BATCHES), C::OPTIONS.batch, C::TRANSACTIONAL);
     check_default_id(C::ID.as_bytes());
 }
 
@@ -197,6 +205,8 @@ pub struct ConsumerOptions {
     pub order: Order,
     /// Whether a dead letter blocks the later events of its ordering key.
     pub on_dead: OnDead,
+    /// The maximum number of events that share one transaction, or one call of a handler that takes a batch.
+    pub batch: Option<usize>,
 }
 
 impl ConsumerOptions {
@@ -208,12 +218,20 @@ impl ConsumerOptions {
         concurrency: None,
         order: Order::Strict,
         on_dead: OnDead::Release,
+        batch: None,
     };
 
     /// Returns these settings with a backfill. Used by generated code.
     #[must_use]
     pub const fn with_backfill(mut self, backfill: Backfill) -> Self {
         self.backfill = Some(backfill);
+        self
+    }
+
+    /// Returns these settings with a batch size. Used by generated code.
+    #[must_use]
+    pub const fn with_batch(mut self, events: usize) -> Self {
+        self.batch = Some(events);
         self
     }
 
@@ -232,6 +250,7 @@ impl ConsumerOptions {
             concurrency,
             order,
             on_dead: OnDead::Release,
+            batch: None,
         }
     }
 

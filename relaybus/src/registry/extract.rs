@@ -80,12 +80,13 @@ impl<'p> Parts<'p> {
     }
 
     fn slot<E: Any + Send>(&mut self) -> Result<&'p mut Option<Envelope<E>>> {
-        self.event
-            .take()
-            .and_then(|event| event.downcast_mut::<Option<Envelope<E>>>())
-            .ok_or_else(|| {
-                Error::configuration("this handler takes its event twice: keep one argument of it")
-            })
+        self.event()
+    }
+
+    /// Takes the decoded event, or batch of events.
+    pub(super) fn event<T: Any>(&mut self) -> Result<&'p mut T> {
+        let event = self.event.take().and_then(|event| event.downcast_mut());
+        event.ok_or_else(taken)
     }
 }
 
@@ -145,11 +146,16 @@ pub struct Handle<F>(PhantomData<F>);
     message = "`{Self}` cannot be an argument of a consumer of `{E}`",
     label = "the bus cannot supply this argument when it delivers `{E}`",
     note = "a consumer can take the event (`{E}`, `Envelope<{E}>` or a reference to one), `&HandlerContext`, `State<T>`, `CancellationToken` or, in a `transactional` consumer, a `&mut` reference to the store's transaction or connection",
+    note = "a consumer with `batch` can take its events as `&[{E}]` or `Vec<Envelope<{E}>>`",
     note = "take your own dependencies as `State<T>`; to accept any other type, implement `FromDelivery` for it"
 )]
 pub trait FromDelivery<'p, E, Kind = Part>: Sized {
     /// The argument's dependency, which the bus checks when it is built. Defaults to [`Needs::Nothing`].
     const NEEDS: Needs = Needs::Nothing;
+
+    /// Whether the argument takes a batch of events. An extractor that is built on `&[E]` or `Vec<Envelope<E>>` must
+    /// set this. Defaults to `false`.
+    const IS_BATCH: bool = false;
 
     /// Extracts the argument from the delivery.
     ///
@@ -167,7 +173,7 @@ pub trait FromDelivery<'p, E, Kind = Part>: Sized {
 pub trait SameEvent<E> {}
 impl<E> SameEvent<E> for E {}
 
-fn taken() -> Error {
+pub(super) fn taken() -> Error {
     Error::configuration("this handler takes its event twice: keep one argument of it")
 }
 

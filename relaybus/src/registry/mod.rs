@@ -5,6 +5,7 @@
 //! unspecified order, so the bus sorts them by id and rejects duplicate ids.
 
 mod backfill;
+mod batch;
 mod consumable;
 mod entry;
 mod extract;
@@ -15,6 +16,8 @@ mod state;
 pub use crate::engine::HandlerCall;
 pub use crate::handler_id::HandlerId;
 pub use backfill::Backfill;
+pub(crate) use batch::DecodedBatch;
+pub use batch::Payloads;
 pub use consumable::Consumable;
 pub use entry::{
     CallFn, Consumer, ConsumerOptions, Consumers, DecodeFn, Entry, EntryGroup, LentBy, Order,

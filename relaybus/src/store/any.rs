@@ -11,9 +11,9 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use super::{
-    AppendBatch, Appended, CommitError, Completed, Database, EventStore, Family, HandleOf, Lends,
-    SessionRequest, Settled, Settlement, Share, StoreTransaction, TransactionOptions, Turn,
-    TurnRequest, forward_store,
+    AppendBatch, Appended, CommitError, CommitRequest, Completed, CompletionError, Database,
+    EventStore, Family, HandleOf, Lends, SessionRequest, Settled, Settlement, Share,
+    StoreTransaction, TransactionOptions, Turn, TurnRequest, forward_store,
 };
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
@@ -147,6 +147,7 @@ trait DynTransaction: Send {
     fn is_lost(&self) -> bool;
     fn database(&self) -> Option<&Database>;
     fn as_any_mut(&mut self) -> &mut (dyn Any + Send);
+    fn into_any(self: Box<Self>) -> Box<dyn Any + Send>;
     fn name(&self) -> &'static str;
 }
 
@@ -172,6 +173,10 @@ impl<T: StoreTransaction> DynTransaction for T {
     }
 
     fn as_any_mut(&mut self) -> &mut (dyn Any + Send) {
+        self
+    }
+
+    fn into_any(self: Box<Self>) -> Box<dyn Any + Send> {
         self
     }
 
@@ -210,6 +215,11 @@ trait DynSessions: Send + Sync {
         completed: &'a Completed,
         now: Timestamp,
     ) -> BoxFuture<'a, Result<Settled>>;
+    fn complete_and_commit<'a>(
+        &'a self,
+        transaction: AnyTransaction,
+        request: &'a CommitRequest<'a>,
+    ) -> BoxFuture<'a, Result<Option<AnyTransaction>, CompletionError>>;
     fn close_session(&self, session: AnySession, now: Timestamp) -> BoxFuture<'_, Result<()>>;
 }
 
@@ -297,6 +307,20 @@ impl<S: EventStore> DynSessions for Erased<S> {
         })
     }
 
+    fn complete_and_commit<'a>(
+        &'a self,
+        transaction: AnyTransaction,
+        request: &'a CommitRequest<'a>,
+    ) -> BoxFuture<'a, Result<Option<AnyTransaction>, CompletionError>> {
+        Box::pin(async move {
+            let transaction = transaction.0.into_any().downcast::<S::Transaction>();
+            let transaction =
+                transaction.map_err(|_| CompletionError::rolled_back(foreign("transaction")))?;
+            let next = self.0.complete_and_commit(*transaction, request).await?;
+            Ok(next.map(AnyTransaction::new))
+        })
+    }
+
     fn close_session(&self, session: AnySession, now: Timestamp) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let session = session
@@ -341,6 +365,14 @@ impl EventStore for AnyStore {
     fn share(&self) -> Option<&Share> {
         // Its own clones share in any case.
         self.0.share().or(Some(&self.1))
+    }
+
+    fn complete_and_commit<'a>(
+        &'a self,
+        transaction: AnyTransaction,
+        request: &'a CommitRequest<'a>,
+    ) -> impl Future<Output = Result<Option<AnyTransaction>, CompletionError>> + Send + 'a {
+        self.0.complete_and_commit(transaction, request)
     }
 
     forward_store!(0, except share);

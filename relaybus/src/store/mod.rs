@@ -92,6 +92,7 @@ mod announce;
 mod any;
 mod append;
 mod claim;
+mod commit;
 mod database;
 mod defaults;
 mod erase;
@@ -119,6 +120,7 @@ pub(crate) use announce::announce;
 pub use any::{AnyFamily, AnySession, AnyStore, AnyTransaction};
 pub use append::{AppendBatch, AppendOutcome, Appended, NewEvent};
 pub use claim::{ClaimRequest, Claimed, HandlerSlots, Run, Turn, TurnRequest};
+pub use commit::{CommitRequest, CompletionError};
 pub use database::Database;
 pub(crate) use database::{inside, with_marks};
 pub(crate) use erase::ERASED_HEADER;
@@ -361,6 +363,39 @@ pub trait EventStore: Send + Sync + 'static {
         completed: &'a Completed,
         now: Timestamp,
     ) -> impl Future<Output = Result<Settled>> + Send + 'a;
+
+    /// Completes several deliveries of one handler inside its transaction. Those of one key are in their order. Returns
+    /// `false` if any lease is no longer valid, in which case the caller must roll back.
+    ///
+    /// The default calls [`complete_in`](Self::complete_in) for each delivery. [`forward_store`] does not forward this
+    /// method, so a wrapper's own `complete_in` sees every completion.
+    fn complete_all_in<'a>(
+        &'a self,
+        transaction: &'a mut Self::Transaction,
+        completed: &'a [Completed],
+        now: Timestamp,
+    ) -> impl Future<Output = Result<bool>> + Send + 'a {
+        async move {
+            for one in completed {
+                if self.complete_in(transaction, one, now).await? != Settled::Applied {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        }
+    }
+
+    /// Completes deliveries inside their handler's transaction and commits it. The transaction commits only if every
+    /// lease is still valid. Returns the next transaction if the store has opened one for [`CommitRequest::chains`].
+    ///
+    /// The default is [`CommitRequest::in_two_steps`]. [`forward_store`] does not forward this method.
+    fn complete_and_commit<'a>(
+        &'a self,
+        transaction: Self::Transaction,
+        request: &'a CommitRequest<'a>,
+    ) -> impl Future<Output = Result<Option<Self::Transaction>, CompletionError>> + Send + 'a {
+        request.in_two_steps(self, transaction)
+    }
 
     /// Looks up the state of a lease, to find out whether its handler's transaction committed after the response to
     /// the commit was lost.

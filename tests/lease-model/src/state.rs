@@ -58,6 +58,8 @@ pub(crate) struct Delivery {
     pub(crate) row: Row,
     pub(crate) claims: u8,
     pub(crate) tx: Tx,
+    /// The claims in a delayed message that completes the delivery and commits its handler's transaction.
+    pub(crate) delayed: Option<u8>,
     /// Ghost: the session under whose claim it stands.
     pub(crate) holder: Owner,
     pub(crate) ran: Ran,
@@ -299,6 +301,7 @@ impl State {
             row: Row::Done,
             claims: 0,
             tx: Tx::None,
+            delayed: None,
             holder: 0,
             ran: Ran::Not,
         };

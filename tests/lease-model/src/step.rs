@@ -22,8 +22,8 @@ use crate::turns::{
     compose, is_due, lost_answer, must_settle, send_settlement, send_turn, settled, turned,
 };
 use crate::work::{
-    commit_answered, commit_in_doubt, fail, finish, give_up_looking, inspect, is_done_here,
-    lose_session, start,
+    commit_answered, commit_in_doubt, delay_commit, deliver_commit, fail, finish, give_up_looking,
+    inspect, is_done_here, lose_session, start,
 };
 
 /// `None` when the step is not possible now; an error is a broken rule.
@@ -303,6 +303,17 @@ impl Steps<'_> {
             self.config,
             self.from.workers[worker].held[place] == Hold::Zombie,
         );
+        if config.is_transactional(place) {
+            self.add(
+                false,
+                worker,
+                ("sends a delayed commit", "", Some(place)),
+                |state| {
+                    state.budget.lost = state.budget.lost.checked_sub(1)?;
+                    delay_commit(state, worker, place)
+                },
+            );
+        }
         let name = if config.is_transactional(place) {
             "runs complete_in"
         } else {
@@ -448,6 +459,14 @@ impl Steps<'_> {
     fn delivery(&mut self, place: usize) {
         let (config, one) = (self.config, Some(place));
         let delivery = &self.from.deliveries[place];
+        if delivery.delayed.is_some() {
+            self.add(
+                true,
+                WORLD,
+                ("the delayed commit arrives", "", one),
+                |state| deliver_commit(config, state, place),
+            );
+        }
         if delivery.tx == Tx::Loose {
             self.add(true, WORLD, ("the server commits", "", one), |state| {
                 end_loose(state, place, true)

@@ -159,6 +159,26 @@ pub(crate) fn commit_in_doubt(
     Some(Ok(()))
 }
 
+/// The connection is lost while the message that completes and commits is on its way. The row is not locked, so the
+/// worker's inspection does not wait for that message.
+pub(crate) fn delay_commit(state: &mut State, worker: usize, place: usize) -> Effect {
+    if state.deliveries[place].delayed.is_some() {
+        return None;
+    }
+    state.deliveries[place].delayed = Some(state.workers[worker].claims[place]);
+    state.workers[worker].held[place] = Hold::Doubt;
+    Some(Ok(()))
+}
+
+/// The delayed message reaches the server.
+pub(crate) fn deliver_commit(config: &Config, state: &mut State, place: usize) -> Effect {
+    let claims = state.deliveries[place].delayed.take()?;
+    if complete_in(config, state, place, claims)? {
+        return Some(commit(state, place));
+    }
+    Some(Ok(()))
+}
+
 /// Past the local deadline it gives up looking: the settlement waits for the
 /// transaction in its stead.
 pub(crate) fn give_up_looking(

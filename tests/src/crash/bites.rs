@@ -37,6 +37,8 @@ fn well() -> Evidence {
             evidence
                 .stored
                 .push(("crash.booked.v1".to_owned(), name.clone()));
+            let tallied = super::verdict::BATCHED.map(|handler| format!("{handler}/{name}"));
+            evidence.tallied.extend(tallied);
             evidence.effects.push((name.clone(), key.clone()));
             for handler in ["ledger", "audit", "note", "flaky", "refuse", "replay"] {
                 run(

@@ -21,6 +21,13 @@ pub(super) struct Booked {
     pub(super) key: Option<String>,
 }
 
+/// What the handlers with `batch` publish for each. Its name is that of the handler, a slash, and that of the event.
+#[derive(Event, Clone, Debug, Serialize, Deserialize)]
+#[event("crash.tallied.v1")]
+pub(super) struct Tallied {
+    pub(super) name: String,
+}
+
 /// An event whose handler may end the process.
 #[derive(Event, Clone, Debug, Serialize, Deserialize)]
 #[event("crash.poison.v1", key = key)]

@@ -11,7 +11,7 @@ use super::base::Tables;
 use super::journal::{Line, Start, What, lines};
 use super::plan::Plan;
 use super::publisher::{Answer, answers, read_answers};
-use super::verdict::BOOKED;
+use super::verdict::{BOOKED, TALLIED};
 use super::{Base, Settings};
 
 /// A transaction that a publisher began.
@@ -41,6 +41,8 @@ pub(super) struct Evidence {
     pub(super) effects: Vec<(String, Option<String>)>,
     /// Events that the store has: event type and name.
     pub(super) stored: Vec<(String, String)>,
+    /// The names of the events that the handlers with `batch` have published. They are not in `stored`.
+    pub(super) tallied: Vec<String>,
     /// Dead letters by handler and event.
     pub(super) dead: HashMap<(String, String), Dead>,
     /// Names by event.
@@ -95,7 +97,10 @@ impl Evidence {
                     .insert(start.event.clone(), start.name.clone());
             }
         }
+        let (tallied, stored): (Vec<_>, Vec<_>) =
+            stored.into_iter().partition(|(kind, _)| kind == TALLIED);
         evidence = Self {
+            tallied: tallied.into_iter().map(|(_, name)| name).collect(),
             rows,
             effects,
             stored,

@@ -3,12 +3,14 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use relaybus::{BoxError, Envelope, Error, HandlerContext, RelayBus, Result, State, consumer};
+use relaybus::{
+    AnyTransaction, BoxError, Envelope, Error, HandlerContext, RelayBus, Result, State, consumer,
+};
 use relaybus_stores::SqliteStore;
 use sqlx::SqliteConnection;
 
 use super::base::{Base, Connection};
-use super::events::{Booked, Moved, Poison};
+use super::events::{Booked, Moved, Poison, Tallied};
 use super::journal::{DEADLOCK, Journal, Start, What};
 
 /// What the handlers of a process share.
@@ -142,6 +144,46 @@ pub(super) async fn mongodb_ledger(
     context: &HandlerContext,
 ) -> std::result::Result<(), BoxError> {
     ledger::<relaybus_stores::MongoStore>(event, tx, &bus, &world, context).await
+}
+
+/// Publishes one event for each of `events`, and sometimes fails afterwards.
+async fn tally(
+    handler: &str,
+    events: &[Moved],
+    tx: &mut AnyTransaction,
+    bus: &RelayBus,
+    world: &World,
+) -> Result {
+    for event in events {
+        let name = format!("{handler}/{}", event.name);
+        bus.publish(&mut *tx, Tallied { name }).await?;
+    }
+    if world.one_in(30) {
+        return Err(Error::store_retryable("failed by chance", "after writing"));
+    }
+    Ok(())
+}
+
+/// Shares a transaction among events.
+#[consumer(Moved, id = "shared", transactional, batch = 8)]
+pub(super) async fn shared(
+    event: Moved,
+    tx: &mut AnyTransaction,
+    bus: State<RelayBus>,
+    world: State<World>,
+) -> Result {
+    tally("shared", &[event], tx, &bus, &world).await
+}
+
+/// Takes a batch in one call.
+#[consumer(Moved, id = "bulk", transactional, batch = 8)]
+pub(super) async fn bulk(
+    events: &[Moved],
+    tx: &mut AnyTransaction,
+    bus: State<RelayBus>,
+    world: State<World>,
+) -> Result {
+    tally("bulk", events, tx, &bus, &world).await
 }
 
 /// Sees what the transactional handler published.

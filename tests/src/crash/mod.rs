@@ -119,6 +119,8 @@ async fn bus<B: Base>(folder: &Path, seed: u64) -> Result<RelayBusBuilder<B>, Bo
         .dispatcher(DispatcherOptions::default().enabled(false));
     Ok(B::ledger(builder).handlers(relaybus::handlers![
         handlers::audit,
+        handlers::shared,
+        handlers::bulk,
         handlers::note,
         handlers::flaky,
         handlers::refuse,

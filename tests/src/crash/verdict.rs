@@ -17,6 +17,9 @@ use super::publisher::Answer;
 
 /// The type of the events that the transactional handler publishes.
 pub(super) const BOOKED: &str = "crash.booked.v1";
+/// The type of the events that the handlers with `batch` publish.
+pub(super) const TALLIED: &str = "crash.tallied.v1";
+pub(super) const BATCHED: [&str; 2] = ["shared", "bulk"];
 /// Handlers of `Moved` that leave traces in the journal alone.
 const PLAIN: [&str; 4] = ["note", "flaky", "refuse", "replay"];
 /// Every handler, and whether the next of a key starts only when the one before is durable.
@@ -83,6 +86,7 @@ pub(super) fn judge(evidence: &Evidence) -> (Vec<String>, Figures) {
     judge.file();
     judge.transactions();
     judge.effects();
+    judge.batches();
     judge.deliveries();
     judge.dead_letters();
     for (handler, strict) in HANDLERS {
@@ -304,6 +308,25 @@ impl<'a> Judge<'a> {
         }
         for name in effects.keys().chain(booked.keys()) {
             self.fault(format!("an effect of `{name}`, which was never committed"));
+        }
+    }
+
+    /// Each handler with `batch` has committed exactly one effect for each committed event.
+    fn batches(&mut self) {
+        let mut surplus: HashMap<String, i64> = HashMap::new();
+        for name in &self.evidence.tallied {
+            *surplus.entry(name.clone()).or_default() += 1;
+        }
+        for (handler, name) in BATCHED
+            .iter()
+            .flat_map(|one| self.moved.iter().map(move |name| (one, name)))
+        {
+            *surplus.entry(format!("{handler}/{name}")).or_default() -= 1;
+        }
+        for (name, count) in surplus.into_iter().filter(|(_, count)| *count != 0) {
+            self.fault(format!(
+                "the batched effects of `{name}` differ from the expected by {count}"
+            ));
         }
     }
 

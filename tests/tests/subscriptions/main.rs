@@ -1,4 +1,5 @@
-//! Durable subscriptions, scheduling and data at rest on every store. The features `postgres` and `mongodb` add the stores that need a server.
+//! Durable subscriptions, scheduling, batches and data at rest on every store.
+//! The features `postgres` and `mongodb` add the stores that need a server.
 #![cfg(unix)]
 #![allow(
     clippy::disallowed_methods,
@@ -8,6 +9,7 @@
 )]
 
 mod at_rest;
+mod batches;
 mod place;
 mod processes;
 mod scenarios;
@@ -37,6 +39,11 @@ on! { memory:
     scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
     scheduling::deliveries_from_before_scheduling_are_handled
     at_rest::payloads_are_sealed_and_then_erased
+    batches::a_shared_transaction_charges_only_the_failed_event
+    batches::a_transactional_batch_is_split_around_a_poison_event
+    batches::a_plain_batch_is_split_around_a_poison_event
+    batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
+    batches::a_postponed_batch_is_not_split
 }
 
 on! { sqlite:
@@ -49,6 +56,11 @@ on! { sqlite:
     scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
     scheduling::deliveries_from_before_scheduling_are_handled
     at_rest::payloads_are_sealed_and_then_erased
+    batches::a_shared_transaction_charges_only_the_failed_event
+    batches::a_transactional_batch_is_split_around_a_poison_event
+    batches::a_plain_batch_is_split_around_a_poison_event
+    batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
+    batches::a_postponed_batch_is_not_split
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }
@@ -65,6 +77,11 @@ on! { postgres:
     scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
     scheduling::deliveries_from_before_scheduling_are_handled
     at_rest::payloads_are_sealed_and_then_erased
+    batches::a_shared_transaction_charges_only_the_failed_event
+    batches::a_transactional_batch_is_split_around_a_poison_event
+    batches::a_plain_batch_is_split_around_a_poison_event
+    batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
+    batches::a_postponed_batch_is_not_split
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }
@@ -80,6 +97,11 @@ on! { mongodb:
     scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
     scheduling::deliveries_from_before_scheduling_are_handled
     at_rest::payloads_are_sealed_and_then_erased
+    batches::a_shared_transaction_charges_only_the_failed_event
+    batches::a_transactional_batch_is_split_around_a_poison_event
+    batches::a_plain_batch_is_split_around_a_poison_event
+    batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
+    batches::a_postponed_batch_is_not_split
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }

@@ -73,7 +73,7 @@ impl OwnLocks {
 pub(crate) struct Holder {
     /// Tells its code apart from that of others.
     pub(crate) transaction: Database,
-    locks: Arc<OwnLocks>,
+    pub(crate) locks: Arc<OwnLocks>,
     /// How many of them.
     count: usize,
 }

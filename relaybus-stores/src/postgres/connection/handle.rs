@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use relaybus::store::{Family, HandleOf, StoreFault};
@@ -14,7 +15,7 @@ use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, Postgres, Row};
 
 use super::values::{PgValue, Values};
-use crate::postgres::append::own_locks::Holder;
+use crate::postgres::append::own_locks::{Holder, OwnLocks};
 use crate::postgres::error::store_error;
 use crate::statements::Statement;
 
@@ -50,6 +51,21 @@ pub(crate) struct Marks {
     /// A call of the store is under way; found at its end, the call was dropped.
     pub(crate) running: bool,
     pub(crate) holder: Holder,
+}
+
+impl Marks {
+    pub(crate) fn new(locks: &Arc<OwnLocks>) -> Self {
+        Self {
+            published: false,
+            running: false,
+            holder: Holder::new(locks),
+        }
+    }
+
+    /// The marks of the next transaction on the same connection.
+    pub(crate) fn next(&self) -> Self {
+        Self::new(&self.holder.locks)
+    }
 }
 
 impl<'c> PgHandle<'c> {

@@ -11,6 +11,7 @@
 //! The store's internal work never waits for the pool. All connections use the pool's credentials (`login`).
 
 pub(super) mod handle;
+pub(super) mod kept;
 pub(super) mod login;
 pub(super) mod own_statements;
 pub(super) mod pooler;

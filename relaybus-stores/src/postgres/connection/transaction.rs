@@ -17,12 +17,12 @@
 //!   but the commit returns an error that reports the early end.
 //! - *The future of a store call on the transaction is dropped midway.* The transaction can no longer be committed.
 //! - *The client's machine loses power or its network.* By default the server would keep the transaction and its
-//!   locks for two hours, so the transaction enables TCP keepalives ([`KEEPALIVES`]). Keepalives do not cover a
-//!   server response that was never acknowledged. A second timeout covers that case, but it would also disconnect
-//!   slow readers, so it only applies once the delivery has been completed and nothing but the commit remains.
+//!   locks for two hours, so the store enables TCP keepalives ([`KEEPALIVES`]): for the session when it takes a
+//!   connection from its own pool, and otherwise in each transaction.
 //!
-//! The commit takes one round trip. It chains an empty transaction, which sqlx rolls back while it returns the
-//! connection to the pool.
+//! The commit takes one round trip, together with the completion of a handler's deliveries. It chains another
+//! transaction, because sqlx still considers one to be open. That transaction serves the handler's next delivery, or
+//! stays empty until the connection is reused (`kept`) or returned to the pool.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -30,21 +30,23 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use relaybus::store::{
     AppendBatch, CommitError, Database, HandleOf, IsolationLevel, Lends, StoreTransaction,
     TransactionOptions,
 };
 use relaybus::{BoxError, Error, Result};
 use sqlx::postgres::PgConnection;
-use sqlx::{AssertSqlSafe, Connection, Postgres};
+use sqlx::{AssertSqlSafe, Connection};
 
 use super::handle::{Kind, Marks, PgHandle, PostgreSql};
+use super::kept::{Kept, Taken};
 use super::read_only::Uncommitted;
 use super::shares::Share;
-use crate::postgres::append::own_locks::Holder;
-use crate::postgres::background::to_its_end;
+use crate::postgres::background::{instant, to_its_end};
+use crate::postgres::complete::{ENDED_EARLY, LEASE_LOST};
 use crate::postgres::error::{
-    budget_error, is_connection_lost, is_disconnect, is_outside, lacks_mark, store_error,
+    budget_error, is_connection_lost, is_outside, lacks_mark, sqlstate, store_error,
 };
 use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::Wakeups;
@@ -52,13 +54,13 @@ use crate::postgres::wakeups::Wakeups;
 /// Marks the transaction. It goes with its end, whoever ends it; no savepoint undoes it, for it
 /// is older than all.
 const MARK: &str = "SET LOCAL relaybus.transaction = 'open'";
-/// The server looks whether a silent client is still there: after 19 seconds it knows, before the
-/// lease of a lost worker has ended.
+/// The server detects a lost client after 19 seconds, before the lease of its worker has ended.
 const KEEPALIVES: &str = "SET LOCAL tcp_keepalives_idle = 10; SET LOCAL tcp_keepalives_interval = 3; SET LOCAL tcp_keepalives_count = 3";
-/// Fails in a transaction that has failed, and where the mark is gone; else commits and
-/// opens an empty one.
-const COMMIT: &str = "SELECT CASE WHEN current_setting('relaybus.transaction', true) IS DISTINCT FROM 'open' \
-    THEN current_setting('relaybus.transaction_has_ended') END; COMMIT AND CHAIN";
+const SESSION_KEEPALIVES: &str =
+    "SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 3; SET tcp_keepalives_count = 3";
+/// Fails in a transaction that has failed or lacks the mark.
+pub(crate) const CHECK: &str = "SELECT CASE WHEN current_setting('relaybus.transaction', true) IS DISTINCT FROM 'open' \
+    THEN current_setting('relaybus.transaction_has_ended') END";
 /// Fails where no transaction is open.
 const PROBE: &str = "SAVEPOINT relaybus_probe; RELEASE relaybus_probe";
 /// First version whose `transaction_timeout` ends a whole transaction.
@@ -67,7 +69,11 @@ const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 /// A transaction of a [`PostgresStore`](crate::PostgresStore). It dereferences to a sqlx `PgConnection`, so you can
 /// run your own queries in it. Dropping it rolls it back.
 pub struct PgTransaction {
-    transaction: sqlx::Transaction<'static, Postgres>,
+    taken: Taken,
+    /// Where the connection goes after the commit, unless that is the pool.
+    kept: Option<Arc<Kept>>,
+    /// The statements that followed its `BEGIN`.
+    settings: String,
     marks: Marks,
     budget: Option<Duration>,
     /// Its connection is gone.
@@ -75,7 +81,7 @@ pub struct PgTransaction {
     wakeups: Arc<Wakeups>,
     end: Uncommitted,
     /// A handler's share of the pool: given back behind its connection.
-    share: Option<Share>,
+    _share: Option<Share>,
 }
 
 impl fmt::Debug for PgTransaction {
@@ -90,19 +96,19 @@ impl Deref for PgTransaction {
     type Target = PgConnection;
 
     fn deref(&self) -> &PgConnection {
-        &self.transaction
+        &self.taken.transaction
     }
 }
 
 impl DerefMut for PgTransaction {
     fn deref_mut(&mut self) -> &mut PgConnection {
-        &mut self.transaction
+        &mut self.taken.transaction
     }
 }
 
 impl HandleOf<PostgreSql> for PgTransaction {
     fn handle(&mut self) -> PgHandle<'_> {
-        PgHandle(Kind::Own(&mut self.transaction, &mut self.marks))
+        PgHandle(Kind::Own(&mut self.taken.transaction, &mut self.marks))
     }
 }
 
@@ -118,49 +124,85 @@ impl Inner {
         } else {
             None
         };
-        let text = begin_text(options, self.server_version());
-        let pool = self.pool.clone();
-        let begun = to_its_end(async move { pool.begin_with(AssertSqlSafe(text)).await }).await;
-        let begun = begun.ok_or_else(|| {
-            Error::store(
-                "the Tokio runtime shut down while a transaction was being opened",
-                None,
-            )
-        })?;
-        let transaction = begun.map_err(|error| store_error("open a transaction", error))?;
+        let is_own_session = self.owns_pool && self.way.reach().settings;
+        let settings = settings_text(options, self.server_version(), !is_own_session);
+        let text = format!("BEGIN{}; {settings}", isolation_text(options));
+        let taken = match self.kept.take() {
+            Some(taken) => begin_again(taken, &text).await,
+            None => None,
+        };
         Ok(PgTransaction {
-            transaction,
-            marks: Marks {
-                published: false,
-                running: false,
-                holder: Holder::new(&self.own_locks),
+            taken: match taken {
+                Some(taken) => taken,
+                None if is_own_session => {
+                    self.begin_on_pool(format!("{text}; {SESSION_KEEPALIVES}"))
+                        .await?
+                }
+                None => self.begin_on_pool(text).await?,
             },
+            kept: is_own_session.then(|| Arc::clone(&self.kept)),
+            settings,
+            marks: Marks::new(&self.own_locks),
             budget: options.budget,
             lost: false,
             wakeups: Arc::clone(&self.wakeups),
             end: Uncommitted(Some(Arc::clone(&self.way))),
-            share,
+            _share: share,
+        })
+    }
+
+    async fn begin_on_pool(&self, text: String) -> Result<Taken> {
+        let pool = self.pool.clone();
+        let begun = to_its_end(async move { pool.begin_with(AssertSqlSafe(text)).await }).await;
+        let begun = begun.ok_or_else(runtime_ended)?;
+        Ok(Taken {
+            transaction: begun.map_err(|error| store_error("open a transaction", error))?,
+            since: instant(),
         })
     }
 }
 
-/// `BEGIN` with the level, the mark and the budget, in one message. The budget is the transaction's
-/// own: the session's settings stay.
-fn begin_text(options: &TransactionOptions, version: u32) -> String {
-    let level = match options.isolation {
+/// Replaces the empty transaction of a kept connection. Returns `None` if the connection has failed meanwhile.
+async fn begin_again(mut taken: Taken, begin: &str) -> Option<Taken> {
+    let text = sqlx::raw_sql(AssertSqlSafe(format!("COMMIT; {begin}")));
+    text.execute(&mut *taken.transaction).await.ok()?;
+    Some(taken)
+}
+
+pub(crate) fn runtime_ended() -> Error {
+    Error::store(
+        "the Tokio runtime shut down while a transaction was being opened",
+        None,
+    )
+}
+
+/// What follows `BEGIN` to select the isolation level.
+pub(crate) fn isolation_text(options: &TransactionOptions) -> &'static str {
+    match options.isolation {
         None => "",
         Some(IsolationLevel::ReadCommitted) => " ISOLATION LEVEL READ COMMITTED",
         Some(IsolationLevel::RepeatableRead) => " ISOLATION LEVEL REPEATABLE READ",
         Some(IsolationLevel::Serializable) => " ISOLATION LEVEL SERIALIZABLE",
-    };
-    let mut text = format!("BEGIN{level}; {MARK}; {KEEPALIVES}");
+    }
+}
+
+/// The statements that set the mark and the timeout of a transaction, and `keepalives` if its session lacks them.
+pub(crate) fn settings_text(
+    options: &TransactionOptions,
+    version: u32,
+    keepalives: bool,
+) -> String {
+    let mut text = MARK.to_owned();
+    if keepalives {
+        text.extend(["; ", KEEPALIVES]);
+    }
+    let mut set = |name: &str, value: &str| text.extend(["; SET LOCAL ", name, " = ", value]);
     if let Some(budget) = options.budget {
-        let millis = budget.as_millis().clamp(1, 2_147_483_647);
-        let mut limit = |name: &str| text.push_str(&format!("; SET LOCAL {name} = {millis}"));
-        limit("statement_timeout");
-        limit("idle_in_transaction_session_timeout");
+        let millis = budget.as_millis().clamp(1, 2_147_483_647).to_string();
+        set("statement_timeout", &millis);
+        set("idle_in_transaction_session_timeout", &millis);
         if version >= TRANSACTION_TIMEOUT_SINCE {
-            limit("transaction_timeout");
+            set("transaction_timeout", &millis);
         }
     }
     text
@@ -171,7 +213,7 @@ impl PgTransaction {
     ///
     /// The store manages the transaction, so do not run `COMMIT` or `ROLLBACK` on this connection.
     pub fn connection(&mut self) -> &mut PgConnection {
-        &mut self.transaction
+        &mut self.taken.transaction
     }
 
     /// The connection, for a call of the store that must not be dropped midway.
@@ -180,17 +222,75 @@ impl PgTransaction {
             return Err(unusable());
         }
         self.marks.running = true;
-        Ok(&mut self.transaction)
+        Ok(&mut self.taken.transaction)
     }
 
     pub(crate) fn finish(&mut self) {
         self.marks.running = false;
     }
 
+    /// Runs `check` and, unless it fails, commits. Returns the next transaction if `chains` is set.
+    pub(crate) async fn commit_after(
+        mut self,
+        check: &str,
+        chains: bool,
+    ) -> Result<Option<Self>, CommitError> {
+        if self.marks.running {
+            return Err(CommitError::RolledBack(unusable()));
+        }
+        let settings = if chains { &*self.settings } else { "" };
+        let text = AssertSqlSafe(format!("{check}; COMMIT AND CHAIN; {settings}"));
+        let (mut finished, mut failure) = (0_usize, None);
+        let mut results = sqlx::raw_sql(text).execute_many(&mut *self.taken.transaction);
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(_) => finished += 1,
+                Err(error) => failure = Some(error),
+            }
+        }
+        drop(results);
+        let is_committed = finished >= 2;
+        if let Some(error) = failure.take_if(|_| !is_committed) {
+            let error = commit_error(error, self.budget);
+            // The caller may inspect or settle the deliveries next, so this must not leave them locked.
+            drop(self.rollback().await);
+            return Err(error);
+        }
+        if self.marks.published {
+            self.wakeups.published();
+        }
+        if chains && failure.is_none() {
+            self.marks = self.marks.next();
+            return Ok(Some(self));
+        }
+        self.end.committed();
+        if let Some(kept) = self.kept.filter(|_| failure.is_none()) {
+            kept.put(self.taken);
+        }
+        Ok(None)
+    }
+
     /// The error of a call of the store on it.
     pub(crate) fn error(&mut self, what: &str, error: sqlx::Error) -> Error {
         self.lost |= is_connection_lost(&error);
         budget_error(what, self.budget, error)
+    }
+}
+
+fn commit_error(error: sqlx::Error, budget: Option<Duration>) -> CommitError {
+    let code = sqlstate(&error);
+    if code.as_deref() == Some(LEASE_LOST) {
+        return CommitError::RolledBack(Error::LeaseLost);
+    }
+    if code.as_deref() == Some(ENDED_EARLY) || lacks_mark(&error) {
+        return CommitError::RolledBack(ended_early(Some(Box::new(error))));
+    }
+    let is_in_doubt = is_connection_lost(&error);
+    let error = budget_error("commit a transaction", budget, error);
+    if is_in_doubt {
+        CommitError::InDoubt(error)
+    } else {
+        CommitError::RolledBack(error)
     }
 }
 
@@ -236,46 +336,13 @@ pub(crate) fn unusable() -> Error {
 
 impl StoreTransaction for PgTransaction {
     async fn commit(self) -> std::result::Result<(), CommitError> {
-        let Self {
-            mut transaction,
-            marks,
-            budget,
-            wakeups,
-            end,
-            share: _share,
-            ..
-        } = self;
-        if marks.running {
-            return Err(CommitError::RolledBack(unusable()));
-        }
-        match sqlx::raw_sql(COMMIT).execute(&mut *transaction).await {
-            Ok(_) => {
-                drop(transaction);
-                end.committed();
-                if marks.published {
-                    wakeups.published();
-                }
-                Ok(())
-            }
-            Err(error) if lacks_mark(&error) => {
-                Err(CommitError::RolledBack(ended_early(Some(Box::new(error)))))
-            }
-            Err(error) => {
-                let doubt = is_disconnect(&error);
-                let error = budget_error("commit a transaction", budget, error);
-                Err(if doubt {
-                    CommitError::InDoubt(error)
-                } else {
-                    CommitError::RolledBack(error)
-                })
-            }
-        }
+        self.commit_after(CHECK, false).await.map(drop)
     }
 
     async fn rollback(self) -> Result<()> {
         // When the server has ended it, nothing is left to undo; a connection in doubt is
         // closed by the pool.
-        let _ = self.transaction.rollback().await;
+        let _ = self.taken.transaction.rollback().await;
         Ok(())
     }
 
@@ -284,7 +351,7 @@ impl StoreTransaction for PgTransaction {
             return Some(self);
         }
         if wanted == TypeId::of::<PgConnection>() {
-            let connection: &mut PgConnection = &mut self.transaction;
+            let connection: &mut PgConnection = &mut self.taken.transaction;
             return Some(connection);
         }
         None
@@ -307,19 +374,19 @@ mod tests {
     #[test]
     fn the_mark_and_the_budget_travel_with_begin() {
         let mut options = TransactionOptions::default();
-        assert_eq!(
-            begin_text(&options, 17),
-            format!("BEGIN; SET LOCAL relaybus.transaction = 'open'; {KEEPALIVES}")
+        assert_eq!(settings_text(&options, 17, false), MARK);
+        assert!(
+            settings_text(&options, 17, true).ends_with("; SET LOCAL tcp_keepalives_count = 3")
         );
-        options.isolation = Some(IsolationLevel::Serializable);
         options.budget = Some(Duration::from_millis(1500));
         assert_eq!(
-            begin_text(&options, 15),
+            settings_text(&options, 15, false),
             format!(
-                "BEGIN ISOLATION LEVEL SERIALIZABLE; SET LOCAL relaybus.transaction = 'open'; {KEEPALIVES}; SET LOCAL statement_timeout = 1500; \
-                 SET LOCAL idle_in_transaction_session_timeout = 1500"
+                "{MARK}; SET LOCAL statement_timeout = 1500; SET LOCAL idle_in_transaction_session_timeout = 1500"
             )
         );
-        assert!(begin_text(&options, 17).ends_with("; SET LOCAL transaction_timeout = 1500"));
+        assert!(
+            settings_text(&options, 17, false).ends_with("; SET LOCAL transaction_timeout = 1500")
+        );
     }
 }

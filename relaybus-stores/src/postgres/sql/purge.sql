@@ -61,6 +61,10 @@ FROM unnest(:ids::smallint[], :names::text[]) AS n(id, name) ON CONFLICT (name) 
 -- And whether the database holds every text.
 SELECT to_regclass(:table) IS NOT NULL, getdatabaseencoding()::text
 
+-- name: may_complete
+-- Whether the function that completes deliveries exists, and this role may call it.
+SELECT coalesce(has_function_privilege(to_regproc('{complete}'), 'EXECUTE'), false)
+
 -- name: settings
 SELECT name, value FROM {meta}
 

@@ -1,0 +1,89 @@
+//! Completes deliveries and commits their handler's transaction in one round trip.
+//!
+//! One message calls the function in `sql/complete_function.sql` and then commits. A message with several statements
+//! cannot have parameters, but the function keeps its plans, also behind a pooler. Its arguments are only numbers and
+//! times. Tables without the function use `complete_in` and a separate commit.
+//!
+//! Invariant: the commit runs only if every delivery was deleted under its fencing token, in the transaction that the
+//! store began. The function raises an error otherwise, and the server then skips the rest of the message.
+//!
+//! | Interleaving | Rule |
+//! | --- | --- |
+//! | A takeover comes first | It has incremented `claims`, so the function raises an error. |
+//! | A takeover comes during the message | It finds a row locked, and tries again later. |
+//! | The response is lost | The commit is in doubt, and the bus inspects the deliveries. |
+//! | The message is delayed until after that inspection | The bus releases the deliveries or runs them again. Only the first write under each token succeeds, and the message needs all of them. |
+//! | A statement after the commit fails | The server has already confirmed the commit, so it counts. |
+
+use std::fmt::{Display, Write as _};
+use std::sync::atomic::Ordering;
+
+use relaybus::store::{CommitRequest, Lease};
+use relaybus::{Error, Result};
+use sqlx::Row;
+
+use super::args::{Binds, Time, claims_column};
+use super::error::store_error;
+use super::inner::Inner;
+
+/// The function's SQLSTATE for a transaction that application code has ended.
+pub(super) const ENDED_EARLY: &str = "RB001";
+/// The function's SQLSTATE for a delivery that the worker no longer holds.
+pub(super) const LEASE_LOST: &str = "RB002";
+
+impl Inner {
+    pub(super) async fn look_for_complete_function(&self) -> Result<()> {
+        const LOOKING: &str = "look for the store's functions";
+        let rows = self
+            .ask(LOOKING, &self.sql.may_complete, Binds::default())
+            .await?;
+        let found = rows.first().map_or(Ok(false), |row| row.try_get(0));
+        let found: bool = found.map_err(|error| store_error(LOOKING, error))?;
+        self.has_complete_function.store(found, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// The statement that completes the request's deliveries or fails, or `None` if the function is not available.
+    pub(super) async fn completion_call(
+        &self,
+        request: &CommitRequest<'_>,
+    ) -> Result<Option<String>> {
+        let mut leases: Vec<&Lease> = request.completed.iter().map(|one| &one.lease).collect();
+        let is_available = self.has_complete_function.load(Ordering::Relaxed);
+        let Some(first) = leases.first().filter(|_| is_available) else {
+            return Ok(None);
+        };
+        let handler = self.known_handler(&first.handler).await?;
+        let handler = handler.ok_or(Error::LeaseLost)?;
+        // The lock order of deliveries.
+        leases.sort_unstable_by_key(|lease| lease.position);
+        let mut call = format!(
+            "SELECT {}({handler}::smallint",
+            self.names.table("complete")
+        );
+        push_array(&mut call, &leases, |lease| lease.position);
+        push_array(&mut call, &leases, |lease| Time::from(lease.due_at));
+        push_array(&mut call, &leases, |lease| {
+            claims_column(lease.token.claims)
+        });
+        push_array(&mut call, &leases, |lease| u8::from(lease.key.is_some()));
+        let late_before = self.late_before(request.now);
+        let late_before = match request.stored_since < late_before {
+            true => format!("'{}'", Time::from(late_before)),
+            false => "NULL".to_owned(),
+        };
+        let (now, history) = (Time::from(request.now), self.builder.history);
+        Ok(Some(format!("{call}, '{now}', {late_before}, {history})")))
+    }
+}
+
+/// Appends an array literal as the next argument.
+fn push_array<T: Display>(call: &mut String, leases: &[&Lease], value: impl Fn(&Lease) -> T) {
+    let mut separator = ", '{";
+    for lease in leases {
+        // Writing to a string cannot fail.
+        let _ = write!(call, "{separator}{}", value(lease));
+        separator = ",";
+    }
+    call.push_str("}'");
+}

@@ -1,0 +1,93 @@
+//! Keeps the connection of a committed transaction for a few milliseconds, in case another transaction follows.
+//!
+//! sqlx tests each connection that returns to its pool, which costs a round trip per transaction. A kept connection
+//! skips that. It holds the empty transaction that its commit has chained, which has no locks and no snapshot. The next
+//! user ends that transaction in the same message as its own `BEGIN`.
+//!
+//! Only connections of the store's own pool are kept, and none behind a pooler. Nothing is kept while the pool is
+//! exhausted, so the application's own queries get their turn.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use sqlx::{PgPool, Postgres, Transaction};
+
+use crate::postgres::background::{detach, instant, passed_since, pause};
+
+/// A connection that is unused for this long returns to the pool, at the latest after twice this time.
+const IDLE_FOR: Duration = Duration::from_millis(5);
+/// Even a busy connection returns to the pool after this time, so that the pool can check and retire it.
+const AWAY_FOR: Duration = Duration::from_secs(1);
+
+/// A pool connection with an open transaction.
+#[derive(Debug)]
+pub(crate) struct Taken {
+    pub(crate) transaction: Transaction<'static, Postgres>,
+    /// When it was taken from the pool.
+    pub(crate) since: Instant,
+}
+
+#[derive(Debug)]
+pub(crate) struct Kept {
+    pool: PgPool,
+    /// The connections and when they became idle, oldest first. `None` while no task is running to return them.
+    idle: Mutex<Option<Vec<(Taken, Instant)>>>,
+}
+
+impl Kept {
+    pub(crate) fn new(pool: PgPool) -> Arc<Self> {
+        let idle = Mutex::default();
+        Arc::new(Self { pool, idle })
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Option<Vec<(Taken, Instant)>>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the most recently used connection.
+    pub(crate) fn take(&self) -> Option<Taken> {
+        let (taken, since) = self.idle().as_mut()?.pop()?;
+        // The task may not have run, if the application has blocked the runtime.
+        (passed_since(since) < AWAY_FOR && !self.pool.is_closed()).then_some(taken)
+    }
+
+    /// Keeps a connection whose transaction is empty, or returns it to the pool.
+    pub(crate) fn put(self: &Arc<Self>, taken: Taken) {
+        let pool = &self.pool;
+        let has_spare = pool.num_idle() > 0 || pool.size() < pool.options().get_max_connections();
+        if !has_spare || passed_since(taken.since) >= AWAY_FOR {
+            return;
+        }
+        let mut idle = self.idle();
+        let needs_task = idle.is_none();
+        idle.get_or_insert_default().push((taken, instant()));
+        drop(idle);
+        if needs_task {
+            detach(Returning(Arc::clone(self)).run());
+        }
+    }
+}
+
+/// The task that returns idle connections. Dropping it returns all of them, because sqlx can only do that while the
+/// runtime exists.
+struct Returning(Arc<Kept>);
+
+impl Returning {
+    async fn run(self) {
+        loop {
+            pause(IDLE_FOR).await;
+            let mut idle = self.0.idle();
+            let all = idle.get_or_insert_default();
+            all.retain(|(_, since)| passed_since(*since) < IDLE_FOR);
+            if all.is_empty() {
+                return;
+            }
+        }
+    }
+}
+
+impl Drop for Returning {
+    fn drop(&mut self) {
+        *self.0.idle() = None;
+    }
+}

@@ -1,0 +1,146 @@
+//! The message that completes deliveries and commits, chained transactions, kept connections, and deadlocks between
+//! batches.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use relaybus::store::{CommitRequest, EventStore, StoreTransaction, TransactionOptions};
+use relaybus_stores::PostgresStore;
+use relaybus_stores::postgres::WakeUpMode;
+use sqlx::AssertSqlSafe;
+
+use crate::kit::{Schema, Worker, at, completions, connect, named, options};
+use crate::proxy::Proxy;
+use crate::totals::{FORMS, Form, bus, publish};
+
+/// Loses each request of a short drain in turn, and each response.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_message_neither_loses_nor_repeats_an_effect() {
+    const EVENTS: i32 = 4;
+    for form in FORMS {
+        let (schema, proxy) = (Schema::new(), Proxy::start(options()).await);
+        let store = PostgresStore::with_options(proxy.options())
+            .schema(&schema.name)
+            .wake_up(WakeUpMode::Poll);
+        let (bus, totals) = bus(store.build().unwrap(), form).await;
+        let mut published = 0;
+        let messages: u64 = match form {
+            Form::Single => 8,
+            Form::Shared => 5,
+            Form::Bulk => 2,
+        };
+        for loses in [Proxy::lose_answer, Proxy::lose_question] {
+            for place in 0..messages {
+                publish(&bus, EVENTS, 1, |_| 0).await;
+                published += i64::from(EVENTS);
+                // The count starts inside the handler's first call, so that no claim is lost.
+                *totals.on_call.lock().unwrap() = Some(Box::new({
+                    let proxy = proxy.clone();
+                    move || loses(&proxy, place + 1)
+                }));
+                // A manual run returns the error of a lost transaction.
+                drop(bus.drain().await);
+                assert!(proxy.has_lost());
+                while totals.sum().await < published {
+                    // sleep: a delivery whose handler met the loss is retried after a delay.
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                    bus.drain().await.unwrap();
+                }
+                assert_eq!(totals.sum().await, published, "{form:?}, message {place}");
+            }
+        }
+        assert_eq!(bus.statistics().await.unwrap().pending, 0);
+        assert_eq!(totals.attempt.load(Ordering::SeqCst), 1, "{form:?}");
+        bus.stop().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deadlock_between_batches_costs_no_attempt() {
+    let schema = Schema::new();
+    let quick = options().options([("deadlock_timeout", "50ms")]);
+    let store = PostgresStore::with_options(quick).schema(&schema.name);
+    let (bus, totals) = bus(store.build().unwrap(), Form::Shared).await;
+    publish(&bus, 600, 0, |number| number * 7 % 11).await;
+    bus.drain().await.unwrap();
+    assert_eq!(totals.sum().await, 600);
+    assert!(
+        totals.calls.load(Ordering::SeqCst) > 600,
+        "nothing deadlocked"
+    );
+    assert_eq!(totals.attempt.load(Ordering::SeqCst), 1);
+    bus.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn tables_without_the_function_complete_in_two_steps() {
+    for form in FORMS {
+        let schema = Schema::new();
+        let store = schema.builder().build().unwrap();
+        store.setup().await.unwrap();
+        let remove = AssertSqlSafe(format!("DROP FUNCTION {}.relaybus_complete", schema.name));
+        sqlx::raw_sql(remove)
+            .execute(&mut connect().await)
+            .await
+            .unwrap();
+        let (bus, totals) = bus(store, form).await;
+        publish(&bus, 30, 3, |number| number % 3).await;
+        assert_eq!(bus.drain().await.unwrap(), 30);
+        assert_eq!(totals.sum().await, 30);
+        bus.stop().await.unwrap();
+    }
+}
+
+async fn setting(tx: &mut sqlx::PgConnection, name: &str) -> String {
+    let query = sqlx::query_scalar("SELECT current_setting($1)").bind(name);
+    query.fetch_one(tx).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_chained_or_kept_connection_has_exactly_the_settings_of_its_transaction() {
+    let schema = Schema::new();
+    let store = schema.builder().build().unwrap();
+    store.setup().await.unwrap();
+    store
+        .append_alone(&named(&["e"], None, at(0)))
+        .await
+        .unwrap();
+    let mut worker = Worker::new(&store, &["h"], at(1)).await;
+    let completed = completions(&worker.sweep(&[], 1, at(1)).await.unwrap().runs);
+    let mut strict = TransactionOptions::of_handler();
+    strict.isolation = Some(relaybus::store::IsolationLevel::Serializable);
+    strict.budget = Some(Duration::from_secs(77));
+    let mut request = CommitRequest::new(&completed, at(2));
+    request.chains = true;
+    let first = store.begin(&strict).await.unwrap();
+    let chained = store.complete_and_commit(first, &request).await.unwrap();
+    let mut chained = chained.expect("a chained transaction");
+    assert_eq!(setting(&mut chained, "statement_timeout").await, "77s");
+    assert_eq!(
+        setting(&mut chained, "transaction_isolation").await,
+        "serializable"
+    );
+    chained.commit().await.unwrap();
+    let clock = "SELECT (extract(epoch FROM clock_timestamp()) * 1e6)::bigint";
+    let mut other = worker.store.pool().acquire().await.unwrap();
+    let before: i64 = sqlx::query_scalar(clock)
+        .fetch_one(&mut *other)
+        .await
+        .unwrap();
+    let mut next = store.begin(&TransactionOptions::default()).await.unwrap();
+    assert_eq!(setting(&mut next, "statement_timeout").await, "0");
+    assert_eq!(
+        setting(&mut next, "transaction_isolation").await,
+        "read committed"
+    );
+    let began = sqlx::query_scalar("SELECT (extract(epoch FROM now()) * 1e6)::bigint");
+    let began: i64 = began.fetch_one(&mut *next).await.unwrap();
+    assert!(
+        began >= before,
+        "`now()` is earlier than the call of `begin`"
+    );
+    next.commit().await.unwrap();
+    drop(other);
+    // This waits for every connection, including the kept one.
+    store.close().await.unwrap();
+}

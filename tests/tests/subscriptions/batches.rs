@@ -1,0 +1,211 @@
+//! Shared transactions and batch handlers. A handler's effect is an event that it publishes in its transaction.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use relaybus::registry::HandlerList;
+use relaybus::store::{AnyFamily, AnyStore, DeliveryQuery};
+use relaybus::{
+    AnyTransaction, DispatcherOptions, Envelope, Error, Event, EventBatch, RelayBus, Result,
+    RetryPolicy, State, consumer, handlers,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::place::Place;
+
+const KEYS: u32 = 7;
+const EVENTS: u32 = 140;
+/// The handlers fail on this event. It is in the middle of its key's events.
+const POISON: u32 = 31;
+
+#[derive(Event, Clone, Debug, Serialize, Deserialize)]
+#[event("batch.sale.v1", key = key)]
+struct Sale {
+    key: Option<String>,
+    number: u32,
+    padding: String,
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("batch.effect.v1", key = key)]
+struct Effect {
+    key: Option<String>,
+    number: u32,
+}
+
+#[derive(Default)]
+struct Seen {
+    /// What the handlers do with [`POISON`].
+    failure: Mutex<Option<fn() -> Error>>,
+    calls: Mutex<Vec<usize>>,
+    effects: Mutex<Vec<u32>>,
+}
+
+impl Seen {
+    fn call(&self, sales: &[Sale]) -> Result {
+        self.calls.lock().unwrap().push(sales.len());
+        let failure = *self.failure.lock().unwrap();
+        match failure.filter(|_| sales.iter().any(|sale| sale.number == POISON)) {
+            Some(failure) => Err(failure()),
+            None => Ok(()),
+        }
+    }
+}
+
+async fn write(sales: &[Sale], tx: &mut AnyTransaction, bus: &RelayBus, seen: &Seen) -> Result {
+    for Sale { key, number, .. } in sales.iter().cloned() {
+        bus.publish(&mut *tx, Effect { key, number }).await?;
+    }
+    seen.call(sales)
+}
+
+#[consumer(Sale, id = "shared", transactional, batch = 50)]
+async fn shared(
+    sale: Sale,
+    tx: &mut AnyTransaction,
+    bus: State<RelayBus>,
+    seen: State<Seen>,
+) -> Result {
+    write(&[sale], tx, &bus, &seen).await
+}
+
+#[consumer(Sale, id = "bulk", transactional, batch = 50)]
+async fn bulk(
+    sales: &[Sale],
+    tx: &mut AnyTransaction,
+    bus: State<RelayBus>,
+    seen: State<Seen>,
+) -> Result {
+    write(sales, tx, &bus, &seen).await
+}
+
+#[consumer(Sale, id = "api", batch = 50)]
+async fn api(sales: Vec<Envelope<Sale>>, seen: State<Seen>) -> Result {
+    let sales: Vec<Sale> = sales.into_iter().map(|sale| sale.payload).collect();
+    seen.call(&sales)?;
+    let numbers = sales.iter().map(|sale| sale.number);
+    seen.effects.lock().unwrap().extend(numbers);
+    Ok(())
+}
+
+#[consumer(Effect, id = "effects")]
+async fn effects(effect: Effect, seen: State<Seen>) {
+    seen.effects.lock().unwrap().push(effect.number);
+}
+
+async fn bus(
+    place: &Place,
+    handlers: HandlerList<AnyFamily>,
+    options: DispatcherOptions,
+) -> (RelayBus<AnyStore>, Arc<Seen>) {
+    let seen = Arc::<Seen>::default();
+    let hour = Duration::from_secs(3_600);
+    let bus = RelayBus::builder(place.open().await)
+        .handlers(handlers)
+        .retry(RetryPolicy {
+            initial_delay: hour,
+            max_delay: hour,
+            ..RetryPolicy::default()
+        })
+        .dispatcher(options.enabled(false))
+        .provide_shared(seen.clone())
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    (bus, seen)
+}
+
+async fn publish(bus: &RelayBus<AnyStore>, keys: u32, padding: usize) {
+    let sales: Vec<Sale> = (0..EVENTS)
+        .map(|number| Sale {
+            key: number.checked_rem(keys).map(|key| format!("k{key}")),
+            number,
+            padding: "x".repeat(padding),
+        })
+        .collect();
+    bus.publish_all_detached(EventBatch::from(sales))
+        .await
+        .unwrap();
+}
+
+/// The attempts of the unfinished deliveries, in ascending order.
+async fn attempts(bus: &RelayBus<AnyStore>) -> Vec<u32> {
+    let page = bus
+        .list_deliveries(&DeliveryQuery::all().limit(500))
+        .await
+        .unwrap();
+    let mut attempts: Vec<u32> = page.deliveries.iter().map(|one| one.attempts).collect();
+    attempts.sort_unstable();
+    attempts
+}
+
+async fn only_the_poison_is_charged(bus: RelayBus<AnyStore>, seen: Arc<Seen>) {
+    *seen.failure.lock().unwrap() = Some(|| Error::store_retryable("failed", "on purpose"));
+    publish(&bus, KEYS, 0).await;
+    bus.drain().await.unwrap();
+    let mut handled = seen.effects.lock().unwrap().clone();
+    // A stable sort keeps the order in which each key was handled.
+    handled.sort_by_key(|number| number % KEYS);
+    let waits = |number: &u32| number % KEYS == POISON % KEYS && *number >= POISON;
+    let mut expected: Vec<u32> = (0..EVENTS).filter(|number| !waits(number)).collect();
+    expected.sort_by_key(|number| number % KEYS);
+    assert_eq!(handled, expected);
+    let mut charged: Vec<u32> = vec![0; (0..EVENTS).filter(waits).count() - 1];
+    charged.push(1);
+    assert_eq!(attempts(&bus).await, charged);
+    bus.stop().await.unwrap();
+}
+
+pub(crate) async fn a_shared_transaction_charges_only_the_failed_event(place: &Place) {
+    let (bus, seen) = bus(
+        place,
+        handlers![shared, effects],
+        DispatcherOptions::default(),
+    )
+    .await;
+    only_the_poison_is_charged(bus, seen).await;
+}
+
+pub(crate) async fn a_transactional_batch_is_split_around_a_poison_event(place: &Place) {
+    let (bus, seen) = bus(
+        place,
+        handlers![bulk, effects],
+        DispatcherOptions::default(),
+    )
+    .await;
+    only_the_poison_is_charged(bus, seen).await;
+}
+
+pub(crate) async fn a_plain_batch_is_split_around_a_poison_event(place: &Place) {
+    let (bus, seen) = bus(place, handlers![api], DispatcherOptions::default()).await;
+    only_the_poison_is_charged(bus, seen).await;
+}
+
+pub(crate) async fn batches_fill_beside_other_handlers_and_within_the_byte_limit(place: &Place) {
+    let options = DispatcherOptions::default().bytes_in_flight(1_000_000);
+    let (bus, seen) = bus(place, handlers![api, effects], options).await;
+    for (keys, padding, largest) in [(0, 0, 50..=50), (1, 0, 50..=50), (0, 100_000, 2..=10)] {
+        publish(&bus, keys, padding).await;
+        assert_eq!(bus.drain().await.unwrap(), EVENTS as usize);
+        let calls = std::mem::take(&mut *seen.calls.lock().unwrap());
+        assert_eq!(calls.iter().sum::<usize>(), EVENTS as usize);
+        assert!(
+            largest.contains(calls.iter().max().unwrap()),
+            "{keys} keys: {calls:?}"
+        );
+    }
+    bus.stop().await.unwrap();
+}
+
+pub(crate) async fn a_postponed_batch_is_not_split(place: &Place) {
+    let (bus, seen) = bus(place, handlers![api], DispatcherOptions::default()).await;
+    *seen.failure.lock().unwrap() = Some(|| Error::postponed(Duration::from_secs(3_600)));
+    publish(&bus, 0, 0).await;
+    bus.drain().await.unwrap();
+    assert_eq!(
+        seen.calls.lock().unwrap().iter().sum::<usize>(),
+        EVENTS as usize
+    );
+    assert_eq!(attempts(&bus).await, [0; 50]);
+    bus.stop().await.unwrap();
+}

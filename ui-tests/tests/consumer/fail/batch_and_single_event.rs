@@ -1,0 +1,13 @@
+//! A consumer takes a batch or one event, not both.
+
+use relaybus::{Event, consumer};
+use serde::{Deserialize, Serialize};
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("order.placed.v1")]
+struct OrderPlaced {}
+
+#[consumer(OrderPlaced, batch = 100)]
+async fn ship(_: &[OrderPlaced], _: &OrderPlaced) {}
+
+fn main() {}

@@ -1,0 +1,13 @@
+//! A slice of events needs `batch`.
+
+use relaybus::{Event, consumer};
+use serde::{Deserialize, Serialize};
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("order.placed.v1")]
+struct OrderPlaced {}
+
+#[consumer(OrderPlaced)]
+async fn ship(_: &[OrderPlaced]) {}
+
+fn main() {}
