@@ -12,6 +12,7 @@ mod compile;
 mod effort;
 mod events;
 mod figures;
+mod headline;
 mod labels;
 mod memory;
 #[cfg(feature = "mongodb")]
@@ -27,6 +28,7 @@ mod sqlite;
 use std::time::Duration;
 
 use figures::{Figure, Outcome};
+use headline::settings::Settings;
 use relaybus::BoxError;
 use results::Run;
 
@@ -62,6 +64,7 @@ fn main() -> Result<(), BoxError> {
                 .any(|wanted| group.starts_with(wanted.as_str()))
     };
     run_embedded(smoke, &is_wanted)?;
+    run_headline(smoke, &is_wanted)?;
     #[cfg(feature = "mongodb")]
     for (group, sides) in mongodb::GROUPS.iter().filter(|(name, _)| is_wanted(name)) {
         let measure = || mongodb::compare(sides, smoke);
@@ -135,11 +138,27 @@ fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), Box
     Ok(())
 }
 
-/// Runs one group and prints its results. Saves them too, except in a smoke run.
+/// Runs the wanted headline groups of SQLite and MongoDB.
+fn run_headline(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), BoxError> {
+    let settings: Settings = Settings::read(smoke)?;
+    let discard: bool = smoke || !settings.is_full_run();
+    if is_wanted("sqlite-headline") {
+        let measure = || headline::sqlite::run(&settings);
+        run_group("sqlite-headline", sqlite::version()?, discard, &measure)?;
+    }
+    #[cfg(feature = "mongodb")]
+    if is_wanted("mongodb-headline") {
+        let measure = || headline::mongodb::run(&settings);
+        run_group("mongodb-headline", mongodb::version()?, discard, &measure)?;
+    }
+    Ok(())
+}
+
+/// Runs one group and prints its results. Saves them too, unless `discard` is set.
 fn run_group(
     group: &str,
     software: String,
-    smoke: bool,
+    discard: bool,
     measure: &dyn Fn() -> Outcome,
 ) -> Result<(), BoxError> {
     let run: Run = Run::start(software);
@@ -150,7 +169,7 @@ fn run_group(
         println!("{label:<90} {:>14.2} {}", figure.value, figure.unit);
         rounds = rounds.max(figure.samples.len());
     }
-    if smoke {
+    if discard {
         return Ok(());
     }
     run.save(group, rounds, &figures, &[])

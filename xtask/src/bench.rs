@@ -30,6 +30,8 @@ const SERVERS: &[Service] = &[
 ];
 /// The group that needs peers.
 const PEERS: &str = "postgres-peers";
+/// The group that needs only the peers that run the headline workload.
+const HEADLINE: &str = "postgres-headline";
 
 /// A server that spends its time on queries, not on the disk; the benchmarks turn durability on
 /// where they want it.
@@ -64,6 +66,9 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     }
     if wants(PEERS) {
         command.env(peers::VARIABLE, peers::build()?);
+    }
+    if wants(HEADLINE) {
+        command.env(peers::VARIABLE, peers::build_for_headline()?);
     }
     let servers = Running::start(&wanted)?;
     let status = command

@@ -14,6 +14,8 @@ pub(crate) const VARIABLE: &str = "RELAYBUS_BENCH_PEERS";
 
 /// The peers in Rust.
 const CRATES: [&str; 3] = ["riverqueue", "graphile-worker-rs", "apalis"];
+/// The peers that run the headline workload.
+const HEADLINE_CRATES: [&str; 2] = ["riverqueue", "obix"];
 
 /// Builds every peer; the folder that has one entry for each that was built.
 ///
@@ -26,6 +28,20 @@ pub(crate) fn build() -> Result<PathBuf, Box<dyn Error>> {
     report("river", river(&folder));
     report("graphile-worker", graphile_worker(&folder));
     for name in CRATES {
+        report(name, of_a_crate(&folder, name));
+    }
+    Ok(folder)
+}
+
+/// Builds the peers of the headline workload, and returns the folder that holds their programs.
+///
+/// # Errors
+///
+/// When the folder cannot be created.
+pub(crate) fn build_for_headline() -> Result<PathBuf, Box<dyn Error>> {
+    let folder: PathBuf = workspace::target().join("peers");
+    fs::create_dir_all(&folder)?;
+    for name in HEADLINE_CRATES {
         report(name, of_a_crate(&folder, name));
     }
     Ok(folder)
@@ -73,6 +89,8 @@ fn of_a_crate(folder: &Path, name: &str) -> Result<(), Box<dyn Error>> {
         .args(["build", "--release", "--locked", "--target-dir"])
         .arg(&target)
         .current_dir(source(name))
+        // Otherwise the query macros in obix would connect to the database in `DATABASE_URL`.
+        .env("SQLX_OFFLINE", "true")
         // The variables that Cargo sets for this program are about another workspace.
         .env_remove("CARGO_MANIFEST_DIR"))?;
     fs::copy(

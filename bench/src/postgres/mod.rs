@@ -7,6 +7,7 @@ mod claims;
 mod cost;
 mod dispatch;
 mod drains;
+mod headline;
 mod keys;
 mod latency;
 mod peers;
@@ -22,12 +23,14 @@ mod workers;
 use relaybus::BoxError;
 
 use crate::events::runtime;
+use crate::headline::settings::Settings;
 use crate::results::Run;
 use report::Report;
 use server::Server;
 
 /// The groups, in the order in which they run.
 pub(crate) const GROUPS: &[&str] = &[
+    "postgres-headline",
     "postgres-publish",
     "postgres-dispatch",
     "postgres-slots",
@@ -47,7 +50,8 @@ pub(crate) const GROUPS: &[&str] = &[
 
 /// Those that take seconds even when they measure nothing: they wait for processes, or
 /// fill large tables.
-const SLOW: [&str; 5] = [
+const SLOW: [&str; 6] = [
+    "postgres-headline",
     "postgres-pages",
     "postgres-claims",
     "postgres-latency",
@@ -85,8 +89,14 @@ pub(crate) fn run(group: &str, smoke: bool) -> Result<(), BoxError> {
         let mut server = Server::connect().await?;
         let run: Run = Run::start(format!("PostgreSQL {}", server.version().await?));
         println!("running {group}");
-        let report = group_of(group, &mut server, &run, extent).await?;
-        if smoke { Ok(()) } else { report.keep(&run) }
+        let (report, discard): (Report, bool) = if group == "postgres-headline" {
+            let settings: Settings = Settings::read(smoke)?;
+            let report: Report = headline::run(&mut server, &settings).await?;
+            (report, smoke || !settings.is_full_run())
+        } else {
+            (group_of(group, &mut server, &run, extent).await?, smoke)
+        };
+        if discard { Ok(()) } else { report.keep(&run) }
     })
 }
 

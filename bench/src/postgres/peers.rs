@@ -20,7 +20,7 @@ use crate::processes::Started;
 use crate::results::Run;
 
 /// The variable with the folder of the built peers.
-const VARIABLE: &str = "RELAYBUS_BENCH_PEERS";
+pub(super) const VARIABLE: &str = "RELAYBUS_BENCH_PEERS";
 const DATABASE: &str = "bench_peers";
 /// Sessions and slots of relaybus, tuned: one more session than there are cores, each with nearly all
 /// that it can hold.

@@ -1,7 +1,18 @@
 //! The crate `riverqueue` beside relaybus.
 
+mod headline;
+#[allow(dead_code, reason = "this peer does not use the bulk upsert")]
+#[path = "../../order.rs"]
+mod order;
 #[path = "../../peer.rs"]
 mod peer;
+#[path = "../../publishers.rs"]
+mod publishers;
+#[path = "../../request.rs"]
+mod request;
+#[allow(dead_code, reason = "this peer does not use the bulk upsert")]
+#[path = "../../statements.rs"]
+mod statements;
 
 use std::time::Duration;
 
@@ -27,6 +38,9 @@ async fn noop(_: WorkContext, _: Job<Noop>) -> Result<WorkOutcome, Failure> {
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
+    if std::env::args().nth(1).as_deref() == Some("headline") {
+        return headline::run().await;
+    }
     let wanted = Wanted::read()?;
     let pool = PgPoolOptions::new()
         .max_connections(10)

@@ -1,0 +1,99 @@
+//! The headline workload on riverqueue: each job is completed in the transaction of its upsert.
+
+use std::time::Duration;
+
+use riverqueue::database::begin_postgres;
+use riverqueue::migrate::PostgresMigrator;
+use riverqueue::sqlx::{PgPool, postgres::PgPoolOptions};
+use riverqueue::{
+    Client, InsertOpts, Job, JobArgs, QueueConfig, WorkContext, WorkOutcome, Workers,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::order::Order;
+use crate::request::{Failure, Mode, POOL_SIZE, Request, wait_for_start};
+use crate::{publishers, statements};
+
+/// The default concurrency of relaybus.
+const WORKERS: usize = 10;
+/// The shortest cooldown that River allows. The default of 100 ms would cap ten workers at 100 jobs per second.
+const FETCH_COOLDOWN: Duration = Duration::from_millis(1);
+/// The poll interval of River's own benchmark.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Debug, Deserialize, JobArgs, Serialize)]
+#[river(kind = "order_placed")]
+struct OrderPlaced {
+    order: Order,
+}
+
+pub(crate) async fn run() -> Result<(), Failure> {
+    let request: Request = Request::read()?;
+    let pool: PgPool = PgPoolOptions::new()
+        .max_connections(POOL_SIZE)
+        // The pool of relaybus also skips this round trip.
+        .test_before_acquire(false)
+        .connect(&request.url)
+        .await?;
+    if request.mode != Mode::Handle {
+        PostgresMigrator::new(pool.clone()).migrate_up().await?;
+    }
+    let client: Client = client(&pool)?;
+    match request.mode {
+        Mode::Publish => {
+            wait_for_start()?;
+            let publish = move |order: Order| publish(client.clone(), pool.clone(), order);
+            let seconds: f64 = publishers::run(request.events, request.keys, publish).await?;
+            println!("{seconds}");
+            Ok(())
+        }
+        Mode::Fill => {
+            for orders in Order::batches(request.events, request.keys) {
+                let jobs = orders
+                    .into_iter()
+                    .map(|order| (OrderPlaced { order }, InsertOpts::default()));
+                client.insert_many(jobs).await?;
+            }
+            wait_for_start()
+        }
+        Mode::Handle => {
+            wait_for_start()?;
+            let _running = client.start()?;
+            std::future::pending().await
+        }
+    }
+}
+
+fn client(pool: &PgPool) -> Result<Client, Failure> {
+    let mut workers: Workers = Workers::new();
+    let handler_pool: PgPool = pool.clone();
+    workers.add_fn(move |context: WorkContext, job: Job<OrderPlaced>| {
+        handle(handler_pool.clone(), context, job)
+    })?;
+    let queue: QueueConfig = QueueConfig::new(WORKERS).with_fetch_poll_interval(POLL_INTERVAL);
+    Ok(Client::builder(pool.clone())
+        .workers(workers)
+        .fetch_cooldown(FETCH_COOLDOWN)
+        .queue("default", queue)
+        .build()?)
+}
+
+async fn handle(
+    pool: PgPool,
+    context: WorkContext,
+    job: Job<OrderPlaced>,
+) -> Result<WorkOutcome, Failure> {
+    let mut tx = begin_postgres(&pool).await?;
+    statements::add_one(&job.args.order, &mut tx).await?;
+    context.job_complete_tx(&mut tx).await?;
+    tx.commit().await?;
+    Ok(WorkOutcome::Complete)
+}
+
+async fn publish(client: Client, pool: PgPool, order: Order) -> Result<(), Failure> {
+    let mut tx = begin_postgres(&pool).await?;
+    statements::insert_order(&order, &mut tx).await?;
+    client.insert(OrderPlaced { order }).tx(&mut tx).await?;
+    tx.commit().await?;
+    Ok(())
+}

@@ -1,0 +1,77 @@
+//! The parts of the relaybus contenders that are the same on every store.
+
+use std::time::{Duration, Instant};
+
+use relaybus::store::{EventStore, Statistics};
+use relaybus::{BoxError, Event, EventBatch, RelayBus};
+use serde::{Deserialize, Serialize};
+
+use super::Cell;
+use super::drain::{self, TotalsReader};
+use super::order::Order;
+
+/// How long deliveries may remain in the store after all their effects are visible.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
+const FINISH_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The form of the relaybus handler.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum HandlerForm {
+    /// One transaction per event, which is the default.
+    Single,
+}
+
+/// The event of the workload.
+#[derive(Debug, Deserialize, Event, Serialize)]
+#[event("bench.order.placed.v1", key = key)]
+pub(crate) struct OrderPlaced {
+    key: String,
+    pub(crate) order: Order,
+}
+
+impl From<Order> for OrderPlaced {
+    fn from(order: Order) -> Self {
+        Self {
+            key: order.customer.clone(),
+            order,
+        }
+    }
+}
+
+/// Publishes the cell's backlog in bulk.
+pub(crate) async fn fill<S: EventStore>(bus: &RelayBus<S>, cell: Cell) -> Result<(), BoxError> {
+    for orders in Order::batches(cell.events, cell.keys()) {
+        let events: EventBatch = orders.into_iter().map(OrderPlaced::from).collect();
+        bus.publish_all_detached(events).await?;
+    }
+    Ok(())
+}
+
+/// Starts the bus and returns the seconds until it has handled the backlog.
+pub(crate) async fn drain<S: EventStore>(
+    bus: &RelayBus<S>,
+    reader: &mut impl TotalsReader,
+    cell: Cell,
+) -> Result<f64, BoxError> {
+    let started: Instant = Instant::now();
+    bus.start().await?;
+    drain::wait(reader, cell, started).await
+}
+
+/// Waits until no delivery remains, so that any duplicate shows in the totals. Then stops the bus, which
+/// closes its store.
+pub(crate) async fn finish<S: EventStore>(bus: &RelayBus<S>) -> Result<(), BoxError> {
+    let started: Instant = Instant::now();
+    loop {
+        let statistics: Statistics = bus.statistics().await?;
+        let remaining: u64 = statistics.pending + statistics.processing + statistics.dead;
+        if remaining == 0 {
+            bus.stop().await?;
+            return Ok(());
+        }
+        if started.elapsed() > FINISH_TIMEOUT {
+            return Err(format!("{remaining} deliveries remain after the drain").into());
+        }
+        tokio::time::sleep(FINISH_POLL_INTERVAL).await;
+    }
+}

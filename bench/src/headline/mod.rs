@@ -1,0 +1,209 @@
+//! The headline workload: publish an event in the transaction that inserts an order, then handle each
+//! event exactly once with an upsert.
+//!
+//! A *cell* is one contender in one scenario and one phase. This module runs the cells of a database in
+//! interleaved rounds and computes their medians and ratios.
+
+pub(crate) mod bus;
+pub(crate) mod drain;
+#[cfg(feature = "mongodb")]
+pub(crate) mod mongodb;
+#[path = "../../peers/order.rs"]
+pub(crate) mod order;
+#[cfg(any(feature = "mongodb", feature = "postgres"))]
+pub(crate) mod proxy;
+#[path = "../../peers/publishers.rs"]
+pub(crate) mod publishers;
+pub(crate) mod settings;
+pub(crate) mod sqlite;
+
+use relaybus::BoxError;
+
+use crate::figures::{Figure, Outcome};
+use settings::Settings;
+
+/// The number of events per transaction in the hand-written relays.
+pub(crate) const RELAY_BATCH: usize = 100;
+/// The contenders that the others are compared with.
+const BASELINES: [&str; 2] = ["riverqueue", "hand-written"];
+/// The names of the scenarios, in the order in which they run.
+const SCENARIOS: [(Scenario, &str); 4] = [
+    (Scenario::Local, "local"),
+    (Scenario::Latency, "latency"),
+    (Scenario::HotKey, "hot-key"),
+    (Scenario::RoundTrips, "round-trips"),
+];
+/// The names of the phases, in the order in which they run.
+const PHASES: [(Phase, &str); 2] = [(Phase::Publish, "publish"), (Phase::Handle, "handle")];
+
+/// The conditions of a measurement.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Scenario {
+    /// A direct connection and 1,000 ordering keys.
+    Local,
+    /// A proxy adds 1 ms to each round trip.
+    Latency,
+    /// All events have the same ordering key.
+    HotKey,
+    /// A proxy counts round trips and adds no delay. This scenario runs only in the first round.
+    RoundTrips,
+}
+
+/// The half of the workload that is timed.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Phase {
+    Publish,
+    Handle,
+}
+
+/// An implementation of the workload, with the default number of events for each scenario that it runs.
+#[derive(Debug)]
+pub(crate) struct Contender<K: 'static> {
+    pub(crate) name: &'static str,
+    pub(crate) kind: K,
+    pub(crate) publish: &'static [(Scenario, usize)],
+    pub(crate) handle: &'static [(Scenario, usize)],
+}
+
+/// What one measurement does.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cell {
+    pub(crate) scenario: Scenario,
+    pub(crate) phase: Phase,
+    pub(crate) events: usize,
+}
+
+impl Cell {
+    /// The number of ordering keys.
+    pub(crate) fn keys(self) -> usize {
+        if self.scenario == Scenario::HotKey {
+            1
+        } else {
+            1_000
+        }
+    }
+}
+
+/// The result of one cell in one round.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Measurement {
+    pub(crate) seconds: f64,
+    /// The number of round trips, if the connections went through a proxy.
+    pub(crate) round_trips: Option<u64>,
+}
+
+/// Runs the selected cells in interleaved rounds. `measure` runs one cell on an empty database.
+pub(crate) async fn compare<K: Copy>(
+    contenders: &[&Contender<K>],
+    settings: &Settings,
+    mut measure: impl AsyncFnMut(K, Cell) -> Result<Measurement, BoxError>,
+) -> Outcome {
+    let mut all: Vec<Series<K>> = select(contenders, settings);
+    if all.is_empty() {
+        println!("no cell of this group matches the `RELAYBUS_BENCH_*` filters");
+    }
+    for round in 1..=settings.rounds {
+        for series in &mut all {
+            if round > 1 && series.cell.scenario == Scenario::RoundTrips {
+                continue;
+            }
+            let name: String = series.name();
+            let measured: Measurement = measure(series.kind, series.cell)
+                .await
+                .map_err(|error| format!("{name}: {error}"))?;
+            println!(
+                "round {round}, {name}: {} events in {:.2} s",
+                series.cell.events, measured.seconds
+            );
+            series.rounds.push(measured);
+        }
+    }
+    Ok(all.iter().flat_map(|series| series.figures(&all)).collect())
+}
+
+fn select<K: Copy>(contenders: &[&Contender<K>], settings: &Settings) -> Vec<Series<K>> {
+    let mut selected: Vec<Series<K>> = Vec::new();
+    for (scenario, scenario_name) in SCENARIOS {
+        for (phase, phase_name) in PHASES {
+            for contender in contenders {
+                let defaults: &[(Scenario, usize)] = match phase {
+                    Phase::Publish => contender.publish,
+                    Phase::Handle => contender.handle,
+                };
+                if let Some(&(_, default)) = defaults.iter().find(|entry| entry.0 == scenario)
+                    && settings.selects(contender.name, scenario_name, phase_name)
+                {
+                    selected.push(Series {
+                        column: format!("{scenario_name}, {phase_name}"),
+                        contender: contender.name,
+                        kind: contender.kind,
+                        cell: Cell {
+                            scenario,
+                            phase,
+                            events: settings.events(default),
+                        },
+                        rounds: Vec::new(),
+                    });
+                }
+            }
+        }
+    }
+    selected
+}
+
+/// A cell and its measurements.
+struct Series<K> {
+    /// The names of the scenario and the phase. Only cells of the same column are compared.
+    column: String,
+    contender: &'static str,
+    kind: K,
+    cell: Cell,
+    rounds: Vec<Measurement>,
+}
+
+impl<K> Series<K> {
+    fn name(&self) -> String {
+        format!("{}: {}", self.column, self.contender)
+    }
+
+    fn figures(&self, all: &[Self]) -> Vec<Figure> {
+        let name: String = self.name();
+        if self.cell.scenario == Scenario::RoundTrips {
+            let count: Option<u64> = self.rounds.first().and_then(|round| round.round_trips);
+            let per_event = |count: u64| count as f64 / self.cell.events as f64;
+            return Vec::from_iter(
+                count.map(|count| Figure::new(&name, per_event(count), "per event")),
+            );
+        }
+        let rate: f64 = median(self.rates());
+        let mut figures: Vec<Figure> = vec![Figure::rate(&name, rate).with_samples(self.rates())];
+        for other in all {
+            if other.column == self.column
+                && other.contender != self.contender
+                && BASELINES.contains(&other.contender)
+            {
+                let ratio: f64 = rate / median(other.rates());
+                figures.push(Figure::ratio(
+                    &format!("{name} / {}", other.contender),
+                    ratio,
+                ));
+            }
+        }
+        figures
+    }
+
+    fn rates(&self) -> Vec<f64> {
+        let events: f64 = self.cell.events as f64;
+        self.rounds
+            .iter()
+            .map(|round| events / round.seconds)
+            .collect()
+    }
+}
+
+/// The middle value, or the lower of the two middle values.
+pub(crate) fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    let middle: usize = values.len().saturating_sub(1) / 2;
+    values.get(middle).copied().unwrap_or(0.0)
+}

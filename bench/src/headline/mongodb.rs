@@ -1,0 +1,309 @@
+//! The group `mongodb-headline`: relaybus and a hand-written outbox, both with a majority write concern.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use futures_util::TryStreamExt as _;
+use mongodb::bson::{Document, doc};
+use mongodb::options::{ClientOptions, WriteConcern};
+use mongodb::{Client, ClientSession, Collection, Database};
+use relaybus::store::{EventStore as _, IsolationLevel};
+use relaybus::{BoxError, RelayBus, State, consumer, handlers};
+use relaybus_stores::mongodb::{MongoOptions, MongoStore};
+use serde::{Deserialize, Serialize};
+
+use super::Scenario::{HotKey, Local, RoundTrips};
+use super::bus::{self, HandlerForm, OrderPlaced};
+use super::drain::{self, TotalsReader};
+use super::order::{Order, Total};
+use super::proxy::Link;
+use super::settings::Settings;
+use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, publishers};
+use crate::events::runtime;
+use crate::figures::Outcome;
+
+const URL_VARIABLE: &str = "RELAYBUS_BENCH_MONGODB_URL";
+const DATABASE: &str = "relaybus_bench_headline";
+const ORDERS: &str = "orders";
+const TOTALS: &str = "totals";
+const OUTBOX: &str = "outbox";
+/// Enough connections for ten handlers and the store's own work. The driver's default is 10.
+const POOL_SIZE: u32 = 20;
+/// How often a publisher's transaction may run on the hot key, where write conflicts are certain.
+const HOT_KEY_ATTEMPTS: u32 = 1_000;
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Relaybus(HandlerForm),
+    HandWritten,
+}
+
+const CONTENDERS: &[&Contender<Kind>] = &[
+    &Contender {
+        name: "relaybus",
+        kind: Kind::Relaybus(HandlerForm::Single),
+        publish: &[(Local, 600), (HotKey, 160)],
+        handle: &[(Local, 600), (HotKey, 250), (RoundTrips, 600)],
+    },
+    &Contender {
+        name: "hand-written",
+        kind: Kind::HandWritten,
+        publish: &[(Local, 1_000), (HotKey, 1_000)],
+        handle: &[(Local, 2_000), (HotKey, 2_000), (RoundTrips, 1_000)],
+    },
+];
+
+/// A document of the hand-written outbox.
+#[derive(Debug, Deserialize, Serialize)]
+struct OutboxEntry {
+    #[serde(rename = "_id")]
+    id: i64,
+    order: Order,
+}
+
+impl From<Order> for OutboxEntry {
+    fn from(order: Order) -> Self {
+        Self {
+            id: order.id,
+            order,
+        }
+    }
+}
+
+/// Runs the group.
+pub(crate) fn run(settings: &Settings) -> Outcome {
+    let url: String = std::env::var(URL_VARIABLE).map_err(|_| {
+        format!("`{URL_VARIABLE}` is not set: run `cargo xtask bench mongodb-headline`")
+    })?;
+    runtime()?.block_on(async {
+        let mut direct: Database = connect(&url).await?;
+        let measure = async |kind: Kind, cell: Cell| measure(&url, &mut direct, kind, cell).await;
+        let outcome: Outcome = compare(CONTENDERS, settings, measure).await;
+        direct.drop().await?;
+        outcome
+    })
+}
+
+async fn connect(url: &str) -> Result<Database, BoxError> {
+    let mut options: ClientOptions = ClientOptions::parse(url).await?;
+    options.write_concern = Some(WriteConcern::majority());
+    options.max_pool_size = Some(POOL_SIZE);
+    // Otherwise the driver would discover the server's own address and bypass the proxy.
+    options.direct_connection = Some(true);
+    Ok(Client::with_options(options)?.database(DATABASE))
+}
+
+async fn measure(
+    url: &str,
+    direct: &mut Database,
+    kind: Kind,
+    cell: Cell,
+) -> Result<Measurement, BoxError> {
+    Database::drop(direct).await?;
+    for collection in [ORDERS, TOTALS, OUTBOX] {
+        direct.create_collection(collection).await?;
+    }
+    let link: Link = Link::open(url, cell.scenario)?;
+    let database: Database = connect(&link.url).await?;
+    let measured: Measurement = match kind {
+        Kind::Relaybus(form) => relaybus(&database, &link, form, direct, cell).await?,
+        Kind::HandWritten => hand_written(&database, &link, direct, cell).await?,
+    };
+    database.client().clone().shutdown().immediate(true).await;
+    if cell.phase == Phase::Handle {
+        drain::verify(direct, cell).await?;
+    }
+    Ok(measured)
+}
+
+async fn relaybus(
+    database: &Database,
+    link: &Link,
+    form: HandlerForm,
+    reader: &mut Database,
+    cell: Cell,
+) -> Result<Measurement, BoxError> {
+    let store: MongoStore = MongoOptions::new()
+        .database(DATABASE)
+        .with_client(database.client().clone())?;
+    store.setup().await?;
+    let builder = RelayBus::builder(store.clone()).provide(database.clone());
+    let bus: RelayBus<MongoStore> = match form {
+        HandlerForm::Single => builder.handlers(handlers![add_single]),
+    }
+    .build()?;
+    if cell.phase == Phase::Publish {
+        let publish = move |order: Order| publish(bus.clone(), order, cell.scenario == HotKey);
+        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
+        store.close().await?;
+        return Ok(Measurement {
+            seconds,
+            round_trips: None,
+        });
+    }
+    bus::fill(&bus, cell).await?;
+    link.take_round_trips();
+    let seconds: f64 = bus::drain(&bus, reader, cell).await?;
+    let round_trips: Option<u64> = link.take_round_trips();
+    bus::finish(&bus).await?;
+    Ok(Measurement {
+        seconds,
+        round_trips,
+    })
+}
+
+async fn publish(
+    bus: RelayBus<MongoStore>,
+    order: Order,
+    is_hot_key: bool,
+) -> Result<(), BoxError> {
+    if is_hot_key {
+        return bus
+            .transaction_at(
+                IsolationLevel::RepeatableRead,
+                HOT_KEY_ATTEMPTS,
+                async |tx| {
+                    insert_order(bus.store().db(), &order, tx).await?;
+                    bus.publish(tx, OrderPlaced::from(order.clone())).await?;
+                    Ok(())
+                },
+            )
+            .await;
+    }
+    bus.transaction(async |tx| -> Result<(), BoxError> {
+        insert_order(bus.store().db(), &order, tx).await?;
+        bus.publish(tx, OrderPlaced::from(order)).await?;
+        Ok(())
+    })
+    .await
+}
+
+#[consumer(OrderPlaced, id = "mongodb.totals.single", transactional)]
+async fn add_single(
+    event: &OrderPlaced,
+    session: &mut ClientSession,
+    database: State<Database>,
+) -> mongodb::error::Result<()> {
+    add_one(&database, &event.order, session).await
+}
+
+async fn hand_written(
+    database: &Database,
+    link: &Link,
+    reader: &mut Database,
+    cell: Cell,
+) -> Result<Measurement, BoxError> {
+    let database: Database = database.clone();
+    if cell.phase == Phase::Publish {
+        let publish = move |order: Order| publish_by_hand(database.clone(), order);
+        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
+        return Ok(Measurement {
+            seconds,
+            round_trips: None,
+        });
+    }
+    let outbox: Collection<OutboxEntry> = database.collection(OUTBOX);
+    for orders in Order::batches(cell.events, cell.keys()) {
+        outbox
+            .insert_many(orders.into_iter().map(OutboxEntry::from))
+            .await?;
+    }
+    link.take_round_trips();
+    let started: Instant = Instant::now();
+    let relay = async { tokio::spawn(relay(database)).await? };
+    let (seconds, ()): (f64, ()) = tokio::try_join!(drain::wait(reader, cell, started), relay)?;
+    Ok(Measurement {
+        seconds,
+        round_trips: link.take_round_trips(),
+    })
+}
+
+async fn publish_by_hand(database: Database, order: Order) -> Result<(), BoxError> {
+    let outbox: Collection<OutboxEntry> = database.collection(OUTBOX);
+    let mut session: ClientSession = database.client().start_session().await?;
+    session.start_transaction().await?;
+    insert_order(&database, &order, &mut session).await?;
+    outbox
+        .insert_one(OutboxEntry::from(order))
+        .session(&mut session)
+        .await?;
+    Ok(session.commit_transaction().await?)
+}
+
+/// Handles the outbox in transactions of [`RELAY_BATCH`] events until it is empty.
+async fn relay(database: Database) -> Result<(), BoxError> {
+    let outbox: Collection<OutboxEntry> = database.collection(OUTBOX);
+    let mut session: ClientSession = database.client().start_session().await?;
+    loop {
+        let oldest = outbox
+            .find(doc! {})
+            .sort(doc! { "_id": 1 })
+            .limit(RELAY_BATCH as i64);
+        let entries: Vec<OutboxEntry> = oldest.await?.try_collect().await?;
+        if entries.is_empty() {
+            return Ok(());
+        }
+        session.start_transaction().await?;
+        for entry in &entries {
+            add_one(&database, &entry.order, &mut session).await?;
+        }
+        let ids: Vec<i64> = entries.iter().map(|entry| entry.id).collect();
+        outbox
+            .delete_many(doc! { "_id": { "$in": ids } })
+            .session(&mut session)
+            .await?;
+        session.commit_transaction().await?;
+    }
+}
+
+async fn insert_order(
+    database: &Database,
+    order: &Order,
+    session: &mut ClientSession,
+) -> mongodb::error::Result<()> {
+    let orders: Collection<Document> = database.collection(ORDERS);
+    let document: Document =
+        doc! { "_id": order.id, "customer": &order.customer, "amount": order.amount };
+    orders.insert_one(document).session(session).await?;
+    Ok(())
+}
+
+async fn add_one(
+    database: &Database,
+    order: &Order,
+    session: &mut ClientSession,
+) -> mongodb::error::Result<()> {
+    let totals: Collection<Document> = database.collection(TOTALS);
+    let update: Document = doc! { "$inc": { "amount": order.amount, "events": 1_i64 } };
+    totals
+        .update_one(doc! { "_id": &order.customer }, update)
+        .upsert(true)
+        .session(session)
+        .await?;
+    Ok(())
+}
+
+impl TotalsReader for Database {
+    async fn handled(&mut self) -> Result<i64, BoxError> {
+        let totals: Collection<Document> = self.collection(TOTALS);
+        let sum: Document = doc! { "$group": { "_id": null, "events": { "$sum": "$events" } } };
+        match totals.aggregate([sum]).await?.try_next().await? {
+            Some(result) => Ok(result.get_i64("events")?),
+            None => Ok(0),
+        }
+    }
+
+    async fn rows(&mut self) -> Result<BTreeMap<String, Total>, BoxError> {
+        let totals: Collection<Document> = self.collection(TOTALS);
+        let documents: Vec<Document> = totals.find(doc! {}).await?.try_collect().await?;
+        let mut rows: BTreeMap<String, Total> = BTreeMap::new();
+        for document in documents {
+            let total: Total = Total {
+                amount: document.get_i64("amount")?,
+                events: document.get_i64("events")?,
+            };
+            rows.insert(document.get_str("_id")?.to_owned(), total);
+        }
+        Ok(rows)
+    }
+}

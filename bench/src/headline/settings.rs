@@ -1,0 +1,73 @@
+//! The environment variables that select and size the cells of the headline groups.
+
+use std::num::NonZeroUsize;
+
+use relaybus::BoxError;
+
+const DEFAULT_ROUNDS: usize = 5;
+/// The number of events per cell in a smoke run.
+const SMOKE_EVENTS: usize = 120;
+
+/// Which cells run, how often, and with how many events.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    pub(crate) rounds: usize,
+    events: Option<usize>,
+    contenders: Option<String>,
+    scenarios: Option<String>,
+    phases: Option<String>,
+}
+
+impl Settings {
+    /// Reads the environment.
+    pub(crate) fn read(smoke: bool) -> Result<Self, BoxError> {
+        let default_rounds: usize = if smoke { 1 } else { DEFAULT_ROUNDS };
+        Ok(Self {
+            rounds: number("RELAYBUS_BENCH_ROUNDS")?.unwrap_or(default_rounds),
+            events: number("RELAYBUS_BENCH_EVENTS")?.or(smoke.then_some(SMOKE_EVENTS)),
+            contenders: text("RELAYBUS_BENCH_CONTENDERS"),
+            scenarios: text("RELAYBUS_BENCH_SCENARIOS"),
+            phases: text("RELAYBUS_BENCH_PHASES"),
+        })
+    }
+
+    /// Whether every cell runs at its default size. Only such a run replaces the saved results.
+    pub(crate) fn is_full_run(&self) -> bool {
+        self.events.is_none()
+            && self.contenders.is_none()
+            && self.scenarios.is_none()
+            && self.phases.is_none()
+    }
+
+    /// Whether the cell with these names passes the filters.
+    pub(crate) fn selects(&self, contender: &str, scenario: &str, phase: &str) -> bool {
+        allows(self.contenders.as_deref(), contender)
+            && allows(self.scenarios.as_deref(), scenario)
+            && allows(self.phases.as_deref(), phase)
+    }
+
+    /// The number of events for a cell with this default.
+    pub(crate) fn events(&self, default: usize) -> usize {
+        self.events.unwrap_or(default)
+    }
+}
+
+fn allows(filter: Option<&str>, name: &str) -> bool {
+    filter.is_none_or(|list| list.split(',').any(|entry| entry.trim() == name))
+}
+
+fn number(variable: &str) -> Result<Option<usize>, BoxError> {
+    let Some(value) = text(variable) else {
+        return Ok(None);
+    };
+    let parsed: NonZeroUsize = value
+        .parse()
+        .map_err(|_| format!("`{variable}` is `{value}`: set it to a positive whole number"))?;
+    Ok(Some(parsed.get()))
+}
+
+fn text(variable: &str) -> Option<String> {
+    std::env::var(variable)
+        .ok()
+        .filter(|value| !value.is_empty())
+}

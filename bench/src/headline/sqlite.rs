@@ -1,0 +1,219 @@
+//! The group `sqlite-headline`: relaybus and a hand-written outbox, both in WAL mode with
+//! `synchronous = NORMAL`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use relaybus::store::EventStore as _;
+use relaybus::{BoxError, RelayBus, consumer, handlers};
+use relaybus_stores::SqliteStore;
+use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
+use sqlx::{ConnectOptions as _, Connection as _, Executor as _, SqliteConnection, SqlitePool};
+use tempfile::TempDir;
+
+use super::Scenario::{HotKey, Local};
+use super::bus::{self, HandlerForm, OrderPlaced};
+use super::drain::{self, TotalsReader};
+use super::order::{Order, Total};
+use super::settings::Settings;
+use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, publishers};
+use crate::events::runtime;
+use crate::figures::Outcome;
+
+const TABLES: &str = "\
+    CREATE TABLE orders (id INTEGER PRIMARY KEY, customer TEXT NOT NULL, amount INTEGER NOT NULL);
+    CREATE TABLE totals (customer TEXT PRIMARY KEY, amount INTEGER NOT NULL, events INTEGER NOT NULL);
+    CREATE TABLE outbox (id INTEGER PRIMARY KEY, payload TEXT NOT NULL);";
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Relaybus(HandlerForm),
+    HandWritten,
+}
+
+const CONTENDERS: &[&Contender<Kind>] = &[
+    &Contender {
+        name: "relaybus",
+        kind: Kind::Relaybus(HandlerForm::Single),
+        publish: &[(Local, 4_000), (HotKey, 4_000)],
+        handle: &[(Local, 4_000), (HotKey, 4_000)],
+    },
+    &Contender {
+        name: "hand-written",
+        kind: Kind::HandWritten,
+        publish: &[(Local, 6_000), (HotKey, 6_000)],
+        handle: &[(Local, 25_000), (HotKey, 25_000)],
+    },
+];
+
+/// Runs the group.
+pub(crate) fn run(settings: &Settings) -> Outcome {
+    runtime()?.block_on(compare(CONTENDERS, settings, measure))
+}
+
+async fn measure(kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
+    let folder: TempDir = tempfile::tempdir()?;
+    let path: PathBuf = folder.path().join("headline.db");
+    let mut reader: SqliteConnection = options(&path).connect().await?;
+    reader.execute(TABLES).await?;
+    let seconds: f64 = match kind {
+        Kind::Relaybus(form) => relaybus(&path, form, &mut reader, cell).await?,
+        Kind::HandWritten => hand_written(&path, &mut reader, cell).await?,
+    };
+    if cell.phase == Phase::Handle {
+        drain::verify(&mut reader, cell).await?;
+    }
+    reader.close().await?;
+    Ok(Measurement {
+        seconds,
+        round_trips: None,
+    })
+}
+
+fn options(path: &Path) -> SqliteConnectOptions {
+    SqliteConnectOptions::new()
+        .filename(path)
+        .create_if_missing(true)
+        .journal_mode(SqliteJournalMode::Wal)
+        .synchronous(SqliteSynchronous::Normal)
+        .disable_statement_logging()
+}
+
+async fn relaybus(
+    path: &Path,
+    form: HandlerForm,
+    reader: &mut SqliteConnection,
+    cell: Cell,
+) -> Result<f64, BoxError> {
+    let store: SqliteStore = SqliteStore::open(path).await?;
+    store.setup().await?;
+    let builder = RelayBus::builder(store.clone());
+    let bus: RelayBus<SqliteStore> = match form {
+        HandlerForm::Single => builder.handlers(handlers![add_single]),
+    }
+    .build()?;
+    if cell.phase == Phase::Publish {
+        let publish = move |order: Order| publish(bus.clone(), order);
+        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
+        store.close().await?;
+        return Ok(seconds);
+    }
+    bus::fill(&bus, cell).await?;
+    let seconds: f64 = bus::drain(&bus, reader, cell).await?;
+    bus::finish(&bus).await?;
+    Ok(seconds)
+}
+
+async fn publish(bus: RelayBus<SqliteStore>, order: Order) -> Result<(), BoxError> {
+    bus.transaction(async |tx| -> Result<(), BoxError> {
+        insert_order(&order, tx).await?;
+        bus.publish(tx, OrderPlaced::from(order)).await?;
+        Ok(())
+    })
+    .await
+}
+
+#[consumer(OrderPlaced, id = "sqlite.totals.single", transactional)]
+async fn add_single(event: &OrderPlaced, tx: &mut SqliteConnection) -> Result<(), sqlx::Error> {
+    add_one(&event.order, tx).await
+}
+
+async fn hand_written(
+    path: &Path,
+    reader: &mut SqliteConnection,
+    cell: Cell,
+) -> Result<f64, BoxError> {
+    if cell.phase == Phase::Publish {
+        // SQLite has one writer, so queueing for one connection is faster than competing for the lock.
+        let pool: SqlitePool = SqlitePoolOptions::new()
+            .max_connections(1)
+            .test_before_acquire(false)
+            .connect_with(options(path))
+            .await?;
+        let shared: SqlitePool = pool.clone();
+        let publish = move |order: Order| publish_by_hand(shared.clone(), order);
+        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
+        pool.close().await;
+        return Ok(seconds);
+    }
+    let mut connection: SqliteConnection = options(path).connect().await?;
+    for orders in Order::batches(cell.events, cell.keys()) {
+        sqlx::query("INSERT INTO outbox (payload) SELECT value FROM json_each($1)")
+            .bind(serde_json::to_string(&orders)?)
+            .execute(&mut connection)
+            .await?;
+    }
+    let started: Instant = Instant::now();
+    let relay = async { tokio::spawn(relay(connection)).await? };
+    let (seconds, ()): (f64, ()) = tokio::try_join!(drain::wait(reader, cell, started), relay)?;
+    Ok(seconds)
+}
+
+async fn publish_by_hand(pool: SqlitePool, order: Order) -> Result<(), BoxError> {
+    let mut tx = pool.begin_with("BEGIN IMMEDIATE").await?;
+    insert_order(&order, &mut tx).await?;
+    sqlx::query("INSERT INTO outbox (payload) VALUES ($1)")
+        .bind(serde_json::to_string(&order)?)
+        .execute(&mut *tx)
+        .await?;
+    Ok(tx.commit().await?)
+}
+
+/// Handles the outbox in transactions of [`RELAY_BATCH`] events until it is empty.
+async fn relay(mut connection: SqliteConnection) -> Result<(), BoxError> {
+    loop {
+        let mut tx = connection.begin_with("BEGIN IMMEDIATE").await?;
+        let rows: Vec<(i64, String)> =
+            sqlx::query_as("SELECT id, payload FROM outbox ORDER BY id LIMIT $1")
+                .bind(RELAY_BATCH as i64)
+                .fetch_all(&mut *tx)
+                .await?;
+        let Some(&(last, _)) = rows.last() else {
+            return Ok(tx.commit().await?);
+        };
+        for (_, payload) in &rows {
+            let order: Order = serde_json::from_str(payload)?;
+            add_one(&order, &mut tx).await?;
+        }
+        sqlx::query("DELETE FROM outbox WHERE id <= $1")
+            .bind(last)
+            .execute(&mut *tx)
+            .await?;
+        tx.commit().await?;
+    }
+}
+
+async fn insert_order(order: &Order, tx: &mut SqliteConnection) -> Result<(), sqlx::Error> {
+    sqlx::query("INSERT INTO orders (id, customer, amount) VALUES ($1, $2, $3)")
+        .bind(order.id)
+        .bind(&order.customer)
+        .bind(order.amount)
+        .execute(tx)
+        .await?;
+    Ok(())
+}
+
+async fn add_one(order: &Order, tx: &mut SqliteConnection) -> Result<(), sqlx::Error> {
+    sqlx::query(
+        "INSERT INTO totals (customer, amount, events) VALUES ($1, $2, 1) \
+         ON CONFLICT (customer) DO UPDATE SET amount = amount + excluded.amount, events = events + 1",
+    )
+    .bind(&order.customer)
+    .bind(order.amount)
+    .execute(tx)
+    .await?;
+    Ok(())
+}
+
+impl TotalsReader for SqliteConnection {
+    async fn handled(&mut self) -> Result<i64, BoxError> {
+        let query = sqlx::query_scalar("SELECT coalesce(sum(events), 0) FROM totals");
+        Ok(query.fetch_one(self).await?)
+    }
+
+    async fn rows(&mut self) -> Result<BTreeMap<String, Total>, BoxError> {
+        let query = sqlx::query_as("SELECT customer, amount, events FROM totals");
+        Ok(drain::by_customer(query.fetch_all(self).await?))
+    }
+}

@@ -1,0 +1,63 @@
+//! The headline workload on relaybus, with default settings.
+
+use relaybus::store::EventStore as _;
+use relaybus::{BoxError, RelayBus, consumer, handlers};
+use relaybus_stores::PostgresStore;
+use sqlx::PgConnection;
+
+use super::statements;
+use super::testbed::Testbed;
+use crate::headline::bus::{self, HandlerForm, OrderPlaced};
+use crate::headline::order::Order;
+use crate::headline::{Cell, Measurement, Phase, publishers};
+
+/// Runs the testbed's cell.
+pub(super) async fn measure(
+    testbed: &mut Testbed,
+    form: HandlerForm,
+) -> Result<Measurement, BoxError> {
+    let cell: Cell = testbed.cell;
+    if cell.phase == Phase::Handle {
+        let publisher: RelayBus<PostgresStore> = open(&testbed.url, form).await?;
+        bus::fill(&publisher, cell).await?;
+        publisher.store().close().await?;
+    }
+    let bus: RelayBus<PostgresStore> = open(&testbed.link.url, form).await?;
+    testbed.settle().await?;
+    if cell.phase == Phase::Publish {
+        let shared: RelayBus<PostgresStore> = bus.clone();
+        let publish = move |order: Order| publish(shared.clone(), order);
+        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
+        let measured: Measurement = testbed.measurement(seconds);
+        bus.store().close().await?;
+        return Ok(measured);
+    }
+    let seconds: f64 = bus::drain(&bus, &mut testbed.connection, cell).await?;
+    let measured: Measurement = testbed.measurement(seconds);
+    bus::finish(&bus).await?;
+    Ok(measured)
+}
+
+async fn open(url: &str, form: HandlerForm) -> Result<RelayBus<PostgresStore>, BoxError> {
+    let store: PostgresStore = PostgresStore::builder(url).build()?;
+    store.setup().await?;
+    let builder = RelayBus::builder(store);
+    let builder = match form {
+        HandlerForm::Single => builder.handlers(handlers![add_single]),
+    };
+    Ok(builder.build()?)
+}
+
+async fn publish(bus: RelayBus<PostgresStore>, order: Order) -> Result<(), BoxError> {
+    bus.transaction(async |tx| -> Result<(), BoxError> {
+        statements::insert_order(&order, tx).await?;
+        bus.publish(tx, OrderPlaced::from(order)).await?;
+        Ok(())
+    })
+    .await
+}
+
+#[consumer(OrderPlaced, id = "postgres.totals.single", transactional)]
+async fn add_single(event: &OrderPlaced, tx: &mut PgConnection) -> Result<(), sqlx::Error> {
+    statements::add_one(&event.order, tx).await
+}

@@ -1,0 +1,98 @@
+//! The database of one measurement, with the application's tables.
+
+use std::collections::BTreeMap;
+
+use relaybus::BoxError;
+use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection};
+
+use crate::headline::drain::{self, TotalsReader};
+use crate::headline::order::Total;
+use crate::headline::proxy::Link;
+use crate::headline::{Cell, Measurement, Phase};
+
+pub(super) const DATABASE: &str = "bench_headline";
+
+/// Recreating the schema is much faster than recreating the database. The first statement ends the
+/// connections that an earlier contender left behind.
+const RESET: &str = "\
+    SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+        WHERE datname = current_database() AND pid <> pg_backend_pid();
+    DROP SCHEMA public CASCADE;
+    CREATE SCHEMA public;
+    CREATE TABLE orders (id bigint PRIMARY KEY, customer text NOT NULL, amount bigint NOT NULL);
+    CREATE TABLE totals (customer text PRIMARY KEY, amount bigint NOT NULL, events bigint NOT NULL);";
+
+/// An empty database and the connections to it.
+pub(super) struct Testbed {
+    pub(super) cell: Cell,
+    /// The direct URL, for work that is not measured.
+    pub(super) url: String,
+    /// The link for the work that is measured.
+    pub(super) link: Link,
+    /// A direct connection that no contender uses while it is measured.
+    pub(super) connection: PgConnection,
+}
+
+impl Testbed {
+    /// Drops everything in the database and creates the application's tables.
+    pub(super) async fn empty(url: String, cell: Cell) -> Result<Self, BoxError> {
+        let mut connection: PgConnection = PgConnection::connect(&url).await?;
+        connection.execute(RESET).await?;
+        let link: Link = Link::open(&url, cell.scenario)?;
+        Ok(Self {
+            cell,
+            url,
+            link,
+            connection,
+        })
+    }
+
+    /// Updates the statistics of the tables that hold a backlog, writes a checkpoint and resets the count
+    /// of round trips. Call it just before the measurement.
+    pub(super) async fn settle(&mut self) -> Result<(), BoxError> {
+        // Statistics that say a table is empty would cause sequential scans as the table grows.
+        let filled: Option<String> = sqlx::query_scalar(
+            "SELECT string_agg(oid::regclass::text, ', ') FROM pg_class \
+             WHERE relnamespace = 'public'::regnamespace AND relkind = 'r' AND pg_relation_size(oid) > 0",
+        )
+        .fetch_one(&mut self.connection)
+        .await?;
+        if let Some(tables) = filled {
+            let vacuum: String = format!("VACUUM ANALYZE {tables}");
+            self.connection
+                .execute(sqlx::raw_sql(AssertSqlSafe(vacuum)))
+                .await?;
+        }
+        self.connection.execute("CHECKPOINT").await?;
+        self.link.take_round_trips();
+        Ok(())
+    }
+
+    /// The result of a measurement that has just ended.
+    pub(super) fn measurement(&self, seconds: f64) -> Measurement {
+        Measurement {
+            seconds,
+            round_trips: self.link.take_round_trips(),
+        }
+    }
+
+    /// Checks the totals after a drain, and closes the connection.
+    pub(super) async fn verify(mut self) -> Result<(), BoxError> {
+        if self.cell.phase == Phase::Handle {
+            drain::verify(&mut self.connection, self.cell).await?;
+        }
+        Ok(self.connection.close().await?)
+    }
+}
+
+impl TotalsReader for PgConnection {
+    async fn handled(&mut self) -> Result<i64, BoxError> {
+        let query = sqlx::query_scalar("SELECT coalesce(sum(events), 0)::bigint FROM totals");
+        Ok(query.fetch_one(self).await?)
+    }
+
+    async fn rows(&mut self) -> Result<BTreeMap<String, Total>, BoxError> {
+        let query = sqlx::query_as("SELECT customer, amount, events FROM totals");
+        Ok(drain::by_customer(query.fetch_all(self).await?))
+    }
+}
