@@ -19,6 +19,10 @@ const FINISH_POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) enum HandlerForm {
     /// One transaction per event, which is the default.
     Single,
+    /// The same handler, with up to 100 events per transaction.
+    Shared,
+    /// A handler that takes up to 100 events and upserts their totals with one statement.
+    Batch,
 }
 
 /// The event of the workload.

@@ -46,6 +46,18 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         handle: &[(Local, 600), (HotKey, 250), (RoundTrips, 600)],
     },
     &Contender {
+        name: "relaybus-shared",
+        kind: Kind::Relaybus(HandlerForm::Shared),
+        publish: &[],
+        handle: &[(Local, 2_000), (HotKey, 2_000), (RoundTrips, 1_000)],
+    },
+    &Contender {
+        name: "relaybus-batch",
+        kind: Kind::Relaybus(HandlerForm::Batch),
+        publish: &[],
+        handle: &[(Local, 5_000), (HotKey, 5_000), (RoundTrips, 2_000)],
+    },
+    &Contender {
         name: "hand-written",
         kind: Kind::HandWritten,
         publish: &[(Local, 1_000), (HotKey, 1_000)],
@@ -130,6 +142,8 @@ async fn relaybus(
     let builder = RelayBus::builder(store.clone()).provide(database.clone());
     let bus: RelayBus<MongoStore> = match form {
         HandlerForm::Single => builder.handlers(handlers![add_single]),
+        HandlerForm::Shared => builder.handlers(handlers![add_shared]),
+        HandlerForm::Batch => builder.handlers(handlers![add_batch]),
     }
     .build()?;
     if cell.phase == Phase::Publish {
@@ -185,6 +199,39 @@ async fn add_single(
     database: State<Database>,
 ) -> mongodb::error::Result<()> {
     add_one(&database, &event.order, session).await
+}
+
+#[consumer(OrderPlaced, id = "mongodb.totals.shared", transactional, batch = 100)]
+async fn add_shared(
+    event: &OrderPlaced,
+    session: &mut ClientSession,
+    database: State<Database>,
+) -> mongodb::error::Result<()> {
+    add_one(&database, &event.order, session).await
+}
+
+/// Sends the `update` command directly, because the driver's `bulk_write` needs MongoDB 8.0.
+#[consumer(OrderPlaced, id = "mongodb.totals.batch", transactional, batch = 100)]
+async fn add_batch(
+    events: &[OrderPlaced],
+    session: &mut ClientSession,
+    database: State<Database>,
+) -> Result<(), BoxError> {
+    let orders: Vec<&Order> = events.iter().map(|event| &event.order).collect();
+    let updates: Vec<Document> = super::order::totals(orders)
+        .into_iter()
+        .map(|(customer, total)| {
+            let update: Document =
+                doc! { "$inc": { "amount": total.amount, "events": total.events } };
+            doc! { "q": { "_id": customer }, "u": update, "upsert": true }
+        })
+        .collect();
+    let command: Document = doc! { "update": TOTALS, "updates": updates };
+    let response: Document = database.run_command(command).session(session).await?;
+    match response.get("writeErrors") {
+        Some(errors) => Err(format!("the bulk update failed: {errors}").into()),
+        None => Ok(()),
+    }
 }
 
 async fn hand_written(

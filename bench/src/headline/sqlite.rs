@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use super::Scenario::{HotKey, Local};
 use super::bus::{self, HandlerForm, OrderPlaced};
 use super::drain::{self, TotalsReader};
-use super::order::{Order, Total};
+use super::order::{Order, Total, totals};
 use super::settings::Settings;
 use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, publishers};
 use crate::events::runtime;
@@ -38,6 +38,18 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         kind: Kind::Relaybus(HandlerForm::Single),
         publish: &[(Local, 4_000), (HotKey, 4_000)],
         handle: &[(Local, 4_000), (HotKey, 4_000)],
+    },
+    &Contender {
+        name: "relaybus-shared",
+        kind: Kind::Relaybus(HandlerForm::Shared),
+        publish: &[],
+        handle: &[(Local, 20_000), (HotKey, 20_000)],
+    },
+    &Contender {
+        name: "relaybus-batch",
+        kind: Kind::Relaybus(HandlerForm::Batch),
+        publish: &[],
+        handle: &[(Local, 40_000), (HotKey, 40_000)],
     },
     &Contender {
         name: "hand-written",
@@ -91,6 +103,8 @@ async fn relaybus(
     let builder = RelayBus::builder(store.clone());
     let bus: RelayBus<SqliteStore> = match form {
         HandlerForm::Single => builder.handlers(handlers![add_single]),
+        HandlerForm::Shared => builder.handlers(handlers![add_shared]),
+        HandlerForm::Batch => builder.handlers(handlers![add_batch]),
     }
     .build()?;
     if cell.phase == Phase::Publish {
@@ -117,6 +131,17 @@ async fn publish(bus: RelayBus<SqliteStore>, order: Order) -> Result<(), BoxErro
 #[consumer(OrderPlaced, id = "sqlite.totals.single", transactional)]
 async fn add_single(event: &OrderPlaced, tx: &mut SqliteConnection) -> Result<(), sqlx::Error> {
     add_one(&event.order, tx).await
+}
+
+#[consumer(OrderPlaced, id = "sqlite.totals.shared", transactional, batch = 100)]
+async fn add_shared(event: &OrderPlaced, tx: &mut SqliteConnection) -> Result<(), sqlx::Error> {
+    add_one(&event.order, tx).await
+}
+
+#[consumer(OrderPlaced, id = "sqlite.totals.batch", transactional, batch = 100)]
+async fn add_batch(events: &[OrderPlaced], tx: &mut SqliteConnection) -> Result<(), sqlx::Error> {
+    let orders: Vec<&Order> = events.iter().map(|event| &event.order).collect();
+    add_all(&orders, tx).await
 }
 
 async fn hand_written(
@@ -201,6 +226,27 @@ async fn add_one(order: &Order, tx: &mut SqliteConnection) -> Result<(), sqlx::E
     )
     .bind(&order.customer)
     .bind(order.amount)
+    .execute(tx)
+    .await?;
+    Ok(())
+}
+
+/// Adds many orders to their customers' totals with one statement.
+async fn add_all(orders: &[&Order], tx: &mut SqliteConnection) -> Result<(), sqlx::Error> {
+    let rows: Vec<(&str, i64, i64)> = totals(orders.iter().copied())
+        .into_iter()
+        .map(|(customer, total)| (customer, total.amount, total.events))
+        .collect();
+    let json: String =
+        serde_json::to_string(&rows).map_err(|error| sqlx::Error::Encode(error.into()))?;
+    // Without a `WHERE` clause, SQLite would parse `ON` as the start of a join condition.
+    sqlx::query(
+        "INSERT INTO totals (customer, amount, events) \
+         SELECT value ->> 0, value ->> 1, value ->> 2 FROM json_each($1) WHERE true \
+         ON CONFLICT (customer) DO UPDATE \
+         SET amount = amount + excluded.amount, events = events + excluded.events",
+    )
+    .bind(json)
     .execute(tx)
     .await?;
     Ok(())

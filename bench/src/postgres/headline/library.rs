@@ -44,6 +44,8 @@ async fn open(url: &str, form: HandlerForm) -> Result<RelayBus<PostgresStore>, B
     let builder = RelayBus::builder(store);
     let builder = match form {
         HandlerForm::Single => builder.handlers(handlers![add_single]),
+        HandlerForm::Shared => builder.handlers(handlers![add_shared]),
+        HandlerForm::Batch => builder.handlers(handlers![add_batch]),
     };
     Ok(builder.build()?)
 }
@@ -60,4 +62,15 @@ async fn publish(bus: RelayBus<PostgresStore>, order: Order) -> Result<(), BoxEr
 #[consumer(OrderPlaced, id = "postgres.totals.single", transactional)]
 async fn add_single(event: &OrderPlaced, tx: &mut PgConnection) -> Result<(), sqlx::Error> {
     statements::add_one(&event.order, tx).await
+}
+
+#[consumer(OrderPlaced, id = "postgres.totals.shared", transactional, batch = 100)]
+async fn add_shared(event: &OrderPlaced, tx: &mut PgConnection) -> Result<(), sqlx::Error> {
+    statements::add_one(&event.order, tx).await
+}
+
+#[consumer(OrderPlaced, id = "postgres.totals.batch", transactional, batch = 100)]
+async fn add_batch(events: &[OrderPlaced], tx: &mut PgConnection) -> Result<(), sqlx::Error> {
+    let orders: Vec<&Order> = events.iter().map(|event| &event.order).collect();
+    statements::add_all(&orders, tx).await
 }

@@ -49,6 +49,28 @@ const CONTENDERS: &[Contender<Kind>] = &[
         ],
     },
     Contender {
+        name: "relaybus-shared",
+        kind: Kind::Relaybus(HandlerForm::Shared),
+        publish: &[],
+        handle: &[
+            (Local, 15_000),
+            (Latency, 5_000),
+            (HotKey, 5_000),
+            (RoundTrips, 5_000),
+        ],
+    },
+    Contender {
+        name: "relaybus-batch",
+        kind: Kind::Relaybus(HandlerForm::Batch),
+        publish: &[],
+        handle: &[
+            (Local, 30_000),
+            (Latency, 15_000),
+            (HotKey, 15_000),
+            (RoundTrips, 10_000),
+        ],
+    },
+    Contender {
         name: "riverqueue",
         kind: Kind::Peer("riverqueue"),
         publish: &[(Local, 2_000), (HotKey, 2_000)],
@@ -107,6 +129,26 @@ const TARGETS: &[(&str, Goal)] = &[
     ("local, handle: relaybus / riverqueue", Goal::AtLeast(2.0)),
     ("latency, handle: relaybus / riverqueue", Goal::AtLeast(2.0)),
     ("round-trips, handle: relaybus", Goal::AtMost(3.0)),
+    (
+        "local, handle: relaybus-shared / riverqueue",
+        Goal::AtLeast(7.0),
+    ),
+    (
+        "local, handle: relaybus-shared / hand-written",
+        Goal::AtLeast(1.0),
+    ),
+    (
+        "latency, handle: relaybus-shared / hand-written",
+        Goal::AtLeast(1.0),
+    ),
+    (
+        "hot-key, handle: relaybus-shared / hand-written",
+        Goal::AtLeast(1.0),
+    ),
+    (
+        "local, handle: relaybus-batch / riverqueue",
+        Goal::AtLeast(20.0),
+    ),
 ];
 
 /// Runs the group.
