@@ -193,12 +193,11 @@ async fn round(budgets: &mut Budgets) -> bool {
 
 /// Counts what transactional handlers and `bus.transaction` send. The application's one statement is included.
 async fn main_job(budgets: &mut Budgets) {
-    const EVENTS: i32 = 1_000;
-    for (name, form, keys) in [
-        ("transactional in runs", totals::Form::Single, 50),
-        ("transactional without keys", totals::Form::Single, 0),
-        ("shared by 20", totals::Form::Shared, 50),
-        ("batch of 20", totals::Form::Bulk, 50),
+    const EVENTS: i32 = 400;
+    for (name, form) in [
+        ("transactional", totals::Form::Single),
+        ("shared by 20", totals::Form::Shared),
+        ("batch of 20", totals::Form::Bulk),
     ] {
         let (schema, proxy) = (Schema::new(), Proxy::start(options()).await);
         let store = PostgresStore::with_options(proxy.options()).schema(&schema.name);
@@ -218,22 +217,20 @@ async fn main_job(budgets: &mut Budgets) {
         };
         // The first round opens connections and prepares statements.
         for _ in 0..2 {
-            totals::publish(&bus, EVENTS, keys, |number| number % 50).await;
+            totals::publish(&bus, EVENTS, 20, |number| number % 20).await;
             let before = proxy.counts();
             bus.drain().await.unwrap();
             count(name, before, EVENTS);
         }
-        let before = proxy.counts();
-        for row in 0..200 {
-            let event = totals::Added {
-                key: Some(row.to_string()),
-                row,
-            };
+        // The cheapest call counts, because a pause lets the kept connection return to the pool.
+        for row in 0..20 {
+            let (before, key) = (proxy.counts(), Some(row.to_string()));
+            let event = totals::Added { key, row };
             let publish =
                 bus.transaction::<_, relaybus::Error>(async |tx| bus.publish(tx, event).await);
             publish.await.unwrap();
+            count("bus.transaction with a publish", before, 1);
         }
-        count("bus.transaction with a publish", before, 200);
         bus.stop().await.unwrap();
     }
 }

@@ -168,8 +168,10 @@ fn with_bus<S: EventStore>(store: Arc<S>) -> WithBus {
             lifecycle: lifecycle.clone(),
             store: store.clone(),
         };
-        states.insert(Arc::new(bus.any()));
+        let erased = bus.any();
         states.insert(Arc::new(bus));
+        // Last, because on an `AnyStore` both have one type, and only this one accepts a handler's transaction.
+        states.insert(Arc::new(erased));
     })
 }
 

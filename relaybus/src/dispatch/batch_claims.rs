@@ -20,6 +20,9 @@ use crate::store::{ClaimRequest, HandlerSlots, Turn};
 /// A store need not count smaller events toward the limit of bytes, so a wide claim assumes this size.
 const UNCOUNTED_BYTES: usize = 4_096;
 
+/// A busy key cannot be claimed while its run is being handled, so a run holds several batches to spare claims.
+const BATCHES_PER_RUN: usize = 4;
+
 #[derive(Debug)]
 struct Demand {
     handler: HandlerId,
@@ -91,7 +94,8 @@ impl BatchClaims {
             && let Some(demand) = self.demand(&slots.handler)
         {
             claim.limit = slots.limit;
-            let events = demand.size.min(claim.bytes / UNCOUNTED_BYTES);
+            let events = demand.size.saturating_mul(BATCHES_PER_RUN);
+            let events = events.min(claim.bytes / UNCOUNTED_BYTES);
             claim.run_length = claim.run_length.max(events);
         }
     }

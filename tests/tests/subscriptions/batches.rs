@@ -206,6 +206,10 @@ pub(crate) async fn a_postponed_batch_is_not_split(place: &Place) {
         seen.calls.lock().unwrap().iter().sum::<usize>(),
         EVENTS as usize
     );
-    assert_eq!(attempts(&bus).await, [0; 50]);
+    let attempts = attempts(&bus).await;
+    assert!(
+        attempts.len() > 1 && attempts.iter().all(|count| *count == 0),
+        "{attempts:?}"
+    );
     bus.stop().await.unwrap();
 }

@@ -130,6 +130,8 @@ pub(crate) struct Asks {
     pub(super) now: Timestamp,
     /// Nothing keyed was found lately.
     pub(super) only_unkeyed: bool,
+    /// The keys that went on last time had more events.
+    pub(super) keys_run_deep: bool,
     /// How far the next turn begins behind this one, unless the limit ends this one earlier.
     pub(super) step: usize,
     /// A handler that this turn has no room to look at has more.
@@ -150,9 +152,10 @@ impl Asks {
         self.limit.clamp(KEYED_ROWS.0, KEYED_ROWS.1).max(longest)
     }
 
-    /// Claims these keys too. Where they take all slots, nothing else that is keyed is looked for.
+    /// Claims these keys too. If they are likely to take all slots, no other keys are looked for.
     pub(crate) fn go_on_with(&mut self, keys: Vec<GoesOn>) {
-        for ask in self.handlers.iter_mut().filter(|_| !keys.is_empty()) {
+        let may_fill = self.keys_run_deep && !keys.is_empty();
+        for ask in self.handlers.iter_mut().filter(|_| may_fill) {
             let taken = keys.iter().filter(|key| key.handler == ask.handler).count();
             if keys.len() >= self.limit || taken >= ask.slots {
                 ask.pass_keyed();

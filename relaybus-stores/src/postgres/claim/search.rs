@@ -20,7 +20,8 @@
 //!    next scan reads twice as many rows. If even the largest scan finds none, deliveries queued behind blocked
 //!    keys are hiding the rest. The search then looks up the first delivery of each key, one key at a time, until
 //!    the next sweep tries a scan again.
-//! 6. *Claim freed keys directly*, from their first delivery, regardless of the cursor.
+//! 6. *Claim freed keys directly*, from their first delivery, regardless of the cursor. While such keys fill the
+//!    claims, the scan for other keys is skipped.
 //!
 //! No delivery is starved: a claimable delivery is either ahead of a cursor or is reached by the next sweep. The
 //! randomized tests in `histories` check this.
@@ -82,6 +83,8 @@ pub(crate) struct Search {
     is_deep: bool,
     /// The last claim found nothing keyed.
     only_unkeyed: bool,
+    /// The keys that the last claim went on with filled it.
+    keys_run_deep: bool,
     /// Claims since the last one that looked for something keyed.
     passed: u8,
     /// The start of the oldest transaction that was open at the last sweep, where that is known.
@@ -105,6 +108,7 @@ impl Search {
             is_unanswered: false,
             is_deep: false,
             only_unkeyed: false,
+            keys_run_deep: true,
             passed: 0,
             open_since: None,
             freed: HashMap::new(),
@@ -155,6 +159,7 @@ impl Search {
         Asks {
             only_unkeyed: self.only_unkeyed && !asks.iter().any(one_by_one),
             handlers: asks,
+            keys_run_deep: self.keys_run_deep,
             pass,
             goes_on: Vec::new(),
             limit: claim.limit,
@@ -203,6 +208,10 @@ impl Search {
         }
         self.is_unanswered = false;
         self.only_unkeyed = self.is_only_unkeyed(asks, read);
+        if !asks.goes_on.is_empty() {
+            let has_new_key = read.found.iter().any(|found| found.has_new_key);
+            self.keys_run_deep = !has_new_key && read.runs() >= asks.goes_on.len().min(asks.limit);
+        }
         let handed_out: usize = read.found.iter().map(|found| found.unkeyed).sum();
         let scanned: usize = read.scans().map(|scan| scan.rows).sum();
         let turn = Learned {
