@@ -5,6 +5,11 @@ use sqlx::PgConnection;
 
 use super::order::{Order, Total, totals};
 
+/// Adds the amount `$2` to the total of the customer `$1`.
+pub(crate) const ADD_ONE: &str = "INSERT INTO totals (customer, amount, events) VALUES ($1, $2, 1) \
+    ON CONFLICT (customer) DO UPDATE \
+    SET amount = totals.amount + excluded.amount, events = totals.events + 1";
+
 /// Inserts the order's row.
 pub(crate) async fn insert_order(order: &Order, tx: &mut PgConnection) -> Result<(), sqlx::Error> {
     sqlx::query("INSERT INTO orders (id, customer, amount) VALUES ($1, $2, $3)")
@@ -18,15 +23,11 @@ pub(crate) async fn insert_order(order: &Order, tx: &mut PgConnection) -> Result
 
 /// Adds one order to its customer's total.
 pub(crate) async fn add_one(order: &Order, tx: &mut PgConnection) -> Result<(), sqlx::Error> {
-    sqlx::query(
-        "INSERT INTO totals (customer, amount, events) VALUES ($1, $2, 1) \
-         ON CONFLICT (customer) DO UPDATE \
-         SET amount = totals.amount + excluded.amount, events = totals.events + 1",
-    )
-    .bind(&order.customer)
-    .bind(order.amount)
-    .execute(tx)
-    .await?;
+    sqlx::query(ADD_ONE)
+        .bind(&order.customer)
+        .bind(order.amount)
+        .execute(tx)
+        .await?;
     Ok(())
 }
 

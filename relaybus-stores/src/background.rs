@@ -35,7 +35,7 @@ pub(crate) fn spawn(future: impl Future<Output = ()> + Send + 'static) -> AbortO
 
 /// Runs `future` to its end even if the caller goes away. `None` when it panicked or
 /// the runtime ends.
-#[cfg(any(feature = "mongodb", feature = "postgres"))]
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 pub(crate) async fn to_its_end<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
@@ -43,10 +43,21 @@ pub(crate) async fn to_its_end<T: Send + 'static>(
 }
 
 /// Runs `future` while nobody waits for it, if there is a runtime: for what a `Drop` must send.
-#[cfg(any(feature = "mongodb", feature = "postgres"))]
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 pub(crate) fn detach(future: impl Future<Output = ()> + Send + 'static) {
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         drop(runtime.spawn(future));
+    }
+}
+
+/// Runs `work` on a thread that may block, and resumes its panic. Returns `None` if the runtime ends first.
+#[cfg(feature = "diesel-2")]
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(value) => Some(value),
+        Err(error) => std::panic::resume_unwind(error.try_into_panic().ok()?),
     }
 }
 

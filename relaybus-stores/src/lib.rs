@@ -3,30 +3,30 @@
 //! Each store has its own module and Cargo feature, implements [`relaybus::store::EventStore`], and passes the same
 //! contract test suite. The in-memory store for tests is part of the `relaybus` crate.
 
-#[cfg(any(feature = "mongodb", feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod background;
-#[cfg(any(feature = "mongodb", feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod ids;
-#[cfg(any(feature = "mongodb", feature = "postgres"))]
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 mod lanes;
-#[cfg(any(feature = "mongodb", feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod machine;
-#[cfg(feature = "mongodb")]
+#[cfg(feature = "mongodb-any-bson")]
 pub mod mongodb;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod queue_sql;
-#[cfg(any(feature = "mongodb", feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod rejections;
-#[cfg(any(feature = "mongodb", feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod revision;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod statements;
 
-#[cfg(feature = "mongodb")]
+#[cfg(feature = "mongodb-any-bson")]
 pub use self::mongodb::MongoStore;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresStore;

@@ -18,7 +18,7 @@ pub(crate) fn clock_name() -> Option<&'static str> {
 }
 
 /// The same, or a name of this process alone where the machine has no such clock.
-#[cfg(any(feature = "mongodb", feature = "postgres"))]
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 pub(crate) fn clock_name_or_own() -> &'static str {
     use std::hash::{BuildHasher, RandomState};
     static OWN: OnceLock<String> = OnceLock::new();

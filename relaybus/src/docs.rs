@@ -30,6 +30,7 @@ macro_rules! page {
         #[doc = "[rabbitmq]: crate::docs::rabbitmq"]
         #[doc = "[sqlite]: crate::docs::sqlite"]
         #[doc = "[postgres]: crate::docs::postgres"]
+        #[doc = "[clients]: crate::docs::clients"]
         #[doc = "[mongodb]: crate::docs::mongodb"]
         #[doc = "[mongodb-upgrade]: crate::docs::mongodb_upgrade"]
         #[doc = "[production]: crate::docs::production"]
@@ -70,6 +71,7 @@ page!(kafka, include_str!("../docs/transports/kafka.md"));
 page!(rabbitmq, include_str!("../docs/transports/rabbitmq.md"));
 page!(sqlite, include_str!("../docs/stores/sqlite.md"));
 page!(postgres, include_str!("../docs/stores/postgres.md"));
+page!(clients, include_str!("../docs/stores/clients.md"));
 page!(mongodb, include_str!("../docs/stores/mongodb.md"));
 page!(
     mongodb_upgrade,

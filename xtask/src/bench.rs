@@ -69,6 +69,8 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     }
     if wants(HEADLINE) {
         command.env(peers::VARIABLE, peers::build_for_headline()?);
+        postgres::install_client_library()?;
+        command.args(["--features", "clients"]);
     }
     let servers = Running::start(&wanted)?;
     let status = command

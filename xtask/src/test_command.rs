@@ -55,6 +55,9 @@ pub(crate) fn run(extent: Extent) -> Outcome {
     if extent == Extent::Embedded {
         return steps.finish();
     }
+    steps.step("libpq", |_| {
+        relaybus_servers::postgres::install_client_library().map(|()| String::new())
+    });
     let checks = has_checks.then(checks::Beside::start);
     steps.step("build", |_| succeeded(&mut suites::build()?));
     steps.step("suites", suites::run);

@@ -25,7 +25,9 @@ use settings::Settings;
 /// The number of events per transaction in the hand-written relays.
 pub(crate) const RELAY_BATCH: usize = 100;
 /// The contenders that the others are compared with.
-const BASELINES: [&str; 2] = ["riverqueue", "hand-written"];
+const BASELINES: &[&str] = &["riverqueue", "hand-written"];
+/// The same for the contenders whose names start with `client-`.
+const CLIENT_BASELINES: &[&str] = &["relaybus"];
 /// The names of the scenarios, in the order in which they run.
 const SCENARIOS: [(Scenario, &str); 4] = [
     (Scenario::Local, "local"),
@@ -177,10 +179,16 @@ impl<K> Series<K> {
         }
         let rate: f64 = median(self.rates());
         let mut figures: Vec<Figure> = vec![Figure::rate(&name, rate).with_samples(self.rates())];
+        let is_client: bool = self.contender.starts_with("client-");
+        let baselines: &[&str] = if is_client {
+            CLIENT_BASELINES
+        } else {
+            BASELINES
+        };
         for other in all {
             if other.column == self.column
                 && other.contender != self.contender
-                && BASELINES.contains(&other.contender)
+                && baselines.contains(&other.contender)
             {
                 let ratio: f64 = rate / median(other.rates());
                 figures.push(Figure::ratio(

@@ -32,7 +32,7 @@
 use std::collections::BTreeMap;
 
 use mongodb::bson::spec::BinarySubtype;
-use mongodb::bson::{self, Binary, Bson, Document, RawBsonRef, RawDocument, doc};
+use mongodb::bson::{Binary, Bson, Document, RawBsonRef, RawDocument, doc};
 use relaybus::Envelope;
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, EventType, Headers, OrderingKey, Priority, RawPayload, Scheduling};
@@ -175,13 +175,13 @@ pub(super) struct Row {
 }
 
 impl Row {
-    pub(super) fn read(document: &RawDocument) -> bson::error::Result<Self> {
+    pub(super) fn read(document: &RawDocument) -> mongodb::error::Result<Self> {
         let mut row = Self::default();
         for field in document {
             let (name, value) = field?;
             let text = || value.as_str().map(str::to_owned);
             let time = || number(value).map(Timestamp::from_micros);
-            match name.as_str() {
+            match AsRef::<str>::as_ref(name) {
                 "_id" => (row.id, row.event_id) = (value.try_into()?, event_in(value)),
                 "n" => row.position = number(value).unwrap_or(0),
                 "t" => row.event_type = text().unwrap_or_default(),

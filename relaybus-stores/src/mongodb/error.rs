@@ -10,6 +10,7 @@ use mongodb::bson::{self, Document};
 pub(super) use mongodb::error::Error as DriverError;
 use mongodb::error::{ErrorKind, TRANSIENT_TRANSACTION_ERROR, WriteFailure};
 use relaybus::Error;
+use serde::Deserialize;
 
 /// Extracts the MongoDB driver's error, including its error labels, from a relaybus error.
 ///
@@ -100,12 +101,12 @@ pub(super) fn checked(answer: Document) -> Result<Document, DriverError> {
         .get("writeErrors")
         .and_then(|all| all.as_array()?.first());
     let failure = match (answer.get("writeConcernError"), refused) {
-        (Some(error), _) => {
-            WriteFailure::WriteConcernError(bson::deserialize_from_bson(error.clone())?)
-        }
-        (None, Some(error)) => {
-            WriteFailure::WriteError(bson::deserialize_from_bson(error.clone())?)
-        }
+        (Some(error), _) => WriteFailure::WriteConcernError(Deserialize::deserialize(
+            bson::Deserializer::new(error.clone()),
+        )?),
+        (None, Some(error)) => WriteFailure::WriteError(Deserialize::deserialize(
+            bson::Deserializer::new(error.clone()),
+        )?),
         (None, None) => return Ok(answer),
     };
     Err(ErrorKind::Write(failure).into())
@@ -150,8 +151,9 @@ pub(super) fn store_error(what: &str, error: DriverError) -> Error {
 }
 
 /// The error of a document that is not BSON, or cannot become it.
-pub(super) fn malformed(error: bson::error::Error) -> Error {
-    store_error("encode or decode a document", error.into())
+pub(super) fn malformed(error: impl Into<relaybus::BoxError>) -> Error {
+    let message = "could not encode or decode a document, see the cause";
+    Error::store(message, Some(error.into()))
 }
 
 /// The error of a URL. What the driver says of one that it cannot parse may quote the password.

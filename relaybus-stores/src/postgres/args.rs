@@ -61,11 +61,15 @@ const LAST: i64 = 9_223_371_331_199_999_999;
 
 /// A `timestamptz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Time(i64);
+pub(crate) struct Time(pub(crate) i64);
 
 impl Time {
     /// Behind every point in time.
     pub(crate) const MAX: Self = Self(i64::MAX);
+
+    pub(crate) fn all(times: &[Option<Timestamp>]) -> Vec<Option<Self>> {
+        times.iter().map(|at| at.map(Self::from)).collect()
+    }
 }
 
 /// Writes a literal with a Julian day, which covers the server's whole range and does not depend on `DateStyle`.

@@ -5,10 +5,9 @@
 //! the transaction.
 
 use std::io::ErrorKind;
-use std::time::Duration;
 
-use relaybus::Error;
 use relaybus::store::StoreFault;
+use relaybus::{BoxError, Error};
 use sqlx::postgres::PgConnectOptions;
 
 /// Returns whether a sqlx error is a serialization failure (SQLSTATE `40001`), after which the whole transaction
@@ -43,11 +42,14 @@ pub(super) fn is_connection_lost(error: &sqlx::Error) -> bool {
         | sqlx::Error::Protocol(_)
         | sqlx::Error::WorkerCrashed
         | sqlx::Error::Tls(_) => true,
-        sqlx::Error::Database(_) => sqlstate(error).is_some_and(|code| {
-            (code.starts_with("57") && code != "57014") || code.starts_with("08")
-        }),
+        sqlx::Error::Database(_) => sqlstate(error).is_some_and(|code| ends_connection(&code)),
         _ => false,
     }
+}
+
+/// Whether an error with this SQLSTATE means that the connection is gone.
+pub(super) fn ends_connection(code: &str) -> bool {
+    (code.starts_with("57") && code != "57014") || code.starts_with("08")
 }
 
 /// Whose fault an error is that a handler returned; `is_read_only` when the server is known to
@@ -56,7 +58,13 @@ pub(super) fn fault_in(error: &sqlx::Error, is_read_only: bool) -> Option<StoreF
     if is_connection_lost(error) || matches!(error, sqlx::Error::PoolTimedOut) {
         return Some(StoreFault::Broken);
     }
-    match &*sqlstate(error)? {
+    fault_of_code(&sqlstate(error)?, is_read_only)
+}
+
+/// Like [`fault_in`], for the SQLSTATE of any client's error.
+pub(super) fn fault_of_code(code: &str, is_read_only: bool) -> Option<StoreFault> {
+    match code {
+        code if ends_connection(code) => Some(StoreFault::Broken),
         "40001" | "40P01" => Some(StoreFault::Conflict),
         "25006" if is_read_only => Some(StoreFault::Unavailable),
         "25006" => Some(StoreFault::Broken),
@@ -83,44 +91,12 @@ pub(super) fn is_conflict(error: &Error) -> bool {
         .is_some_and(|error| fault_in(error, false) == Some(StoreFault::Conflict))
 }
 
-/// Whether a statement belongs in a transaction and met none.
-pub(super) fn is_outside(error: &sqlx::Error) -> bool {
-    sqlstate(error).is_some_and(|code| code == "25P01")
-}
-
-/// Whether the commit of a transaction did not find the mark that was left in it: its
-/// code has ended it.
-pub(super) fn lacks_mark(error: &sqlx::Error) -> bool {
-    // The name of the setting is in the message whatever its language.
-    sqlstate(error).is_some_and(|code| code == "42704")
-        && error
-            .as_database_error()
-            .is_some_and(|error| error.message().contains("relaybus.transaction_has_ended"))
-}
-
 /// Whether a prepared statement does not fit the tables any more: somebody changed them while it
 /// was prepared. On another connection it is prepared anew.
 pub(super) fn is_outdated(error: &sqlx::Error) -> bool {
     // `cached plan must not change result type`, and a relation of the plan that was
     // dropped and made again.
     sqlstate(error).is_some_and(|code| matches!(&*code, "0A000" | "XX000"))
-}
-
-/// Whether an event with this id is there already.
-pub(super) fn is_duplicate(error: &sqlx::Error) -> bool {
-    sqlstate(error).is_some_and(|code| code == "23505")
-}
-
-/// The bus's error for what happened in a transaction with a time budget.
-pub(super) fn budget_error(what: &str, budget: Option<Duration>, error: sqlx::Error) -> Error {
-    let ended = sqlstate(&error).is_some_and(|code| matches!(&*code, "57014" | "25P03" | "25P04"));
-    match budget {
-        Some(budget) if ended => Error::TransactionTimeout {
-            budget,
-            source: Some(Box::new(error)),
-        },
-        _ => store_error(what, error),
-    }
 }
 
 /// What an append does, for messages.
@@ -133,14 +109,18 @@ pub(super) fn store_error(what: &str, error: sqlx::Error) -> Error {
     let Some(code) = sqlstate(&error) else {
         return without_code(what, error);
     };
+    coded_error(what, &code, Box::new(error))
+}
+
+/// Like [`store_error`], for any client's error that has a SQLSTATE.
+pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
     let retryable =
         |reason: &str, error| Error::store_retryable(format!("could not {what}, {reason}"), error);
-    let fatal = |reason: &str, error: sqlx::Error| {
-        Error::store(format!("could not {what}, {reason}"), Some(Box::new(error)))
-    };
-    match &*code {
+    let fatal =
+        |reason: &str, error| Error::store(format!("could not {what}, {reason}"), Some(error));
+    match code {
         "40001" => Error::SerializationFailure {
-            source: Some(Box::new(error)),
+            source: Some(error),
         },
         "40P01" => retryable(
             "because of a deadlock between two transactions: retry the transaction, and publish events with different keys in a single call so that the keys are locked in a consistent order",
@@ -208,7 +188,11 @@ pub(super) fn store_error(what: &str, error: sqlx::Error) -> Error {
 /// What a whole class of codes says that may be over soon.
 fn of_class(code: &str) -> Option<&'static str> {
     let is_of = |classes: [&str; 2]| classes.iter().any(|class| code.starts_with(class));
-    if is_of(["57P", "08"]) {
+    if code == "08001" {
+        Some(
+            "because the client's pool provided no connection: check that the server is reachable and that the pool is large enough",
+        )
+    } else if is_of(["57P", "08"]) {
         Some("because the server closed the connection: try again")
     } else if is_of(["53", "58"]) {
         Some("because the server has insufficient resources: see the cause")

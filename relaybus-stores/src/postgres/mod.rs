@@ -55,6 +55,7 @@ mod append;
 mod args;
 mod background;
 mod claim;
+pub mod clients;
 mod complete;
 mod connection;
 mod erase;
@@ -81,8 +82,8 @@ use relaybus::store::operate::{AdminStore, Page};
 use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
     AppendBatch, Appended, Capabilities, CommitRequest, Completed, CompletionError, DeliveryPage,
-    DeliveryQuery, EraseRequest, EventPage, EventQuery, IsolationLevel, Lease, LeaseState,
-    PurgeRequest, Purged, SessionRequest, Settled, Settlement, Share, StoreFault,
+    DeliveryQuery, EraseRequest, EventPage, EventQuery, HandleOf, IsolationLevel, Lease,
+    LeaseState, PurgeRequest, Purged, SessionRequest, Settled, Settlement, Share, StoreFault,
     TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
 };
 use relaybus::{Error, Result, clock::Timestamp, store::EventStore};
@@ -101,7 +102,6 @@ pub use options::{
 };
 pub use schema::{DEFAULT_SCHEMA, UpgradeStep};
 
-use connection::transaction::require_open;
 use inner::Inner;
 use options::Source;
 use upgrade::Goal;
@@ -255,6 +255,9 @@ impl EventStore for PostgresStore {
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
         capabilities.isolation_levels = true;
         capabilities.handler_transactions = Some(self.inner.shares.most_handlers);
+        capabilities.handle_advice = Some(
+            "To use a client other than sqlx 0.9, pass its pool to `PostgresStore::transactions_on`",
+        );
         capabilities
     }
 
@@ -294,7 +297,7 @@ impl EventStore for PostgresStore {
         mut handle: PgHandle<'c>,
         batch: &AppendBatch,
     ) -> Result<Appended> {
-        require_open(&mut handle, batch).await?;
+        self.inner.require_open(&mut handle, batch).await?;
         self.inner.append(handle, batch).await
     }
 
@@ -327,7 +330,9 @@ impl EventStore for PostgresStore {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
-        self.inner.complete_in(transaction, completed, now).await
+        self.inner
+            .complete_in(transaction.handle(), completed, now)
+            .await
     }
 
     async fn complete_and_commit(

@@ -21,10 +21,11 @@ use relaybus::store::operate::{ErrorId, Failure};
 use relaybus::store::{Completed, Lease, Settled, Settlement, Verdict};
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
-use sqlx::postgres::PgRow;
 
-use super::args::{Binds, Tid, Time, query};
-use super::connection::transaction::{PgTransaction, ended_early};
+use super::args::{Binds, Tid, Time};
+use super::connection::handle::{PgColumn, PgHandle, RunError};
+use super::connection::transaction::{ended_early, unusable};
+use super::connection::values::{PgValue, Values};
 use super::error::store_error;
 use super::inner::Inner;
 use super::lease::session::{PostgresSession, columns_of};
@@ -260,7 +261,7 @@ impl Inner {
 
     pub(super) async fn complete_in(
         &self,
-        transaction: &mut PgTransaction,
+        mut handle: PgHandle<'_>,
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
@@ -274,30 +275,35 @@ impl Inner {
         } else {
             &self.sql.complete_unkeyed
         };
-        let binds = Binds::default()
-            .bind("late_before", Time::from(self.late_before(now)))
-            .bind("now", Time::from(now))
-            .bind("handler", handler)
-            .bind("due_at", Time::from(lease.due_at))
-            .bind("id", lease.position)
-            .bind("claims", claims);
-        let query = query(text, binds).persistent(self.prepared());
-        let answer = query.fetch_one(transaction.start()?).await;
-        transaction.finish();
-        let read = |row: PgRow| {
-            Ok((
-                row.try_get_unchecked(0)?,
-                row.try_get_unchecked::<Option<i64>, _>(1)?,
-            ))
-        };
-        match answer.and_then(read) {
-            Ok((true, Some(_))) => Ok(Settled::Applied),
-            Ok((true, None)) => {
+        let mut values = Values::with_capacity(6);
+        values.push("late_before", PgValue::Time(Some(self.late_before(now))));
+        values.push("now", PgValue::Time(Some(now)));
+        values.push("handler", PgValue::Int2(handler));
+        values.push("due_at", PgValue::Time(Some(lease.due_at)));
+        values.push("id", PgValue::Int8(Some(lease.position)));
+        values.push("claims", PgValue::Int4(claims));
+        if let Some(marks) = handle.marks()
+            && std::mem::replace(&mut marks.running, true)
+        {
+            return Err(unusable());
+        }
+        let answer = handle
+            .run(text, &values, &[PgColumn::Int8; 2], self.prepared())
+            .await;
+        let budget = handle.marks().and_then(|marks| {
+            marks.running = false;
+            marks.lost |= answer.as_ref().is_err_and(RunError::is_connection_lost);
+            marks.budget
+        });
+        let answer =
+            answer.map_err(|error| error.into_error_within("complete a delivery", budget))?;
+        match answer.rows.first().map(Vec::as_slice) {
+            Some([PgValue::Int8(Some(1)), PgValue::Int8(Some(_))]) => Ok(Settled::Applied),
+            Some([PgValue::Int8(Some(1)), _]) => {
                 let missed = self.missed(std::iter::once(lease)).await?;
                 Ok(missed[&lease.position])
             }
-            Ok((false, _)) => Err(ended_early(None)),
-            Err(error) => Err(transaction.error("complete a delivery", error)),
+            _ => Err(ended_early(None)),
         }
     }
 }

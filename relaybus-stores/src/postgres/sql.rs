@@ -152,6 +152,7 @@ statements! {
         lock_events;
         lock_known = lock_events + copies;
         add_handlers;
+        require_transaction;
         begin_batch;
         undo_batch;
         end_batch;

@@ -91,6 +91,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
         let around = Surroundings {
             states: &states,
             handles: &handles,
+            handle_advice: self.store.capabilities().handle_advice,
             store: self.store.name(),
             retry: self.retry,
             timeout: self.handler_timeout,

@@ -130,10 +130,8 @@ impl<S: EventStore> RelayBus<S> {
     /// Publishes an event in the caller's transaction `tx`. It writes the event and one delivery for each of its
     /// handlers and routes. They become visible only if the transaction commits.
     ///
-    /// You must open the transaction first. With sqlx, you can use its transaction API or your own `BEGIN` statement;
-    /// the store detects the latter by querying the database. A connection with no open transaction is rejected with
-    /// `RELAYBUS_TRANSACTION_REQUIRED`. The store cannot make this check for other clients (PostgreSQL's `PgClient`).
-    /// If such a client has no open transaction, the event is committed immediately.
+    /// You must open the transaction first, with your client's transaction API or your own `BEGIN` statement. A
+    /// connection with no open transaction is rejected with `RELAYBUS_TRANSACTION_REQUIRED`.
     ///
     /// `tx` must be a mutable reference to a transaction or a connection. A connection pool is not accepted: begin a
     /// transaction on it, or use [`RelayBus::publish_detached`]. If the compiler reports `types differ in mutability`,

@@ -1,6 +1,6 @@
 //! Decides whether a `#[transaction]` function opens its own transaction or joins its caller's.
 
-use std::any::{Any, TypeId, type_name};
+use std::any::{Any, TypeId};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -204,8 +204,8 @@ fn lend<H: 'static>(transaction: &mut AnyTransaction) -> Result<&mut H> {
     let lent: Option<&mut (dyn Any + Send)> = transaction.lend(TypeId::of::<H>());
     lent.and_then(|lent| lent.downcast_mut()).ok_or_else(|| {
         Error::configuration(format!(
-            "this bus's store does not provide transaction handles of type `{}`: use the store's own transaction type",
-            type_name::<H>()
+            "this bus's store does not provide transaction handles of type `{}`: use the store's own transaction type, or on PostgreSQL pass your client's pool to `PostgresStore::transactions_on`",
+            crate::store::TypeRef::of::<H>().short_name()
         ))
     })
 }

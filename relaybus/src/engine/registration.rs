@@ -56,6 +56,7 @@ impl Given {
 pub(crate) struct Surroundings<'a> {
     pub(crate) states: &'a States,
     pub(crate) handles: &'a [TypeRef],
+    pub(crate) handle_advice: Option<&'static str>,
     pub(crate) store: &'static str,
     pub(crate) retry: RetryPolicy,
     pub(crate) timeout: Option<Duration>,
@@ -216,11 +217,12 @@ fn check_needs(handler: &Given, around: &Surroundings<'_>) -> Vec<String> {
                 state.name()
             )),
             Needs::Handle(handle) if !around.handles.contains(handle) => faults.push(format!(
-                "handler `{}` takes `&mut {}`, which the {} store does not provide: change the argument's type to `&mut {}`",
+                "handler `{}` takes `&mut {}`, which the {} store does not provide: change the argument's type to `&mut {}`{}",
                 handler.id,
-                handle.name(),
+                handle.short_name(),
                 around.store,
-                around.handles.first().map_or("", TypeRef::name)
+                around.handles.first().map(TypeRef::short_name).unwrap_or_default(),
+                around.handle_advice.map(|advice| format!(". {advice}")).unwrap_or_default()
             )),
             _ => {}
         }

@@ -24,6 +24,7 @@ pub trait Family: Send + Sync + 'static {
     message = "`{Self}` is not a handle of a `{F}` transaction",
     label = "the bus's store cannot write through this type",
     note = "pass the transaction of `bus.transaction`, or a connection or transaction of the store's own database client",
+    note = "on PostgreSQL, a client other than sqlx 0.9 needs a feature of `relaybus-stores`: `sqlx-0_8`, `sea-orm-2`, `diesel-2`, `diesel-async-0_10`, `tokio-postgres-0_7` or `deadpool-postgres-0_15`",
     note = "a pool or a bus is not a transaction: begin one, or use `publish_detached` to publish the event in its own transaction",
     note = "a `RelayBus` without a store type can only publish through `&mut AnyTransaction`; to publish through a database client's connection, take `State<RelayBus<TheStore>>`"
 )]
@@ -71,7 +72,8 @@ impl<F: Family, H: HandleOf<F> + ?Sized> HandleOf<F> for &mut H {
 #[diagnostic::on_unimplemented(
     message = "`{H}` is not a transaction handle of this bus's store (`{Self}`)",
     label = "takes `&mut {H}`, which this store does not provide",
-    note = "use a transaction or connection type of the bus's store, or do not register this handler on this bus"
+    note = "use a transaction or connection type of the bus's store, or do not register this handler on this bus",
+    note = "on PostgreSQL, a client other than sqlx 0.9 needs a feature of `relaybus-stores`: `sqlx-0_8`, `sea-orm-2`, `diesel-2`, `diesel-async-0_10` or `deadpool-postgres-0_15`; with `diesel-2` take `&mut DieselTransaction`, and with deadpool take `&mut DeadpoolTransaction`"
 )]
 pub trait Lends<H>: Family {}
 
@@ -102,6 +104,12 @@ impl TypeRef {
     #[must_use]
     pub fn name(&self) -> &'static str {
         (self.name)()
+    }
+
+    /// The name without module paths, which are often private.
+    pub(crate) fn short_name(&self) -> String {
+        let paths = self.name().split_inclusive(['<', ',', ' ', '&', '(', '[']);
+        paths.filter_map(|path| path.rsplit("::").next()).collect()
     }
 }
 

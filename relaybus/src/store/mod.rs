@@ -179,6 +179,9 @@ pub struct Capabilities {
     pub scheduling: bool,
     /// The store implements [`EventStore::erase_payloads`] and [`EventStore::unerased_events`].
     pub erases_payloads: bool,
+    /// A sentence that the bus adds to its error when a handler takes a transaction type that the store does not
+    /// provide.
+    pub handle_advice: Option<&'static str>,
     /// Whether [`EventStore::begin`] accepts every isolation level. When this is `true`, it takes
     /// precedence over `strictest_isolation`.
     #[deprecated(
@@ -204,6 +207,7 @@ impl Capabilities {
             parks_keys: false,
             scheduling: false,
             erases_payloads: false,
+            handle_advice: None,
             isolation_levels: false,
         }
     }

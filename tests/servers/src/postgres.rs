@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::process::Command;
 
 use crate::cluster::{self, Cluster};
 use crate::machine::Folder;
@@ -41,6 +42,27 @@ pub fn install_pooler() -> Result<PathBuf, Box<dyn std::error::Error>> {
         "run the tests that need it elsewhere",
         pgbouncer::program,
     )
+}
+
+/// Installs libpq, which Diesel links to, if it is missing and that is possible.
+///
+/// # Errors
+///
+/// When it is missing and cannot be installed.
+pub fn install_client_library() -> Result<(), Box<dyn std::error::Error>> {
+    programs::ensure("libpq-dev", "run only `cargo test`", || {
+        let folder = Command::new("pg_config")
+            .arg("--libdir")
+            .output()
+            .ok()?
+            .stdout;
+        let folder = PathBuf::from(String::from_utf8_lossy(&folder).trim());
+        let names: [&str; 2] = ["libpq.so", "libpq.dylib"];
+        names
+            .iter()
+            .any(|name| folder.join(name).exists())
+            .then_some(())
+    })
 }
 
 /// Starts a server of the distribution with these lines of `postgresql.conf`.

@@ -1,6 +1,6 @@
 //! The headline workload on relaybus, with default settings.
 
-use relaybus::store::EventStore as _;
+use relaybus::store::EventStore;
 use relaybus::{BoxError, RelayBus, consumer, handlers};
 use relaybus_stores::PostgresStore;
 use sqlx::PgConnection;
@@ -16,25 +16,38 @@ pub(super) async fn measure(
     testbed: &mut Testbed,
     form: HandlerForm,
 ) -> Result<Measurement, BoxError> {
-    let cell: Cell = testbed.cell;
-    if cell.phase == Phase::Handle {
-        let publisher: RelayBus<PostgresStore> = open(&testbed.url, form).await?;
-        bus::fill(&publisher, cell).await?;
-        publisher.store().close().await?;
+    if testbed.cell.phase == Phase::Handle {
+        fill(testbed, form).await?;
+        let bus: RelayBus<PostgresStore> = open(&testbed.link.url, form).await?;
+        return drain(testbed, &bus).await;
     }
+    let cell: Cell = testbed.cell;
     let bus: RelayBus<PostgresStore> = open(&testbed.link.url, form).await?;
     testbed.settle().await?;
-    if cell.phase == Phase::Publish {
-        let shared: RelayBus<PostgresStore> = bus.clone();
-        let publish = move |order: Order| publish(shared.clone(), order);
-        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
-        let measured: Measurement = testbed.measurement(seconds);
-        bus.store().close().await?;
-        return Ok(measured);
-    }
-    let seconds: f64 = bus::drain(&bus, &mut testbed.connection, cell).await?;
+    let shared: RelayBus<PostgresStore> = bus.clone();
+    let publish = move |order: Order| publish(shared.clone(), order);
+    let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
     let measured: Measurement = testbed.measurement(seconds);
-    bus::finish(&bus).await?;
+    bus.store().close().await?;
+    Ok(measured)
+}
+
+/// Publishes the backlog for the handler of this form.
+pub(super) async fn fill(testbed: &Testbed, form: HandlerForm) -> Result<(), BoxError> {
+    let publisher: RelayBus<PostgresStore> = open(&testbed.url, form).await?;
+    bus::fill(&publisher, testbed.cell).await?;
+    Ok(publisher.store().close().await?)
+}
+
+/// Measures how long `bus` takes to handle the backlog.
+pub(super) async fn drain<S: EventStore>(
+    testbed: &mut Testbed,
+    bus: &RelayBus<S>,
+) -> Result<Measurement, BoxError> {
+    testbed.settle().await?;
+    let seconds: f64 = bus::drain(bus, &mut testbed.connection, testbed.cell).await?;
+    let measured: Measurement = testbed.measurement(seconds);
+    bus::finish(bus).await?;
     Ok(measured)
 }
 

@@ -1,6 +1,8 @@
 //! The group `postgres-headline`: relaybus, two other libraries, a hand-written outbox and three upper
 //! limits, all with fsync on.
 
+#[cfg(feature = "clients")]
+mod clients;
 mod hand_written;
 mod library;
 mod peer;
@@ -30,6 +32,9 @@ const ROUND_TRIP_SAMPLES: usize = 101;
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Relaybus(HandlerForm),
+    /// relaybus with its transactions on another client.
+    #[cfg(feature = "clients")]
+    Client(clients::Client),
     /// The program of this name, built from `bench/peers`.
     Peer(&'static str),
     /// This many hand-written relays.
@@ -123,6 +128,8 @@ const CONTENDERS: &[Contender<Kind>] = &[
     },
 ];
 
+/// The target for another client, relative to the built-in one.
+const CLIENT_TARGET: Goal = Goal::AtLeast(0.7);
 /// The targets, by the name of their result.
 const TARGETS: &[(&str, Goal)] = &[
     ("local, publish: relaybus / riverqueue", Goal::AtLeast(1.3)),
@@ -163,6 +170,8 @@ pub(crate) async fn run(server: &mut Server, settings: &Settings) -> Result<Repo
             _ => contenders.push(contender),
         }
     }
+    #[cfg(feature = "clients")]
+    contenders.extend(clients::CONTENDERS);
     server.fresh(DATABASE).await?;
     for (name, scenario) in [("SELECT 1, local", Local), ("SELECT 1, latency", Latency)] {
         let milliseconds: f64 = round_trip_time(server, scenario).await?;
@@ -176,7 +185,12 @@ pub(crate) async fn run(server: &mut Server, settings: &Settings) -> Result<Repo
     server.drop(DATABASE).await?;
     for figure in figures {
         let target: Option<&(&str, Goal)> = TARGETS.iter().find(|target| target.0 == figure.name);
-        report.add(figure, target.map_or(Goal::None, |target| target.1));
+        let goal: Goal = match target {
+            Some(target) => target.1,
+            None if figure.name.ends_with(" / relaybus") => CLIENT_TARGET,
+            None => Goal::None,
+        };
+        report.add(figure, goal);
     }
     Ok(report)
 }
@@ -199,6 +213,8 @@ async fn measure(server: &Server, kind: Kind, cell: Cell) -> Result<Measurement,
     let mut testbed: Testbed = Testbed::empty(server.url(DATABASE), cell).await?;
     let measured: Measurement = match kind {
         Kind::Relaybus(form) => library::measure(&mut testbed, form).await?,
+        #[cfg(feature = "clients")]
+        Kind::Client(client) => clients::measure(&mut testbed, client).await?,
         Kind::Peer(name) => peer::measure(&mut testbed, name).await?,
         Kind::Relays(relays, strategy) => {
             hand_written::measure(&mut testbed, relays, strategy).await?

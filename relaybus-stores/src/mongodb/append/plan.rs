@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use mongodb::bson::raw::cstr;
+use bson3::raw::{CStr, cstr};
 use mongodb::bson::spec::BinarySubtype;
 use mongodb::bson::{Document, RawArrayBuf, RawBinaryRef, RawBsonRef, RawDocumentBuf, doc};
 use relaybus::event::{EventId, EventType, OrderingKey};
@@ -99,7 +99,7 @@ impl<'b> Plan<'b> {
             }
             for delivery in deliveries {
                 let mut apart = RawDocumentBuf::new();
-                apart.append(cstr!("e"), id);
+                append_id(&mut apart, cstr!("e"), id);
                 apart.append(cstr!("h"), delivery.0.as_str());
                 let mut document = planned.document(RawBsonRef::Document(&apart));
                 self.write_delivery(&mut document, planned, *delivery);
@@ -210,7 +210,7 @@ impl<'b> Planned<'b> {
     /// What the event and each of its deliveries have.
     fn document(&self, id: RawBsonRef<'_>) -> RawDocumentBuf {
         let mut document = RawDocumentBuf::new();
-        document.append(cstr!("_id"), id);
+        append_id(&mut document, cstr!("_id"), id);
         document.append(cstr!("n"), self.position);
         document.append(cstr!("t"), self.event_type.as_str());
         for (name, key) in [(cstr!("k"), &self.key), (cstr!("ko"), &self.loose_key)] {
@@ -242,5 +242,14 @@ impl<'b> Planned<'b> {
             document.append(cstr!("hd"), envelope.headers.as_json());
         }
         document.append(cstr!("hs"), self.names().collect::<RawArrayBuf>());
+    }
+}
+
+/// Appends an event id or a delivery id. bson 2 and bson 3 have no common method for appending a `RawBsonRef`.
+fn append_id(document: &mut RawDocumentBuf, key: &CStr, id: RawBsonRef<'_>) {
+    match id {
+        RawBsonRef::Binary(bytes) => document.append(key, bytes.to_binary()),
+        RawBsonRef::Document(id) => document.append(key, id.to_owned()),
+        text => document.append(key, text.as_str().unwrap_or_default()),
     }
 }

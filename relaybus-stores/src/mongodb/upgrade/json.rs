@@ -20,7 +20,7 @@ pub(super) fn text_of(value: RawBsonRef<'_>) -> Option<String> {
                 let (name, value) = field.ok()?;
                 Some(format!(
                     "{}:{}",
-                    text_of(name.as_str().into())?,
+                    text_of(AsRef::<str>::as_ref(name).into())?,
                     text_of(value)?
                 ))
             });

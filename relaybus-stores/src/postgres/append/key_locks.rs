@@ -43,7 +43,7 @@ impl KeyLocks {
             _ if more > MAX_KEY_LOCKS => Self::Many,
             Kind::Own(_, marks) if marks.holder.count() > MAX_KEY_LOCKS => Self::Many,
             Kind::Own(..) | Kind::Alone(_) => Self::Few,
-            Kind::Sqlx(_) | Kind::Foreign(_) => Self::Counted,
+            Kind::Sqlx(_) | Kind::Foreign(_) | Kind::OwnForeign(..) => Self::Counted,
         }
     }
 }

@@ -16,8 +16,8 @@
 //! - *Two appends with the same id.* The second waits for the first transaction to end, and then either finds the
 //!   event or stores it. It reads the existing event after that wait, so it always detects a different event type.
 //! - *An append and a purge.* After its wait, the append finds that the row is gone and stores the event as new.
-//! - *Two appends outside a transaction add the same handler to one event.* The second finds that the row already
-//!   lists the handler, so it adds nothing and reads the event again.
+//! - *Two appends add the same handler to one event.* The second waits for the lock on the event's row, and then finds
+//!   that the row lists the handler.
 
 mod add_handlers;
 pub(super) mod contended_keys;
@@ -147,18 +147,10 @@ impl Inner {
         }
         let prepared = self.prepared();
         let failed = |error: RunError| error.into_error(STORING);
-        match handle
+        handle
             .run(&self.sql.begin_batch, &Values::default(), &[], prepared)
             .await
-        {
-            Ok(_) => {}
-            // Through another client without a transaction each statement commits by itself, and
-            // none can be taken back.
-            Err(error) if error.is_outside_transaction() => {
-                return self.append_through(handle, rows, true).await;
-            }
-            Err(error) => return Err(failed(error)),
-        }
+            .map_err(failed)?;
         let stored = self.append_through(handle, rows, true).await;
         match &stored {
             Ok(_) => {}

@@ -1,11 +1,10 @@
 //! Handles: the connections and transactions that the store writes through, from sqlx or from another client.
 //!
-//! To use a client other than sqlx, implement [`PgClient`] for a type that borrows the client's transaction, and
-//! wrap that type in a [`PgHandle`]. The store then sends its statements through it.
+//! Another client takes part through [`PgClient`]. The `clients` module has the adapters that come with the store.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use relaybus::store::{Family, HandleOf, StoreFault};
@@ -16,7 +15,7 @@ use sqlx::{AssertSqlSafe, Postgres, Row};
 
 use super::values::{PgValue, Values};
 use crate::postgres::append::own_locks::{Holder, OwnLocks};
-use crate::postgres::error::store_error;
+use crate::postgres::error::{self, coded_error, store_error};
 use crate::statements::Statement;
 
 /// A marker type for the PostgreSQL store. It tells the compiler which connection and transaction types you can use to
@@ -41,6 +40,8 @@ pub(crate) enum Kind<'c> {
     Own(&'c mut PgConnection, &'c mut Marks),
     /// Another client's.
     Foreign(&'c mut dyn PgClient),
+    /// Another client's transaction that the store opened.
+    OwnForeign(&'c mut dyn PgClient, &'c mut Marks),
 }
 
 /// What happened in a transaction.
@@ -50,21 +51,27 @@ pub(crate) struct Marks {
     pub(crate) published: bool,
     /// A call of the store is under way; found at its end, the call was dropped.
     pub(crate) running: bool,
+    /// The transaction's connection is gone.
+    pub(crate) lost: bool,
+    /// The transaction's timeout.
+    pub(crate) budget: Option<Duration>,
     pub(crate) holder: Holder,
 }
 
 impl Marks {
-    pub(crate) fn new(locks: &Arc<OwnLocks>) -> Self {
+    pub(crate) fn new(locks: &Arc<OwnLocks>, budget: Option<Duration>) -> Self {
         Self {
             published: false,
             running: false,
+            lost: false,
+            budget,
             holder: Holder::new(locks),
         }
     }
 
     /// The marks of the next transaction on the same connection.
     pub(crate) fn next(&self) -> Self {
-        Self::new(&self.holder.locks)
+        Self::new(&self.holder.locks, self.budget)
     }
 }
 
@@ -82,11 +89,9 @@ impl fmt::Debug for PgHandle<'_> {
     }
 }
 
-/// An adapter for publishing through the transaction of a PostgreSQL client other than sqlx. It runs one statement
-/// at a time.
+/// An adapter for publishing through the transaction of a PostgreSQL client. It runs one statement at a time.
 ///
-/// The implementor must ensure that a transaction is open. Otherwise each of the store's statements commits on its
-/// own, and an event is stored even if the application's related writes fail.
+/// Implement this trait only for a client that the [`clients`](crate::postgres::clients) module does not cover.
 pub trait PgClient: Send {
     /// Runs `statement` with `values` bound to `$1`, `$2` and so on, and returns the resulting rows. `columns`
     /// gives the type of each result column.
@@ -99,6 +104,26 @@ pub trait PgClient: Send {
         values: &'a [PgValue<'a>],
         columns: &'a [PgColumn],
     ) -> BoxFuture<'a, std::result::Result<PgAnswer, PgClientError>>;
+
+    /// Like [`query`](Self::query), but leaves no prepared statement on the server. The store calls this method when
+    /// its prepared statements are turned off. The default calls `query`.
+    ///
+    /// # Errors
+    /// The same as for `query`.
+    fn query_unprepared<'a>(
+        &'a mut self,
+        statement: &'a str,
+        values: &'a [PgValue<'a>],
+        columns: &'a [PgColumn],
+    ) -> BoxFuture<'a, std::result::Result<PgAnswer, PgClientError>> {
+        self.query(statement, values, columns)
+    }
+
+    /// Returns whether the client knows that a transaction is open. The default is `false`, which makes the store ask
+    /// the server before each publish. That costs one round trip.
+    fn knows_transaction_is_open(&mut self) -> bool {
+        false
+    }
 }
 
 /// The result of a statement that a [`PgClient`] ran.
@@ -110,13 +135,50 @@ pub struct PgAnswer {
     pub affected: u64,
 }
 
+impl PgAnswer {
+    pub(crate) fn affecting(affected: u64) -> Self {
+        let rows = Vec::new();
+        Self { rows, affected }
+    }
+
+    /// Converts a client's rows. `value` reads the column at an index.
+    pub(crate) fn read<R, E>(
+        rows: &[R],
+        columns: &[PgColumn],
+        value: impl Fn(&R, usize, PgColumn) -> Result<PgValue<'static>, E>,
+    ) -> Result<Self, E> {
+        let read = |row: &R| -> Result<Vec<PgValue<'static>>, E> {
+            let columns = columns.iter().enumerate();
+            columns
+                .map(|(index, column)| value(row, index, *column))
+                .collect()
+        };
+        let rows = rows.iter().map(read).collect::<Result<_, E>>()?;
+        Ok(Self { rows, affected: 0 })
+    }
+}
+
 /// An error returned by a [`PgClient`].
 #[derive(Debug)]
 pub struct PgClientError {
-    /// The five-character SQLSTATE code, if the error came from the server.
+    /// The five-character SQLSTATE code, if the error came from the server. Use `08006` for a lost connection, and
+    /// `08001` if no connection was available.
     pub sqlstate: Option<String>,
     /// The client's error.
     pub source: BoxError,
+}
+
+#[allow(dead_code, reason = "only the adapters use it, and each has a feature")]
+impl PgClientError {
+    pub(crate) const LOST: &str = "08006";
+    pub(crate) const NO_CONNECTION: &str = "08001";
+
+    pub(crate) fn new(sqlstate: Option<impl Into<String>>, source: impl Into<BoxError>) -> Self {
+        Self {
+            sqlstate: sqlstate.map(Into::into),
+            source: source.into(),
+        }
+    }
 }
 
 /// The type of a result column.
@@ -146,59 +208,38 @@ impl PgHandle<'_> {
             Kind::Sqlx(connection) | Kind::Alone(connection) | Kind::Own(connection, _) => {
                 &mut **connection
             }
-            Kind::Foreign(client) => {
-                return client
-                    .query(&text, &values.all, columns)
-                    .await
-                    .map_err(RunError::Foreign);
+            Kind::Foreign(client) | Kind::OwnForeign(client, _) => {
+                let running = match prepared {
+                    true => client.query(&text, &values.all, columns),
+                    false => client.query_unprepared(&text, &values.all, columns),
+                };
+                return running.await.map_err(RunError::Foreign);
             }
         };
         let query = sqlx::query_with(AssertSqlSafe(text), values.encode()).persistent(prepared);
         if columns.is_empty() {
             let done = query.execute(connection).await.map_err(RunError::Sqlx)?;
-            return Ok(PgAnswer {
-                rows: Vec::new(),
-                affected: done.rows_affected(),
-            });
+            return Ok(PgAnswer::affecting(done.rows_affected()));
         }
         let rows = query.fetch_all(connection).await.map_err(RunError::Sqlx)?;
-        let read = rows
-            .iter()
-            .map(|row| read_row(row, columns))
-            .collect::<std::result::Result<_, _>>();
-        Ok(PgAnswer {
-            affected: 0,
-            rows: read.map_err(RunError::Sqlx)?,
-        })
+        PgAnswer::read(&rows, columns, read_column).map_err(RunError::Sqlx)
     }
 
     pub(crate) fn marks(&mut self) -> Option<&mut Marks> {
         match &mut self.0 {
-            Kind::Own(_, marks) => Some(marks),
+            Kind::Own(_, marks) | Kind::OwnForeign(_, marks) => Some(marks),
             Kind::Sqlx(_) | Kind::Alone(_) | Kind::Foreign(_) => None,
         }
     }
 }
 
-fn read_row(
-    row: &PgRow,
-    columns: &[PgColumn],
-) -> std::result::Result<Vec<PgValue<'static>>, sqlx::Error> {
-    let read = columns.iter().enumerate().map(|(place, column)| {
-        Ok(match column {
-            PgColumn::Int8 => PgValue::Int8(row.try_get_unchecked(place)?),
-            PgColumn::Bytes => PgValue::Bytes(
-                row.try_get_unchecked::<Option<Vec<u8>>, _>(place)?
-                    .map(Cow::Owned),
-            ),
-            PgColumn::Text => PgValue::Text(
-                row.try_get_unchecked::<Option<String>, _>(place)?
-                    .map(Cow::Owned),
-            ),
-            PgColumn::Int2s => PgValue::Int2s(row.try_get_unchecked(place)?),
-        })
-    });
-    read.collect()
+fn read_column(row: &PgRow, index: usize, column: PgColumn) -> sqlx::Result<PgValue<'static>> {
+    Ok(match column {
+        PgColumn::Int8 => PgValue::Int8(row.try_get_unchecked(index)?),
+        PgColumn::Bytes => PgValue::owned_bytes(row.try_get_unchecked(index)?),
+        PgColumn::Text => PgValue::owned_text(row.try_get_unchecked(index)?),
+        PgColumn::Int2s => PgValue::Int2s(row.try_get_unchecked(index)?),
+    })
 }
 
 /// What a statement through a handle met.
@@ -209,40 +250,58 @@ pub(crate) enum RunError {
 }
 
 impl RunError {
-    pub(crate) fn is_duplicate(&self) -> bool {
+    pub(crate) fn code(&self) -> Option<String> {
         match self {
-            Self::Sqlx(error) => crate::postgres::error::is_duplicate(error),
-            Self::Foreign(error) => error.sqlstate.as_deref() == Some("23505"),
+            Self::Sqlx(error) => error::sqlstate(error),
+            Self::Foreign(error) => error.sqlstate.clone(),
+        }
+    }
+
+    pub(crate) fn is_duplicate(&self) -> bool {
+        self.code().is_some_and(|code| code == "23505")
+    }
+
+    pub(crate) fn is_connection_lost(&self) -> bool {
+        match self {
+            Self::Sqlx(error) => error::is_connection_lost(error),
+            Self::Foreign(error) => error
+                .sqlstate
+                .as_deref()
+                .is_some_and(error::ends_connection),
         }
     }
 
     pub(crate) fn is_conflict(&self) -> bool {
-        matches!(self, Self::Sqlx(error) if crate::postgres::error::fault_in(error, false) == Some(StoreFault::Conflict))
-    }
-
-    /// Whether a savepoint was refused because no transaction is open.
-    pub(crate) fn is_outside_transaction(&self) -> bool {
-        const NO_TRANSACTION: &str = "25P01";
-        match self {
-            Self::Sqlx(error) => {
-                crate::postgres::error::sqlstate(error).is_some_and(|code| code == NO_TRANSACTION)
-            }
-            Self::Foreign(error) => error.sqlstate.as_deref() == Some(NO_TRANSACTION),
-        }
+        matches!(self, Self::Sqlx(error) if error::fault_in(error, false) == Some(StoreFault::Conflict))
     }
 
     pub(crate) fn is_lock_timeout(&self) -> bool {
-        matches!(self, Self::Sqlx(error) if crate::postgres::error::sqlstate(error).is_some_and(|code| code == "55P03"))
+        self.code().is_some_and(|code| code == "55P03")
     }
 
     pub(crate) fn is_outdated(&self) -> bool {
-        matches!(self, Self::Sqlx(error) if crate::postgres::error::is_outdated(error))
+        matches!(self, Self::Sqlx(error) if error::is_outdated(error))
     }
 
     pub(crate) fn is_disconnect(&self) -> bool {
+        matches!(self, Self::Sqlx(error) if error::is_disconnect(error))
+    }
+
+    pub(crate) fn into_source(self) -> BoxError {
         match self {
-            Self::Sqlx(error) => crate::postgres::error::is_disconnect(error),
-            Self::Foreign(error) => error.sqlstate.is_none(),
+            Self::Sqlx(error) => Box::new(error),
+            Self::Foreign(error) => error.source,
+        }
+    }
+
+    /// Converts an error that occurred in a transaction with this timeout.
+    pub(crate) fn into_error_within(self, what: &str, budget: Option<Duration>) -> Error {
+        match (budget, self.code().as_deref()) {
+            (Some(budget), Some("57014" | "25P03" | "25P04")) => Error::TransactionTimeout {
+                budget,
+                source: Some(self.into_source()),
+            },
+            _ => self.into_error(what),
         }
     }
 
@@ -252,9 +311,7 @@ impl RunError {
             Self::Foreign(PgClientError {
                 sqlstate: Some(code),
                 source,
-            }) if code == "40001" => Error::SerializationFailure {
-                source: Some(source),
-            },
+            }) => coded_error(what, &code, source),
             Self::Foreign(PgClientError { source, .. }) => Error::store(
                 format!("could not {what} through the application's client, see the cause"),
                 Some(source),

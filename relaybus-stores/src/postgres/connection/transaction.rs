@@ -39,15 +39,14 @@ use relaybus::{BoxError, Error, Result};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection};
 
-use super::handle::{Kind, Marks, PgHandle, PostgreSql};
+use super::handle::{Kind, Marks, PgHandle, PostgreSql, RunError};
 use super::kept::{Kept, Taken};
 use super::read_only::Uncommitted;
 use super::shares::Share;
+use super::values::Values;
 use crate::postgres::background::{instant, to_its_end};
 use crate::postgres::complete::{ENDED_EARLY, LEASE_LOST};
-use crate::postgres::error::{
-    budget_error, is_connection_lost, is_outside, lacks_mark, sqlstate, store_error,
-};
+use crate::postgres::error::{STORING, store_error};
 use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::Wakeups;
 
@@ -75,9 +74,6 @@ pub struct PgTransaction {
     /// The statements that followed its `BEGIN`.
     settings: String,
     marks: Marks,
-    budget: Option<Duration>,
-    /// Its connection is gone.
-    lost: bool,
     wakeups: Arc<Wakeups>,
     end: Uncommitted,
     /// A handler's share of the pool: given back behind its connection.
@@ -142,9 +138,7 @@ impl Inner {
             },
             kept: is_own_session.then(|| Arc::clone(&self.kept)),
             settings,
-            marks: Marks::new(&self.own_locks),
-            budget: options.budget,
-            lost: false,
+            marks: Marks::new(&self.own_locks, options.budget),
             wakeups: Arc::clone(&self.wakeups),
             end: Uncommitted(Some(Arc::clone(&self.way))),
             _share: share,
@@ -216,19 +210,6 @@ impl PgTransaction {
         &mut self.taken.transaction
     }
 
-    /// The connection, for a call of the store that must not be dropped midway.
-    pub(crate) fn start(&mut self) -> Result<&mut PgConnection> {
-        if self.marks.running {
-            return Err(unusable());
-        }
-        self.marks.running = true;
-        Ok(&mut self.taken.transaction)
-    }
-
-    pub(crate) fn finish(&mut self) {
-        self.marks.running = false;
-    }
-
     /// Runs `check` and, unless it fails, commits. Returns the next transaction if `chains` is set.
     pub(crate) async fn commit_after(
         mut self,
@@ -251,7 +232,9 @@ impl PgTransaction {
         drop(results);
         let is_committed = finished >= 2;
         if let Some(error) = failure.take_if(|_| !is_committed) {
-            let error = commit_error(error, self.budget);
+            let error = RunError::Sqlx(error);
+            let is_in_doubt = error.is_connection_lost();
+            let error = commit_error(error, self.marks.budget, is_in_doubt);
             // The caller may inspect or settle the deliveries next, so this must not leave them locked.
             drop(self.rollback().await);
             return Err(error);
@@ -269,24 +252,25 @@ impl PgTransaction {
         }
         Ok(None)
     }
-
-    /// The error of a call of the store on it.
-    pub(crate) fn error(&mut self, what: &str, error: sqlx::Error) -> Error {
-        self.lost |= is_connection_lost(&error);
-        budget_error(what, self.budget, error)
-    }
 }
 
-fn commit_error(error: sqlx::Error, budget: Option<Duration>) -> CommitError {
-    let code = sqlstate(&error);
-    if code.as_deref() == Some(LEASE_LOST) {
-        return CommitError::RolledBack(Error::LeaseLost);
+/// Converts the error of a message that checks a transaction and commits it.
+pub(crate) fn commit_error(
+    error: RunError,
+    budget: Option<Duration>,
+    is_in_doubt: bool,
+) -> CommitError {
+    let has_ended = match error.code().as_deref() {
+        Some(LEASE_LOST) => return CommitError::RolledBack(Error::LeaseLost),
+        Some(ENDED_EARLY) => true,
+        // The error of `CHECK`, whose message names the setting in every language.
+        Some("42704") => format!("{error:?}").contains("relaybus.transaction_has_ended"),
+        _ => false,
+    };
+    if has_ended {
+        return CommitError::RolledBack(ended_early(Some(error.into_source())));
     }
-    if code.as_deref() == Some(ENDED_EARLY) || lacks_mark(&error) {
-        return CommitError::RolledBack(ended_early(Some(Box::new(error))));
-    }
-    let is_in_doubt = is_connection_lost(&error);
-    let error = budget_error("commit a transaction", budget, error);
+    let error = error.into_error_within("commit a transaction", budget);
     if is_in_doubt {
         CommitError::InDoubt(error)
     } else {
@@ -302,28 +286,38 @@ pub(crate) fn ended_early(source: Option<BoxError>) -> Error {
     )
 }
 
-/// Refuses a connection of the application on which no transaction is open: the event would be
-/// committed by itself.
-///
-/// The client knows of transactions that it began, which costs nothing. Of those that were begun
-/// by a text of the application's own the server is asked. Other clients lend their transactions,
-/// and are not asked.
-pub(crate) async fn require_open(handle: &mut PgHandle<'_>, batch: &AppendBatch) -> Result<()> {
-    let (Kind::Sqlx(connection), Some(event)) = (&mut handle.0, batch.events.first()) else {
-        return Ok(());
-    };
-    if connection.is_in_transaction() {
-        return Ok(());
-    }
-    match sqlx::raw_sql(PROBE).execute(&mut **connection).await {
-        Ok(_) => Ok(()),
-        Err(error) if is_outside(&error) => Err(Error::TransactionRequired {
-            message: format!(
-                "cannot publish `{}`, because the connection has no open transaction: begin one on it, or use `publish_detached`",
-                event.envelope.event_type
-            ),
-        }),
-        Err(error) => Err(store_error("store events", error)),
+impl Inner {
+    /// Rejects a connection of the application that has no open transaction, because the event would commit on its own.
+    /// The server is asked only if the client does not know of a transaction.
+    pub(crate) async fn require_open(
+        &self,
+        handle: &mut PgHandle<'_>,
+        batch: &AppendBatch,
+    ) -> Result<()> {
+        let is_open = match &mut handle.0 {
+            Kind::Sqlx(connection) => connection.is_in_transaction(),
+            Kind::Foreign(client) => client.knows_transaction_is_open(),
+            Kind::Alone(_) | Kind::Own(..) | Kind::OwnForeign(..) => true,
+        };
+        let Some(event) = batch.events.first().filter(|_| !is_open) else {
+            return Ok(());
+        };
+        let probed = if let Kind::Sqlx(connection) = &mut handle.0 {
+            let probed = sqlx::raw_sql(PROBE).execute(&mut **connection).await;
+            probed.map(drop).map_err(RunError::Sqlx)
+        } else {
+            let (probe, values) = (&self.sql.require_transaction, Values::default());
+            handle.run(probe, &values, &[], false).await.map(drop)
+        };
+        probed.map_err(|error| match error.code().as_deref() {
+            Some("25P01") => Error::TransactionRequired {
+                message: format!(
+                    "cannot publish `{}`, because the connection has no open transaction: begin one on it, or use `publish_detached`",
+                    event.envelope.event_type
+                ),
+            },
+            _ => error.into_error(STORING),
+        })
     }
 }
 
@@ -358,7 +352,7 @@ impl StoreTransaction for PgTransaction {
     }
 
     fn is_lost(&self) -> bool {
-        self.lost
+        self.marks.lost
     }
 
     /// Its own: what it holds is refused to other publishes of the code inside it.

@@ -88,6 +88,14 @@ impl<'a> PgValue<'a> {
         Self::Text(Some(Cow::Borrowed(text)))
     }
 
+    pub(crate) fn owned_bytes(bytes: Option<Vec<u8>>) -> Self {
+        Self::Bytes(bytes.map(Cow::Owned))
+    }
+
+    pub(crate) fn owned_text(text: Option<String>) -> Self {
+        Self::Text(text.map(Cow::Owned))
+    }
+
     /// About how many bytes it takes.
     fn size(&self) -> usize {
         const HEAD: usize = 24;
@@ -122,7 +130,7 @@ impl<'a> PgValue<'a> {
             Self::Int2s(numbers) => binds.push(numbers.as_slice()),
             Self::Int4s(numbers) => binds.push(numbers.as_slice()),
             Self::Int8s(numbers) => binds.push(numbers.as_slice()),
-            Self::Times(all) => binds.push(all.iter().map(times).collect::<Vec<_>>()),
+            Self::Times(all) => binds.push(Time::all(all)),
             Self::BytesList(all) => binds.push(
                 all.iter()
                     .map(Option::as_deref)

@@ -13,7 +13,7 @@
 -- binds: id now occurred handlers type source correlation causation headers payload due lane key version alias
 WITH e AS (
   INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload, key{#revised}, due_at{/revised})
-  SELECT :id, coalesce(:now::timestamptz, statement_timestamp()), :occurred, :handlers, :type, :source, :correlation, :causation,
+  SELECT :id, coalesce(:now::timestamptz, statement_timestamp()), :occurred::timestamptz, :handlers, :type, :source, :correlation, :causation,
     :headers::json, :payload::json, :key{#revised}, {>delayed_until}{/revised} WHERE {>may_store_one}{^fresh}
   ON CONFLICT (id) DO NOTHING{/fresh} RETURNING 1
 )
@@ -33,7 +33,7 @@ WITH locks AS MATERIALIZED (
   SELECT nextval({numbers_literal}) AS number FROM locks WHERE {>nobody_has_many} AND {>may_store_one}
 ), e AS (
   INSERT INTO {events} (id, created_at, occurred_at, sequence, handlers, type, source, key, correlation_id, causation_id, headers, payload{#revised}, due_at{/revised})
-  SELECT :id, coalesce(:now::timestamptz, statement_timestamp()), :occurred, s.number, :handlers, :type, :source, :key, :correlation, :causation,
+  SELECT :id, coalesce(:now::timestamptz, statement_timestamp()), :occurred::timestamptz, s.number, :handlers, :type, :source, :key, :correlation, :causation,
     :headers::json, :payload::json{#revised}, {>delayed_until}{/revised} FROM s{^fresh}
   ON CONFLICT (id) DO NOTHING RETURNING id{/fresh}
 )
@@ -182,6 +182,10 @@ WITH n AS MATERIALIZED (
   FROM (SELECT n.*, u.size{#queues}, u.queue, u.tenant{/queues} FROM n JOIN u ON u.id = n.id ORDER BY n.ord) x
 )
 SELECT id FROM u
+
+-- name: require_transaction
+-- Fails outside a transaction. An insert takes the same lock anyway.
+LOCK TABLE {events} IN ROW EXCLUSIVE MODE
 
 -- name: begin_batch
 SAVEPOINT relaybus_append

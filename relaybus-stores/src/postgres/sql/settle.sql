@@ -27,7 +27,7 @@ d.key IS {#keyed}NOT {/keyed}NULL
 -- One delivery by its place in the index, and its traces.
 WITH done AS (
   DELETE FROM {deliveries} d
-  WHERE d.handler = :handler AND d.available_at = :due_at AND d.id = :id AND d.claims = :claims AND NOT d.dead
+  WHERE d.handler = :handler AND d.available_at = :due_at::timestamptz AND d.id = :id AND d.claims = :claims AND NOT d.dead
     AND {>by_key}{#in_transaction}
     AND current_setting('relaybus.transaction', true) = 'open'{/in_transaction}
   RETURNING d.id, d.event_id, d.handler, d.attempts, d.available_at
@@ -50,7 +50,7 @@ SELECT id FROM done
 -- the row must not stay locked for a quarter of an hour. Other systems than Linux would log that they cannot.
 -- binds: late_before now handler due_at id claims
 {>complete}
-SELECT current_setting('relaybus.transaction', true) IS NOT DISTINCT FROM 'open', (SELECT id FROM done),
+SELECT (current_setting('relaybus.transaction', true) IS NOT DISTINCT FROM 'open')::int::bigint, (SELECT id FROM done),
   CASE WHEN version() LIKE '%linux%' THEN set_config('tcp_user_timeout', '15000', true) END
 
 -- name: place

@@ -1,0 +1,49 @@
+//! A guard for pools that would take back a connection with its transaction still open.
+
+use std::ops::{Deref, DerefMut};
+
+const PRESENT: &str = "only `release` and `drop` take the connection";
+
+/// A pooled connection that is closed on drop, unless it was released.
+pub struct Checkout<T> {
+    connection: Option<T>,
+    close: fn(T),
+}
+
+impl<T> Checkout<T> {
+    pub(super) fn new(connection: T, close: fn(T)) -> Self {
+        Self {
+            connection: Some(connection),
+            close,
+        }
+    }
+
+    /// Returns the connection to its pool.
+    pub(super) fn release(mut self) {
+        self.connection = None;
+    }
+}
+
+#[allow(clippy::expect_used, reason = "both takers consume the guard")]
+impl<T> Deref for Checkout<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.connection.as_ref().expect(PRESENT)
+    }
+}
+
+#[allow(clippy::expect_used, reason = "both takers consume the guard")]
+impl<T> DerefMut for Checkout<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        self.connection.as_mut().expect(PRESENT)
+    }
+}
+
+impl<T> Drop for Checkout<T> {
+    fn drop(&mut self) {
+        if let Some(connection) = self.connection.take() {
+            (self.close)(connection);
+        }
+    }
+}

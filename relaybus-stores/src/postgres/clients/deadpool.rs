@@ -1,0 +1,118 @@
+//! The adapter for deadpool-postgres.
+
+use std::error::Error;
+use std::fmt;
+use std::ops::Deref;
+
+use deadpool_postgres::{Object, Pool, PoolError, StatementCache, Transaction};
+use relaybus::store::Lends;
+use tokio_postgres::Client;
+use tokio_postgres::types::{ToSql, Type};
+
+use super::checkout::Checkout;
+use super::pool::{ClientResult, PgClientPool};
+use super::tokio_postgres::{Parameter, failed, parameter, read, run_unprepared, sqlstate};
+use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};
+
+/// A deadpool connection with an open transaction of the bus. It dereferences to the pooled client, so you can call
+/// `execute`, `query` and `prepare_cached` on it.
+///
+/// It gives no mutable access to the client, because `client.transaction()` would end the bus's transaction. To nest
+/// a transaction, run `SAVEPOINT` yourself.
+pub struct DeadpoolTransaction(Checkout<Object>);
+
+impl Deref for DeadpoolTransaction {
+    type Target = Object;
+
+    fn deref(&self) -> &Object {
+        &self.0
+    }
+}
+
+impl fmt::Debug for DeadpoolTransaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DeadpoolTransaction")
+    }
+}
+
+impl Lends<DeadpoolTransaction> for PostgreSql {}
+
+/// A client with deadpool's statement cache.
+trait Caching {
+    fn parts(&self) -> (&Client, &StatementCache);
+}
+
+impl Caching for Transaction<'_> {
+    fn parts(&self) -> (&Client, &StatementCache) {
+        (self.client(), &self.statement_cache)
+    }
+}
+
+impl Caching for DeadpoolTransaction {
+    fn parts(&self) -> (&Client, &StatementCache) {
+        (self, &self.statement_cache)
+    }
+}
+
+adapter!(Transaction<'_>, run, |_| true);
+adapter!(DeadpoolTransaction, run, |_| true);
+
+async fn run(
+    transaction: &mut impl Caching,
+    statement: &str,
+    values: &[PgValue<'_>],
+    columns: &[PgColumn],
+    prepared: bool,
+) -> ClientResult<PgAnswer> {
+    let (client, cache) = transaction.parts();
+    if !prepared {
+        let answer = run_unprepared(client, statement, values, columns).await;
+        return answer.map_err(failed);
+    }
+    let (owned, types): (Vec<Parameter<'_>>, Vec<Type>) = values.iter().map(parameter).unzip();
+    let parameters: Vec<&(dyn ToSql + Sync)> = owned.iter().map(|value| &**value as _).collect();
+    let statement = cache.prepare_typed(client, statement, &types).await;
+    let statement = statement.map_err(failed)?;
+    if columns.is_empty() {
+        let affected = client.execute(&statement, &parameters).await;
+        return affected.map(PgAnswer::affecting).map_err(failed);
+    }
+    let rows = client.query(&statement, &parameters).await;
+    rows.and_then(|rows| read(&rows, columns)).map_err(failed)
+}
+
+impl PgClientPool for Pool {
+    type Handle = DeadpoolTransaction;
+    type Transaction = DeadpoolTransaction;
+
+    fn max_connections(&self) -> u32 {
+        self.status().max_size.try_into().unwrap_or(u32::MAX)
+    }
+
+    async fn begin_transaction(&self, settings: &str) -> ClientResult<DeadpoolTransaction> {
+        let client: Object = self.get().await.map_err(|error| match error {
+            PoolError::Backend(error) if error.code().is_some() => failed(error),
+            error => PgClientError::new(Some(PgClientError::NO_CONNECTION), error),
+        })?;
+        let client = Checkout::new(client, |client| drop(Object::take(client)));
+        let begun = client.batch_execute(&format!("BEGIN; {settings}")).await;
+        begun.map(|()| DeadpoolTransaction(client)).map_err(failed)
+    }
+
+    async fn execute_batch(
+        transaction: &mut DeadpoolTransaction,
+        statements: &str,
+    ) -> ClientResult<()> {
+        transaction.batch_execute(statements).await.map_err(failed)
+    }
+
+    async fn roll_back(transaction: DeadpoolTransaction) {
+        if transaction.batch_execute("ROLLBACK").await.is_ok() {
+            transaction.0.release();
+        }
+    }
+
+    fn sqlstate(error: &(dyn Error + 'static)) -> Option<String> {
+        sqlstate(error.downcast_ref()?).map(str::to_owned)
+    }
+}

@@ -1,0 +1,97 @@
+//! The adapter for diesel-async with its deadpool pool.
+
+use std::borrow::{Borrow, BorrowMut};
+use std::error::Error;
+
+use diesel_async::pooled_connection::deadpool::{Object, Pool};
+use diesel_async::{
+    AnsiTransactionManager as Manager, AsyncPgConnection, RunQueryDsl, SimpleAsyncConnection,
+    TransactionManager,
+};
+use relaybus::store::{HandleOf, Lends};
+
+use super::checkout::Checkout;
+use super::diesel_query::{Sql, answer, depth, failed, require_outermost, sqlstate};
+use super::pool::{ClientResult, PgClientPool};
+use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
+
+adapter!(AsyncPgConnection, run, |connection| depth_of(connection)
+    > 0);
+
+impl Lends<AsyncPgConnection> for PostgreSql {}
+
+impl HandleOf<PostgreSql> for Object<AsyncPgConnection> {
+    fn handle(&mut self) -> PgHandle<'_> {
+        PgHandle::client(&mut **self)
+    }
+}
+
+fn depth_of(connection: &mut AsyncPgConnection) -> u32 {
+    depth(Manager::transaction_manager_status_mut(connection))
+}
+
+async fn run(
+    connection: &mut AsyncPgConnection,
+    statement: &str,
+    values: &[PgValue<'_>],
+    columns: &[PgColumn],
+    prepared: bool,
+) -> ClientResult<PgAnswer> {
+    let sql = Sql::new(statement, values, prepared);
+    if columns.is_empty() {
+        let affected: usize = sql.execute(connection).await.map_err(failed)?;
+        return Ok(PgAnswer::affecting(affected as u64));
+    }
+    let rows = sql.load(connection).await;
+    rows.and_then(|rows| answer(&rows, columns)).map_err(failed)
+}
+
+type Open = Checkout<Object<AsyncPgConnection>>;
+
+impl Borrow<AsyncPgConnection> for Open {
+    fn borrow(&self) -> &AsyncPgConnection {
+        self
+    }
+}
+
+impl BorrowMut<AsyncPgConnection> for Open {
+    fn borrow_mut(&mut self) -> &mut AsyncPgConnection {
+        self
+    }
+}
+
+impl PgClientPool for Pool<AsyncPgConnection> {
+    type Handle = AsyncPgConnection;
+    type Transaction = Open;
+
+    fn max_connections(&self) -> u32 {
+        self.status().max_size.try_into().unwrap_or(u32::MAX)
+    }
+
+    async fn begin_transaction(&self, settings: &str) -> ClientResult<Open> {
+        let no_connection = |error| PgClientError::new(Some(PgClientError::NO_CONNECTION), error);
+        let connection = self.get().await.map_err(no_connection)?;
+        let mut open: Open = Checkout::new(connection, |pooled| drop(Object::take(pooled)));
+        let text: String = format!("BEGIN; {settings}");
+        let begun = Manager::begin_transaction_sql::<AsyncPgConnection>(&mut open, &text).await;
+        begun.map(|()| open).map_err(failed)
+    }
+
+    async fn execute_batch(open: &mut Open, statements: &str) -> ClientResult<()> {
+        let connection: &mut AsyncPgConnection = open;
+        require_outermost(Manager::transaction_manager_status_mut(connection))?;
+        connection.batch_execute(statements).await.map_err(failed)
+    }
+
+    async fn roll_back(mut open: Open) {
+        let connection: &mut AsyncPgConnection = &mut open;
+        // At a greater depth Diesel would only roll back a savepoint, so the connection is closed instead.
+        if depth_of(connection) == 1 && Manager::rollback_transaction(connection).await.is_ok() {
+            open.release();
+        }
+    }
+
+    fn sqlstate(error: &(dyn Error + 'static)) -> Option<String> {
+        sqlstate(error.downcast_ref()?)
+    }
+}

@@ -1,0 +1,52 @@
+//! The trait for another client's connection pool.
+
+use std::any::Any;
+use std::borrow::BorrowMut;
+use std::error::Error;
+
+use relaybus::store::HandleOf;
+
+use crate::postgres::{PgClient, PgClientError, PostgreSql};
+
+/// The result of a call on another client.
+pub type ClientResult<T> = Result<T, PgClientError>;
+
+/// A connection pool on which a [`ClientStore`](super::ClientStore) opens its transactions.
+///
+/// To support another pool, implement this trait for a wrapper around it. If its `Handle` is your own type, also
+/// implement [`Lends`](relaybus::store::Lends) of that type for [`PostgreSql`].
+#[diagnostic::on_unimplemented(
+    message = "relaybus cannot open transactions on `{Self}`",
+    label = "not a supported connection pool",
+    note = "enable your client's feature of `relaybus-stores`: `sqlx-0_8`, `sea-orm-2`, `diesel-2` (r2d2), `diesel-async-0_10` (deadpool) or `deadpool-postgres-0_15`",
+    note = "pass a clone of the pool, not a reference; for a pool of sqlx 0.9, use `PostgresStore::with_pool` instead"
+)]
+pub trait PgClientPool: Clone + Send + Sync + 'static {
+    /// The type that transactional handlers take as `&mut`.
+    type Handle: PgClient + HandleOf<PostgreSql> + Any;
+    /// An open transaction that owns its connection. Dropping it must roll it back or close the connection.
+    type Transaction: BorrowMut<Self::Handle> + Send + 'static;
+
+    /// Returns the maximum number of connections in the pool.
+    fn max_connections(&self) -> u32;
+
+    /// Begins a transaction and runs `settings` in it, which are statements separated by semicolons.
+    fn begin_transaction(
+        &self,
+        settings: &str,
+    ) -> impl Future<Output = ClientResult<Self::Transaction>> + Send;
+
+    /// Sends `statements` as one message of the simple query protocol. They may commit the transaction, but then they
+    /// also begin another one.
+    fn execute_batch(
+        transaction: &mut Self::Transaction,
+        statements: &str,
+    ) -> impl Future<Output = ClientResult<()>> + Send;
+
+    /// Rolls back the whole transaction and returns its connection to the pool. If that fails, the connection must not
+    /// be used again.
+    fn roll_back(transaction: Self::Transaction) -> impl Future<Output = ()> + Send;
+
+    /// Returns the SQLSTATE of `error` if it is one of this client's errors. See [`PgClientError::sqlstate`].
+    fn sqlstate(error: &(dyn Error + 'static)) -> Option<String>;
+}

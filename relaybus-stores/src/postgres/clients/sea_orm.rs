@@ -1,0 +1,150 @@
+//! The adapter for SeaORM 2.
+//!
+//! SeaORM panics on an array that contains a null, and has no timestamp type without further features. Such values are
+//! therefore bound as text, which the statements cast. SeaORM always prepares a statement that has parameters.
+
+use std::error::Error;
+use std::fmt::Write as _;
+
+use relaybus::store::Lends;
+use sea_orm::{
+    ConnAcquireErr, ConnectionTrait, DatabaseConnection, DatabaseConnectionType,
+    DatabaseTransaction, DbBackend, DbErr, QueryResult, RuntimeErr, Statement, TransactionTrait,
+    Value,
+};
+
+use super::pool::{ClientResult, PgClientPool};
+use crate::postgres::args::Time;
+use crate::postgres::error::{is_connection_lost, sqlstate};
+use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};
+
+adapter!(DatabaseTransaction, run, |_| true);
+// The closure of SeaORM's `transaction` gets only a shared reference.
+adapter!(&DatabaseTransaction, run, |_| true);
+
+impl Lends<DatabaseTransaction> for PostgreSql {}
+
+async fn run(
+    transaction: &DatabaseTransaction,
+    statement: &str,
+    values: &[PgValue<'_>],
+    columns: &[PgColumn],
+    _prepared: bool,
+) -> ClientResult<PgAnswer> {
+    if transaction.get_database_backend() != DbBackend::Postgres {
+        return Err(not_postgres());
+    }
+    let values = values.iter().map(value);
+    let statement = Statement::from_sql_and_values(DbBackend::Postgres, statement, values);
+    if columns.is_empty() {
+        let done = transaction.execute_raw(statement).await.map_err(failed)?;
+        return Ok(PgAnswer::affecting(done.rows_affected()));
+    }
+    let rows: Vec<QueryResult> = transaction.query_all_raw(statement).await.map_err(failed)?;
+    let answer = PgAnswer::read(&rows, columns, |row, index, column| {
+        Ok(match column {
+            PgColumn::Int8 => PgValue::Int8(row.try_get_by(index)?),
+            PgColumn::Bytes => PgValue::owned_bytes(row.try_get_by(index)?),
+            PgColumn::Text => PgValue::owned_text(row.try_get_by(index)?),
+            PgColumn::Int2s => PgValue::Int2s(row.try_get_by(index)?),
+        })
+    });
+    answer.map_err(failed)
+}
+
+fn value(value: &PgValue<'_>) -> Value {
+    match value {
+        PgValue::Time(at) => at.map(|at| Time::from(at).to_string()).into(),
+        PgValue::Bytes(bytes) => bytes.as_deref().map(<[u8]>::to_vec).into(),
+        PgValue::Text(text) | PgValue::Json(text) => text.as_deref().map(str::to_owned).into(),
+        PgValue::Int2(number) => (*number).into(),
+        PgValue::Int4(number) => (*number).into(),
+        PgValue::Int8(number) => (*number).into(),
+        PgValue::Int2s(all) => all.clone().into(),
+        PgValue::Int4s(all) => all.clone().into(),
+        PgValue::Int8s(all) => array_literal(all, ToString::to_string),
+        PgValue::Times(all) => array_literal(all, |at| Time::from(*at).to_string()),
+        PgValue::BytesList(all) => array_literal(all, |bytes| hex(bytes)),
+        PgValue::Texts(all) | PgValue::Jsons(all) => array_literal(all, ToString::to_string),
+    }
+}
+
+fn array_literal<T>(all: &[Option<T>], text: impl Fn(&T) -> String) -> Value {
+    let element = |element: &Option<T>| match element.as_ref().map(&text) {
+        Some(text) => format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")),
+        None => "NULL".to_owned(),
+    };
+    let elements: Vec<String> = all.iter().map(element).collect();
+    format!("{{{}}}", elements.join(",")).into()
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let mut text = String::from("\\x");
+    for byte in bytes {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
+}
+
+fn failed(error: DbErr) -> PgClientError {
+    PgClientError::new(DatabaseConnection::sqlstate(&error), error)
+}
+
+fn not_postgres() -> PgClientError {
+    let message =
+        "the SeaORM connection is not a PostgreSQL connection: connect it to the store's database";
+    PgClientError::new(None::<String>, message)
+}
+
+fn is_postgres(database: &DatabaseConnection) -> bool {
+    matches!(
+        database.inner,
+        DatabaseConnectionType::SqlxPostgresPoolConnection(_)
+    )
+}
+
+impl PgClientPool for DatabaseConnection {
+    type Handle = DatabaseTransaction;
+    type Transaction = DatabaseTransaction;
+
+    fn max_connections(&self) -> u32 {
+        // SeaORM panics for any other database. `begin_transaction` reports that mistake.
+        let pool = is_postgres(self).then(|| self.get_postgres_connection_pool());
+        pool.map_or(1, |pool| pool.options().get_max_connections())
+    }
+
+    async fn begin_transaction(&self, settings: &str) -> ClientResult<DatabaseTransaction> {
+        if !is_postgres(self) {
+            return Err(not_postgres());
+        }
+        let mut transaction: DatabaseTransaction = self.begin().await.map_err(failed)?;
+        Self::execute_batch(&mut transaction, settings).await?;
+        Ok(transaction)
+    }
+
+    async fn execute_batch(
+        transaction: &mut DatabaseTransaction,
+        statements: &str,
+    ) -> ClientResult<()> {
+        let done = transaction.execute_unprepared(statements).await;
+        done.map(drop).map_err(failed)
+    }
+
+    async fn roll_back(transaction: DatabaseTransaction) {
+        drop(transaction.rollback().await);
+    }
+
+    fn sqlstate(error: &(dyn Error + 'static)) -> Option<String> {
+        match error.downcast_ref()? {
+            DbErr::Conn(RuntimeErr::SqlxError(error))
+            | DbErr::Exec(RuntimeErr::SqlxError(error))
+            | DbErr::Query(RuntimeErr::SqlxError(error)) => sqlstate(error)
+                .or_else(|| is_connection_lost(error).then(|| PgClientError::LOST.to_owned())),
+            DbErr::ConnectionAcquire(ConnAcquireErr::Timeout) => {
+                Some(PgClientError::NO_CONNECTION.to_owned())
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! The adapter for sqlx 0.8.
+
+use std::borrow::{Borrow, BorrowMut};
+
+use relaybus::BoxError;
+use relaybus::store::{HandleOf, Lends};
+use sqlx_core_0_8::connection::Connection;
+use sqlx_core_0_8::encode::{Encode, IsNull};
+use sqlx_core_0_8::error::Error;
+use sqlx_core_0_8::executor::Executor;
+use sqlx_core_0_8::pool::PoolConnection;
+use sqlx_core_0_8::query::{Query, query};
+use sqlx_core_0_8::row::Row;
+use sqlx_core_0_8::types::Type;
+use sqlx_postgres_0_8::types::Oid;
+use sqlx_postgres_0_8::{
+    PgArgumentBuffer, PgArguments, PgConnection, PgHasArrayType, PgPool, PgRow, PgTransaction,
+    PgTypeInfo, Postgres,
+};
+
+use super::pool::{ClientResult, PgClientPool};
+use crate::postgres::args::Time;
+use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
+
+adapter!(PgConnection, run, |connection| connection
+    .is_in_transaction());
+
+impl Lends<PgConnection> for PostgreSql {}
+
+impl HandleOf<PostgreSql> for PgTransaction<'_> {
+    fn handle(&mut self) -> PgHandle<'_> {
+        PgHandle::client(&mut **self)
+    }
+}
+
+impl HandleOf<PostgreSql> for PoolConnection<Postgres> {
+    fn handle(&mut self) -> PgHandle<'_> {
+        PgHandle::client(&mut **self)
+    }
+}
+
+async fn run(
+    connection: &mut PgConnection,
+    statement: &str,
+    values: &[PgValue<'_>],
+    columns: &[PgColumn],
+    prepared: bool,
+) -> ClientResult<PgAnswer> {
+    let query = values.iter().fold(query(statement), bind);
+    let query = query.persistent(prepared);
+    if columns.is_empty() {
+        let done = connection.execute(query).await.map_err(failed)?;
+        return Ok(PgAnswer::affecting(done.rows_affected()));
+    }
+    let rows: Vec<PgRow> = connection.fetch_all(query).await.map_err(failed)?;
+    let answer = PgAnswer::read(&rows, columns, |row, index, column| {
+        Ok(match column {
+            PgColumn::Int8 => PgValue::Int8(row.try_get(index)?),
+            PgColumn::Bytes => PgValue::owned_bytes(row.try_get(index)?),
+            PgColumn::Text => PgValue::owned_text(row.try_get(index)?),
+            PgColumn::Int2s => PgValue::Int2s(row.try_get(index)?),
+        })
+    });
+    answer.map_err(failed)
+}
+
+fn bind<'q>(
+    query: Query<'q, Postgres, PgArguments>,
+    value: &'q PgValue<'_>,
+) -> Query<'q, Postgres, PgArguments> {
+    match value {
+        PgValue::Time(at) => query.bind(at.map(Time::from)),
+        PgValue::Bytes(bytes) => query.bind(bytes.as_deref()),
+        PgValue::Text(text) | PgValue::Json(text) => query.bind(text.as_deref()),
+        PgValue::Int2(number) => query.bind(number),
+        PgValue::Int4(number) => query.bind(number),
+        PgValue::Int8(number) => query.bind(number),
+        PgValue::Int2s(all) => query.bind(all),
+        PgValue::Int4s(all) => query.bind(all),
+        PgValue::Int8s(all) => query.bind(all),
+        PgValue::Times(all) => query.bind(Time::all(all)),
+        PgValue::BytesList(all) => query.bind(Vec::from_iter(all.iter().map(Option::as_deref))),
+        PgValue::Texts(all) | PgValue::Jsons(all) => {
+            query.bind(Vec::from_iter(all.iter().map(Option::as_deref)))
+        }
+    }
+}
+
+impl Type<Postgres> for Time {
+    fn type_info() -> PgTypeInfo {
+        PgTypeInfo::with_oid(Oid(1184))
+    }
+}
+
+impl PgHasArrayType for Time {
+    fn array_type_info() -> PgTypeInfo {
+        PgTypeInfo::with_oid(Oid(1185))
+    }
+}
+
+impl Encode<'_, Postgres> for Time {
+    fn encode_by_ref(&self, buffer: &mut PgArgumentBuffer) -> Result<IsNull, BoxError> {
+        Encode::<Postgres>::encode(self.0, buffer)
+    }
+}
+
+fn failed(error: Error) -> PgClientError {
+    PgClientError::new(PgPool::sqlstate(&error), error)
+}
+
+/// An open transaction.
+pub struct Open(PgTransaction<'static>);
+
+impl Borrow<PgConnection> for Open {
+    fn borrow(&self) -> &PgConnection {
+        &self.0
+    }
+}
+
+impl BorrowMut<PgConnection> for Open {
+    fn borrow_mut(&mut self) -> &mut PgConnection {
+        &mut self.0
+    }
+}
+
+impl PgClientPool for PgPool {
+    type Handle = PgConnection;
+    type Transaction = Open;
+
+    fn max_connections(&self) -> u32 {
+        self.options().get_max_connections()
+    }
+
+    async fn begin_transaction(&self, settings: &str) -> ClientResult<Open> {
+        let begun = self.begin_with(format!("BEGIN; {settings}")).await;
+        begun.map(Open).map_err(failed)
+    }
+
+    async fn execute_batch(open: &mut Open, statements: &str) -> ClientResult<()> {
+        open.0.execute(statements).await.map(drop).map_err(failed)
+    }
+
+    async fn roll_back(open: Open) {
+        drop(open.0.rollback().await);
+    }
+
+    fn sqlstate(error: &(dyn std::error::Error + 'static)) -> Option<String> {
+        match error.downcast_ref()? {
+            Error::Database(error) => error.code().map(Into::into),
+            Error::Io(_) | Error::Protocol(_) | Error::Tls(_) | Error::WorkerCrashed => {
+                Some(PgClientError::LOST.to_owned())
+            }
+            Error::PoolTimedOut => Some(PgClientError::NO_CONNECTION.to_owned()),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The store whose transactions run on another client's pool.
+
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+
+use relaybus::Result;
+use relaybus::clock::Timestamp;
+use relaybus::store::{
+    Capabilities, CommitRequest, Completed, CompletionError, EventStore, HandleOf, Settled,
+    StoreFault, TransactionOptions, TypeRef, forward_store,
+};
+
+use super::pool::PgClientPool;
+use super::transaction::ClientTransaction;
+use crate::postgres::connection::shares::Shares;
+use crate::postgres::error::fault_of_code;
+use crate::postgres::{PostgreSql, PostgresSession, PostgresStore};
+
+/// A [`PostgresStore`] that opens its transactions on another client's pool. Create it with
+/// [`PostgresStore::transactions_on`].
+#[derive(Clone)]
+pub struct ClientStore<P> {
+    store: PostgresStore,
+    pool: P,
+    shares: Arc<Shares>,
+}
+
+impl PostgresStore {
+    /// Returns a store that runs transactional handlers and `bus.transaction` on `pool`, so that your code can use its
+    /// own database client in them.
+    ///
+    /// `pool` must connect to the store's database. The store never closes it. For dispatching and for publishing
+    /// without a transaction, the store still uses its own connections.
+    #[must_use]
+    #[doc(alias("diesel", "sea-orm", "deadpool", "tokio-postgres"))]
+    pub fn transactions_on<P: PgClientPool>(self, pool: P) -> ClientStore<P> {
+        ClientStore {
+            store: self,
+            shares: Arc::new(Shares::of(pool.max_connections())),
+            pool,
+        }
+    }
+}
+
+impl<P> ClientStore<P> {
+    /// Returns the pool that was passed to [`PostgresStore::transactions_on`].
+    #[must_use]
+    pub fn pool(&self) -> &P {
+        &self.pool
+    }
+
+    /// Returns the underlying store, for calls such as [`PostgresStore::complete_setup`].
+    #[must_use]
+    pub fn postgres(&self) -> &PostgresStore {
+        &self.store
+    }
+}
+
+impl<P> fmt::Debug for ClientStore<P> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientStore")
+            .field("store", &self.store)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<P: PgClientPool> EventStore for ClientStore<P> {
+    type Family = PostgreSql;
+    type Transaction = ClientTransaction<P>;
+    type Session = PostgresSession;
+
+    fn capabilities(&self) -> Capabilities {
+        let mut capabilities = self.store.capabilities();
+        capabilities.handler_transactions = Some(self.shares.most_handlers);
+        capabilities.handle_advice = Some(
+            "The type must come from the client whose pool was passed to `transactions_on`, because a bus supports only one client",
+        );
+        capabilities
+    }
+
+    fn handles(&self) -> &'static [TypeRef] {
+        const {
+            &[
+                TypeRef::of::<P::Handle>(),
+                TypeRef::of::<ClientTransaction<P>>(),
+            ]
+        }
+    }
+
+    fn is_serialization_failure(&self, error: &(dyn Error + 'static)) -> bool {
+        P::sqlstate(error).is_some_and(|code| code == "40001")
+    }
+
+    fn fault_in(&self, error: &(dyn Error + 'static)) -> Option<StoreFault> {
+        match P::sqlstate(error) {
+            Some(code) => fault_of_code(&code, self.store.inner.way.read_only.is_server()),
+            None => self.store.fault_in(error),
+        }
+    }
+
+    async fn begin(&self, options: &TransactionOptions) -> Result<ClientTransaction<P>> {
+        let inner = &self.store.inner;
+        self.store.located(inner.know_the_way().await)?;
+        let share = match options.completes {
+            true => Some(self.shares.handler().await?),
+            false => None,
+        };
+        ClientTransaction::begin(inner, self.pool.clone(), options, share).await
+    }
+
+    async fn complete_in(
+        &self,
+        transaction: &mut ClientTransaction<P>,
+        completed: &Completed,
+        now: Timestamp,
+    ) -> Result<Settled> {
+        let inner = &self.store.inner;
+        inner
+            .complete_in(transaction.handle(), completed, now)
+            .await
+    }
+
+    async fn complete_and_commit(
+        &self,
+        transaction: ClientTransaction<P>,
+        request: &CommitRequest<'_>,
+    ) -> Result<Option<ClientTransaction<P>>, CompletionError> {
+        let call = self.store.inner.completion_call(request).await;
+        match call.map_err(CompletionError::rolled_back)? {
+            Some(call) => {
+                let committed = transaction.commit_after(&call, request.chains).await;
+                committed.map_err(CompletionError::Commit)
+            }
+            None => request.in_two_steps(self, transaction).await,
+        }
+    }
+
+    forward_store!(store, except capabilities, handles, is_serialization_failure, fault_in, begin, complete_in);
+}

@@ -1,0 +1,97 @@
+//! The adapter for tokio-postgres. That client has no statement cache, so the server plans each statement anew.
+
+use std::error::Error as _;
+
+use relaybus::BoxError;
+use tokio_postgres::types::private::BytesMut;
+use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
+use tokio_postgres::{Client, Error, Row, Transaction};
+
+use super::pool::ClientResult;
+use crate::postgres::args::Time;
+use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue};
+
+adapter!(Transaction<'_>, run, |_| true);
+
+async fn run(
+    transaction: &mut Transaction<'_>,
+    statement: &str,
+    values: &[PgValue<'_>],
+    columns: &[PgColumn],
+    _prepared: bool,
+) -> ClientResult<PgAnswer> {
+    let answer = run_unprepared(transaction.client(), statement, values, columns).await;
+    answer.map_err(failed)
+}
+
+pub(super) async fn run_unprepared(
+    client: &Client,
+    statement: &str,
+    values: &[PgValue<'_>],
+    columns: &[PgColumn],
+) -> Result<PgAnswer, Error> {
+    let owned: Vec<(Parameter<'_>, Type)> = values.iter().map(parameter).collect();
+    let parameters: Vec<(&(dyn ToSql + Sync), Type)> = owned
+        .iter()
+        .map(|(value, kind)| (&**value as _, kind.clone()))
+        .collect();
+    if columns.is_empty() {
+        let affected: u64 = client.execute_typed(statement, &parameters).await?;
+        return Ok(PgAnswer::affecting(affected));
+    }
+    read(&client.query_typed(statement, &parameters).await?, columns)
+}
+
+pub(super) type Parameter<'a> = Box<dyn ToSql + Sync + Send + 'a>;
+
+pub(super) fn parameter<'a>(value: &'a PgValue<'a>) -> (Parameter<'a>, Type) {
+    match value {
+        PgValue::Time(at) => (Box::new(at.map(Time::from)), Type::TIMESTAMPTZ),
+        PgValue::Bytes(bytes) => (Box::new(bytes), Type::BYTEA),
+        PgValue::Text(text) | PgValue::Json(text) => (Box::new(text), Type::TEXT),
+        PgValue::Int2(number) => (Box::new(number), Type::INT2),
+        PgValue::Int4(number) => (Box::new(number), Type::INT4),
+        PgValue::Int8(number) => (Box::new(number), Type::INT8),
+        PgValue::Int2s(all) => (Box::new(all), Type::INT2_ARRAY),
+        PgValue::Int4s(all) => (Box::new(all), Type::INT4_ARRAY),
+        PgValue::Int8s(all) => (Box::new(all), Type::INT8_ARRAY),
+        PgValue::Times(all) => (Box::new(Time::all(all)), Type::TIMESTAMPTZ_ARRAY),
+        PgValue::BytesList(all) => (Box::new(all), Type::BYTEA_ARRAY),
+        PgValue::Texts(all) | PgValue::Jsons(all) => (Box::new(all), Type::TEXT_ARRAY),
+    }
+}
+
+impl ToSql for Time {
+    fn to_sql(&self, kind: &Type, out: &mut BytesMut) -> Result<IsNull, BoxError> {
+        self.0.to_sql(kind, out)
+    }
+
+    fn accepts(kind: &Type) -> bool {
+        *kind == Type::TIMESTAMPTZ
+    }
+
+    to_sql_checked!();
+}
+
+pub(super) fn read(rows: &[Row], columns: &[PgColumn]) -> Result<PgAnswer, Error> {
+    PgAnswer::read(rows, columns, |row, index, column| {
+        Ok(match column {
+            PgColumn::Int8 => PgValue::Int8(row.try_get(index)?),
+            PgColumn::Bytes => PgValue::owned_bytes(row.try_get(index)?),
+            PgColumn::Text => PgValue::owned_text(row.try_get(index)?),
+            PgColumn::Int2s => PgValue::Int2s(row.try_get(index)?),
+        })
+    })
+}
+
+pub(super) fn sqlstate(error: &Error) -> Option<&str> {
+    let is_io: bool = error
+        .source()
+        .is_some_and(|cause| cause.is::<std::io::Error>());
+    let lost: Option<&str> = (is_io || error.is_closed()).then_some(PgClientError::LOST);
+    error.code().map(|code| code.code()).or(lost)
+}
+
+pub(super) fn failed(error: Error) -> PgClientError {
+    PgClientError::new(sqlstate(&error).map(str::to_owned), error)
+}

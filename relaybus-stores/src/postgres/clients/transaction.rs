@@ -1,0 +1,173 @@
+//! Transactions that the store opens with another client.
+//!
+//! They follow the rules of `connection/transaction`, including its marker and its commit in one message. That message
+//! chains an empty transaction, which the client then rolls back, so the client's own view of the connection stays true.
+//!
+//! Unlike sqlx 0.9, these clients do not report which statement of a message failed. An error that could have come
+//! after the `COMMIT` therefore leaves the outcome in doubt, and the bus inspects the deliveries.
+
+use std::any::{Any, TypeId};
+use std::borrow::{Borrow, BorrowMut};
+use std::fmt;
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use relaybus::Result;
+use relaybus::store::{
+    CommitError, Database, HandleOf, Lends, StoreTransaction, TransactionOptions,
+};
+
+use super::pool::PgClientPool;
+use crate::postgres::background::to_its_end;
+use crate::postgres::connection::handle::{Kind, Marks, PgHandle, PostgreSql, RunError};
+use crate::postgres::connection::read_only::Uncommitted;
+use crate::postgres::connection::shares::Share;
+use crate::postgres::connection::transaction::{
+    CHECK, commit_error, isolation_text, runtime_ended, settings_text, unusable,
+};
+use crate::postgres::inner::Inner;
+use crate::postgres::wakeups::Wakeups;
+
+/// A transaction of a [`ClientStore`](super::ClientStore). It dereferences to the client's own type, so you can run
+/// your queries in it. Dropping it rolls it back.
+pub struct ClientTransaction<P: PgClientPool> {
+    open: P::Transaction,
+    /// The statements that followed its `BEGIN`.
+    settings: String,
+    marks: Marks,
+    wakeups: Arc<Wakeups>,
+    end: Uncommitted,
+    /// A handler's share of the pool. It is declared last, so that it is released after the connection.
+    _share: Option<Share>,
+}
+
+impl<P: PgClientPool> ClientTransaction<P> {
+    pub(super) async fn begin(
+        inner: &Inner,
+        pool: P,
+        options: &TransactionOptions,
+        share: Option<Share>,
+    ) -> Result<Self> {
+        let settings: String = settings_text(options, inner.server_version(), true);
+        let text: String = match isolation_text(options) {
+            "" => settings.clone(),
+            level => format!("SET TRANSACTION{level}; {settings}"),
+        };
+        let begun = to_its_end(async move { pool.begin_transaction(&text).await }).await;
+        let begun = begun.ok_or_else(runtime_ended)?;
+        Ok(Self {
+            open: begun
+                .map_err(|error| RunError::Foreign(error).into_error("open a transaction"))?,
+            settings,
+            marks: Marks::new(&inner.own_locks, options.budget),
+            wakeups: Arc::clone(&inner.wakeups),
+            end: Uncommitted(Some(Arc::clone(&inner.way))),
+            _share: share,
+        })
+    }
+
+    /// Returns the client's connection or transaction, for your own queries.
+    ///
+    /// The store manages the transaction, so do not run `COMMIT` or `ROLLBACK` on it.
+    pub fn connection(&mut self) -> &mut P::Handle {
+        self.open.borrow_mut()
+    }
+
+    /// Runs `check` and, unless it fails, commits. Returns the next transaction if `chains` is set.
+    pub(super) async fn commit_after(
+        mut self,
+        check: &str,
+        chains: bool,
+    ) -> Result<Option<Self>, CommitError> {
+        if self.marks.running {
+            return Err(CommitError::RolledBack(unusable()));
+        }
+        let settings: &str = if chains { &self.settings } else { "" };
+        let text: String = format!("{check}; COMMIT AND CHAIN; {settings}");
+        if let Err(error) = P::execute_batch(&mut self.open, &text).await {
+            let is_in_doubt: bool = error.sqlstate.as_deref().is_none_or(can_follow_commit);
+            let error = commit_error(RunError::Foreign(error), self.marks.budget, is_in_doubt);
+            // The caller may inspect or settle the deliveries next, so this must not leave them locked.
+            P::roll_back(self.open).await;
+            return Err(error);
+        }
+        if self.marks.published {
+            self.wakeups.published();
+        }
+        if chains {
+            self.marks = self.marks.next();
+            return Ok(Some(self));
+        }
+        self.end.committed();
+        drop(self.marks);
+        P::roll_back(self.open).await;
+        Ok(None)
+    }
+}
+
+/// Whether an error with this SQLSTATE can interrupt any statement: a lost connection, a lack of resources, a
+/// cancellation or timeout, or a failure of the server.
+fn can_follow_commit(code: &str) -> bool {
+    let prefixes: [&str; 7] = ["08", "25P03", "25P04", "53", "57", "58", "XX"];
+    prefixes.iter().any(|prefix| code.starts_with(prefix))
+}
+
+impl<P: PgClientPool> fmt::Debug for ClientTransaction<P> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientTransaction")
+            .field("published", &self.marks.published)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<P: PgClientPool> Deref for ClientTransaction<P> {
+    type Target = P::Handle;
+
+    fn deref(&self) -> &P::Handle {
+        self.open.borrow()
+    }
+}
+
+impl<P: PgClientPool> DerefMut for ClientTransaction<P> {
+    fn deref_mut(&mut self) -> &mut P::Handle {
+        self.connection()
+    }
+}
+
+impl<P: PgClientPool> HandleOf<PostgreSql> for ClientTransaction<P> {
+    fn handle(&mut self) -> PgHandle<'_> {
+        let client: &mut P::Handle = self.open.borrow_mut();
+        PgHandle(Kind::OwnForeign(client, &mut self.marks))
+    }
+}
+
+impl<P: PgClientPool> Lends<ClientTransaction<P>> for PostgreSql {}
+
+impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
+    async fn commit(self) -> Result<(), CommitError> {
+        self.commit_after(CHECK, false).await.map(drop)
+    }
+
+    async fn rollback(self) -> Result<()> {
+        P::roll_back(self.open).await;
+        Ok(())
+    }
+
+    fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)> {
+        if wanted == TypeId::of::<Self>() {
+            return Some(self);
+        }
+        if wanted == TypeId::of::<P::Handle>() {
+            return Some(self.connection());
+        }
+        None
+    }
+
+    fn is_lost(&self) -> bool {
+        self.marks.lost
+    }
+
+    fn database(&self) -> Option<&Database> {
+        Some(&self.marks.holder.transaction)
+    }
+}

@@ -1,0 +1,83 @@
+//! diesel-async 0.10.
+
+use diesel_async::pooled_connection::deadpool::Pool;
+use diesel_async::pooled_connection::{
+    AsyncDieselConnectionManager, ManagerConfig, RecyclingMethod,
+};
+use diesel_async::{
+    AnsiTransactionManager, AsyncConnection, AsyncPgConnection, SimpleAsyncConnection,
+    TransactionManager,
+};
+use futures_util::future::BoxFuture;
+use relaybus::bus::RelayBusBuilder;
+use relaybus_stores::PostgresStore;
+use relaybus_stores::postgres::clients::{ClientStore, ClientTransaction};
+
+use crate::{Client, End, Fallible, POOL_SIZE, Work};
+
+crate::handlers::handlers_of!(
+    DieselAsync,
+    ClientStore<Pool<AsyncPgConnection>>,
+    AsyncPgConnection
+);
+
+/// A pool of diesel-async.
+pub struct DieselAsync(pub Pool<AsyncPgConnection>);
+
+impl Client for DieselAsync {
+    type Store = ClientStore<Pool<AsyncPgConnection>>;
+    type Handle = AsyncPgConnection;
+
+    async fn connect(url: &str, is_pooled: bool) -> Fallible<Self> {
+        let mut config: ManagerConfig<AsyncPgConnection> = ManagerConfig::default();
+        if is_pooled {
+            // The default check prepares a statement outside a transaction.
+            config.recycling_method = RecyclingMethod::CustomFunction(Box::new(|connection| {
+                Box::pin(connection.batch_execute("SELECT 1"))
+            }));
+        }
+        let manager = AsyncDieselConnectionManager::new_with_config(url, config);
+        Ok(Self(
+            Pool::builder(manager)
+                .max_size(POOL_SIZE as usize)
+                .build()?,
+        ))
+    }
+
+    fn bus(&self, store: PostgresStore) -> RelayBusBuilder<Self::Store> {
+        with_handlers(store.transactions_on(self.0.clone()))
+    }
+
+    fn handle(
+        transaction: &mut ClientTransaction<Pool<AsyncPgConnection>>,
+    ) -> &mut AsyncPgConnection {
+        transaction.connection()
+    }
+
+    fn execute<'a>(tx: &'a mut AsyncPgConnection, sql: &'a str) -> BoxFuture<'a, Fallible> {
+        Box::pin(async move { Ok(tx.batch_execute(sql).await?) })
+    }
+
+    fn abandon_nested<'a>(tx: &'a mut AsyncPgConnection, sql: &'a str) -> BoxFuture<'a, Fallible> {
+        Box::pin(async move {
+            AnsiTransactionManager::begin_transaction(tx).await?;
+            Self::execute(tx, sql).await
+        })
+    }
+
+    async fn in_transaction(&self, sql: &str, work: Work<'_>, end: End) -> Fallible<String> {
+        let mut connection = self.0.get().await?;
+        let mut observed: Fallible<String> = Err("the transaction did not begin".into());
+        let transaction = connection.transaction(async |connection| -> Fallible {
+            connection.batch_execute(sql).await?;
+            observed = work(connection).await;
+            end.into_result()
+        });
+        let ended: Fallible = transaction.await;
+        end.check(ended).and(observed)
+    }
+
+    async fn outside_transaction(&self, work: Work<'_>) -> Fallible<Option<String>> {
+        work(&mut self.0.get().await?).await.map(Some)
+    }
+}

@@ -1,0 +1,63 @@
+//! SeaORM 2.
+
+use futures_util::future::BoxFuture;
+use relaybus::bus::RelayBusBuilder;
+use relaybus_stores::PostgresStore;
+use relaybus_stores::postgres::clients::{ClientStore, ClientTransaction};
+use sea_orm::{
+    ConnectOptions, ConnectionTrait, Database, DatabaseConnection, DatabaseTransaction,
+    TransactionTrait,
+};
+
+use crate::{Client, End, Fallible, POOL_SIZE, Work};
+
+crate::handlers::handlers_of!(SeaOrm, ClientStore<DatabaseConnection>, DatabaseTransaction);
+
+/// A pool of SeaORM.
+pub struct SeaOrm(DatabaseConnection);
+
+impl Client for SeaOrm {
+    type Store = ClientStore<DatabaseConnection>;
+    type Handle = DatabaseTransaction;
+    const NAMES_STATEMENTS: bool = true;
+
+    async fn connect(url: &str, is_pooled: bool) -> Fallible<Self> {
+        let mut options = ConnectOptions::new(url);
+        options.max_connections(POOL_SIZE).connect_lazy(true);
+        if is_pooled {
+            options.map_sqlx_postgres_opts(|options| {
+                options.statement_cache_capacity(0).extra_float_digits(None)
+            });
+        }
+        Ok(Self(Database::connect(options).await?))
+    }
+
+    fn bus(&self, store: PostgresStore) -> RelayBusBuilder<Self::Store> {
+        with_handlers(store.transactions_on(self.0.clone()))
+    }
+
+    fn handle(transaction: &mut ClientTransaction<DatabaseConnection>) -> &mut DatabaseTransaction {
+        transaction.connection()
+    }
+
+    fn execute<'a>(tx: &'a mut DatabaseTransaction, sql: &'a str) -> BoxFuture<'a, Fallible> {
+        Box::pin(async move { Ok(tx.execute_unprepared(sql).await.map(drop)?) })
+    }
+
+    fn abandon_nested<'a>(
+        tx: &'a mut DatabaseTransaction,
+        sql: &'a str,
+    ) -> BoxFuture<'a, Fallible> {
+        Box::pin(async move { Self::execute(&mut tx.begin().await?, sql).await })
+    }
+
+    async fn in_transaction(&self, sql: &str, work: Work<'_>, end: End) -> Fallible<String> {
+        let tx: DatabaseTransaction = self.0.begin().await?;
+        tx.execute_unprepared(sql).await?;
+        let observed: String = work(&mut &tx).await?;
+        if end == End::Commit {
+            tx.commit().await?;
+        }
+        Ok(observed)
+    }
+}

@@ -1,0 +1,93 @@
+//! sqlx 0.8, and sqlx 0.9 as the reference.
+
+macro_rules! sqlx_client {
+    ($sqlx:ident, $store:ty, $transaction:ty, $open:expr, $sql:path) => {
+        use futures_util::future::BoxFuture;
+        use relaybus_stores::PostgresStore;
+        use $sqlx::postgres::{PgConnectOptions, PgPoolOptions};
+        use $sqlx::{Connection, Executor, PgConnection, PgPool};
+
+        use crate::{Client, End, Fallible, POOL_SIZE, Work};
+
+        crate::handlers::handlers_of!(Sqlx, $store, PgConnection);
+
+        /// A pool of sqlx.
+        pub struct Sqlx(PgPool);
+
+        impl Client for Sqlx {
+            type Store = $store;
+            type Handle = PgConnection;
+
+            async fn connect(url: &str, _is_pooled: bool) -> Fallible<Self> {
+                let options: PgConnectOptions = url.parse()?;
+                let pool = PgPoolOptions::new().max_connections(POOL_SIZE);
+                Ok(Self(
+                    pool.connect_lazy_with(options.extra_float_digits(None)),
+                ))
+            }
+
+            fn bus(&self, store: PostgresStore) -> relaybus::bus::RelayBusBuilder<$store> {
+                let open: fn(PostgresStore, PgPool) -> $store = $open;
+                with_handlers(open(store, self.0.clone()))
+            }
+
+            fn handle(transaction: &mut $transaction) -> &mut PgConnection {
+                transaction.connection()
+            }
+
+            fn execute<'a>(tx: &'a mut PgConnection, sql: &'a str) -> BoxFuture<'a, Fallible> {
+                Box::pin(async move { Ok(tx.execute($sql(sql)).await.map(drop)?) })
+            }
+
+            fn abandon_nested<'a>(
+                tx: &'a mut PgConnection,
+                sql: &'a str,
+            ) -> BoxFuture<'a, Fallible> {
+                Box::pin(async move { Self::execute(&mut *tx.begin().await?, sql).await })
+            }
+
+            async fn in_transaction(
+                &self,
+                sql: &str,
+                work: Work<'_>,
+                end: End,
+            ) -> Fallible<String> {
+                let mut tx = self.0.begin().await?;
+                Self::execute(&mut tx, sql).await?;
+                let observed: String = work(&mut tx).await?;
+                if end == End::Commit {
+                    tx.commit().await?;
+                }
+                Ok(observed)
+            }
+
+            async fn outside_transaction(&self, work: Work<'_>) -> Fallible<Option<String>> {
+                work(&mut self.0.acquire().await?).await.map(Some)
+            }
+        }
+    };
+}
+
+pub(super) mod v0_8 {
+    use relaybus_stores::postgres::clients::{ClientStore, ClientTransaction};
+
+    sqlx_client!(
+        sqlx_0_8,
+        ClientStore<PgPool>,
+        ClientTransaction<PgPool>,
+        PostgresStore::transactions_on,
+        std::convert::identity
+    );
+}
+
+pub(super) mod v0_9 {
+    use relaybus_stores::postgres::PgTransaction;
+
+    sqlx_client!(
+        sqlx,
+        PostgresStore,
+        PgTransaction,
+        |store, _| store,
+        sqlx::AssertSqlSafe
+    );
+}

@@ -1,0 +1,230 @@
+//! The events of the contract, and what their handlers do with any client.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use relaybus::store::HandleOf;
+use relaybus::{Event, RelayBus};
+use relaybus_stores::postgres::PostgreSql;
+use serde::{Deserialize, Serialize};
+
+use crate::{Client, Fallible};
+
+/// The table that handlers write to. `tx` is the id of the writing transaction.
+pub const EFFECTS: &str =
+    "CREATE TABLE effects (position bigserial, number bigint, tx bigint DEFAULT txid_current())";
+
+/// What a handler does after its write.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
+pub enum Act {
+    /// It returns `Ok`.
+    Succeed,
+    /// It publishes a [`Note`].
+    Publish,
+    /// It returns an error, in every run. The following acts happen only in the first run.
+    Fail,
+    /// It panics.
+    Panic,
+    /// It never returns.
+    Hang,
+    /// It returns a serialization failure of the server.
+    Conflict,
+    /// It returns a deadlock error of the server.
+    Deadlock,
+    /// It ignores a failed statement.
+    SwallowError,
+    /// It runs `ROLLBACK`.
+    RollBack,
+    /// Its connection is terminated.
+    LoseConnection,
+    /// The response to its commit is lost.
+    LoseCommitResponse,
+    /// Another connection deletes its delivery.
+    LoseDelivery,
+    /// It writes in a nested transaction that it abandons.
+    AbandonNested,
+}
+
+/// The contents of every event that has a handler.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Task {
+    /// The number that the handler writes.
+    pub number: i64,
+    /// What else the handler does.
+    pub act: Act,
+}
+
+macro_rules! events {
+    ($($name:ident $id:literal $doc:literal)*) => {$(
+        #[doc = $doc]
+        #[derive(Debug, Deserialize, Event, Serialize)]
+        #[event($id, key = key)]
+        pub struct $name {
+            /// The ordering key.
+            pub key: String,
+            /// What the handler does.
+            pub task: Task,
+        }
+    )*};
+}
+
+events! {
+    Single "single.v1" "Handled in its own transaction, with one attempt."
+    Urgent "urgent.v1" "Like [`Single`], with a short timeout."
+    Patient "patient.v1" "Like [`Single`], with many attempts."
+    Shared "shared.v1" "Handled in a shared transaction."
+    Bulk "bulk.v1" "Handled by a batch handler."
+}
+
+/// An event without a handler or a key.
+#[derive(Debug, Deserialize, Event, Serialize)]
+#[event("note.v1")]
+pub struct Note(pub String);
+
+/// What handlers share with a test.
+#[derive(Debug)]
+pub struct Script {
+    /// How often handlers have run.
+    pub runs: AtomicUsize,
+    /// Set by a handler to make the proxy lose the response to the next commit.
+    pub loses_commit_response: AtomicBool,
+    /// Direct connections to the database.
+    pub direct: sqlx::PgPool,
+}
+
+impl Script {
+    /// Creates the script of the database at `url`.
+    pub fn new(url: &str) -> Fallible<Self> {
+        Ok(Self {
+            runs: AtomicUsize::new(0),
+            loses_commit_response: AtomicBool::new(false),
+            direct: sqlx::PgPool::connect_lazy(url)?,
+        })
+    }
+}
+
+/// The statement that writes `number`.
+pub fn effect(number: i64) -> String {
+    format!("INSERT INTO effects (number) VALUES ({number})")
+}
+
+/// A statement that fails with this SQLSTATE.
+pub fn raise(sqlstate: &str) -> String {
+    format!("DO $$ BEGIN RAISE 'injected' USING ERRCODE = '{sqlstate}'; END $$")
+}
+
+/// The body of every handler.
+pub async fn run<C: Client>(
+    task: &Task,
+    tx: &mut C::Handle,
+    script: &Script,
+    bus: &RelayBus<C::Store>,
+) -> Fallible {
+    let is_first: bool = script.runs.fetch_add(1, Ordering::SeqCst) == 0;
+    C::execute(tx, &effect(task.number)).await?;
+    match task.act {
+        Act::Publish => {
+            let mut tx: &mut dyn HandleOf<PostgreSql> = tx;
+            bus.publish(&mut tx, Note(task.number.to_string())).await?;
+        }
+        Act::Fail => return Err("injected".into()),
+        Act::Succeed => {}
+        _ if !is_first => {}
+        Act::Panic => std::panic::resume_unwind(Box::new("injected")),
+        Act::Hang => std::future::pending().await,
+        Act::Conflict => C::execute(tx, &raise("40001")).await?,
+        Act::Deadlock => C::execute(tx, &raise("40P01")).await?,
+        Act::SwallowError => drop(C::execute(tx, "SELECT 1/0").await),
+        Act::RollBack => C::execute(tx, "ROLLBACK").await?,
+        Act::LoseConnection => {
+            C::execute(tx, "SELECT pg_terminate_backend(pg_backend_pid())").await?;
+        }
+        Act::LoseCommitResponse => script.loses_commit_response.store(true, Ordering::SeqCst),
+        Act::LoseDelivery => {
+            let delete = sqlx::raw_sql("DELETE FROM relaybus_deliveries");
+            delete.execute(&script.direct).await?;
+        }
+        Act::AbandonNested => C::abandon_nested(tx, &effect(-1)).await?,
+    }
+    Ok(())
+}
+
+/// Declares the handlers for one client, and the function `with_handlers` that registers them.
+macro_rules! handlers_of {
+    ($client:ty, $store:ty, $handle:ty) => {
+        use relaybus::{RelayBus, State, consumer};
+
+        use crate::handlers::{Bulk, Patient, Script, Shared, Single, Urgent, run};
+
+        type Bus = State<RelayBus<$store>>;
+
+        #[consumer(Single, id = "single", transactional, retry(attempts = 1))]
+        async fn single(
+            event: &Single,
+            tx: &mut $handle,
+            script: State<Script>,
+            bus: Bus,
+        ) -> Fallible {
+            run::<$client>(&event.task, tx, &script, &bus).await
+        }
+
+        #[consumer(
+            Urgent,
+            id = "urgent",
+            transactional,
+            timeout = "300ms",
+            retry(attempts = 1)
+        )]
+        async fn urgent(
+            event: &Urgent,
+            tx: &mut $handle,
+            script: State<Script>,
+            bus: Bus,
+        ) -> Fallible {
+            run::<$client>(&event.task, tx, &script, &bus).await
+        }
+
+        #[consumer(
+            Patient,
+            id = "patient",
+            transactional,
+            retry(attempts = 20, initial_delay = "10ms")
+        )]
+        async fn patient(
+            event: &Patient,
+            tx: &mut $handle,
+            script: State<Script>,
+            bus: Bus,
+        ) -> Fallible {
+            run::<$client>(&event.task, tx, &script, &bus).await
+        }
+
+        #[consumer(Shared, id = "shared", transactional, batch = 10, retry(attempts = 1))]
+        async fn shared(
+            event: &Shared,
+            tx: &mut $handle,
+            script: State<Script>,
+            bus: Bus,
+        ) -> Fallible {
+            run::<$client>(&event.task, tx, &script, &bus).await
+        }
+
+        #[consumer(Bulk, id = "bulk", transactional, batch = 10, retry(attempts = 1))]
+        async fn bulk(
+            events: &[Bulk],
+            tx: &mut $handle,
+            script: State<Script>,
+            bus: Bus,
+        ) -> Fallible {
+            for event in events {
+                run::<$client>(&event.task, tx, &script, &bus).await?;
+            }
+            Ok(())
+        }
+
+        fn with_handlers(store: $store) -> relaybus::bus::RelayBusBuilder<$store> {
+            RelayBus::builder(store)
+                .handlers(relaybus::handlers![single, urgent, patient, shared, bulk])
+        }
+    };
+}
+pub(crate) use handlers_of;

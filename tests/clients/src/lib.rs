@@ -1,0 +1,104 @@
+//! The contract that every PostgreSQL client must meet, and the examples of the manual's page on clients.
+//!
+//! [`Client`] is what an application writes with a client, and `clients` implements it for each. The cases are in
+//! `tests/clients`.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "tests of real servers, connections and tasks"
+)]
+
+pub mod clients;
+pub mod handlers;
+
+use futures_util::future::BoxFuture;
+use relaybus::BoxError;
+use relaybus::bus::RelayBusBuilder;
+use relaybus::store::{EventStore, HandleOf};
+use relaybus_stores::PostgresStore;
+use relaybus_stores::postgres::PostgreSql;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/stores/clients.md")]
+pub struct Manual;
+
+/// A result with any error.
+pub type Fallible<T = ()> = Result<T, BoxError>;
+
+/// Any client's connection or transaction.
+pub type AnyHandle<'a> = &'a mut dyn HandleOf<PostgreSql>;
+
+/// Code that publishes through a handle and describes what it observed.
+pub type Work<'w> =
+    Box<dyn for<'a> FnOnce(AnyHandle<'a>) -> BoxFuture<'a, Fallible<String>> + Send + 'w>;
+
+/// How the application ends its transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// It commits.
+    Commit,
+    /// It rolls back.
+    Rollback,
+}
+
+impl End {
+    /// The result that makes a transaction closure end in this way.
+    fn into_result(self) -> Fallible {
+        match self {
+            Self::Commit => Ok(()),
+            Self::Rollback => Err("roll back".into()),
+        }
+    }
+
+    /// Ignores the error of a transaction that was meant to roll back.
+    fn check(self, ended: Fallible) -> Fallible {
+        match self {
+            Self::Commit => ended,
+            Self::Rollback => Ok(()),
+        }
+    }
+}
+
+/// The size of every client's pool.
+pub const POOL_SIZE: u32 = 6;
+
+/// A client's connection pool, and what an application does with it.
+pub trait Client: Sized + Send + Sync + 'static {
+    /// The store that opens transactions on the pool.
+    type Store: EventStore<Family = PostgreSql>;
+    /// What transactional handlers take.
+    type Handle: HandleOf<PostgreSql> + 'static;
+
+    /// Whether the client prepares named statements even when the store asks it not to.
+    const NAMES_STATEMENTS: bool = false;
+
+    /// Creates the pool. `is_pooled` means that `url` leads to a PgBouncer without support for prepared statements.
+    fn connect(url: &str, is_pooled: bool) -> impl Future<Output = Fallible<Self>>;
+
+    /// Returns the store that uses the pool, with the handlers of the contract.
+    fn bus(&self, store: PostgresStore) -> RelayBusBuilder<Self::Store>;
+
+    /// Returns the client's part of a transaction of the bus.
+    fn handle(transaction: &mut <Self::Store as EventStore>::Transaction) -> &mut Self::Handle;
+
+    /// Runs SQL statements.
+    fn execute<'a>(tx: &'a mut Self::Handle, sql: &'a str) -> BoxFuture<'a, Fallible>;
+
+    /// Runs `sql` in a nested transaction of the client, and abandons that transaction.
+    fn abandon_nested<'a>(tx: &'a mut Self::Handle, sql: &'a str) -> BoxFuture<'a, Fallible>;
+
+    /// Runs `sql` and `work` in a transaction that the application opens itself.
+    fn in_transaction(
+        &self,
+        sql: &str,
+        work: Work<'_>,
+        end: End,
+    ) -> impl Future<Output = Fallible<String>>;
+
+    /// Runs `work` on a connection without a transaction. Returns `None` if that does not compile with this client.
+    fn outside_transaction(
+        &self,
+        _work: Work<'_>,
+    ) -> impl Future<Output = Fallible<Option<String>>> {
+        async { Ok(None) }
+    }
+}

@@ -1,0 +1,76 @@
+//! Kills a worker process while a handler's transaction and one of the application are open.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use relaybus::EventBatch;
+use relaybus_client_tests::Client;
+use relaybus_client_tests::handlers::{Act, Patient};
+
+use crate::handlers::OUT_OF_ORDER;
+use crate::lab::{Lab, task};
+
+/// A process that gets `SIGKILL` on drop.
+struct Worker(Child);
+
+impl Worker {
+    fn start(arguments: &[&str]) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_client-worker"));
+        Self(
+            command
+                .args(arguments)
+                .stdout(Stdio::piped())
+                .spawn()
+                .unwrap(),
+        )
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+pub(crate) async fn kill_a_worker<C: Client>(lab: Lab<C>, client: &str) {
+    let patient = |number: i64, act: Act| Patient {
+        key: format!("k{}", number % 4),
+        task: task(number, act),
+    };
+    lab.bus
+        .publish_detached(patient(0, Act::Hang))
+        .await
+        .unwrap();
+    let mut first: Worker = Worker::start(&[client, &lab.url, "hang"]);
+    let mut line = String::new();
+    BufReader::new(first.0.stdout.take().unwrap())
+        .read_line(&mut line)
+        .unwrap();
+    assert_eq!(line, "published\n");
+    // The sequence shows the uncommitted rows of the application and of the hanging handler.
+    lab.wait_for("SELECT last_value FROM effects_position_seq", "2")
+        .await;
+    let rest: EventBatch = (1..200)
+        .map(|number| patient(number, Act::Publish))
+        .collect();
+    lab.bus.publish_all_detached(rest).await.unwrap();
+    lab.wait_for("SELECT count(*) >= 10 FROM effects", "true")
+        .await;
+    drop(first);
+
+    let second: Worker = Worker::start(&[client, &lab.url]);
+    lab.drain().await;
+    drop(second);
+    assert_eq!(lab.ask(OUT_OF_ORDER).await, "0");
+    assert_eq!(
+        lab.ask("SELECT count(DISTINCT number) FROM effects WHERE number >= 0")
+            .await,
+        "200"
+    );
+    assert_eq!(
+        lab.take_handled().await.1,
+        "atomic=200 dead=0 rows=200 events=399"
+    );
+    lab.close().await;
+}

@@ -1,0 +1,180 @@
+//! A database of its own for each test, with a client and a bus on it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+use relaybus::RelayBus;
+use relaybus::store::EventStore as _;
+use relaybus_client_tests::Client;
+use relaybus_client_tests::handlers::{Act, EFFECTS, Script, Task};
+use relaybus_servers::pgbouncer::Pooler;
+use relaybus_servers::{Folder, postgres, variable};
+use relaybus_stores::PostgresStore;
+use relaybus_stores::postgres::WakeUpMode;
+use sqlx::postgres::PgConnectOptions;
+use sqlx::{AssertSqlSafe, Connection, PgConnection};
+
+use crate::proxy::Proxy;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Records the transaction of each completion.
+const COMPLETIONS: &str = "CREATE TABLE completions (tx bigint);
+    CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO completions VALUES (txid_current()); RETURN NULL; END';
+    CREATE TRIGGER record AFTER DELETE ON relaybus_deliveries FOR EACH ROW EXECUTE FUNCTION record()";
+/// SeaORM always names its statements. A PgBouncer before 1.21 must then forget them after each transaction.
+const FORGET_STATEMENTS: &str =
+    "server_reset_query = DEALLOCATE ALL\nserver_reset_query_always = 1";
+/// The sessions that are in a transaction which has written or locked something, or which has failed.
+pub(crate) const OPEN_TRANSACTIONS: &str = "FROM pg_stat_activity WHERE datname = current_database() \
+    AND (state = 'idle in transaction' AND backend_xid IS NOT NULL OR state = 'idle in transaction (aborted)')";
+
+/// How the client and the store reach the server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Route {
+    Direct,
+    /// Directly, without notifications.
+    Polling,
+    PgBouncer,
+}
+
+pub(crate) struct Lab<C: Client> {
+    pub(crate) client: C,
+    pub(crate) bus: RelayBus<C::Store>,
+    pub(crate) script: Arc<Script>,
+    pub(crate) proxy: Arc<Proxy>,
+    /// The direct URL of the database.
+    pub(crate) url: String,
+    database: String,
+    _pooler: Option<(Pooler, Folder)>,
+}
+
+pub(crate) fn server_url() -> String {
+    let name: &str = postgres::SERVICE.variable;
+    variable(name)
+        .unwrap_or_else(|| panic!("`{name}` is not set: run `cargo xtask services up postgres`"))
+}
+
+async fn on_server(sql: String) {
+    let mut server: PgConnection = PgConnection::connect(&server_url()).await.unwrap();
+    sqlx::raw_sql(AssertSqlSafe(sql))
+        .execute(&mut server)
+        .await
+        .unwrap();
+}
+
+pub(crate) fn task(number: i64, act: Act) -> Task {
+    Task { number, act }
+}
+
+impl<C: Client> Lab<C> {
+    pub(crate) async fn open(route: Route) -> Self {
+        static COUNT: AtomicUsize = AtomicUsize::new(0);
+        let database: String = format!(
+            "clients_{}_{}",
+            std::process::id(),
+            COUNT.fetch_add(1, SeqCst)
+        );
+        on_server(format!("CREATE DATABASE {database}")).await;
+        let server_url: String = server_url();
+        let login: &str = server_url.rsplit_once('@').unwrap().0;
+        let url_at = |address: &str| format!("{login}@{address}/{database}?sslmode=disable");
+        let options: PgConnectOptions = server_url.parse().unwrap();
+        let server: (&str, u16) = (options.get_host(), options.get_port());
+        let mut address: String = format!("{}:{}", server.0, server.1);
+        let url: String = url_at(&address);
+        let script: Arc<Script> = Arc::new(Script::new(&url).unwrap());
+
+        let is_pooled: bool = route == Route::PgBouncer;
+        let pooler: Option<(Pooler, Folder)> = is_pooled.then(|| {
+            let (program, folder) = (
+                postgres::install_pooler().unwrap(),
+                Folder::new("clients").unwrap(),
+            );
+            let settings: &str = if C::NAMES_STATEMENTS {
+                FORGET_STATEMENTS
+            } else {
+                ""
+            };
+            let pooler =
+                Pooler::start(&program, &folder.path().join("pooler"), server, settings).unwrap();
+            address = format!("127.0.0.1:{}", pooler.port());
+            (pooler, folder)
+        });
+        let proxy: Arc<Proxy> = Proxy::start(address, Arc::clone(&script)).await;
+        let proxied: String = url_at(&proxy.address);
+        let mut store = PostgresStore::builder(&proxied).prepared_statements(!is_pooled);
+        if route != Route::Direct {
+            store = store.wake_up(WakeUpMode::Poll);
+        }
+        let store: PostgresStore = store.build().unwrap();
+        store.setup().await.unwrap();
+        let client: C = C::connect(&proxied, is_pooled).await.unwrap();
+        let bus = client.bus(store).provide_shared(Arc::clone(&script));
+        let lab = Self {
+            bus: bus.build().unwrap(),
+            client,
+            script,
+            proxy,
+            url,
+            database,
+            _pooler: pooler,
+        };
+        lab.execute(&format!("{EFFECTS}; {COMPLETIONS}")).await;
+        lab
+    }
+
+    pub(crate) async fn execute(&self, sql: &str) {
+        let done = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&self.script.direct);
+        done.await.unwrap();
+    }
+
+    /// Returns the single value of a query, as text.
+    pub(crate) async fn ask(&self, query: &str) -> String {
+        let query = AssertSqlSafe(format!("SELECT coalesce(({query})::text, '')"));
+        sqlx::query_scalar(query)
+            .fetch_one(&self.script.direct)
+            .await
+            .unwrap()
+    }
+
+    pub(crate) async fn wait_for(&self, query: &str, wanted: &str) {
+        let started: Instant = Instant::now();
+        loop {
+            let found: String = self.ask(query).await;
+            if found == wanted {
+                return;
+            }
+            assert!(started.elapsed() < PATIENCE, "`{query}` stays at {found}");
+            // sleep: the server has no notification for this.
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Waits until every delivery is completed or dead.
+    pub(crate) async fn drain(&self) {
+        self.wait_for(
+            "SELECT count(*) FROM relaybus_deliveries WHERE NOT dead",
+            "0",
+        )
+        .await;
+    }
+
+    /// Waits until no transaction is left open. Then describes what is stored, and deletes it.
+    pub(crate) async fn take_stored(&self) -> String {
+        self.wait_for(&format!("SELECT count(*) {OPEN_TRANSACTIONS}"), "0")
+            .await;
+        let stored: String = self
+            .ask("SELECT format('rows=%s events=%s', (SELECT count(*) FROM effects), (SELECT count(*) FROM relaybus_events))")
+            .await;
+        self.execute("DELETE FROM relaybus_deliveries; DELETE FROM relaybus_events; DELETE FROM effects; DELETE FROM completions")
+            .await;
+        self.script.runs.store(0, SeqCst);
+        stored
+    }
+
+    pub(crate) async fn close(self) {
+        self.bus.stop().await.unwrap();
+        on_server(format!("DROP DATABASE {} WITH (FORCE)", self.database)).await;
+    }
+}

@@ -1,0 +1,76 @@
+//! Runs the contract for every client, directly and through PgBouncer.
+#![cfg(unix)]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "tests of real servers, connections and tasks"
+)]
+
+mod crash;
+mod handlers;
+mod lab;
+mod misuse;
+mod proxy;
+mod publishing;
+
+macro_rules! contract {
+    ($($module:ident: $client:ident),*) => {$(
+        mod $module {
+            use relaybus_client_tests::clients::$client as Tested;
+
+            use crate::lab::{Lab, Route};
+            use crate::{crash, handlers, publishing};
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn meets_the_contract() {
+                crate::all_cases(Lab::<Tested>::open(Route::Direct).await).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn meets_the_contract_through_pgbouncer() {
+                crate::all_cases(Lab::<Tested>::open(Route::PgBouncer).await).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn handles_events_without_the_completion_function() {
+                handlers::without_the_function(Lab::<Tested>::open(Route::Direct).await).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn publishes_in_one_round_trip() {
+                publishing::round_trips(Lab::<Tested>::open(Route::Polling).await).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn handles_each_event_once_after_kill_9() {
+                let lab = Lab::<Tested>::open(Route::Direct).await;
+                crash::kill_a_worker(lab, stringify!($module)).await;
+            }
+        }
+    )*};
+}
+
+contract!(
+    deadpool: Deadpool,
+    diesel: Diesel,
+    diesel_async: DieselAsync,
+    sea_orm: SeaOrm,
+    sqlx_0_8: Sqlx08,
+    sqlx_0_9: Sqlx09,
+    tokio_postgres: TokioPostgres
+);
+
+async fn all_cases<C: relaybus_client_tests::Client>(lab: lab::Lab<C>) {
+    publishing::commit_and_rollback(&lab).await;
+    publishing::awkward_values(&lab).await;
+    publishing::known_ids(&lab).await;
+    publishing::error_classes(&lab).await;
+    publishing::no_transaction(&lab).await;
+    publishing::transactions_of_the_bus(&lab).await;
+    lab.bus.start().await.unwrap();
+    handlers::single_events(&lab).await;
+    handlers::backlogs(&lab).await;
+    lab.close().await;
+}
