@@ -216,7 +216,7 @@ pub enum Error {
     SessionLost,
     /// The database aborted the transaction with a serialization failure. The whole transaction can be retried.
     #[error(
-        "the database could not serialize the transaction, because it conflicted with another: run it again, which `#[transaction(isolation = \"repeatable read\")]` and `transaction_at` do for you"
+        "the database could not serialize the transaction, because it conflicted with another: run it again, which `transaction_at` does for you, and so does `#[transaction]` with an isolation level, such as `#[transaction(isolation = \"repeatable read\")]`"
     )]
     SerializationFailure {
         /// The database's error.

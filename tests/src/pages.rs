@@ -1,5 +1,6 @@
 //! Turns the examples in the README and in `docs` into doc tests. They are tested here because this
-//! crate depends on every store and on the test helpers.
+//! crate depends on every store and on the test helpers. Only `docs/stores/clients.md` is tested
+//! elsewhere: in `tests/clients`, which has the other database clients.
 
 macro_rules! page {
     ($name:ident, $text:expr) => {

@@ -62,7 +62,11 @@ fn choices(package: &Value) -> Vec<Choice> {
     if features.is_empty() {
         return Vec::new();
     }
-    let each = features.into_iter().map(|feature| Some(feature.clone()));
+    let each = features.into_iter().map(|feature| match feature.as_str() {
+        // It compiles only once the application has chosen a bson version.
+        "mongodb-any-bson" => Some("_bson-2".to_owned()),
+        _ => Some(feature.clone()),
+    });
     let choice = |feature| Choice {
         package: name.to_owned(),
         feature,

@@ -36,7 +36,7 @@ use crate::trace::{self, TraceSpan};
 
 /// A shared transaction that has been open this long takes no further event, so that slow handlers do not hold their
 /// locks for a whole batch.
-const OPEN_FOR: Duration = Duration::from_secs(1);
+const MAX_OPEN_TIME: Duration = Duration::from_secs(1);
 
 /// The result of trying a batch.
 #[derive(Debug)]
@@ -56,6 +56,14 @@ pub(crate) struct Batch<'a> {
     pub(crate) cancel: &'a Cancel,
 }
 
+/// What the end of a batch means for its deliveries.
+enum Effect {
+    /// It ends the attempts of this many.
+    Ends(usize),
+    /// It ends no attempt, and the slot tries again with this many.
+    RetriesWith(usize),
+}
+
 /// How far a batch has come.
 #[derive(Default)]
 struct Progress {
@@ -63,6 +71,8 @@ struct Progress {
     given: usize,
     /// Whether the handler is running for the last of them, in a shared transaction.
     is_in_last: bool,
+    /// Whether the handler has succeeded for all of them.
+    is_committing: bool,
     spans: Vec<Box<dyn TraceSpan>>,
 }
 
@@ -75,10 +85,10 @@ impl Batch<'_> {
         if deliveries.len() < 2 {
             return Tried::Shorten(1);
         }
-        let _turn = tokio::select! {
+        let _serial = tokio::select! {
             biased;
             () = self.cancel.token.cancelled() => return Tried::Ended(vec![Ending::Stopped]),
-            turn = self.batching.turn(self.engine.clock.monotonic()) => turn,
+            guard = self.batching.wait_if_serial(self.engine.clock.monotonic()) => guard,
         };
         let (began, mut progress) = (self.engine.clock.monotonic(), Progress::default());
         let work = self.handle(&deliveries, &parts, &mut progress);
@@ -88,9 +98,9 @@ impl Batch<'_> {
         for span in progress.spans.drain(..) {
             trace::finish(Some(span), ending.error());
         }
-        let count = match self.affected(&ending, &progress) {
-            Ok(count) => count,
-            Err(shorter) => {
+        let count = match self.effect(&ending, &progress) {
+            Effect::Ends(count) => count,
+            Effect::RetriesWith(shorter) => {
                 dropped(ending);
                 return Tried::Shorten(shorter);
             }
@@ -115,8 +125,7 @@ impl Batch<'_> {
         }
     }
 
-    /// The number of deliveries that `ending` applies to, or as an error the number to try again with.
-    fn affected(&self, ending: &Ending<Error>, progress: &Progress) -> Result<usize, usize> {
+    fn effect(&self, ending: &Ending<Error>, progress: &Progress) -> Effect {
         let given = progress.given.max(1);
         let half = (given / 2).max(1);
         if is_conflict(self.engine, ending) {
@@ -126,15 +135,17 @@ impl Batch<'_> {
                     "a batch conflicted with another transaction, so this handler's batches now run one at a time"
                 );
             }
-            return Err(half);
+            return Effect::RetriesWith(half);
         }
         match ending {
-            Ending::Succeeded | Ending::Committed | Ending::FoundGone => Ok(given),
-            Ending::Stopped | Ending::Impossible(_) => Ok(1),
-            _ if given == 1 || self.cancel.token.is_cancelled() => Ok(1),
-            Ending::Failed(_) if progress.is_in_last => Err(given - 1),
-            Ending::Failed(error) if delays_all(error) => Ok(given),
-            Ending::Failed(_) | Ending::Broken(_) | Ending::LeaseLost => Err(half),
+            Ending::Succeeded | Ending::Committed | Ending::FoundGone => Effect::Ends(given),
+            _ if given == 1 => Effect::Ends(1),
+            // The size of the batch may be what made the commit fail.
+            Ending::Impossible(_) if progress.is_committing => Effect::RetriesWith(half),
+            Ending::Stopped | Ending::Impossible(_) => Effect::Ends(1),
+            Ending::Failed(_) if progress.is_in_last => Effect::RetriesWith(given - 1),
+            Ending::Failed(error) if delays_all(error) => Effect::Ends(given),
+            Ending::Failed(_) | Ending::Broken(_) | Ending::LeaseLost => Effect::RetriesWith(half),
         }
     }
 
@@ -154,6 +165,7 @@ impl Batch<'_> {
             Ok(None) => return Ending::Succeeded,
             Err(ending) => return ending,
         };
+        progress.is_committing = true;
         let given = &deliveries[..progress.given];
         let completed: Vec<Completed> = (given.iter().zip(parts))
             .map(|(claimed, part)| Completed::new(claimed.lease.clone(), *part))
@@ -218,7 +230,10 @@ impl Batch<'_> {
             let attempt = self.attempt(claimed, &context, progress.spans.last().map(Box::as_ref));
             let call = async {
                 let Some(transaction) = open.take() else {
-                    let budget = self.spec.timeout.map(|one| one.saturating_add(OPEN_FOR));
+                    let budget = self
+                        .spec
+                        .timeout
+                        .map(|one| one.saturating_add(MAX_OPEN_TIME));
                     return attempt.call_first(None, budget).await;
                 };
                 let decoded = guarded_sync(|| attempt.decode_unless_layered());
@@ -227,7 +242,8 @@ impl Batch<'_> {
             };
             open = Some(call.instrument(claimed.info().span()).await?);
             progress.is_in_last = false;
-            if self.engine.clock.monotonic() >= began + OPEN_FOR || self.cancel.token.is_cancelled()
+            if self.engine.clock.monotonic() >= began + MAX_OPEN_TIME
+                || self.cancel.token.is_cancelled()
             {
                 break;
             }

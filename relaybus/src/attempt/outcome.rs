@@ -167,6 +167,23 @@ impl<F> Ending<F> {
     }
 }
 
+impl Ending {
+    /// Whether the next delivery of the same handler cannot succeed either, because the store is unavailable or the
+    /// whole handler is rate limited.
+    pub(crate) fn affects_handler(&self) -> bool {
+        match self {
+            Self::Failed(failure) => matches!(
+                failure.wait,
+                Some(Wait::RateLimited {
+                    of_tenant: false,
+                    ..
+                })
+            ),
+            ending => matches!(ending, Self::Impossible(_)),
+        }
+    }
+}
+
 /// An attempt that ended.
 #[derive(Debug)]
 pub(crate) struct Outcome {

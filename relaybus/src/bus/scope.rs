@@ -46,7 +46,8 @@ const RETRY_WITHOUT_TIMEOUT: Duration = Duration::from_secs(120);
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is neither a bus nor a transaction handle `&mut {H}`",
     label = "pass `&bus` to open a transaction, or `&mut *tx` to join one",
-    note = "a `#[transaction]` function opens a new transaction if you pass a reference to the bus, and runs in your transaction if you pass that instead"
+    note = "a `#[transaction]` function opens a new transaction if you pass a reference to the bus, and runs in your transaction if you pass that instead",
+    note = "if the function takes the database client's own type, pass `tx.connection()`"
 )]
 pub trait TransactionScope<H>: Sized + Send {
     /// Returns whether to open a new transaction or to join the caller's.

@@ -23,12 +23,14 @@ const UNCOUNTED_BYTES: usize = 4_096;
 /// A busy key cannot be claimed while its run is being handled, so a run holds several batches to spare claims.
 const BATCHES_PER_RUN: usize = 4;
 
+const RUN_GROWTH: usize = 4;
+
 #[derive(Debug)]
 struct Demand {
     handler: HandlerId,
     size: usize,
     has_backlog: bool,
-    /// The mean length of the runs of its last claim. Long runs fill a batch with fewer keys.
+    /// The expected length of its runs, from its last claim. Long runs fill a batch with fewer keys.
     run_length: usize,
 }
 
@@ -88,15 +90,15 @@ impl BatchClaims {
         }
     }
 
-    /// Raises the limits of a claim for a single handler with `batch`.
+    /// Sets the limits of a claim for a single handler with `batch`. Their product fits the room for events.
     pub(super) fn fit(&self, claim: &mut ClaimRequest<'_>) {
         if let [slots] = claim.handlers
             && let Some(demand) = self.demand(&slots.handler)
         {
-            claim.limit = slots.limit;
-            let events = demand.size.saturating_mul(BATCHES_PER_RUN);
-            let events = events.min(claim.bytes / UNCOUNTED_BYTES);
-            claim.run_length = claim.run_length.max(events);
+            let room = (claim.bytes / UNCOUNTED_BYTES).max(1);
+            claim.limit = slots.limit.min(room / demand.run_length).max(1);
+            let wanted = demand.size.saturating_mul(BATCHES_PER_RUN);
+            claim.run_length = claim.run_length.max(wanted).min(room / claim.limit);
         }
     }
 
@@ -115,13 +117,54 @@ impl BatchClaims {
             });
             let runs = lengths.clone().count();
             if runs > 0 {
-                demand.has_backlog =
-                    turn.more || lengths.clone().any(|one| one >= claim.run_length);
+                let was_cut = lengths.clone().any(|one| one >= claim.run_length);
+                demand.has_backlog = turn.more || was_cut;
                 demand.run_length = lengths.sum::<usize>().div_ceil(runs);
+                if was_cut && runs < claim.limit {
+                    // Few keys have many events, so the next claim needs fewer and longer runs.
+                    demand.run_length *= RUN_GROWTH;
+                }
             } else if matches!(claim.handlers, [only] if only.handler == demand.handler) {
                 demand.has_backlog &= is_running(&demand.handler);
             }
         }
         turn.more |= self.has_narrowed && !turn.full;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_of_small_events_fits_the_byte_limit() {
+        for (bytes, run_length) in [
+            (0, 1),
+            (1 << 20, 1),
+            (1 << 20, 7),
+            (1 << 20, 1_600),
+            (64 << 20, 1),
+        ] {
+            let handler: HandlerId = HandlerId::new("h").unwrap();
+            let claims = BatchClaims {
+                handlers: VecDeque::from([Demand {
+                    handler: handler.clone(),
+                    size: 100,
+                    has_backlog: true,
+                    run_length,
+                }]),
+                has_narrowed: false,
+            };
+            let mut slots: [HandlerSlots; 1] = [HandlerSlots::new(handler, 10)];
+            claims.widen(&mut slots, bytes);
+            let mut claim = ClaimRequest::new(&slots, 10, 20);
+            claim.bytes = bytes;
+            claims.fit(&mut claim);
+            let events: usize = claim.limit * claim.run_length;
+            assert!(
+                (1..=(bytes / UNCOUNTED_BYTES).max(1)).contains(&events),
+                "{claim:?}"
+            );
+        }
     }
 }

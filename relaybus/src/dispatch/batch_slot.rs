@@ -26,7 +26,7 @@ pub(super) struct Member {
     pub(super) part: RunPart,
 }
 
-pub(super) async fn run_batches(
+pub(super) async fn run_in_batches(
     engine: &Engine,
     states: &Arc<States>,
     queue: &JobQueue,
@@ -43,12 +43,12 @@ pub(super) async fn run_batches(
         cancel,
     };
     let _slot = spec.meter.occupy();
-    let (mut size, mut has_begun, mut is_store_away) = (batching.size, false, false);
+    let (mut size, mut has_begun, mut must_stop) = (batching.size, false, false);
     while let Some(first) = rest.front() {
         let may_run =
             |one: &&Member| (one.is_first && !has_begun) || !queue.halts(engine, &one.claimed);
         let count = rest.iter().take(size).take_while(may_run).count();
-        let endings = if count == 0 || is_store_away || !queue.may_start(engine, cancel) {
+        let endings = if count == 0 || must_stop || !queue.may_start(engine, cancel) {
             vec![Ending::Stopped]
         } else if count == 1 {
             let (claimed, chain) = (&first.claimed, &mut Chain::default());
@@ -66,7 +66,7 @@ pub(super) async fn run_batches(
             }
         };
         has_begun = true;
-        is_store_away |= matches!(endings[..], [Ending::Impossible(_)]);
+        must_stop |= endings.iter().any(Ending::affects_handler);
         if endings.iter().all(Ending::is_success) {
             size = size.saturating_mul(2).min(batching.size);
         }

@@ -9,8 +9,21 @@ use super::schedule::{Aim, Next};
 impl DispatchLoop {
     /// The number of unoccupied slots.
     pub(super) fn free(&self) -> usize {
-        let taken = self.in_flight.occupied() + self.held.len();
+        let taken = self.in_flight.occupied() + self.held_slots();
         self.assignment.options.concurrency.saturating_sub(taken)
+    }
+
+    /// The number of slots that are reserved for held runs. Those of a handler with `batch` share one.
+    fn held_slots(&self) -> usize {
+        let (mut slots, mut batched): (usize, Vec<usize>) = (0, Vec::new());
+        for first in self.held.iter().filter_map(|run| run.deliveries.first()) {
+            match self.in_flight.spec(&first.lease.handler) {
+                Some((handler, _)) if batched.contains(&handler) => {}
+                Some((handler, spec)) if spec.batch.is_some() => batched.push(handler),
+                _ => slots += 1,
+            }
+        }
+        slots + batched.len()
     }
 
     /// The number of slots that will be free once the pending completions are written. The same store call may claim

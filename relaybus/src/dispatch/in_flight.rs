@@ -60,6 +60,10 @@ pub(super) struct ActiveRun {
     pub(super) behind: VecDeque<Running>,
     /// `None` if the run has a slot of its own.
     pub(super) slot: Option<SharedSlot>,
+    /// Whether an earlier run of its shared slot is still being handled.
+    pub(super) is_waiting: bool,
+    /// The run that its shared slot handles next.
+    pub(super) next_in_slot: Option<usize>,
 }
 
 impl ActiveRun {
@@ -76,6 +80,8 @@ impl ActiveRun {
             running: None,
             behind,
             slot: None,
+            is_waiting: false,
+            next_in_slot: None,
         }
     }
 
@@ -84,6 +90,14 @@ impl ActiveRun {
         let mut all = deliveries.iter().map(|claimed| Running::new(claimed, now));
         self.running = all.next();
         self.behind.extend(all);
+    }
+
+    /// Records that its shared slot has reached this run at `now`.
+    pub(super) fn stops_waiting(&mut self, now: Duration) {
+        self.is_waiting = false;
+        if let Some(running) = &mut self.running {
+            running.began = now;
+        }
     }
 
     /// Advances to the slot's next delivery, if it has one, and returns the delivery that ended.

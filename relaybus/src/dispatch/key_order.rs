@@ -2,8 +2,8 @@
 //!
 //! A claim returns *runs*, which are consecutive deliveries of one key. A strict run passes its deliveries to a slot
 //! one at a time, each after the previous completion is durable. A chained run ([`HandlerSpec::is_chained`]) goes to a
-//! slot as a whole, and several runs of a handler with `batch` share one slot. If a handler from a lost session is still running, it blocks its key, and the retry waits until
-//! that handler has ended.
+//! slot as a whole, and several runs of a handler with `batch` share one slot. If a handler from a lost session is
+//! still running, it blocks its key, and the retry waits until that handler has ended.
 //!
 //! [`HandlerSpec::is_chained`]: crate::engine::HandlerSpec::is_chained
 
@@ -112,7 +112,14 @@ impl DispatchLoop {
                     || members.len() + run.deliveries.len() <= share
             }) {
                 active.begins(&run.deliveries, now);
+                active.is_waiting = !members.is_empty();
                 let (index, length) = (self.in_flight.add_to(&slot, active), run.deliveries.len());
+                if let Some(before) = members
+                    .back()
+                    .and_then(|last| self.in_flight.get_mut(last.run))
+                {
+                    before.next_in_slot = Some(index);
+                }
                 self.in_slots += 1;
                 members.extend((1..).zip(run.deliveries).map(|(number, claimed)| Member {
                     run: index,
@@ -167,6 +174,7 @@ impl DispatchLoop {
 
     /// Ends a run, which frees its slot and its key.
     pub(super) fn end_run(&mut self, run: usize) {
+        let occupied = self.in_flight.occupied();
         let Some(ended) = self.in_flight.remove(run) else {
             return;
         };
@@ -181,7 +189,8 @@ impl DispatchLoop {
             // Much may have come meanwhile.
             self.schedule.wake();
         }
-        if !self.held.is_empty() {
+        // The runs of a shared slot unblock their keys together, so that the held runs can share a slot too.
+        if !self.held.is_empty() && self.in_flight.occupied() < occupied {
             let held = std::mem::take(&mut self.held);
             self.start(held);
         }

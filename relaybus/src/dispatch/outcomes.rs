@@ -33,6 +33,12 @@ impl DispatchLoop {
         let ended = active.ends(|| self.engine.clock.monotonic());
         if report.last {
             active.behind.clear();
+            if let Some(next) = active
+                .next_in_slot
+                .and_then(|next| self.in_flight.get_mut(next))
+            {
+                next.stops_waiting(self.engine.clock.monotonic());
+            }
         }
         self.forget_overdue(ended.as_ref());
         self.conclude(report);

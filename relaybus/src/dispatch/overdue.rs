@@ -54,7 +54,7 @@ impl Overdue {
 pub(super) fn report(in_flight: &mut InFlight, engine: &Engine, now: Duration) -> Vec<Running> {
     let lease = engine.options.dispatcher.lease;
     let mut overdue = Vec::new();
-    for active in in_flight.iter_mut() {
+    for active in in_flight.iter_mut().filter(|active| !active.is_waiting) {
         let Some(running) = &mut active.running else {
             continue;
         };

@@ -11,7 +11,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::sync::{Notify, Semaphore};
 
-use super::batch_slot::{Member, run_batches};
+use super::batch_slot::{Member, run_in_batches};
 use super::rate_limits::KnownLimits;
 use crate::attempt::{Chain, Ending, Outcome, Sent, run_delivery, send_run};
 use crate::cancel::Cancel;
@@ -188,7 +188,7 @@ async fn slot(engine: Arc<Engine>, states: Arc<States>, queue: Arc<JobQueue>) {
             Work::Run(job) => job,
             Work::Batches(spec, members, cancel) => {
                 // Boxed, so that the slots of a bus without batches stay small.
-                Box::pin(run_batches(
+                Box::pin(run_in_batches(
                     &engine, &states, &queue, &spec, members, &cancel,
                 ))
                 .await;

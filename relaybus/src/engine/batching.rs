@@ -1,12 +1,12 @@
 //! A handler's batch settings, and the rule that keeps its batches from deadlocking again and again.
 //!
 //! Transactions that each write many rows can lock them in different orders. The database takes about a second to
-//! detect each such deadlock. So after a conflict, the handler's batches run one at a time in this bus for [`CALM`].
+//! detect each such deadlock. So after a conflict, the handler's batches run one at a time in this bus for [`SERIAL_PERIOD`].
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-const CALM: Duration = Duration::from_secs(60);
+const SERIAL_PERIOD: Duration = Duration::from_secs(60);
 
 /// How a handler with `batch` runs.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct Batching {
     pub(crate) is_one_call: bool,
     /// The monotonic time until which batches run one at a time.
     serial_until: Mutex<Duration>,
-    turn: tokio::sync::Mutex<()>,
+    serial: tokio::sync::Mutex<()>,
 }
 
 impl Batching {
@@ -26,7 +26,7 @@ impl Batching {
             size,
             is_one_call,
             serial_until: Mutex::default(),
-            turn: tokio::sync::Mutex::default(),
+            serial: tokio::sync::Mutex::default(),
         }
     }
 
@@ -37,14 +37,17 @@ impl Batching {
 
     /// Records that a batch's transaction conflicted with another. Returns whether batches ran concurrently until now.
     pub(crate) fn conflicted(&self, now: Duration) -> bool {
-        std::mem::replace(&mut *self.serial_until(), now + CALM) <= now
+        std::mem::replace(&mut *self.serial_until(), now + SERIAL_PERIOD) <= now
     }
 
     /// Waits for the other batches if they run one at a time. The batch keeps the guard until its transaction has ended.
-    pub(crate) async fn turn(&self, now: Duration) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+    pub(crate) async fn wait_if_serial(
+        &self,
+        now: Duration,
+    ) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         let is_serial = now < *self.serial_until();
         if is_serial {
-            Some(self.turn.lock().await)
+            Some(self.serial.lock().await)
         } else {
             None
         }

@@ -211,23 +211,40 @@ fn check_needs(handler: &Given, around: &Surroundings<'_>) -> Vec<String> {
                 handler.id,
                 of.name()
             )),
+            Needs::State(state) if !around.states.has(state.id()) && state.short_name().starts_with("RelayBus<") => faults.push(format!(
+                "handler `{}` takes `State<{}>`, but this bus has another store type: name the type of the store that was passed to `RelayBus::builder`",
+                handler.id,
+                state.short_name()
+            )),
             Needs::State(state) if !around.states.has(state.id()) => faults.push(format!(
                 "handler `{}` takes `State<{}>`, which was not provided: call `.provide(..)` on the builder with a value of exactly this type",
                 handler.id,
                 state.name()
             )),
-            Needs::Handle(handle) if !around.handles.contains(handle) => faults.push(format!(
-                "handler `{}` takes `&mut {}`, which the {} store does not provide: change the argument's type to `&mut {}`{}",
-                handler.id,
-                handle.short_name(),
-                around.store,
-                around.handles.first().map(TypeRef::short_name).unwrap_or_default(),
-                around.handle_advice.map(|advice| format!(". {advice}")).unwrap_or_default()
-            )),
+            Needs::Handle(handle) if !around.handles.contains(handle) => {
+                faults.push(wrong_handle(&handler.id, handle, around));
+            }
             _ => {}
         }
     }
     faults
+}
+
+fn wrong_handle(handler: &str, taken: &TypeRef, around: &Surroundings<'_>) -> String {
+    let taken: String = taken.short_name();
+    let provided: Vec<String> = around.handles.iter().map(TypeRef::short_name).collect();
+    let fix: String = match provided.first() {
+        Some(first) if !provided.contains(&taken) => {
+            format!("change the argument's type to `&mut {first}`")
+        }
+        _ => "the store's type of that name comes from another crate or version".to_owned(),
+    };
+    let advice = around.handle_advice.map(|advice| format!(". {advice}"));
+    format!(
+        "handler `{handler}` takes `&mut {taken}`, which the {} store does not provide: {fix}{}",
+        around.store,
+        advice.unwrap_or_default()
+    )
 }
 
 fn add_route(

@@ -12,6 +12,7 @@ mod alone;
 mod at_rest;
 mod attempts_logged;
 mod bad_input;
+mod batches;
 mod by_hand;
 mod causes;
 mod errors;

@@ -323,7 +323,11 @@ async fn nothing_else_is_run_again() {
     );
     assert_eq!(runs.count(), 1, "an overrun is not a serialization failure");
     assert!(check(&bus, &runs, "serialization").await.is_err());
-    assert_eq!(runs.count(), 3, "three attempts unless told otherwise");
+    let count: u32 = runs.count();
+    assert!(
+        (10..200).contains(&count),
+        "it pauses between runs until the timeout: {count}"
+    );
     let mut count = 0;
     assert!(committed(&bus, &mut count).await.is_err());
     assert_eq!(count, 1, "nothing is rerun at read committed");

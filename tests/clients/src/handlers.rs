@@ -88,7 +88,7 @@ pub struct Script {
     /// Set by a handler to make the proxy lose the response to the next commit.
     pub loses_commit_response: AtomicBool,
     /// Direct connections to the database.
-    pub direct: sqlx::PgPool,
+    pub direct: sqlx_0_9::PgPool,
 }
 
 impl Script {
@@ -97,7 +97,7 @@ impl Script {
         Ok(Self {
             runs: AtomicUsize::new(0),
             loses_commit_response: AtomicBool::new(false),
-            direct: sqlx::PgPool::connect_lazy(url)?,
+            direct: sqlx_0_9::PgPool::connect_lazy(url)?,
         })
     }
 }
@@ -140,7 +140,7 @@ pub async fn run<C: Client>(
         }
         Act::LoseCommitResponse => script.loses_commit_response.store(true, Ordering::SeqCst),
         Act::LoseDelivery => {
-            let delete = sqlx::raw_sql("DELETE FROM relaybus_deliveries");
+            let delete = sqlx_0_9::raw_sql("DELETE FROM relaybus_deliveries");
             delete.execute(&script.direct).await?;
         }
         Act::AbandonNested => C::abandon_nested(tx, &effect(-1)).await?,

@@ -68,8 +68,10 @@ pub trait Client: Sized + Send + Sync + 'static {
     /// What transactional handlers take.
     type Handle: HandleOf<PostgreSql> + 'static;
 
-    /// Whether the client prepares named statements even when the store asks it not to.
-    const NAMES_STATEMENTS: bool = false;
+    /// What the client needs from a PgBouncer without support for prepared statements.
+    const POOLER_SETTINGS: &str = "";
+    /// Whether the client rolls back a nested transaction that is abandoned.
+    const UNDOES_ABANDONED: bool = true;
 
     /// Creates the pool. `is_pooled` means that `url` leads to a PgBouncer without support for prepared statements.
     fn connect(url: &str, is_pooled: bool) -> impl Future<Output = Fallible<Self>>;

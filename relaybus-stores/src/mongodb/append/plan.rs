@@ -250,6 +250,7 @@ fn append_id(document: &mut RawDocumentBuf, key: &CStr, id: RawBsonRef<'_>) {
     match id {
         RawBsonRef::Binary(bytes) => document.append(key, bytes.to_binary()),
         RawBsonRef::Document(id) => document.append(key, id.to_owned()),
-        text => document.append(key, text.as_str().unwrap_or_default()),
+        RawBsonRef::String(text) => document.append(key, text),
+        other => debug_assert!(false, "an id is never a {:?}", other.element_type()),
     }
 }

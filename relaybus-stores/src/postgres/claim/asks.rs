@@ -130,7 +130,7 @@ pub(crate) struct Asks {
     pub(super) now: Timestamp,
     /// Nothing keyed was found lately.
     pub(super) only_unkeyed: bool,
-    /// The keys that went on last time had more events.
+    /// Whether the keys whose runs have just ended are likely to have enough further events to fill a claim.
     pub(super) keys_run_deep: bool,
     /// How far the next turn begins behind this one, unless the limit ends this one earlier.
     pub(super) step: usize,

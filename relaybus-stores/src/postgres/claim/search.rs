@@ -83,7 +83,7 @@ pub(crate) struct Search {
     is_deep: bool,
     /// The last claim found nothing keyed.
     only_unkeyed: bool,
-    /// The keys that the last claim went on with filled it.
+    /// See `Asks::keys_run_deep`.
     keys_run_deep: bool,
     /// Claims since the last one that looked for something keyed.
     passed: u8,

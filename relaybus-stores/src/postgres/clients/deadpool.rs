@@ -89,13 +89,20 @@ impl PgClientPool for Pool {
         self.status().max_size.try_into().unwrap_or(u32::MAX)
     }
 
-    async fn begin_transaction(&self, settings: &str) -> ClientResult<DeadpoolTransaction> {
+    async fn begin_transaction(
+        &self,
+        modes: &str,
+        settings: &str,
+    ) -> ClientResult<DeadpoolTransaction> {
         let client: Object = self.get().await.map_err(|error| match error {
             PoolError::Backend(error) if error.code().is_some() => failed(error),
+            PoolError::Closed => PgClientError::new(None::<String>, error),
             error => PgClientError::new(Some(PgClientError::NO_CONNECTION), error),
         })?;
         let client = Checkout::new(client, |client| drop(Object::take(client)));
-        let begun = client.batch_execute(&format!("BEGIN; {settings}")).await;
+        let begun = client
+            .batch_execute(&format!("BEGIN {modes}; {settings}"))
+            .await;
         begun.map(|()| DeadpoolTransaction(client)).map_err(failed)
     }
 

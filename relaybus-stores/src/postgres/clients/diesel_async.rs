@@ -3,7 +3,9 @@
 use std::borrow::{Borrow, BorrowMut};
 use std::error::Error;
 
-use diesel_async::pooled_connection::deadpool::{Object, Pool};
+use diesel::ConnectionError::CouldntSetupConfiguration;
+use diesel_async::pooled_connection::PoolError::ConnectionError;
+use diesel_async::pooled_connection::deadpool::{Object, Pool, PoolError};
 use diesel_async::{
     AnsiTransactionManager as Manager, AsyncPgConnection, RunQueryDsl, SimpleAsyncConnection,
     TransactionManager,
@@ -37,6 +39,11 @@ async fn run(
     columns: &[PgColumn],
     prepared: bool,
 ) -> ClientResult<PgAnswer> {
+    if values.is_empty() && columns.is_empty() {
+        // One simple message. Outside a transaction, a pooler could send the parts of another query to different sessions.
+        connection.batch_execute(statement).await.map_err(failed)?;
+        return Ok(PgAnswer::default());
+    }
     let sql = Sql::new(statement, values, prepared);
     if columns.is_empty() {
         let affected: usize = sql.execute(connection).await.map_err(failed)?;
@@ -44,6 +51,14 @@ async fn run(
     }
     let rows = sql.load(connection).await;
     rows.and_then(|rows| answer(&rows, columns)).map_err(failed)
+}
+
+fn not_connected(error: PoolError) -> PgClientError {
+    match error {
+        PoolError::Backend(ConnectionError(CouldntSetupConfiguration(error))) => failed(error),
+        PoolError::Closed => PgClientError::new(None::<String>, error),
+        _ => PgClientError::new(Some(PgClientError::NO_CONNECTION), error),
+    }
 }
 
 type Open = Checkout<Object<AsyncPgConnection>>;
@@ -68,11 +83,10 @@ impl PgClientPool for Pool<AsyncPgConnection> {
         self.status().max_size.try_into().unwrap_or(u32::MAX)
     }
 
-    async fn begin_transaction(&self, settings: &str) -> ClientResult<Open> {
-        let no_connection = |error| PgClientError::new(Some(PgClientError::NO_CONNECTION), error);
-        let connection = self.get().await.map_err(no_connection)?;
+    async fn begin_transaction(&self, modes: &str, settings: &str) -> ClientResult<Open> {
+        let connection = self.get().await.map_err(not_connected)?;
         let mut open: Open = Checkout::new(connection, |pooled| drop(Object::take(pooled)));
-        let text: String = format!("BEGIN; {settings}");
+        let text: String = format!("BEGIN {modes}; {settings}");
         let begun = Manager::begin_transaction_sql::<AsyncPgConnection>(&mut open, &text).await;
         begun.map(|()| open).map_err(failed)
     }

@@ -2,6 +2,7 @@
 //! transaction.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use diesel::connection::{AnsiTransactionManager as Manager, SimpleConnection, TransactionManager};
 use diesel::r2d2::{ConnectionManager, Pool, PooledConnection};
@@ -10,7 +11,7 @@ use diesel::{PgConnection, QueryResult, RunQueryDsl};
 use relaybus::store::{HandleOf, Lends};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use super::diesel_query::{Sql, answer, depth, failed, require_outermost, sqlstate};
+use super::diesel_query::{Sql, answer, depth, failed, require_outermost, sqlstate, unfinished};
 use super::pool::{ClientResult, PgClientPool};
 use crate::background::blocking;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
@@ -23,21 +24,28 @@ pub trait BlockingPublish<T>: Future<Output = relaybus::Result<T>> + Sized {
     /// `tokio::task::spawn_blocking`.
     ///
     /// # Errors
-    /// The errors of the publish, and `RELAYBUS_CONFIGURATION` if the thread has no Tokio runtime.
-    ///
-    /// # Panics
-    /// Panics if it is called directly from async code on a single-threaded runtime or in a `LocalSet`, where blocking
-    /// would deadlock.
+    /// The errors of the publish. `RELAYBUS_CONFIGURATION` if the thread has no Tokio runtime, or if it runs async code
+    /// on a single-threaded runtime, where blocking would deadlock.
     fn blocking(self) -> relaybus::Result<T> {
         let runtime: Handle = Handle::try_current().map_err(|_| {
             relaybus::Error::configuration(
                 "a blocking publish needs the bus's Tokio runtime: call it inside `spawn_blocking`, or call `enter` on the runtime's handle first",
             )
         })?;
-        match runtime.runtime_flavor() {
-            RuntimeFlavor::CurrentThread => runtime.block_on(self),
-            _ => tokio::task::block_in_place(|| runtime.block_on(self)),
+        // Tokio reveals only by a panic that this thread may not block.
+        if catch_unwind(AssertUnwindSafe(|| block_on(&runtime, async {}))).is_err() {
+            return Err(relaybus::Error::configuration(
+                "a blocking publish cannot run in async code on a single-threaded runtime: move the Diesel transaction into `spawn_blocking`",
+            ));
         }
+        block_on(&runtime, self)
+    }
+}
+
+fn block_on<F: Future>(runtime: &Handle, future: F) -> F::Output {
+    match runtime.runtime_flavor() {
+        RuntimeFlavor::CurrentThread => runtime.block_on(future),
+        _ => tokio::task::block_in_place(|| runtime.block_on(future)),
     }
 }
 
@@ -130,8 +138,12 @@ impl PgClientPool for Pool<ConnectionManager<PgConnection>> {
         self.max_size()
     }
 
-    async fn begin_transaction(&self, settings: &str) -> ClientResult<DieselTransaction> {
-        let (pool, text): (Self, String) = (self.clone(), format!("BEGIN; {settings}"));
+    async fn begin_transaction(
+        &self,
+        modes: &str,
+        settings: &str,
+    ) -> ClientResult<DieselTransaction> {
+        let (pool, text): (Self, String) = (self.clone(), format!("BEGIN {modes}; {settings}"));
         let begun = blocking(move || {
             let no_connection =
                 |error| PgClientError::new(Some(PgClientError::NO_CONNECTION), error);
@@ -151,9 +163,10 @@ impl PgClientPool for Pool<ConnectionManager<PgConnection>> {
         transaction: &mut DieselTransaction,
         statements: &str,
     ) -> ClientResult<()> {
-        if let Some(connection) = transaction.0.as_deref_mut() {
-            require_outermost(Manager::transaction_manager_status_mut(connection))?;
-        }
+        let Some(connection) = transaction.0.as_deref_mut() else {
+            return Err(unfinished("a call of `DieselTransaction::run`"));
+        };
+        require_outermost(Manager::transaction_manager_status_mut(connection))?;
         let statements: String = statements.to_owned();
         let done = transaction.run(move |connection| connection.batch_execute(&statements));
         done.await.map_err(failed)

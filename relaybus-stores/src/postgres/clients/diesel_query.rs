@@ -160,10 +160,15 @@ pub(super) fn depth(status: &TransactionManagerStatus) -> u32 {
 /// Fails if a nested transaction was dropped midway. Diesel leaves its savepoint open, so a commit would include its
 /// partial writes.
 pub(super) fn require_outermost(status: &TransactionManagerStatus) -> ClientResult<()> {
-    const INVALID_TRANSACTION_STATE: &str = "25000";
-    if depth(status) <= 1 {
-        return Ok(());
+    match depth(status) {
+        0 | 1 => Ok(()),
+        _ => Err(unfinished("a nested Diesel transaction")),
     }
-    let message = "a nested Diesel transaction was dropped before it ended: await it to completion";
-    Err(PgClientError::new(Some(INVALID_TRANSACTION_STATE), message))
+}
+
+/// The error of a transaction that cannot commit, because `what` was dropped midway.
+pub(super) fn unfinished(what: &str) -> PgClientError {
+    const INVALID_TRANSACTION_STATE: &str = "25000";
+    let message: String = format!("{what} was dropped before it ended: await it to completion");
+    PgClientError::new(Some(INVALID_TRANSACTION_STATE), message)
 }

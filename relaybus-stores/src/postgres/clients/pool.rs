@@ -30,9 +30,11 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
     /// Returns the maximum number of connections in the pool.
     fn max_connections(&self) -> u32;
 
-    /// Begins a transaction and runs `settings` in it, which are statements separated by semicolons.
+    /// Begins a transaction as `BEGIN {modes}; {settings}` would. `modes` is empty or an `ISOLATION LEVEL` clause, and
+    /// `settings` are `SET LOCAL` statements.
     fn begin_transaction(
         &self,
+        modes: &str,
         settings: &str,
     ) -> impl Future<Output = ClientResult<Self::Transaction>> + Send;
 

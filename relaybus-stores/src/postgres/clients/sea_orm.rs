@@ -114,12 +114,20 @@ impl PgClientPool for DatabaseConnection {
         pool.map_or(1, |pool| pool.options().get_max_connections())
     }
 
-    async fn begin_transaction(&self, settings: &str) -> ClientResult<DatabaseTransaction> {
+    async fn begin_transaction(
+        &self,
+        modes: &str,
+        settings: &str,
+    ) -> ClientResult<DatabaseTransaction> {
         if !is_postgres(self) {
             return Err(not_postgres());
         }
         let mut transaction: DatabaseTransaction = self.begin().await.map_err(failed)?;
-        Self::execute_batch(&mut transaction, settings).await?;
+        let statements: String = match modes {
+            "" => settings.to_owned(),
+            _ => format!("SET TRANSACTION {modes}; {settings}"),
+        };
+        Self::execute_batch(&mut transaction, &statements).await?;
         Ok(transaction)
     }
 

@@ -46,6 +46,11 @@ async fn run(
     columns: &[PgColumn],
     prepared: bool,
 ) -> ClientResult<PgAnswer> {
+    if values.is_empty() && columns.is_empty() {
+        // One simple message. Outside a transaction, a pooler could send the parts of another query to different sessions.
+        let done = connection.execute(statement).await.map_err(failed)?;
+        return Ok(PgAnswer::affecting(done.rows_affected()));
+    }
     let query = values.iter().fold(query(statement), bind);
     let query = query.persistent(prepared);
     if columns.is_empty() {
@@ -131,8 +136,8 @@ impl PgClientPool for PgPool {
         self.options().get_max_connections()
     }
 
-    async fn begin_transaction(&self, settings: &str) -> ClientResult<Open> {
-        let begun = self.begin_with(format!("BEGIN; {settings}")).await;
+    async fn begin_transaction(&self, modes: &str, settings: &str) -> ClientResult<Open> {
+        let begun = self.begin_with(format!("BEGIN {modes}; {settings}")).await;
         begun.map(Open).map_err(failed)
     }
 

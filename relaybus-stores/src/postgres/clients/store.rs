@@ -2,20 +2,23 @@
 
 use std::error::Error;
 use std::fmt;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use relaybus::Result;
 use relaybus::clock::Timestamp;
 use relaybus::store::{
     Capabilities, CommitRequest, Completed, CompletionError, EventStore, HandleOf, Settled,
-    StoreFault, TransactionOptions, TypeRef, forward_store,
+    StoreFault, StoreTransaction, TransactionOptions, TypeRef, forward_store,
 };
+use sqlx::AssertSqlSafe;
 
 use super::pool::PgClientPool;
 use super::transaction::ClientTransaction;
+use crate::postgres::connection::handle::RunError;
 use crate::postgres::connection::shares::Shares;
-use crate::postgres::error::fault_of_code;
-use crate::postgres::{PostgreSql, PostgresSession, PostgresStore};
+use crate::postgres::error::{fault_of_code, store_error};
+use crate::postgres::{PgClient, PgColumn, PostgreSql, PostgresSession, PostgresStore};
 
 /// A [`PostgresStore`] that opens its transactions on another client's pool. Create it with
 /// [`PostgresStore::transactions_on`].
@@ -30,8 +33,8 @@ impl PostgresStore {
     /// Returns a store that runs transactional handlers and `bus.transaction` on `pool`, so that your code can use its
     /// own database client in them.
     ///
-    /// `pool` must connect to the store's database. The store never closes it. For dispatching and for publishing
-    /// without a transaction, the store still uses its own connections.
+    /// `pool` must connect to the store's database, which `start` checks. The store never closes it. For dispatching
+    /// and for publishing without a transaction, the store still uses its own connections.
     #[must_use]
     #[doc(alias("diesel", "sea-orm", "deadpool", "tokio-postgres"))]
     pub fn transactions_on<P: PgClientPool>(self, pool: P) -> ClientStore<P> {
@@ -54,6 +57,36 @@ impl<P> ClientStore<P> {
     #[must_use]
     pub fn postgres(&self) -> &PostgresStore {
         &self.store
+    }
+}
+
+impl<P: PgClientPool> ClientStore<P> {
+    /// Fails if the pool leads to another database, where events would never be handled. Advisory locks belong to one
+    /// database, so the pool's connection must meet a lock that the store holds.
+    async fn require_same_database(&self) -> Result<()> {
+        const CHECKING: &str = "check the pool that was passed to `transactions_on`";
+        let key: i64 = RandomState::new().hash_one(0_u8).cast_signed();
+        let lock: String =
+            format!("SELECT 1::bigint WHERE pg_try_advisory_xact_lock('{key}'::bigint)");
+        let mut theirs = self.begin(&TransactionOptions::default()).await?;
+        let failed = |error: sqlx::Error| store_error(CHECKING, error);
+        let mut ours = self.store.inner.work_pool.begin().await.map_err(failed)?;
+        let locking = sqlx::raw_sql(AssertSqlSafe(lock.as_str())).execute(&mut *ours);
+        locking.await.map_err(failed)?;
+        let connection: &mut P::Handle = theirs.connection();
+        let answer = connection
+            .query_unprepared(&lock, &[], &[PgColumn::Int8])
+            .await;
+        let answer = answer.map_err(|error| RunError::Foreign(error).into_error(CHECKING))?;
+        ours.rollback().await.map_err(failed)?;
+        theirs.rollback().await?;
+        if answer.rows.is_empty() {
+            return Ok(());
+        }
+        Err(relaybus::Error::configuration(format!(
+            "the pool that was passed to `transactions_on` does not lead to the store's {}: connect both to the same database",
+            self.store.inner.address
+        )))
     }
 }
 
@@ -90,6 +123,7 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
 
     fn is_serialization_failure(&self, error: &(dyn Error + 'static)) -> bool {
         P::sqlstate(error).is_some_and(|code| code == "40001")
+            || self.store.is_serialization_failure(error)
     }
 
     fn fault_in(&self, error: &(dyn Error + 'static)) -> Option<StoreFault> {
@@ -97,6 +131,16 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
             Some(code) => fault_of_code(&code, self.store.inner.way.read_only.is_server()),
             None => self.store.fault_in(error),
         }
+    }
+
+    async fn setup(&self) -> Result<()> {
+        self.store.setup().await?;
+        self.require_same_database().await
+    }
+
+    async fn verify(&self) -> Result<()> {
+        self.store.verify().await?;
+        self.require_same_database().await
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<ClientTransaction<P>> {
@@ -136,5 +180,5 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
         }
     }
 
-    forward_store!(store, except capabilities, handles, is_serialization_failure, fault_in, begin, complete_in);
+    forward_store!(store, except capabilities, handles, is_serialization_failure, fault_in, setup, verify, begin, complete_in);
 }

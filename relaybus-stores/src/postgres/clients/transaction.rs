@@ -25,6 +25,7 @@ use crate::postgres::connection::shares::Share;
 use crate::postgres::connection::transaction::{
     CHECK, commit_error, isolation_text, runtime_ended, settings_text, unusable,
 };
+use crate::postgres::error::ends_connection;
 use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::Wakeups;
 
@@ -49,11 +50,8 @@ impl<P: PgClientPool> ClientTransaction<P> {
         share: Option<Share>,
     ) -> Result<Self> {
         let settings: String = settings_text(options, inner.server_version(), true);
-        let text: String = match isolation_text(options) {
-            "" => settings.clone(),
-            level => format!("SET TRANSACTION{level}; {settings}"),
-        };
-        let begun = to_its_end(async move { pool.begin_transaction(&text).await }).await;
+        let (modes, sent): (&str, String) = (isolation_text(options).trim(), settings.clone());
+        let begun = to_its_end(async move { pool.begin_transaction(modes, &sent).await }).await;
         let begun = begun.ok_or_else(runtime_ended)?;
         Ok(Self {
             open: begun
@@ -85,7 +83,10 @@ impl<P: PgClientPool> ClientTransaction<P> {
         let settings: &str = if chains { &self.settings } else { "" };
         let text: String = format!("{check}; COMMIT AND CHAIN; {settings}");
         if let Err(error) = P::execute_batch(&mut self.open, &text).await {
-            let is_in_doubt: bool = error.sqlstate.as_deref().is_none_or(can_follow_commit);
+            let is_in_doubt: bool = match error.sqlstate.as_deref() {
+                Some(code) => ends_connection(code) || chains && can_interrupt_settings(code),
+                None => true,
+            };
             let error = commit_error(RunError::Foreign(error), self.marks.budget, is_in_doubt);
             // The caller may inspect or settle the deliveries next, so this must not leave them locked.
             P::roll_back(self.open).await;
@@ -105,10 +106,10 @@ impl<P: PgClientPool> ClientTransaction<P> {
     }
 }
 
-/// Whether an error with this SQLSTATE can interrupt any statement: a lost connection, a lack of resources, a
-/// cancellation or timeout, or a failure of the server.
-fn can_follow_commit(code: &str) -> bool {
-    let prefixes: [&str; 7] = ["08", "25P03", "25P04", "53", "57", "58", "XX"];
+/// Whether an error with this SQLSTATE can interrupt the settings that follow a commit: a timeout or cancellation, a
+/// lack of resources, or a failure of the server.
+fn can_interrupt_settings(code: &str) -> bool {
+    let prefixes: [&str; 6] = ["25P03", "25P04", "53", "57", "58", "XX"];
     prefixes.iter().any(|prefix| code.starts_with(prefix))
 }
 

@@ -287,6 +287,16 @@ impl RunError {
         matches!(self, Self::Sqlx(error) if error::is_disconnect(error))
     }
 
+    /// Whether the message of the error or of one of its causes contains `text`.
+    pub(crate) fn mentions(&self, text: &str) -> bool {
+        let first: &dyn std::error::Error = match self {
+            Self::Sqlx(error) => error,
+            Self::Foreign(error) => &*error.source,
+        };
+        std::iter::successors(Some(first), |error| error.source())
+            .any(|error| error.to_string().contains(text))
+    }
+
     pub(crate) fn into_source(self) -> BoxError {
         match self {
             Self::Sqlx(error) => Box::new(error),

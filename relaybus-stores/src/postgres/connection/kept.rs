@@ -15,9 +15,9 @@ use sqlx::{PgPool, Postgres, Transaction};
 use crate::postgres::background::{detach, instant, passed_since, pause};
 
 /// A connection that is unused for this long returns to the pool, at the latest after twice this time.
-const IDLE_FOR: Duration = Duration::from_millis(5);
+const MAX_IDLE: Duration = Duration::from_millis(5);
 /// Even a busy connection returns to the pool after this time, so that the pool can check and retire it.
-const AWAY_FOR: Duration = Duration::from_secs(1);
+const MAX_CHECKOUT: Duration = Duration::from_secs(1);
 
 /// A pool connection with an open transaction.
 #[derive(Debug)]
@@ -48,14 +48,14 @@ impl Kept {
     pub(crate) fn take(&self) -> Option<Taken> {
         let (taken, since) = self.idle().as_mut()?.pop()?;
         // The task may not have run, if the application has blocked the runtime.
-        (passed_since(since) < AWAY_FOR && !self.pool.is_closed()).then_some(taken)
+        (passed_since(since) < MAX_CHECKOUT && !self.pool.is_closed()).then_some(taken)
     }
 
     /// Keeps a connection whose transaction is empty, or returns it to the pool.
     pub(crate) fn put(self: &Arc<Self>, taken: Taken) {
         let pool = &self.pool;
         let has_spare = pool.num_idle() > 0 || pool.size() < pool.options().get_max_connections();
-        if !has_spare || passed_since(taken.since) >= AWAY_FOR {
+        if !has_spare || passed_since(taken.since) >= MAX_CHECKOUT {
             return;
         }
         let mut idle = self.idle();
@@ -75,10 +75,10 @@ struct Returning(Arc<Kept>);
 impl Returning {
     async fn run(self) {
         loop {
-            pause(IDLE_FOR).await;
+            pause(MAX_IDLE).await;
             let mut idle = self.0.idle();
             let all = idle.get_or_insert_default();
-            all.retain(|(_, since)| passed_since(*since) < IDLE_FOR);
+            all.retain(|(_, since)| passed_since(*since) < MAX_IDLE);
             if all.is_empty() {
                 return;
             }

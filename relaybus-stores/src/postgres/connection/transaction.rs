@@ -264,7 +264,7 @@ pub(crate) fn commit_error(
         Some(LEASE_LOST) => return CommitError::RolledBack(Error::LeaseLost),
         Some(ENDED_EARLY) => true,
         // The error of `CHECK`, whose message names the setting in every language.
-        Some("42704") => format!("{error:?}").contains("relaybus.transaction_has_ended"),
+        Some("42704") => error.mentions("relaybus.transaction_has_ended"),
         _ => false,
     };
     if has_ended {

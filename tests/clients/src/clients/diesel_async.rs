@@ -24,13 +24,26 @@ crate::handlers::handlers_of!(
 /// A pool of diesel-async.
 pub struct DieselAsync(pub Pool<AsyncPgConnection>);
 
+/// diesel-async prepares statements while it connects, which fails whenever the pooler changes the session in between.
+async fn connect_through_pooler(url: &str) -> diesel::ConnectionResult<AsyncPgConnection> {
+    loop {
+        match AsyncPgConnection::establish(url).await {
+            Err(error) if error.to_string().contains("prepared statement") => {}
+            connected => return connected,
+        }
+    }
+}
+
 impl Client for DieselAsync {
     type Store = ClientStore<Pool<AsyncPgConnection>>;
     type Handle = AsyncPgConnection;
+    const POOLER_SETTINGS: &str = "server_round_robin = 0";
+    const UNDOES_ABANDONED: bool = false;
 
     async fn connect(url: &str, is_pooled: bool) -> Fallible<Self> {
         let mut config: ManagerConfig<AsyncPgConnection> = ManagerConfig::default();
         if is_pooled {
+            config.custom_setup = Box::new(|url| Box::pin(connect_through_pooler(url)));
             // The default check prepares a statement outside a transaction.
             config.recycling_method = RecyclingMethod::CustomFunction(Box::new(|connection| {
                 Box::pin(connection.batch_execute("SELECT 1"))

@@ -19,7 +19,9 @@ pub struct SeaOrm(DatabaseConnection);
 impl Client for SeaOrm {
     type Store = ClientStore<DatabaseConnection>;
     type Handle = DatabaseTransaction;
-    const NAMES_STATEMENTS: bool = true;
+    /// SeaORM always names its statements, so the server must forget them after each transaction.
+    const POOLER_SETTINGS: &str =
+        "server_reset_query = DEALLOCATE ALL\nserver_reset_query_always = 1";
 
     async fn connect(url: &str, is_pooled: bool) -> Fallible<Self> {
         let mut options = ConnectOptions::new(url);

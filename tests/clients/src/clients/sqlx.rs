@@ -72,7 +72,7 @@ pub(super) mod v0_8 {
     use relaybus_stores::postgres::clients::{ClientStore, ClientTransaction};
 
     sqlx_client!(
-        sqlx_0_8,
+        sqlx,
         ClientStore<PgPool>,
         ClientTransaction<PgPool>,
         PostgresStore::transactions_on,
@@ -84,10 +84,10 @@ pub(super) mod v0_9 {
     use relaybus_stores::postgres::PgTransaction;
 
     sqlx_client!(
-        sqlx,
+        sqlx_0_9,
         PostgresStore,
         PgTransaction,
         |store, _| store,
-        sqlx::AssertSqlSafe
+        sqlx_0_9::AssertSqlSafe
     );
 }

@@ -65,7 +65,7 @@ pub(crate) async fn single_events<C: Client>(lab: &Lab<C>) {
 
     // sqlx rolls back an abandoned nested transaction. Diesel does not, so the whole transaction must fail.
     let (_, abandoned) = lab.handle(Act::AbandonNested).await;
-    assert!([HANDLED, DEAD].contains(&abandoned.as_str()), "{abandoned}");
+    assert_eq!(abandoned, if C::UNDOES_ABANDONED { HANDLED } else { DEAD });
 
     let (key, task): (String, Task) = ("k".to_owned(), task(0, Act::Hang));
     lab.bus

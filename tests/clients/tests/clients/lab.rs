@@ -12,8 +12,8 @@ use relaybus_servers::pgbouncer::Pooler;
 use relaybus_servers::{Folder, postgres, variable};
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::WakeUpMode;
-use sqlx::postgres::PgConnectOptions;
-use sqlx::{AssertSqlSafe, Connection, PgConnection};
+use sqlx_0_9::postgres::PgConnectOptions;
+use sqlx_0_9::{AssertSqlSafe, Connection, PgConnection};
 
 use crate::proxy::Proxy;
 
@@ -22,12 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const COMPLETIONS: &str = "CREATE TABLE completions (tx bigint);
     CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO completions VALUES (txid_current()); RETURN NULL; END';
     CREATE TRIGGER record AFTER DELETE ON relaybus_deliveries FOR EACH ROW EXECUTE FUNCTION record()";
-/// SeaORM always names its statements. A PgBouncer before 1.21 must then forget them after each transaction.
-const FORGET_STATEMENTS: &str =
-    "server_reset_query = DEALLOCATE ALL\nserver_reset_query_always = 1";
-/// The sessions that are in a transaction which has written or locked something, or which has failed.
-pub(crate) const OPEN_TRANSACTIONS: &str = "FROM pg_stat_activity WHERE datname = current_database() \
-    AND (state = 'idle in transaction' AND backend_xid IS NOT NULL OR state = 'idle in transaction (aborted)')";
+pub(crate) const OPEN_TRANSACTIONS: &str = "FROM pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in transaction%'";
 
 /// How the client and the store reach the server.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,7 +52,7 @@ pub(crate) fn server_url() -> String {
 
 async fn on_server(sql: String) {
     let mut server: PgConnection = PgConnection::connect(&server_url()).await.unwrap();
-    sqlx::raw_sql(AssertSqlSafe(sql))
+    sqlx_0_9::raw_sql(AssertSqlSafe(sql))
         .execute(&mut server)
         .await
         .unwrap();
@@ -91,11 +86,7 @@ impl<C: Client> Lab<C> {
                 postgres::install_pooler().unwrap(),
                 Folder::new("clients").unwrap(),
             );
-            let settings: &str = if C::NAMES_STATEMENTS {
-                FORGET_STATEMENTS
-            } else {
-                ""
-            };
+            let settings: &str = C::POOLER_SETTINGS;
             let pooler =
                 Pooler::start(&program, &folder.path().join("pooler"), server, settings).unwrap();
             address = format!("127.0.0.1:{}", pooler.port());
@@ -125,14 +116,14 @@ impl<C: Client> Lab<C> {
     }
 
     pub(crate) async fn execute(&self, sql: &str) {
-        let done = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&self.script.direct);
+        let done = sqlx_0_9::raw_sql(AssertSqlSafe(sql)).execute(&self.script.direct);
         done.await.unwrap();
     }
 
     /// Returns the single value of a query, as text.
     pub(crate) async fn ask(&self, query: &str) -> String {
         let query = AssertSqlSafe(format!("SELECT coalesce(({query})::text, '')"));
-        sqlx::query_scalar(query)
+        sqlx_0_9::query_scalar(query)
             .fetch_one(&self.script.direct)
             .await
             .unwrap()

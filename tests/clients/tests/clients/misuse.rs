@@ -97,8 +97,8 @@ async fn a_sea_orm_connection_to_another_database_is_an_error() {
     assert!(cause.contains("not a PostgreSQL connection"), "{cause}");
 }
 
-#[tokio::test]
-async fn a_pool_without_a_server_gives_a_retryable_error() {
+/// The classes of the results of `begin`. r2d2 is left out, because it reports every failure as a timeout.
+async fn begin_with_async_pools(url: &str) -> [String; 4] {
     async fn begin<C: Client>(url: &str) -> String {
         let client: C = C::connect(url, false).await.unwrap();
         let builder = client.bus(store()).provide(Script::new(url).unwrap());
@@ -111,14 +111,21 @@ async fn a_pool_without_a_server_gives_a_retryable_error() {
                 .await,
         )
     }
-    let proxy = hanging_up().await;
-    let url: String = format!("postgres://postgres@{proxy}/postgres?sslmode=disable");
-    for observed in [
-        begin::<Deadpool>(&url).await,
-        begin::<DieselAsync>(&url).await,
-        begin::<SeaOrm>(&url).await,
-        begin::<Sqlx08>(&url).await,
-    ] {
+    [
+        begin::<Deadpool>(url).await,
+        begin::<DieselAsync>(url).await,
+        begin::<SeaOrm>(url).await,
+        begin::<Sqlx08>(url).await,
+    ]
+}
+
+#[tokio::test]
+async fn a_pool_without_a_server_gives_a_retryable_error() {
+    let url: String = format!(
+        "postgres://postgres@{}/postgres?sslmode=disable",
+        hanging_up().await
+    );
+    for observed in begin_with_async_pools(&url).await {
         assert_eq!(observed, "store error, retryable=true");
     }
 }
@@ -127,4 +134,43 @@ async fn a_pool_without_a_server_gives_a_retryable_error() {
 fn a_blocking_publish_without_a_runtime_is_an_error() {
     let result: relaybus::Result<()> = async { Ok(()) }.blocking();
     assert_eq!(class(&result), "RELAYBUS_CONFIGURATION");
+}
+
+#[tokio::test]
+async fn a_blocking_publish_on_the_only_thread_of_a_runtime_is_an_error() {
+    let publish = || async { relaybus::Result::Ok(()) }.blocking();
+    assert!(
+        publish()
+            .unwrap_err()
+            .to_string()
+            .contains("`spawn_blocking`")
+    );
+    tokio::task::spawn_blocking(publish).await.unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pool_on_another_database_fails_the_start() {
+    let lab: Lab<DieselAsync> = Lab::open(Route::Direct).await;
+    let elsewhere: DieselAsync = DieselAsync::connect(&server_url(), false).await.unwrap();
+    let store: PostgresStore = PostgresStore::builder(&lab.url).build().unwrap();
+    let bus = RelayBus::builder(store.transactions_on(elsewhere.0))
+        .build()
+        .unwrap();
+    let message: String = bus.start().await.unwrap_err().to_string();
+    assert!(
+        message.contains("connect both to the same database"),
+        "{message}"
+    );
+    lab.close().await;
+}
+
+#[tokio::test]
+async fn a_rejected_login_is_not_retryable() {
+    let url: String = format!(
+        "{}/no_such_database",
+        server_url().rsplit_once('/').unwrap().0
+    );
+    for observed in begin_with_async_pools(&url).await {
+        assert_eq!(observed, "store error, retryable=false");
+    }
 }

@@ -9,7 +9,7 @@ use relaybus::{Error, EventBatch, RelayBus};
 use relaybus_client_tests::handlers::{Act, Note, Script, Single, effect, raise};
 use relaybus_client_tests::{Client, End, Fallible, Work};
 use relaybus_stores::PostgresStore;
-use sqlx::AssertSqlSafe;
+use sqlx_0_9::AssertSqlSafe;
 
 use crate::lab::{Lab, OPEN_TRANSACTIONS, task};
 use crate::proxy::Proxy;
@@ -183,9 +183,10 @@ pub(crate) async fn error_classes<C: Client>(lab: &Lab<C>) {
 
     let script: Arc<Script> = Arc::clone(&lab.script);
     let disconnected: Work<'_> = work!(lab, |bus, tx| {
-        let terminate: String =
-            format!("SELECT pg_terminate_backend(pid, 30000) {OPEN_TRANSACTIONS}");
-        sqlx::raw_sql(AssertSqlSafe(terminate))
+        let terminate: String = format!(
+            "SELECT pg_terminate_backend(pid, 30000) {OPEN_TRANSACTIONS} AND backend_xid IS NOT NULL"
+        );
+        sqlx_0_9::raw_sql(AssertSqlSafe(terminate))
             .execute(&script.direct)
             .await?;
         class(&bus.publish(tx, single("k")).await)

@@ -1,0 +1,175 @@
+//! How timeouts, panics, middleware and observers apply to batches. `tests/tests/subscriptions/batches.rs` has the
+//! cases that run on every store.
+
+use std::sync::Arc;
+
+use relaybus::bus::RelayBusBuilder;
+use relaybus::memory::MemoryTransaction;
+use relaybus::observe::{HandlerFinished, HandlerOverdue, Interest, Observer};
+use relaybus::registry::HandlerCall;
+use relaybus::store::DeliveryStatus;
+use relaybus::{Error, EventBatch, MemoryStore, RelayBus, State, consumer, handlers};
+use tower::util::MapRequestLayer;
+
+use crate::kit::{Placed, Seen, deliveries, memory, ms, pass, placed, secs};
+
+const HANGS: u32 = 100;
+const PANICS: u32 = 101;
+
+/// Takes 300 ms for an ordinary event.
+async fn work(event: &Placed) {
+    match event.number {
+        HANGS => std::future::pending().await,
+        PANICS => panic!("on purpose"),
+        _ => pass(ms(300)).await,
+    }
+}
+
+#[consumer(
+    Placed,
+    id = "shared",
+    transactional,
+    batch = 10,
+    timeout = "400ms",
+    retry(attempts = 1)
+)]
+async fn shared(event: &Placed, _tx: &mut MemoryTransaction) {
+    work(event).await;
+}
+
+#[consumer(Placed, id = "bulk", batch = 10, timeout = "1s", retry(attempts = 1))]
+async fn bulk(events: &[Placed], handled: State<Seen<u32>>) {
+    for event in events {
+        work(event).await;
+    }
+    events.iter().for_each(|event| handled.push(event.number));
+}
+
+/// Records whether each attempt succeeded.
+struct Attempts(Seen<bool>);
+
+impl Observer for Attempts {
+    fn interest(&self) -> Interest {
+        Interest::ALL
+    }
+
+    fn handler_finished(&self, report: &HandlerFinished<'_>) {
+        self.0.push(report.error.is_none());
+    }
+}
+
+/// Handles events with these numbers, each under its own key. Returns the keys of the dead letters.
+async fn dead_keys(builder: RelayBusBuilder<MemoryStore>, numbers: &[u32]) -> Vec<String> {
+    let attempts: Seen<bool> = Seen::default();
+    let builder = builder.observer(Arc::new(Attempts(attempts.clone())));
+    let bus: RelayBus<MemoryStore> = builder.build().unwrap();
+    bus.start().await.unwrap();
+    let events: EventBatch = numbers.iter().map(|n| placed(&n.to_string(), *n)).collect();
+    bus.publish_all_detached(events).await.unwrap();
+    bus.drain().await.unwrap();
+    let mut dead: Vec<String> = Vec::new();
+    for delivery in deliveries(&bus).await {
+        if delivery.status != DeliveryStatus::Completed {
+            assert_eq!(
+                (delivery.status, delivery.attempts),
+                (DeliveryStatus::Dead, 1)
+            );
+            dead.extend(delivery.key.map(|key| key.to_string()));
+        }
+    }
+    // Observers see one attempt per event, however often a batch was repeated.
+    let failed: usize = attempts.all().iter().filter(|ok| !**ok).count();
+    assert_eq!((attempts.count(), failed), (numbers.len(), dead.len()));
+    bus.stop().await.unwrap();
+    dead.sort();
+    dead
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shared_transaction_applies_the_timeout_to_each_event() {
+    let builder = memory().handlers(handlers![shared]);
+    let dead: Vec<String> = dead_keys(builder, &[1, 2, HANGS, 3, 4, PANICS, 5]).await;
+    assert_eq!(dead, ["100", "101"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_times_out_or_panics_is_split() {
+    let handled: Seen<u32> = Seen::default();
+    let builder = memory().handlers(handlers![bulk]).provide(handled.clone());
+    let dead: Vec<String> = dead_keys(builder, &[1, 2, 3, 4, 5, HANGS, 6, PANICS, 7]).await;
+    assert_eq!(dead, ["100", "101"]);
+    let mut handled: Vec<u32> = handled.all();
+    handled.sort_unstable();
+    assert_eq!(handled, [1, 2, 3, 4, 5, 6, 7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn middleware_wraps_each_call_of_the_handler() {
+    for (is_bulk, expected) in [(true, vec![3]), (false, vec![1, 1, 1])] {
+        let sizes: Seen<usize> = Seen::default();
+        let seen: Seen<usize> = sizes.clone();
+        let builder = memory().layer(MapRequestLayer::new(move |call: HandlerCall| {
+            seen.push(call.events().count());
+            call
+        }));
+        let builder = match is_bulk {
+            true => builder
+                .handlers(handlers![bulk])
+                .provide(Seen::<u32>::default()),
+            false => builder.handlers(handlers![shared]),
+        };
+        assert!(dead_keys(builder, &[1, 2, 3]).await.is_empty());
+        assert_eq!(sizes.all(), expected);
+    }
+}
+
+#[consumer(Placed, id = "limited", batch = 10, concurrency = 1)]
+async fn limited(events: &[Placed], calls: State<Seen<usize>>) -> relaybus::Result {
+    calls.push(events.len());
+    Err(Error::rate_limited(secs(3_600)))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_limit_stops_the_later_batches_of_a_slot() {
+    let calls: Seen<usize> = Seen::default();
+    let builder = memory().handlers(handlers![limited]).provide(calls.clone());
+    let bus: RelayBus<MemoryStore> = builder.build().unwrap();
+    bus.start().await.unwrap();
+    let events: EventBatch = (0..200).map(|n| placed(&(n % 10).to_string(), n)).collect();
+    bus.publish_all_detached(events).await.unwrap();
+    pass(secs(60)).await;
+    assert_eq!(calls.all(), [10]);
+    bus.stop().await.unwrap();
+}
+
+#[consumer(Placed, id = "slow", transactional, batch = 100, concurrency = 1)]
+async fn slow(event: &Placed, _tx: &mut MemoryTransaction) {
+    pass(secs(if event.number == 70 { 45 } else { 1 })).await;
+}
+
+/// Records the keys of the events that are reported as overdue.
+struct Overdue(Seen);
+
+impl Observer for Overdue {
+    fn interest(&self) -> Interest {
+        Interest::ALL
+    }
+
+    fn handler_overdue(&self, report: &HandlerOverdue<'_>) {
+        self.0
+            .push(report.attempt.event.key.as_ref().unwrap().to_string());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_that_wait_in_a_slot_are_not_reported_as_stuck() {
+    let overdue: Seen = Seen::default();
+    let builder = memory().observer(Arc::new(Overdue(overdue.clone())));
+    let bus: RelayBus<MemoryStore> = builder.handlers(handlers![slow]).build().unwrap();
+    bus.start().await.unwrap();
+    let events: EventBatch = (0..100).map(|n| placed(&n.to_string(), n)).collect();
+    bus.publish_all_detached(events).await.unwrap();
+    pass(secs(200)).await;
+    assert_eq!(overdue.all(), ["70"]);
+    bus.stop().await.unwrap();
+}
