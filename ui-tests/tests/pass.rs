@@ -29,6 +29,7 @@ cases! {
     "catalog/pass/strict_lints.rs" catalog_strict_lints,
     "consumer/pass/aliases_and_renamed_imports.rs" consumer_aliases_and_renamed_imports,
     "consumer/pass/arguments_in_any_order.rs" consumer_arguments_in_any_order,
+    "consumer/pass/batches.rs" consumer_batches,
     "consumer/pass/body_with_macros.rs" consumer_body_with_macros,
     "consumer/pass/cfg.rs" consumer_cfg,
     "consumer/pass/companion.rs" consumer_companion,

@@ -39,7 +39,28 @@ pub(crate) fn run(config: &str) -> Outcome {
         }
         finished(command.args(["--", "-D", "warnings"]))?;
     }
+    let postgres_only: &str = "--package relaybus-stores --no-default-features \
+        --features deadpool-postgres-0_15,diesel-2,diesel-async-0_10,sea-orm-2,sqlx-0_8 --edges no-dev";
+    require_absent(postgres_only, &["libsqlite3-sys"])?;
+    // Without arguments, these are the packages of plain `cargo test`.
+    require_absent("", &["diesel", "sea-orm", "tokio-postgres"])?;
     Ok(format!("{} choices of features", choices.len()))
+}
+
+/// Fails if the build that `arguments` select depends on one of `packages`.
+fn require_absent(arguments: &str, packages: &[&str]) -> Outcome {
+    let mut command = cargo();
+    command.args(["tree", "--prefix", "none"]);
+    let output = command.args(arguments.split_whitespace()).output()?;
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).into());
+    }
+    let tree: String = String::from_utf8(output.stdout)?;
+    let mut names = tree.lines().filter_map(|line| line.split(' ').next());
+    match names.find(|name| packages.contains(name)) {
+        Some(name) => Err(format!("`cargo tree {arguments}` must not contain `{name}`").into()),
+        None => Ok(String::new()),
+    }
 }
 
 /// A package with one feature on, or none.

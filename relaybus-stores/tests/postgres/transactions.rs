@@ -305,7 +305,17 @@ async fn setting(connection: &mut sqlx::PgConnection, name: &str) -> String {
 #[tokio::test]
 async fn the_server_looks_whether_a_silent_transaction_still_has_a_client() {
     let schema = Schema::new();
-    let store = one_connection(&schema, "silent").await;
+    // The store's own connections have the setting for their whole session.
+    let own = one_connection(&schema, "silent").await;
+    for _ in 0..2 {
+        let mut tx = own.begin(&TransactionOptions::default()).await.unwrap();
+        assert_eq!(setting(tx.connection(), "tcp_keepalives_idle").await, "10");
+        tx.commit().await.unwrap();
+    }
+    own.close().await.unwrap();
+    let pool = sqlx::postgres::PgPoolOptions::new().max_connections(1);
+    let store = PostgresStore::with_pool(pool.connect_lazy_with(options()));
+    let store = store.schema(&schema.name).build().unwrap();
     store
         .append_alone(&named(&["a"], None, at(0)))
         .await

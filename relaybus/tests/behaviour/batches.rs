@@ -66,7 +66,7 @@ async fn dead_keys(builder: RelayBusBuilder<MemoryStore>, numbers: &[u32]) -> Ve
     bus.start().await.unwrap();
     let events: EventBatch = numbers.iter().map(|n| placed(&n.to_string(), *n)).collect();
     bus.publish_all_detached(events).await.unwrap();
-    bus.drain().await.unwrap();
+    pass(secs(60)).await;
     let mut dead: Vec<String> = Vec::new();
     for delivery in deliveries(&bus).await {
         if delivery.status != DeliveryStatus::Completed {

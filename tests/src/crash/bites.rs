@@ -253,6 +253,8 @@ fn events_that_are_lost_or_should_not_be_there_are_found() {
 fn effects_and_deliveries_that_are_missing_or_doubled_are_found() {
     expect("0 effects and 1", |e| drop(e.effects.remove(0)));
     expect("2 effects and 1", |e| e.effects.push(e.effects[0].clone()));
+    expect("expected by -1", |e| drop(e.tallied.remove(0)));
+    expect("expected by 1", |e| e.tallied.push(e.tallied[0].clone()));
     expect("which was never committed", |e| {
         e.effects.push(("9.9.9".to_owned(), None))
     });

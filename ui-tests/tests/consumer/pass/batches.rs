@@ -23,5 +23,3 @@ async fn owned(_: Vec<Envelope<OrderPlaced>>, _: &mut AnyTransaction) {}
 
 #[consumer(OrderPlaced, transactional, batch = 100)]
 async fn shared(_: &OrderPlaced, _: &mut AnyTransaction) {}
-
-fn main() {}
