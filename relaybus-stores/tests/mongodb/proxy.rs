@@ -213,8 +213,9 @@ fn body(message: &[u8]) -> &RawDocument {
     RawDocument::from_bytes(&message[BODY..BODY + length as usize]).unwrap()
 }
 
-fn reply(question: &[u8], answer: &Document) -> Vec<u8> {
-    let answer = answer.to_vec().unwrap();
+fn reply(question: &[u8], document: &Document) -> Vec<u8> {
+    let mut answer: Vec<u8> = Vec::new();
+    document.to_writer(&mut answer).unwrap();
     let length = u32::try_from(BODY + answer.len()).unwrap().to_le_bytes();
     [
         &length[..],
