@@ -257,7 +257,27 @@ mod tests {
     use crate::workspace;
 
     /// The phrases of the root README that repeat a result, and the group of each.
-    const HEADLINES: [(&str, &str); 7] = [
+    const HEADLINES: [(&str, &str); 12] = [
+        (
+            "postgres-headline",
+            "{{plain local, publish: relaybus}} events per second | {{ratio local, publish: relaybus / riverqueue}} times as fast",
+        ),
+        (
+            "postgres-headline",
+            "{{plain local, handle: relaybus}} events per second | {{ratio local, handle: relaybus / riverqueue}} times as fast",
+        ),
+        (
+            "postgres-headline",
+            "{{plain local, handle: relaybus-shared}} events per second | {{ratio local, handle: relaybus-shared / riverqueue}} times as fast",
+        ),
+        (
+            "postgres-headline",
+            "{{plain local, handle: relaybus-batch}} events per second | {{ratio local, handle: relaybus-batch / riverqueue}} times as fast",
+        ),
+        (
+            "postgres-headline",
+            "{{plain local, handle: obix}} events per second",
+        ),
         (
             "postgres-peers",
             "{{plain drain, tuned, fsync and page images: relaybus}} events per second",
