@@ -5,6 +5,10 @@ use std::ops::{Deref, DerefMut};
 const PRESENT: &str = "only `release` and `drop` take the connection";
 
 /// A pooled connection that is closed on drop, unless it was released.
+#[allow(
+    unreachable_pub,
+    reason = "it is an associated type of the pool of diesel-async"
+)]
 pub struct Checkout<T> {
     connection: Option<T>,
     close: fn(T),

@@ -14,6 +14,14 @@ use std::process::Command;
 
 use serde_json::Value;
 
+/// Build scripts, and renamed dependencies, which Cargo's files list under another name. No release uses the latter.
+const NOT_NEEDED: [&str; 4] = [
+    "build_script_build",
+    "bson3",
+    "sqlx_core_0_8",
+    "sqlx_postgres_0_8",
+];
+
 /// Compiled libraries by crate name.
 type Libraries = BTreeMap<String, PathBuf>;
 
@@ -109,12 +117,12 @@ fn library_file(folder: &Path, stem: &str) -> Option<PathBuf> {
         .find(|path| path.exists())
 }
 
-/// The direct dependencies of these units, without the current relaybus crates and build scripts.
+/// The direct dependencies of these units, without the current relaybus crates and [`NOT_NEEDED`].
 fn third_party(units: &[&Unit]) -> Libraries {
     let mut libraries = Libraries::new();
     for unit in units {
         for name in unit.dependencies.keys() {
-            if !name.starts_with("relaybus") && name != "build_script_build" {
+            if !name.starts_with("relaybus") && !NOT_NEEDED.contains(&name.as_str()) {
                 let stem = format!("{name}-{}", unit.dependency(name).hash);
                 let file = library_file(&unit.profile.join("deps"), &stem);
                 libraries.insert(name.clone(), file.expect(&stem));
