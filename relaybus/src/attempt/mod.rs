@@ -1,8 +1,8 @@
 //! Runs one attempt of a delivery and decides what happens to the delivery next.
 //!
-//! `run` drives the attempt of a local handler, using `handler`, `guarded` and `transactional`. `batch` does
-//! the same for several deliveries at once, and `send` for routes. All produce an [`Ending`], which `verdict` turns into a completion, a retry, a dead letter
-//! or a release.
+//! `run` drives the attempt of a local handler, using `handler`, `guarded` and `transactional`. `batch` does the same
+//! for several deliveries at once, and `send` for routes. All produce an [`Ending`], which `verdict` turns into a
+//! completion, a retry, a dead letter or a release.
 
 mod batch;
 mod commit;

@@ -144,7 +144,8 @@ where
 }
 
 /// Runs the body of a `#[transaction]` function, and retries it after a serialization failure, up to `attempts` times
-/// in total, or until the transaction timeout has passed. A body that joins its caller's transaction is not retried. Used by generated code.
+/// in total, or until the transaction timeout has passed. A body that joins its caller's transaction is not retried.
+/// Used by generated code.
 #[doc(hidden)]
 pub fn rerun_transaction<'s, H, T, E, F>(
     scope: impl TransactionScope<H> + 's,

@@ -150,8 +150,9 @@ impl<F: Lends<H>, H, L: LentBy<F>> LentBy<F> for (H, L) {}
 ///
 /// # Panics
 /// Panics if two of the handler's arguments take the event, two take the transaction, or a handler without
-/// `transactional` takes a transaction, or if `batch` does not fit the arguments. Also panics if the handler's default id is longer than 255 bytes or contains a
-/// `#`. The default id is the function's path, so a raw identifier such as `r#type` puts a `#` in it.
+/// `transactional` takes a transaction, or if `batch` does not fit the arguments. Also panics if the handler's default
+/// id is longer than 255 bytes or contains a `#`. The default id is the function's path, so a raw identifier such as
+/// `r#type` puts a `#` in it.
 #[track_caller]
 pub const fn check<C: Consumer>() {
     check_arguments(C::NEEDS, C::TRANSACTIONAL);

@@ -15,8 +15,8 @@ use crate::postgres::inner::Inner;
 
 impl Inner {
     /// Adds to events that are there the handlers they never had. An event that is gone meanwhile
-    /// keeps no outcome, and neither does one to which somebody else added: through a connection
-    /// without a transaction the locks of the look are gone.
+    /// keeps no outcome, and neither does one to which another append added. The latter needs a
+    /// transaction that ended without its client's knowledge, and so released the row locks.
     pub(super) async fn add_handlers(
         &self,
         handle: &mut PgHandle<'_>,
