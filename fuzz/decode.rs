@@ -35,6 +35,12 @@ fn check(codec: &dyn Codec, message: &Message<'_>) {
         written.timestamp = written.timestamp.or(Some(event.occurred_at));
         assert_eq!(id_of(&written).as_ref(), Ok(&event.id), "{written:?}");
     }
+    // The inbox identifies an event by its source too, which CloudEvents may have to encode.
+    if let Ok(written) = CloudEvents::Structured.encode(&event, message.binding)
+        && let Ok(read) = CloudEvents::Structured.decode(&written)
+    {
+        assert_eq!(read.source, event.source, "{written:?}");
+    }
 }
 
 static CODECS: LazyLock<Vec<Box<dyn Codec>>> = LazyLock::new(|| {

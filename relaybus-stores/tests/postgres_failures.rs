@@ -19,5 +19,7 @@
 mod failures;
 #[path = "postgres/outage.rs"]
 mod outage;
+#[path = "postgres/production.rs"]
+mod production;
 #[path = "postgres/read_only.rs"]
 mod read_only;

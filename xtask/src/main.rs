@@ -10,6 +10,7 @@ mod bench;
 mod bench_page;
 mod checks;
 mod child;
+mod compatibility;
 mod features;
 mod fuzz;
 mod leftovers;
@@ -42,6 +43,7 @@ usage: cargo xtask <command>
   test --embedded             only `cargo test`, which needs no server
   ci                          the same as test
   check                       lints, docs, each feature alone, packages and a short run of the fuzzer
+  compatibility               the stores' tests on PostgreSQL 13 and on a sharded MongoDB
   tidy                        checks the conventions that clippy cannot
   fuzz <seconds>              the decoders under libFuzzer
   new-user                    checks the README's program outside the workspace, with the newest dependencies
@@ -60,6 +62,7 @@ fn main() -> ExitCode {
         ["test", "--remaining"] => test_command::run(test_command::Extent::Remaining),
         ["test", "--embedded"] => test_command::run(test_command::Extent::Embedded),
         ["check"] => checks::run(),
+        ["compatibility"] => compatibility::run(),
         ["tidy"] => tidy::run(),
         ["fuzz", seconds] => fuzz::run(seconds),
         ["new-user"] => new_user::run(),

@@ -55,7 +55,8 @@ pub(crate) fn run(extent: Extent) -> Outcome {
     if extent == Extent::Embedded {
         return steps.finish();
     }
-    steps.step("libpq", |_| {
+    steps.step("libraries", |_| {
+        relaybus_servers::kafka::install_curl_headers()?;
         relaybus_servers::postgres::install_client_library().map(|()| String::new())
     });
     let checks = has_checks.then(checks::Beside::start);

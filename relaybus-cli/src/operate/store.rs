@@ -215,5 +215,16 @@ pub(super) fn describe(failure: &Failure) -> String {
         Some(error) => format!("{} ({})", ErrorInfo::of(error).message, error.code()),
         None => failure.to_string(),
     };
-    printable(&text)
+    // The library's advice is for applications, which choose the features of the drivers themselves.
+    let features: [(&str, &str); 2] = [
+        ("`dns-resolver`", "mongodb-srv"),
+        ("a TLS feature", "postgres-tls"),
+    ];
+    let feature = features.iter().find(|(words, _)| text.contains(words));
+    printable(&match feature {
+        Some((_, feature)) => {
+            format!("{text}; for this program, install it with `--features {feature}`")
+        }
+        None => text,
+    })
 }

@@ -63,22 +63,27 @@ impl Sightings {
                     since: now,
                 };
             }
-            let lease = if other.lease > 0 {
-                other.lease
-            } else {
-                UNKNOWN_LEASE
-            };
-            let ends = if other.clock == clock {
-                other.ends
-            } else {
-                seen.since.saturating_add(lease)
-            };
-            if ends.saturating_add(margin) <= now {
+            if self.end_of(other, clock).saturating_add(margin) <= now {
                 ended.push(other.clone());
             }
         }
         ended.sort_by_key(|other| other.ends);
         ended
+    }
+
+    /// When the lease of a session from the last look ends, by `clock`.
+    pub(crate) fn end_of(&self, other: &Other, clock: i64) -> i64 {
+        if other.clock == clock {
+            return other.ends;
+        }
+        let lease: i64 = if other.lease > 0 {
+            other.lease
+        } else {
+            UNKNOWN_LEASE
+        };
+        self.0
+            .get(&other.owner)
+            .map_or(i64::MAX, |seen| seen.since.saturating_add(lease))
     }
 }
 

@@ -141,7 +141,7 @@ pub(super) fn without_delivery() -> Document {
 
 /// A document as it was read. What it lacks, or has of another type, is empty.
 #[derive(Debug, Default)]
-pub(super) struct Row {
+pub(crate) struct Row {
     pub(super) id: Bson,
     pub(super) event_id: Option<EventId>,
     pub(super) position: i64,

@@ -37,10 +37,11 @@ pub(super) const UNAUTHORIZED: i32 = 13;
 pub(super) const NO_COLLECTION: i32 = 26;
 pub(super) const NO_INDEX: i32 = 27;
 pub(super) const TOOK_TOO_LONG: i32 = 50;
+const WRITE_CONCERN_FAILED: i32 = 64;
 pub(super) const DUPLICATE: i32 = 11_000;
 
-/// `LockTimeout`, `WriteConflict`, `SnapshotTooOld`, `SnapshotUnavailable`, `NoSuchTransaction`.
-const CONFLICTS: [i32; 5] = [24, 112, 239, 246, 251];
+/// `LockTimeout`, `WriteConflict`, `SnapshotTooOld`, `SnapshotUnavailable`, and those of [`is_aborted`].
+const CONFLICTS: [i32; 6] = [24, 112, 239, 246, 251, 290];
 /// The server stops, is not the primary, or does not reach enough of the others.
 const OUTAGES: [i32; 15] = [
     6, 7, 64, 89, 91, 134, 189, 262, 9_001, 10_107, 11_600, 11_601, 11_602, 13_435, 13_436,
@@ -72,6 +73,12 @@ pub(super) fn is_transient(error: &DriverError) -> bool {
     error.contains_label(TRANSIENT_TRANSACTION_ERROR)
 }
 
+/// Whether the server ended the transaction without a conflict: `NoSuchTransaction`, and
+/// `TransactionExceededLifetimeLimitSeconds`.
+pub(super) fn is_aborted(error: &DriverError) -> bool {
+    matches!(code(error), Some(251 | 290))
+}
+
 /// The same of an error of the bus.
 pub(super) fn may_run_again(error: &Error) -> bool {
     is_conflict(error) || cause(error).is_some_and(is_transient)
@@ -89,6 +96,13 @@ pub(super) fn is_outage(error: &DriverError) -> bool {
             | ErrorKind::ConnectionPoolCleared { .. }
             | ErrorKind::ServerSelection { .. }
     ) || code(error).is_some_and(|code| OUTAGES.contains(&code))
+}
+
+fn is_unconfirmed(error: &DriverError) -> bool {
+    match &*error.kind {
+        ErrorKind::InsertMany(many) => many.write_concern_error.is_some(),
+        kind => matches!(kind, ErrorKind::Write(WriteFailure::WriteConcernError(_))),
+    }
 }
 
 pub(super) fn timed_out() -> DriverError {
@@ -120,6 +134,10 @@ pub(super) fn store_error(what: &str, error: DriverError) -> Error {
                 source: Some(error.into()),
             };
         }
+        (Some(TOOK_TOO_LONG | WRITE_CONCERN_FAILED), _) if is_unconfirmed(&error) => (
+            true,
+            "because no majority of the replica set confirmed the write in time: check that the secondaries are running and replicating",
+        ),
         (Some(TOOK_TOO_LONG), _) => (
             true,
             "because the command timed out: check for long-running transactions, and try again",
@@ -154,21 +172,4 @@ pub(super) fn store_error(what: &str, error: DriverError) -> Error {
 pub(super) fn malformed(error: impl Into<relaybus::BoxError>) -> Error {
     let message = "could not encode or decode a document, see the cause";
     Error::store(message, Some(error.into()))
-}
-
-/// The error of a URL. What the driver says of one that it cannot parse may quote the password.
-pub(super) fn of_url(error: DriverError) -> Error {
-    match *error.kind {
-        ErrorKind::DnsResolve { .. } => Error::store_retryable(
-            "could not look up the hosts of the MongoDB URL, see the cause",
-            error,
-        ),
-        ErrorKind::Io(_) | ErrorKind::InvalidTlsConfig { .. } => Error::configuration(format!(
-            "the TLS files named in the MongoDB URL cannot be used ({}): check their paths and contents",
-            error.kind
-        )),
-        _ => Error::configuration(
-            "the MongoDB URL is not valid: write `mongodb://user:password@host:27017/database?option=value` with the password percent-encoded, and for `mongodb+srv://` enable the driver's feature `dns-resolver`",
-        ),
-    }
 }

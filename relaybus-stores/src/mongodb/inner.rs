@@ -83,13 +83,15 @@ impl Inner {
         if asked.completes {
             options.write_concern = Some(WriteConcern::majority());
         }
-        self.transactions.begin(options, asked.budget).await
+        self.transactions
+            .begin(options, asked.budget, asked.completes)
+            .await
     }
 
     /// A transaction for the store's own work, which no option weakens.
     pub(super) async fn begin_own(&self, budget: Option<Duration>) -> Result<MongoTransaction> {
         self.transactions
-            .begin(with_defaults(Default::default()), budget)
+            .begin(with_defaults(Default::default()), budget, false)
             .await
     }
 }

@@ -52,6 +52,7 @@ mod settle;
 mod setup;
 mod subscriptions_version;
 mod upgrade;
+mod url;
 mod wakeups;
 
 use std::fmt;
@@ -77,7 +78,8 @@ pub use connection::transaction::{MongoDb, MongoTransaction};
 pub use error::driver_error;
 pub use lease::session::MongoSession;
 pub use options::{
-    DEFAULT_COLLECTION_PREFIX, DEFAULT_PURGE_BATCH, DEFAULT_TAKEOVER_MARGIN, MongoOptions,
+    DEFAULT_COLLECTION_PREFIX, DEFAULT_PURGE_BATCH, DEFAULT_SILENCE_LIMIT, DEFAULT_TAKEOVER_MARGIN,
+    MongoOptions,
 };
 
 use crate::background::{detach, within};
@@ -178,13 +180,12 @@ impl MongoOptions {
     /// # Cancel safety
     /// Dropping the future leaves no connections open.
     pub async fn connect(self, url: impl AsRef<str>) -> Result<MongoStore> {
-        let mut options = ClientOptions::parse(url.as_ref())
-            .await
-            .map_err(error::of_url)?;
+        let of_url = |error| url::error_of(url.as_ref(), error);
+        let mut options = ClientOptions::parse(url.as_ref()).await.map_err(of_url)?;
         options
             .max_pool_size
             .get_or_insert(CONNECTIONS.max(options.min_pool_size.unwrap_or(0)));
-        let store = self.with_client(Client::with_options(options).map_err(error::of_url)?)?;
+        let store = self.with_client(Client::with_options(options).map_err(of_url)?)?;
         Ok(MongoStore {
             owns_client: true,
             ..store
@@ -242,6 +243,8 @@ impl EventStore for MongoStore {
         let is_outage = error::is_outage(error);
         if is_outage && self.inner.server.is_down() {
             Some(StoreFault::Unavailable)
+        } else if error::is_aborted(error) {
+            Some(StoreFault::Aborted)
         } else if error::is_transient(error) {
             Some(StoreFault::Conflict)
         } else {
@@ -377,6 +380,7 @@ impl EventStore for MongoStore {
 
     async fn close(&self) -> Result<()> {
         self.inner.wakeups.close();
+        self.inner.transactions.handler_sessions.clear();
         if self.owns_client {
             within(CLOSE_WAIT, self.client().clone().shutdown().into_future()).await;
         }
@@ -387,6 +391,7 @@ impl EventStore for MongoStore {
     fn force_close(&self) {
         self.inner.wakeups.close();
         self.inner.server.close();
+        self.inner.transactions.handler_sessions.clear();
         if self.owns_client {
             detach(
                 self.client()

@@ -14,6 +14,8 @@ pub const DEFAULT_COLLECTION_PREFIX: &str = "relaybus_";
 pub const DEFAULT_PURGE_BATCH: usize = 500;
 /// The default time that other workers wait, after a worker's lease has expired, before they take over its deliveries.
 pub const DEFAULT_TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
+/// The default time that a worker may be silent before other workers take over its deliveries.
+pub const DEFAULT_SILENCE_LIMIT: Duration = Duration::from_secs(3);
 
 const MOST_PURGED: usize = 10_000;
 
@@ -30,6 +32,7 @@ pub struct MongoOptions {
     pub(super) purge_batch: usize,
     pub(super) change_streams: bool,
     pub(super) takeover_margin: Duration,
+    pub(super) silence_limit: Duration,
 }
 
 impl Default for MongoOptions {
@@ -43,6 +46,7 @@ impl Default for MongoOptions {
             purge_batch: DEFAULT_PURGE_BATCH,
             change_streams: true,
             takeover_margin: DEFAULT_TAKEOVER_MARGIN,
+            silence_limit: DEFAULT_SILENCE_LIMIT,
         }
     }
 }
@@ -114,6 +118,17 @@ impl MongoOptions {
         self
     }
 
+    /// Sets how long this process's workers may miss their heartbeats before other workers take over their deliveries.
+    /// Defaults to [`DEFAULT_SILENCE_LIMIT`]. Raise it if the process can stall for longer than that.
+    ///
+    /// A worker sends a heartbeat at each poll. If the limit is less than three poll intervals, or is not less than the
+    /// lease, the worker sends none and is taken over only when its lease has expired.
+    #[doc(alias = "heartbeat")]
+    pub fn silence_limit(mut self, limit: Duration) -> Self {
+        self.silence_limit = limit;
+        self
+    }
+
     pub(super) fn check(&self, database: &str) -> Result<()> {
         let transactions = &self.transactions;
         let w = transactions
@@ -158,7 +173,8 @@ impl MongoOptions {
     }
 }
 
-const PRIMARY: SelectionCriteria = SelectionCriteria::ReadPreference(ReadPreference::Primary);
+pub(super) const PRIMARY: SelectionCriteria =
+    SelectionCriteria::ReadPreference(ReadPreference::Primary);
 
 pub(super) fn with_defaults(mut options: TransactionOptions) -> TransactionOptions {
     options

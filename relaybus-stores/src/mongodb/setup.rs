@@ -5,6 +5,7 @@
 //! queries that share a command cannot name their index. Those that are for operators alone have
 //! only deliveries that failed. The position `n` lets a page begin among many of one time.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use mongodb::bson::{Bson, Document, doc};
@@ -13,6 +14,7 @@ use relaybus::{Error, Result};
 use super::connection::server::PATIENCE;
 use super::error::{NO_COLLECTION, UNAUTHORIZED, code_in, malformed};
 use super::inner::Inner;
+use crate::background::within;
 use crate::revision::{MINIMUM_READER, REVISION};
 
 /// The counter of a key is deleted after a week without an event. The next one starts from the
@@ -20,11 +22,17 @@ use crate::revision::{MINIMUM_READER, REVISION};
 const IDLE_KEY_SECONDS: i32 = 7 * 86_400;
 /// An index that was dropped is built anew over everything that is stored.
 const BUILD_LIMIT: Duration = Duration::from_secs(3_600);
+/// A build that takes longer is logged.
+const SLOW_BUILD: Duration = Duration::from_secs(5);
 
 impl Inner {
     pub(super) async fn setup(&self) -> Result<()> {
         self.server.hello().await?;
         let marker = self.schema_marker().await?;
+        for (collection, _) in self.layout() {
+            self.indexes(collection).await?;
+        }
+        self.check_collections_without_indexes().await?;
         if marker.is_some_and(|marker| marker.revision > REVISION) {
             return self.add_missing_indexes().await;
         }
@@ -59,9 +67,30 @@ impl Inner {
 
     /// Also creates the collection, which would make concurrent transactions conflict if they did it.
     async fn create_indexes(&self, collection: &str, indexes: Vec<Document>) -> Result<()> {
-        let create = doc! { "createIndexes": collection, "indexes": indexes };
+        // By default the build waits for every voting member, and so for one that is down.
+        let create =
+            doc! { "createIndexes": collection, "indexes": indexes, "commitQuorum": "majority" };
         let mut commands = self.server.to("create the collections").within(BUILD_LIMIT);
-        commands.write(create).await.map(|_| ())
+        let mut building = pin!(commands.write(create));
+        let mut wait: Duration = SLOW_BUILD;
+        loop {
+            if let Some(built) = within(wait, &mut building).await {
+                return built.map(drop);
+            }
+            tracing::warn!(
+                collection,
+                "still building indexes, which takes long on a large collection and needs a majority of the replica set"
+            );
+            wait *= 2;
+        }
+    }
+
+    async fn check_collections_without_indexes(&self) -> Result<()> {
+        self.indexes(&self.server.meta).await?;
+        if self.options.scheduling {
+            self.indexes(&self.server.rate_limits).await?;
+        }
+        Ok(())
     }
 
     async fn missing_indexes(
@@ -84,6 +113,7 @@ impl Inner {
     pub(super) async fn verify(&self) -> Result<()> {
         self.server.require_fit().await?;
         self.schema_marker().await?;
+        self.check_collections_without_indexes().await?;
         for (collection, wanted) in self.layout() {
             if let Some(index) = self.missing_indexes(collection, wanted).await?.first() {
                 return Err(Error::configuration(format!(
@@ -95,11 +125,26 @@ impl Inner {
         Ok(())
     }
 
+    /// Lists the indexes. Rejects a collection with a default collation, which its index `_id_` shows.
     pub(super) async fn indexes(&self, collection: &str) -> Result<Vec<Bson>> {
-        let list = self
-            .server
-            .db
-            .run_command(doc! { "listIndexes": collection });
+        let indexes: Vec<Bson> = self.list_indexes(collection).await?;
+        let has_collation = |index: &Document| {
+            index.get_str("name").ok() == Some("_id_") && index.contains_key("collation")
+        };
+        if indexes
+            .iter()
+            .filter_map(Bson::as_document)
+            .any(has_collation)
+        {
+            return Err(Error::configuration(format!(
+                "the collection `{collection}` has a default collation, under which different keys and ids can count as equal: create it without a collation, and copy any documents into it"
+            )));
+        }
+        Ok(indexes)
+    }
+
+    async fn list_indexes(&self, collection: &str) -> Result<Vec<Bson>> {
+        let list = self.server.command(doc! { "listIndexes": collection });
         match self
             .server
             .call("list the indexes", PATIENCE, list.into_future())

@@ -4,7 +4,10 @@
 //! transaction stored would lie behind it until the next sweep.
 //!
 //! While there is no stream, commits of this store wake its dispatchers and the poll finds the
-//! rest. A stream that comes back wakes once, for what it has missed.
+//! rest. A stream that comes back wakes once, for what it has missed. On a sharded cluster, commits of this store
+//! always wake, because `mongos` holds a change back for up to ten seconds until every shard has reported a later time.
+//!
+//! A stream occupies a connection. If the client's pool then has none for other commands, the store polls instead.
 //!
 //! An operator's step is heard as a [`bell`]. Listening for updates would make the server look into
 //! each completion.
@@ -28,6 +31,10 @@ use crate::background::{AbortOnDrop, instant, passed_since, pause, spawn, within
 const WAIT: Duration = Duration::from_secs(10);
 /// Pause before a new stream, doubled up to [`PATIENCE`].
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
+/// How long a command may take beside a new stream before the stream is suspected of using the last connection.
+const STARVED_AFTER: Duration = Duration::from_secs(2);
+/// Pause after a stream has starved the pool.
+const STARVED_PAUSE: Duration = Duration::from_secs(3_600);
 
 /// What a session hears when anything may have changed, the pauses too.
 pub(super) const ANYTHING: i64 = i64::MIN;
@@ -40,6 +47,7 @@ pub(super) struct Wakeups {
     /// It ends with the last watch.
     listener: Mutex<Weak<Listener>>,
     is_listening: AtomicBool,
+    is_stream_slow: AtomicBool,
     heard: Mutex<Vec<Weak<AtomicI64>>>,
 }
 
@@ -85,7 +93,8 @@ impl Wakeups {
 
     /// This store has committed something that is due.
     pub(super) fn committed(&self) {
-        if !self.is_listening.load(Ordering::Relaxed) {
+        if !self.is_listening.load(Ordering::Relaxed) || self.is_stream_slow.load(Ordering::Relaxed)
+        {
             self.watchers.wake();
         }
     }
@@ -100,11 +109,19 @@ impl Wakeups {
         let (mut opened, mut wait) = (Some(opened), FIRST_PAUSE);
         loop {
             let began = instant();
-            let ended = self.follow(&server, opened.take()).await;
+            let ended = tokio::select! {
+                ended = self.follow(&server, opened.take()) => Some(ended),
+                () = self.starves(&server) => None,
+            };
             if self.is_listening.swap(false, Ordering::Relaxed) && passed_since(began) > WAIT {
                 wait = FIRST_PAUSE;
             }
-            if let (Err(error), FIRST_PAUSE) = (ended, wait) {
+            if ended.is_none() && answers_within(&server, STARVED_AFTER / 4).await {
+                tracing::warn!(
+                    "the MongoDB client's connection pool is too small for a change stream, so events from other processes are only found by polling: raise `maxPoolSize`"
+                );
+                pause(STARVED_PAUSE).await;
+            } else if let (Some(Err(error)), FIRST_PAUSE) = (ended, wait) {
                 tracing::warn!(
                     error = %error.kind,
                     "the MongoDB change stream is unavailable: until it is restored, events from other processes are only found by polling"
@@ -112,6 +129,19 @@ impl Wakeups {
             }
             pause(wait).await;
             wait = (wait * 2).min(PATIENCE);
+        }
+    }
+
+    /// Resolves if a command gets no answer while a new stream waits for changes.
+    async fn starves(&self, server: &Server) {
+        loop {
+            pause(Duration::from_millis(100)).await;
+            if self.is_listening.load(Ordering::Relaxed) {
+                break;
+            }
+        }
+        if answers_within(server, STARVED_AFTER).await {
+            std::future::pending::<()>().await;
         }
     }
 
@@ -123,6 +153,8 @@ impl Wakeups {
         let mut stream = within(PATIENCE, open(server))
             .await
             .ok_or_else(timed_out)??;
+        self.is_stream_slow
+            .store(server.is_sharded(), Ordering::Relaxed);
         self.is_listening.store(true, Ordering::Relaxed);
         // Whoever still waits for it claims afterwards anyway.
         if opened.is_none_or(|opened| opened.send(()).is_err()) {
@@ -153,6 +185,12 @@ impl Wakeups {
         }
         self.watchers.wake();
     }
+}
+
+async fn answers_within(server: &Server, limit: Duration) -> bool {
+    within(limit, server.command(doc! { "hello": 1 }).into_future())
+        .await
+        .is_some()
 }
 
 /// A document that streams take for a delivery without a due time. A transaction inserts and deletes

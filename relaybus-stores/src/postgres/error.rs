@@ -130,8 +130,9 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
             "because the store's tables are missing or have a different schema version: call `setup` first, or let `start` do it",
             error,
         ),
-        "42501" => fatal(
-            "because the database role lacks a privilege: grant it USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on the tables",
+        "42501" => fatal(missing_privilege(&error.to_string()), error),
+        "28000" if error.to_string().contains("no encryption") => fatal(
+            "because no rule of the server admits this login without TLS: add `sslmode=require` to the URL, or check `pg_hba.conf`",
             error,
         ),
         "28000" | "28P01" | "3D000" => fatal(
@@ -183,6 +184,41 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
             None => fatal("see the cause", error),
         },
     }
+}
+
+/// The cause and the fix for the server's `message` about a privilege. A translated message gets general advice.
+fn missing_privilege(message: &str) -> &'static str {
+    let known: [(&str, &str); 6] = [
+        (
+            "row-level security",
+            "because row-level security applies to the store's tables: disable it on them, or give the role a policy `USING (true)` on each and restart the service",
+        ),
+        (
+            "for database",
+            "because the database role lacks a privilege on the database: grant it CONNECT, and either grant it CREATE or create the schema beforehand",
+        ),
+        (
+            "for schema",
+            "because the database role lacks a privilege on the schema: grant it USAGE, and CREATE if it sets the store up",
+        ),
+        (
+            "for sequence",
+            "because the database role lacks a privilege: grant it USAGE on the store's sequences",
+        ),
+        (
+            "for function",
+            "because the database role lacks a privilege: grant it EXECUTE on the store's functions",
+        ),
+        (
+            "must be owner",
+            "because the database role lacks a privilege that only the owner of the tables has: run `relaybus setup` as their owner",
+        ),
+    ];
+    let found = known.into_iter().find(|(words, _)| message.contains(words));
+    found.map_or(
+        "because the database role lacks a privilege: grant it USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on the tables",
+        |(_, reason)| reason,
+    )
 }
 
 /// What a whole class of codes says that may be over soon.
@@ -261,13 +297,28 @@ fn without_code(what: &str, error: sqlx::Error) -> Error {
                 sqlx::Error::Io(io),
             )
         }
-        sqlx::Error::Io(_)
-        | sqlx::Error::Protocol(_)
-        | sqlx::Error::WorkerCrashed
-        | sqlx::Error::Tls(_) => Error::store_retryable(
-            format!("could not {what}, because the connection was lost: try again"),
-            error,
-        ),
+        sqlx::Error::Tls(cause) if cause.to_string().contains("without TLS support") => {
+            Error::configuration(
+                "the PostgreSQL URL requires TLS, but this program was built without it: enable a TLS feature of the crate `sqlx`, such as `tls-rustls`",
+            )
+        }
+        error
+            if matches!(error, sqlx::Error::Tls(_))
+                || error.to_string().contains("certificate") =>
+        {
+            Error::store_retryable(
+                format!(
+                    "could not {what}, because TLS could not be established (see the cause): check `sslmode`, `sslrootcert` and the host name in the URL"
+                ),
+                error,
+            )
+        }
+        sqlx::Error::Io(_) | sqlx::Error::Protocol(_) | sqlx::Error::WorkerCrashed => {
+            Error::store_retryable(
+                format!("could not {what}, because the connection was lost: try again"),
+                error,
+            )
+        }
         sqlx::Error::PoolTimedOut => Error::store_retryable(
             format!(
                 "could not {what}, because no pooled connection became available in time: check that the server is reachable, then increase the pool size or shorten transactions"

@@ -24,6 +24,8 @@ const PURGING: &str = "purge";
 
 impl Inner {
     pub(super) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
+        // An event whose deliveries are hidden would look completed.
+        self.check_row_security().await?;
         let mut purged = Purged::default();
         let limit = request.limit.max(1);
         self.purge_keys().await?;

@@ -27,6 +27,9 @@ pub(super) enum Step {
     Alter(&'static str),
     /// Like `Alter`, but only optional features need it: see [`Statements`](super::sql::Statements).
     Addition(&'static str),
+    /// The primary key of the deliveries. Only logical replication needs it: PostgreSQL rejects updates and deletes on
+    /// a published table without one.
+    PrimaryKey,
     /// An index. The code runs without it, but its queries are slower.
     Index {
         /// The placeholder for its name, such as `{moved}`.
@@ -53,6 +56,10 @@ const MOVED: Backfill = Backfill {
         WHERE e.id = d.event_id AND d.updated_at IS NULL AND d.key IS NULL AND d.available_at <> e.created_at",
     in_batches: include_str!("sql/backfill_moved.sql").trim_ascii_end(),
 };
+
+const PRIMARY_INDEX: &str = "{deliveries_key}";
+const HAS_PRIMARY_KEY: &str =
+    "EXISTS (SELECT FROM pg_index WHERE indrelid = '{deliveries}'::regclass AND indisprimary)";
 
 const fn index(name: &'static str, on: &'static str) -> Step {
     Step::Index {
@@ -94,6 +101,8 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         Step::Addition(include_str!("sql/complete_function.sql").trim_ascii_end()),
         // The last addition: its sequence shows that all of them are applied.
         Step::Addition(include_str!("sql/subscriptions_schema.sql").trim_ascii_end()),
+        // Before the backfill, whose updates a publication would reject.
+        Step::PrimaryKey,
         // Release 0.2.0 built the next four indexes as part of revision 3, so its tables already have them.
         // `dead > false` and `dead < true` mean `dead` and `NOT dead`. No other index has these predicates,
         // so a statement that uses them gets this index whatever the table's statistics say.
@@ -186,6 +195,10 @@ impl Step {
     fn at_once(self) -> String {
         match self {
             Self::Alter(sql) | Self::Addition(sql) => format!("{sql};\n"),
+            Self::PrimaryKey => {
+                let [drop_invalid, build, attach] = primary_key("");
+                format!("{drop_invalid};\n{build};\n{attach};\n")
+            }
             Self::Index { name, on, backfill } => {
                 let backfill = backfill.map(|backfill| format!("{};\n", backfill.at_once));
                 let backfill = backfill.unwrap_or_default();
@@ -201,6 +214,14 @@ impl Step {
         let standalone = |sql: &str| UpgradeStep::standalone(revision, names.fill(sql));
         match self {
             Self::Alter(sql) | Self::Addition(sql) => vec![transactional(sql)],
+            Self::PrimaryKey => {
+                let [drop_invalid, build, attach] = primary_key("CONCURRENTLY ");
+                vec![
+                    transactional(&drop_invalid),
+                    standalone(&build),
+                    transactional(&attach),
+                ]
+            }
             Self::Index { name, on, backfill } => {
                 let drop_invalid = transactional(&drop_invalid_index(name));
                 let build = format!("CREATE INDEX CONCURRENTLY IF NOT EXISTS {name} ON {on}");
@@ -216,6 +237,7 @@ impl Step {
     pub(super) fn is_applied_sql(self, names: &Names) -> Option<String> {
         match self {
             Self::Alter(_) => None,
+            Self::PrimaryKey => Some(names.fill(&format!("SELECT {HAS_PRIMARY_KEY}"))),
             Self::Addition(_) => {
                 Some(names.fill("SELECT to_regclass('{subscriptions_version}') IS NOT NULL"))
             }
@@ -224,6 +246,17 @@ impl Step {
             }
         }
     }
+}
+
+/// The statements that build a unique index and make it the primary key.
+fn primary_key(manner: &str) -> [String; 3] {
+    [
+        drop_invalid_index(PRIMARY_INDEX),
+        format!("CREATE UNIQUE INDEX {manner}IF NOT EXISTS {PRIMARY_INDEX} ON {{deliveries}} (id)"),
+        format!(
+            "DO $$ BEGIN IF NOT {HAS_PRIMARY_KEY} THEN ALTER TABLE {{deliveries}} ADD PRIMARY KEY USING INDEX {PRIMARY_INDEX}; END IF; END $$"
+        ),
+    ]
 }
 
 /// An interrupted concurrent build leaves an invalid index, which `IF NOT EXISTS` would accept.
@@ -293,7 +326,8 @@ pub(super) fn schema_sql(
 ) -> String {
     let mut text = String::new();
     if names.schema != DEFAULT_SCHEMA {
-        text.push_str("CREATE SCHEMA IF NOT EXISTS {schema};\n");
+        // `IF NOT EXISTS` would need the privilege to create schemas even if this one exists.
+        text.push_str("DO $$ BEGIN IF to_regnamespace('{schema}') IS NULL THEN CREATE SCHEMA IF NOT EXISTS {schema}; END IF; END $$;\n");
     }
     text.push_str(include_str!("sql/schema.sql"));
     if history {

@@ -32,6 +32,7 @@ impl Inner {
             }
             inner.upgrade(goal).await?;
             inner.add_scheduling().await?;
+            inner.advance_sequences().await?;
             inner.look_for_additions().await.map(drop)
         });
         let ended = ended.await;
@@ -83,6 +84,7 @@ impl Inner {
         }
         self.look_for_additions().await?;
         self.require_queues()?;
+        self.advance_sequences().await?;
         if self.has_history().await? {
             return Ok(());
         }
@@ -140,8 +142,12 @@ impl Inner {
         if !self.has_table("meta").await? {
             return Ok(None);
         }
+        let has_row_security: bool = self.check_row_security().await?;
         let settings = self.settings().await?;
         let Some(version) = setting(&settings, "version") else {
+            if has_row_security {
+                return Err(super::row_security::hidden(&self.names.table("meta")));
+            }
             return Ok(None);
         };
         let marker = Marker::new(version, setting(&settings, "revision"));

@@ -51,7 +51,8 @@ const TABLES: [(&str, &str); 19] = [
 ];
 
 /// Suffixes of indexes; an index has no schema of its own.
-const INDEXES: [(&str, &str); 13] = [
+const INDEXES: [(&str, &str); 14] = [
+    ("deliveries_key", "deliveries_pkey"),
     ("queued", "deliveries_queued"),
     ("parked", "deliveries_parked"),
     ("events_created", "events_created"),
@@ -70,6 +71,14 @@ const INDEXES: [(&str, &str); 13] = [
 impl Names {
     pub(super) fn table(&self, word: &str) -> String {
         format!("\"{}\".\"{}{}\"", self.schema, self.prefix, word)
+    }
+
+    /// The qualified names of all tables, sequences and functions that the store may have.
+    pub(super) fn all_objects(&self) -> Vec<String> {
+        TABLES
+            .iter()
+            .map(|(_, suffix)| self.table(suffix))
+            .collect()
     }
 
     /// The text with the names of this store in it.
@@ -257,6 +266,9 @@ statements! {
         hand_over;
         record_session;
         raise_minimum_reader;
+        row_security;
+        lagging_sequences;
+        advance_sequence;
         subscriptions_version;
         advance_version;
         all_subscriptions;

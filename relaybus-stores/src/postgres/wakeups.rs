@@ -201,6 +201,15 @@ impl Sending {
     }
 
     async fn send(&self, connection: &mut Option<PgConnection>, tag: &str) {
+        let was_open: bool = connection.is_some();
+        self.send_once(connection, tag).await;
+        // The server or a proxy may have closed the connection while it was idle.
+        if was_open && connection.is_none() {
+            self.send_once(connection, tag).await;
+        }
+    }
+
+    async fn send_once(&self, connection: &mut Option<PgConnection>, tag: &str) {
         if connection.is_none() {
             *connection = within(SERVER_TIMEOUT, self.options().connect())
                 .await
@@ -387,6 +396,8 @@ impl Wakeups {
         let mut listener = PgListener::connect_with(&pool).await?;
         // It would hide that it lost its connection, and with it the lock.
         listener.eager_reconnect(false);
+        // It is idle on purpose. PostgreSQL 13 lacks the setting.
+        listener.execute("SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'idle_session_timeout'").await?;
         let mark = lock_key(&mut listener, &self.lock_key).await?;
         if let Some(remote) = &self.remote {
             listener.listen(&remote.channel).await?;

@@ -28,11 +28,13 @@ mod many_keys;
 mod parked;
 #[path = "../shared/parked_keys.rs"]
 mod parked_keys;
+mod production;
 mod proxy;
 mod questions;
 mod queues;
 mod revision;
 mod setup;
+mod silence;
 mod steps;
 mod subscriptions;
 mod takeover;

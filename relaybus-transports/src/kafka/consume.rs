@@ -10,13 +10,15 @@
 //! - *The process dies, or the group drops it, with a batch in hand.* The next owner starts at the last
 //!   commit. Both may store the same stretch, each in order and from a point whose predecessors are
 //!   stored, so each event is first stored in order. The inbox drops the rest.
-//! - *The client cannot unpack some records,* and might go on behind them. The consumer is replaced and
-//!   starts at the last commit again.
+//! - *The client cannot decompress a batch.* It fetches that batch again and again, so only its partition waits.
+//! - *A batch has a wrong checksum or an unknown format,* and the client goes on behind it. Polling stops at
+//!   the error, and the consumer is replaced and starts at the last commit again.
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -25,20 +27,22 @@ use futures_util::stream::{FuturesUnordered, StreamExt, poll_fn};
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::message::BorrowedMessage;
-use rdkafka::{ClientConfig, Message as _};
+use rdkafka::{ClientConfig, Message as _, TopicPartitionList};
 use relaybus::transport::Inbox;
 use relaybus::{Error, Result};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::close::Client;
+use super::close::{Client, on_a_thread};
 use super::connection::{Connection, Way};
 use super::dead_letters::DeadLetters;
 use super::error::{INVALID_MESSAGE, check_topic, closed, join_timeout, unusable};
 use super::lost_cluster::until_lost;
 use super::message::message_of;
+use super::offsets;
+use super::permissions::{self, Access};
 use super::rebalance::{InHand, Member, Partition, Stall, Status};
-use crate::shared::background::{pause, spawn, within};
+use crate::shared::background::{lock, pause, spawn, within};
 use crate::shared::backoff::Backoff;
 use crate::shared::batch::Batch;
 use crate::shared::gather::gather;
@@ -46,18 +50,18 @@ use crate::shared::invalid::Invalid;
 
 /// How long all partitions wait for the dead letters of one. Pausing it throws away what was fetched.
 const PAUSE_AFTER: Duration = Duration::from_secs(1);
+/// How often an idle consumer marks its positions, which the markers of transactions advance.
+const MARK_INTERVAL: Duration = Duration::from_secs(1);
+/// The delay before a failed question about offsets is asked again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 type Consumer = Arc<Client<StreamConsumer<Member>>>;
 
 /// What is left to do for a partition that is paused.
 type Paused<'c> = BoxFuture<'c, ()>;
 
-/// What a batch has of one partition, once its events are stored.
-#[derive(Default)]
-struct Stretch<'c> {
-    invalid: Vec<(BorrowedMessage<'c>, Invalid)>,
-    last_offset: i64,
-}
+/// The invalid records that a batch has of one partition.
+type Invalids<'c> = Vec<(BorrowedMessage<'c>, Invalid)>;
 
 /// Starts receiving, and waits until the consumer is in its group. If that fails or is dropped, no
 /// consumer stays behind.
@@ -75,29 +79,56 @@ pub(super) async fn subscribe(
         topics: topics.to_vec(),
         inbox,
         status: watch::Sender::default(),
+        ends: Mutex::default(),
         stop: connection.life.closing.child_token(),
     };
     let working = connection.life.work.one_more();
     connection.begin()?;
-    let consumer = subscription.join()?;
-    let mut status = subscription.status.subscribe();
-    let unless_joined = subscription.stop.clone().drop_guard();
-    spawn(async move {
-        let ended = &subscription.connection.life.ended;
-        ended.run_until_cancelled(subscription.run(consumer)).await;
-        drop(working);
-    });
-
     let (group, limit) = (
         config.get("group.id").unwrap_or_default(),
         connection.options.startup_timeout,
     );
-    let answered = status.wait_for(|status| status.has_joined || status.forbidden.is_some());
-    let forbidden = match within(limit, answered).await {
-        Some(status) => status.map_err(|_| closed())?.forbidden.clone(),
-        None => return Err(join_timeout(group, limit, &connection.health.cause())),
-    };
-    if let Some(reason) = forbidden {
+    let timeout = || join_timeout(group, limit, &connection.health.cause());
+    let consumer: Consumer = subscription.create()?;
+    let prepared = subscription
+        .stop
+        .run_until_cancelled(subscription.prepare(&consumer));
+    within(limit, prepared)
+        .await
+        .ok_or_else(timeout)?
+        .ok_or_else(closed)??;
+    subscription.join(&consumer)?;
+    let mut status = subscription.status.subscribe();
+    let unless_joined = subscription.stop.clone().drop_guard();
+    spawn(async move {
+        let Subscription {
+            connection,
+            config,
+            topics,
+            status,
+            ..
+        } = &subscription;
+        tokio::select! {
+            () = connection.life.ended.cancelled() => {}
+            _ = subscription.run(consumer) => {}
+            () = permissions::watch(config, topics, status) => {}
+        }
+        drop(working);
+    });
+
+    let answered = status.wait_for(|status| {
+        if status.has_joined {
+            !status.is_seeking || connection.options.from_beginning
+        } else {
+            status.forbidden.is_some()
+        }
+    });
+    let answer: Status = within(limit, answered)
+        .await
+        .ok_or_else(timeout)?
+        .map_err(|_| closed())?
+        .clone();
+    if let (false, Some(reason)) = (answer.has_joined, answer.forbidden) {
         return Err(Error::configuration(format!(
             "Kafka rejected the consumer with `{reason}`: grant this user read access to the topics and the group `{group}`"
         )));
@@ -113,18 +144,69 @@ struct Subscription {
     inbox: Inbox,
     dead_letters: DeadLetters,
     status: watch::Sender<Status>,
+    /// With `from_beginning(false)`: where the topics ended at the start, until the group has offsets for them.
+    ends: Mutex<Option<TopicPartitionList>>,
     /// No batch and no attempt begins after it. The functions below then return `None`.
     stop: CancellationToken,
 }
 
 impl Subscription {
-    fn join(&self) -> Result<Consumer> {
+    fn create(&self) -> Result<Consumer> {
         let member = Member::new(self.connection.health.clone(), self.status.clone());
         let client = self.config.create_with_context(member).map_err(unusable)?;
-        let consumer: Consumer = Arc::new(Client::new(client, &self.connection.life));
+        Ok(Arc::new(Client::new(client, &self.connection.life)))
+    }
+
+    fn join(&self, consumer: &Consumer) -> Result<()> {
         let topics: Vec<&str> = self.topics.iter().map(String::as_str).collect();
-        consumer.subscribe(&topics).map_err(unusable)?;
-        Ok(consumer)
+        consumer.subscribe(&topics).map_err(unusable)
+    }
+
+    /// Checks the permissions, and notes the ends of the topics if the history is not wanted.
+    async fn prepare(&self, consumer: &Consumer) -> Result<()> {
+        if self.connection.health.is_up() {
+            let access: Access = Access::check(&self.config, &self.topics).await;
+            match access.problem() {
+                Some(problem) if access.reads_nothing => return Err(Error::configuration(problem)),
+                Some(problem) => tracing::warn!("{problem}"),
+                None => {}
+            }
+            self.status.send_modify(|status| status.access = access);
+        }
+        while !self.connection.options.from_beginning && lock(&self.ends).is_none() {
+            let (consumer, topics) = (consumer.clone(), self.topics.clone());
+            match on_a_thread(move || offsets::ends(&consumer, &topics)).await {
+                Ok(Ok(ends)) => *lock(&self.ends) = Some(ends),
+                _ => pause(RETRY_INTERVAL).await,
+            }
+        }
+        Ok(())
+    }
+
+    /// One attempt to move newly assigned partitions to their start. Nothing is polled meanwhile, so the assignment
+    /// stays as it is. Returns whether none is left.
+    async fn seek(&self, consumer: &Consumer) -> bool {
+        let Some(partitions) = consumer.context().unsought() else {
+            return true;
+        };
+        let (client, ends) = (consumer.clone(), lock(&self.ends).clone());
+        let sought = on_a_thread(move || {
+            ends.map_or(Ok(()), |ends| offsets::skip_history(&client, &ends))?;
+            offsets::seek_committed(&client, partitions)
+        });
+        match sought.await {
+            Ok(Ok(())) => {
+                *lock(&self.ends) = None;
+                consumer.context().sought_all();
+                return true;
+            }
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "could not seek to the committed offsets: retrying")
+            }
+            Err(_) => {}
+        }
+        pause(RETRY_INTERVAL).await;
+        false
     }
 
     async fn run(&self, mut consumer: Consumer) -> Option<()> {
@@ -136,13 +218,12 @@ impl Subscription {
             drop(consumer);
             let (error, wait) = (error?, backoff.next_wait());
             tracing::error!(transport = options.name, %error, ?wait, "the Kafka consumer failed and will be replaced with a new one");
-            if error.rdkafka_error_code() == Some(Code::NotImplemented) {
-                tracing::error!(
-                    "cannot read zstd-compressed records: enable the Cargo feature `zstd` of `rdkafka`"
-                );
-            }
             self.stop.run_until_cancelled(pause(wait)).await?;
-            consumer = self.insist(|| async { self.join() }).await?;
+            let replace = || async {
+                let consumer: Consumer = self.create()?;
+                self.join(&consumer).map(|()| consumer)
+            };
+            consumer = self.insist(replace).await?;
         }
     }
 
@@ -151,13 +232,23 @@ impl Subscription {
         let options = &self.connection.options;
         let mut stream = consumer.stream();
         let mut paused = FuturesUnordered::new();
+        let mut changes: watch::Receiver<Status> = self.status.subscribe();
         let mut lost = pin!(until_lost(consumer, &self.config, self.topics.first()));
         loop {
-            let mut in_hand = None;
+            let is_sought: bool = self
+                .stop
+                .run_until_cancelled(self.seek(consumer))
+                .await
+                .unwrap_or(false);
+            let (mut in_hand, mut has_failed) = (None, false);
             let mut noted = poll_fn(|context| {
+                if has_failed {
+                    return Poll::Ready(None);
+                }
                 let next = stream.poll_next_unpin(context);
-                if next.is_ready() {
+                if let Poll::Ready(polled) = &next {
                     in_hand.get_or_insert_with(|| InHand::new(consumer));
+                    has_failed = matches!(polled, Some(Err(error)) if ends_the_consumer(error));
                 }
                 next
             })
@@ -166,10 +257,17 @@ impl Subscription {
                 biased;
                 () = self.stop.cancelled() => break,
                 error = &mut lost => return Some(error),
-                Some(()) = paused.next() => continue,
+                Some(()) = paused.next() => Vec::new(),
                 polled = gather(&mut noted, options.batch_size, bytes_of) => polled,
+                _ = changes.wait_for(|status| status.is_seeking), if is_sought => Vec::new(),
+                () = pause(if is_sought { MARK_INTERVAL } else { RETRY_INTERVAL }) => Vec::new(),
             };
-            let (records, failure) = up_to_a_failure(polled);
+            let (mut records, failure) = up_to_a_failure(polled);
+            records.retain(|record| {
+                !consumer
+                    .context()
+                    .awaits_seek(record.topic(), record.partition())
+            });
             if !records.is_empty() {
                 let mut settling = pin!(self.settle(consumer, records));
                 // A user's callback for a paused partition may hold what the store waits for.
@@ -182,6 +280,7 @@ impl Subscription {
                 paused.extend(more);
                 *restarts = options.restart_backoff;
             }
+            offsets::mark(consumer);
             if failure.is_some() {
                 return failure;
             }
@@ -189,6 +288,7 @@ impl Subscription {
             tokio::task::consume_budget().await;
         }
         paused.collect::<()>().await;
+        offsets::mark(consumer);
         None
     }
 
@@ -205,51 +305,43 @@ impl Subscription {
             INVALID_MESSAGE,
         );
         let invalid = self.insist(|| batch.store(&self.inbox)).await?;
-        let ends = stretches(records, invalid)
+        let ends = by_partition(records, invalid)
             .into_iter()
-            .map(|(partition, stretch)| self.finish_or_pause(consumer, partition, stretch));
-        Some(join_all(ends).await.into_iter().flatten().collect())
+            .map(|(partition, invalid)| self.put_aside_or_pause(consumer, partition, invalid));
+        let ends: Option<Vec<Option<Paused<'c>>>> = join_all(ends).await.into_iter().collect();
+        Some(ends?.into_iter().flatten().collect())
     }
 
-    async fn finish_or_pause<'c>(
+    /// Returns the remaining work if the partition had to be paused.
+    async fn put_aside_or_pause<'c>(
         &'c self,
         consumer: &'c Consumer,
         partition: Partition,
-        stretch: Stretch<'c>,
-    ) -> Option<Paused<'c>> {
-        let mut finishing = self.finish(consumer, partition.clone(), stretch).boxed();
-        if within(PAUSE_AFTER, &mut finishing).await.is_some() {
-            return None;
+        invalid: Invalids<'c>,
+    ) -> Option<Option<Paused<'c>>> {
+        let first: i64 = invalid.first()?.0.offset();
+        let mut finishing = self.put_aside(invalid).boxed();
+        if let Some(finished) = within(PAUSE_AFTER, &mut finishing).await {
+            return finished.map(|()| None);
         }
         let client: &StreamConsumer<Member> = consumer;
-        let Ok(until_revoked) = consumer.context().pause(client, &partition) else {
-            finishing.await;
-            return None;
+        let Ok(until_revoked) = consumer.context().pause(client, &partition, first) else {
+            return finishing.await.map(|()| None);
         };
-        Some(Box::pin(async move {
+        Some(Some(Box::pin(async move {
             if Abortable::new(finishing, until_revoked).await == Ok(Some(())) {
                 consumer.context().resume(client, &partition);
             }
-        }))
+        })))
     }
 
-    /// Puts the invalid records aside, and then marks the offset.
-    async fn finish(
-        &self,
-        consumer: &Consumer,
-        partition: Partition,
-        stretch: Stretch<'_>,
-    ) -> Option<()> {
-        for (record, why) in &stretch.invalid {
+    async fn put_aside(&self, invalid: Invalids<'_>) -> Option<()> {
+        for (record, why) in &invalid {
             let put_aside = || async {
                 let producer = self.connection.producer(Way::Alone)?;
                 self.dead_letters.put_aside(record, why, &producer).await
             };
             self.insist(put_aside).await?;
-        }
-        let Partition { topic, number } = partition;
-        if let Err(error) = consumer.store_offset(&topic, number, stretch.last_offset) {
-            tracing::debug!(%error, "a partition was revoked before its batch was finished: the partition's next owner will receive the batch again");
         }
         Some(())
     }
@@ -292,6 +384,14 @@ fn bytes_of(polled: &KafkaResult<BorrowedMessage<'_>>) -> usize {
 }
 
 /// The client gets over the other errors by itself, and has reported them to `Health`.
+fn ends_the_consumer(error: &KafkaError) -> bool {
+    matches!(
+        error,
+        KafkaError::MessageConsumptionFatal(_)
+            | KafkaError::MessageConsumption(Code::Fatal | Code::BadMessage | Code::NotImplemented)
+    )
+}
+
 fn up_to_a_failure(
     polled: Vec<KafkaResult<BorrowedMessage<'_>>>,
 ) -> (Vec<BorrowedMessage<'_>>, Option<KafkaError>) {
@@ -299,12 +399,7 @@ fn up_to_a_failure(
     for one in polled {
         match one {
             Ok(record) => records.push(record),
-            Err(
-                error @ (KafkaError::MessageConsumptionFatal(_)
-                | KafkaError::MessageConsumption(
-                    Code::Fatal | Code::BadCompression | Code::BadMessage | Code::NotImplemented,
-                )),
-            ) => return (records, Some(error)),
+            Err(error) if ends_the_consumer(&error) => return (records, Some(error)),
             Err(_) => {}
         }
     }
@@ -312,18 +407,17 @@ fn up_to_a_failure(
 }
 
 /// `invalid` is in the order of the records.
-fn stretches(
+fn by_partition(
     records: Vec<BorrowedMessage<'_>>,
     invalid: Vec<Invalid>,
-) -> BTreeMap<Partition, Stretch<'_>> {
-    let mut stretches = BTreeMap::<_, Stretch<'_>>::new();
+) -> BTreeMap<Partition, Invalids<'_>> {
+    let mut partitions: BTreeMap<Partition, Invalids<'_>> = BTreeMap::new();
     let mut invalid = invalid.into_iter().peekable();
     for (index, record) in records.into_iter().enumerate() {
-        let partition = Partition::new(record.topic(), record.partition());
-        let stretch = stretches.entry(partition).or_default();
-        stretch.last_offset = record.offset();
-        let why = invalid.next_if(|why| why.index == index);
-        stretch.invalid.extend(why.map(|why| (record, why)));
+        if let Some(why) = invalid.next_if(|why| why.index == index) {
+            let partition = Partition::new(record.topic(), record.partition());
+            partitions.entry(partition).or_default().push((record, why));
+        }
     }
-    stretches
+    partitions
 }

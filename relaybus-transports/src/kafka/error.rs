@@ -95,12 +95,25 @@ fn retryable(code: &'static str, message: String) -> Error {
 
 /// The client's error is not kept as the source: it has the setting's value, which may be a secret.
 pub(super) fn unusable(error: KafkaError) -> Error {
-    Error::configuration(match error {
+    let message: String = match error {
         KafkaError::ClientConfig(_, why, name, _) => {
             format!("the Kafka client rejects the setting `{name}`: {why}")
         }
         other => format!("the Kafka client could not be created with these settings: {other}"),
-    })
+    };
+    let features: [(&str, &str); 3] = [
+        ("libcurl", "kafka-oidc"),
+        ("OpenSSL not available", "kafka-tls"),
+        ("No provider for SASL mechanism SCRAM", "kafka-tls"),
+    ];
+    Error::configuration(
+        match features.iter().find(|(words, _)| message.contains(words)) {
+            Some((_, feature)) => {
+                format!("{message}: enable the Cargo feature `{feature}` of `relaybus-transports`")
+            }
+            None => message,
+        },
+    )
 }
 
 /// Refuses what is no name of a topic. The client would take some as patterns, and panic on others.

@@ -105,7 +105,9 @@ impl ClientContext for Health {
             // These are answers of the cluster.
             Code::UnknownTopicOrPartition
             | Code::TopicAuthorizationFailed
-            | Code::GroupAuthorizationFailed => return,
+            | Code::GroupAuthorizationFailed
+            | Code::InconsistentGroupProtocol
+            | Code::BadCompression => return,
             _ => {}
         }
         self.doubt.notify_one();

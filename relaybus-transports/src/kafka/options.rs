@@ -85,11 +85,10 @@ impl KafkaOptions {
         self
     }
 
-    /// Sets whether a partition without a committed offset is read from its first record. Defaults to `true`.
+    /// Sets whether a new consumer group reads the records that its topics already have. Defaults to `true`.
     ///
-    /// If `false`, the consumer starts at the end of such a partition. It commits no offset until it has stored a
-    /// record. If the partition is reassigned before then, the consumer starts at the end again, and never receives the
-    /// records that were written in between.
+    /// If `false`, the group commits the end offsets of each topic in which it has no offset yet, at startup. From then
+    /// on it skips nothing: it reads a partition that is added later from the beginning.
     #[doc(alias = "auto.offset.reset")]
     pub fn from_beginning(mut self, from_beginning: bool) -> Self {
         self.from_beginning = from_beginning;
@@ -200,6 +199,23 @@ impl KafkaOptions {
         self.set("sasl.mechanism", mechanism)
             .set("sasl.username", user)
             .set("sasl.password", password)
+    }
+
+    /// Authenticates to the broker with OpenID Connect (SASL `OAUTHBEARER`). The client gets its tokens from
+    /// `token_url` with the client credentials grant, and refreshes them. Requires the Cargo feature `kafka-oidc`.
+    #[doc(alias = "oauth")]
+    pub fn oidc(
+        mut self,
+        token_url: impl Into<String>,
+        client_id: impl Into<String>,
+        client_secret: impl Into<String>,
+    ) -> Self {
+        self.settings.has_sasl = true;
+        self.set("sasl.mechanism", "OAUTHBEARER")
+            .set("sasl.oauthbearer.method", "oidc")
+            .set("sasl.oauthbearer.token.endpoint.url", token_url)
+            .set("sasl.oauthbearer.client.id", client_id)
+            .set("sasl.oauthbearer.client.secret", client_secret)
     }
 
     /// Sets a librdkafka property, such as `client.id`, for both the producers and the consumer.

@@ -4,8 +4,9 @@
 //! then put off until that batch is stored. Giving a partition up commits its offset, and the next
 //! owner begins behind the batch. A partition that is paused is given up without its batch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
+use std::time::Duration;
 
 use futures_util::future::{AbortHandle, AbortRegistration};
 use rdkafka::config::RDKafkaLogLevel;
@@ -15,10 +16,15 @@ use rdkafka::consumer::{
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{ClientContext, Statistics, TopicPartitionList};
+use relaybus::clock::{Clock, SystemClock};
 use tokio::sync::watch;
 
 use super::health::Health;
+use super::permissions::Access;
 use crate::shared::background::lock;
+
+/// The client fetches a batch that it cannot unpack again and again. After this long without an error, it has stopped.
+const UNPACK_ERROR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How a subscription is doing.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +34,41 @@ pub(super) struct Status {
     pub(super) stalls: usize,
     /// What the broker has forbidden since the consumer last joined.
     pub(super) forbidden: Option<String>,
+    pub(super) access: Access,
+    /// Whether a fetch was rejected since the last check of `access`.
+    pub(super) doubts_access: bool,
+    /// Whether the group's offsets for `from_beginning(false)` or a seek are outstanding.
+    pub(super) is_seeking: bool,
+    /// Why the client could not unpack a batch, and the monotonic time of that.
+    unpack_error: Option<(String, Duration)>,
+}
+
+impl Status {
+    /// What keeps all records or a whole partition from reaching the inbox.
+    pub(super) fn stoppage(&self) -> Option<String> {
+        let now: Duration = SystemClock::default().monotonic();
+        let unpack_error = self
+            .unpack_error
+            .as_ref()
+            .filter(|(_, at)| now < *at + UNPACK_ERROR_INTERVAL);
+        if !self.has_joined {
+            Some(
+                self.forbidden
+                    .clone()
+                    .unwrap_or_else(|| "the consumer is not in its group".to_owned()),
+            )
+        } else if self.access.reads_nothing {
+            self.access.problem()
+        } else if self.stalls > 0 {
+            Some(
+                "received records cannot be stored or dead-lettered: see the service's log"
+                    .to_owned(),
+            )
+        } else {
+            unpack_error
+                .map(|(reason, _)| format!("a partition is blocked by a damaged batch ({reason})"))
+        }
+    }
 }
 
 /// Counts among the stalls until it is dropped.
@@ -71,8 +112,10 @@ pub(super) struct Member {
     status: Mutex<Option<watch::Sender<Status>>>,
     /// While a batch is in hand: the revocations that wait for it.
     put_off: Mutex<Option<Vec<TopicPartitionList>>>,
-    /// With what ends the work that each waits for.
-    paused: Mutex<BTreeMap<Partition, AbortHandle>>,
+    /// With what ends the work that each waits for, and the offset of its first invalid record.
+    paused: Mutex<BTreeMap<Partition, (AbortHandle, i64)>>,
+    /// Assigned partitions that await their seek. See `offsets.rs`.
+    unsought: Mutex<BTreeSet<Partition>>,
 }
 
 impl Member {
@@ -82,6 +125,7 @@ impl Member {
             status: Mutex::new(Some(status)),
             put_off: Mutex::default(),
             paused: Mutex::default(),
+            unsought: Mutex::default(),
         }
     }
 
@@ -95,12 +139,13 @@ impl Member {
         &self,
         consumer: &impl Consumer<Self>,
         partition: &Partition,
+        offset: i64,
     ) -> KafkaResult<AbortRegistration> {
         let list = partition.as_list();
         consumer.pause(&list)?;
         list.elements().iter().try_for_each(|one| one.error())?;
         let (handle, registration) = AbortHandle::new_pair();
-        lock(&self.paused).insert(partition.clone(), handle);
+        lock(&self.paused).insert(partition.clone(), (handle, offset));
         let (topic, partition) = (&partition.topic, partition.number);
         tracing::warn!(
             topic,
@@ -112,12 +157,40 @@ impl Member {
 
     /// It goes on behind the last record that was polled.
     pub(super) fn resume(&self, consumer: &impl Consumer<Self>, partition: &Partition) {
-        let Some(work) = lock(&self.paused).remove(partition) else {
+        let Some((work, _)) = lock(&self.paused).remove(partition) else {
             return;
         };
         work.abort();
         let list = partition.as_list();
         log("resumed", &list, consumer.resume(&list));
+    }
+
+    /// The assigned partitions that await their seek, if there are any.
+    pub(super) fn unsought(&self) -> Option<TopicPartitionList> {
+        let unsought = lock(&self.unsought);
+        unsought.first()?;
+        let mut list = TopicPartitionList::new();
+        for partition in unsought.iter() {
+            list.add_partition(&partition.topic, partition.number);
+        }
+        Some(list)
+    }
+
+    pub(super) fn sought_all(&self) {
+        lock(&self.unsought).clear();
+        self.report(|status| status.is_seeking = false);
+    }
+
+    pub(super) fn awaits_seek(&self, topic: &str, number: i32) -> bool {
+        let unsought = lock(&self.unsought);
+        !unsought.is_empty() && unsought.contains(&Partition::new(topic, number))
+    }
+
+    /// The offset at which a paused partition waits. All records before it are stored.
+    pub(super) fn paused_at(&self, topic: &str, number: i32) -> Option<i64> {
+        lock(&self.paused)
+            .get(&Partition::new(topic, number))
+            .map(|(_, offset)| *offset)
     }
 
     fn report(&self, change: impl FnOnce(&mut Status)) {
@@ -132,15 +205,29 @@ impl Member {
         } else {
             consumer.assign(partitions)
         };
-        self.report(|status| (status.has_joined, status.forbidden) = (taken.is_ok(), None));
+        let mut unsought = lock(&self.unsought);
+        unsought.extend(
+            partitions
+                .elements()
+                .iter()
+                .map(|one| Partition::new(one.topic(), one.partition())),
+        );
+        self.report(|status| {
+            (status.has_joined, status.forbidden) = (taken.is_ok(), None);
+            status.is_seeking = !unsought.is_empty();
+        });
         log("took", partitions, taken);
     }
 
     fn give_up(&self, consumer: &impl Consumer<Self>, partitions: &TopicPartitionList) {
         // The client would still have it paused when it is assigned again.
         for one in partitions.elements() {
-            self.resume(consumer, &Partition::new(one.topic(), one.partition()));
+            let partition = Partition::new(one.topic(), one.partition());
+            self.resume(consumer, &partition);
+            lock(&self.unsought).remove(&partition);
         }
+        let is_seeking: bool = !lock(&self.unsought).is_empty();
+        self.report(|status| status.is_seeking = is_seeking);
         let is_cooperative = is_cooperative(consumer);
         if !is_cooperative || consumer.assignment_lost() {
             self.report(|status| status.has_joined = false);
@@ -226,10 +313,21 @@ impl ClientContext for Member {
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
-        if let Some(Code::GroupAuthorizationFailed | Code::TopicAuthorizationFailed) =
-            error.rdkafka_error_code()
-        {
-            self.report(|status| status.forbidden = Some(reason.to_owned()));
+        match error.rdkafka_error_code() {
+            Some(code @ (Code::GroupAuthorizationFailed | Code::TopicAuthorizationFailed)) => self
+                .report(|status| {
+                    status.forbidden = Some(reason.to_owned());
+                    status.doubts_access |= code == Code::TopicAuthorizationFailed;
+                }),
+            Some(Code::BadCompression) => {
+                let now: Duration = SystemClock::default().monotonic();
+                self.report(|status| status.unpack_error = Some((reason.to_owned(), now)));
+            }
+            Some(Code::InconsistentGroupProtocol) => {
+                let advice: &str = "the group's other members use another assignor, so set `partition.assignment.strategy` to theirs with `consumer_set`";
+                return self.health.error(error, &format!("{reason}: {advice}"));
+            }
+            _ => {}
         }
         self.health.error(error, reason);
     }
@@ -237,8 +335,6 @@ impl ClientContext for Member {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use rdkafka::mocking::MockCluster;
 
     use super::*;
@@ -257,7 +353,7 @@ mod tests {
     async fn a_revocation_waits_for_the_batch_in_hand() {
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic("orders", 2, 1).unwrap();
-        let mut config = Settings::default().for_consumer("g", "earliest").unwrap();
+        let mut config = Settings::default().for_consumer("g").unwrap();
         config.set("bootstrap.servers", cluster.bootstrap_servers());
         let member = Member::new(Health::new("kafka"), watch::Sender::default());
         let consumer: StreamConsumer<Member> = config.create_with_context(member).unwrap();

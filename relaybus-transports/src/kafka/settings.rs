@@ -48,6 +48,8 @@ const CONSUMER_DEFAULTS: Layer<'_> = &[
     ("auto.commit.interval.ms", "1000"),
     // Else fetching pauses for a second whenever the local queue was full.
     ("fetch.queue.backoff.ms", "10"),
+    // This also limits one fetch, all of which the client decompresses at once. Its default is 64 MiB.
+    ("queued.max.messages.kbytes", "4096"),
 ];
 
 /// The client refuses these with `group.protocol=consumer`, where they are the broker's.
@@ -62,6 +64,8 @@ const CONSUMER_FIXED: Layer<'_> = &[
     ("enable.auto.commit", "true"),
     ("enable.auto.offset.store", "false"),
     ("enable.partition.eof", "false"),
+    // `from_beginning` decides only where a new group starts: see `offsets.rs`.
+    ("auto.offset.reset", "earliest"),
 ];
 
 /// Other names of settings that we make. The client applies settings in no order, so with both names
@@ -99,7 +103,7 @@ impl Settings {
         checked(config)
     }
 
-    pub(super) fn for_consumer(&self, group: &str, start: &str) -> Result<ClientConfig> {
+    pub(super) fn for_consumer(&self, group: &str) -> Result<ClientConfig> {
         let mut config = self.of_user(&self.consumer);
         below(&mut config, CONSUMER_DEFAULTS);
         if config.get("group.protocol") == Some("consumer") {
@@ -108,10 +112,7 @@ impl Settings {
             below(&mut config, CLASSIC_GROUP_DEFAULTS);
         }
         above(&mut config, CONSUMER_FIXED);
-        above(
-            &mut config,
-            &[("group.id", group), ("auto.offset.reset", start)],
-        );
+        above(&mut config, &[("group.id", group)]);
         checked(config)
     }
 
@@ -200,7 +201,7 @@ mod tests {
                 ["acks", "message.timeout.ms", "linger.ms"].map(|name| native.get(name).unwrap());
             assert_eq!(values, ["-1", "0", "7"]);
         }
-        let consumer = settings.for_consumer("billing", "earliest").unwrap();
+        let consumer = settings.for_consumer("billing").unwrap();
         assert_eq!(consumer.get("enable.auto.offset.store"), Some("false"));
     }
 }

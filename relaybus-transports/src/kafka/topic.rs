@@ -1,19 +1,26 @@
-//! What is known of a topic that is sent to: how large its batches may be, and whether it refuses records.
+//! What is known of a topic that is sent to: how large its batches may be, whether it refuses records, and how long it
+//! keeps them.
 //!
 //! The broker refuses a batch over the topic's limit as a whole. The limit is asked for before the first
 //! send. Where that is not allowed, or the limit is lowered later, each refusal halves the batches until
 //! they fit. None of this buries an event, so a limit that is out of date costs only speed.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use rdkafka::ClientConfig;
-use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
+use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
+use relaybus::clock::{Clock, SystemClock, Timestamp};
 use tokio::sync::watch;
 
 use super::close::{Client, Life};
 use super::producer::ANSWER_TIME;
 use super::unconfirmed_sends::Pending;
+
+/// Kafka's default, for a topic whose settings the user may not read.
+const USUAL_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 
 #[derive(Default)]
 pub(super) struct Topic {
@@ -22,6 +29,9 @@ pub(super) struct Topic {
     /// A refusal of it has stopped a producer, and it has taken no record since.
     pub(super) is_refusing: AtomicBool,
     pub(super) pending: Pending,
+    /// The age at which a record may be deleted. `None` if its own timestamp does not decide that.
+    retention: OnceLock<Option<Duration>>,
+    has_warned_of_age: AtomicBool,
 }
 
 impl Topic {
@@ -38,6 +48,25 @@ impl Topic {
             .send_if_modified(|known| known.take_if(|known| *known == bytes).is_some())
     }
 
+    /// Warns once if a record with this timestamp is already due for deletion.
+    pub(super) fn check_age(&self, name: &str, timestamp: Option<Timestamp>) {
+        let retention: Option<Duration> = *self.retention.get().unwrap_or(&Some(USUAL_RETENTION));
+        let (Some(timestamp), Some(retention)) = (timestamp, retention) else {
+            return;
+        };
+        let age: Duration = SystemClock::default().now().since(timestamp);
+        if age > retention && !self.has_warned_of_age.swap(true, Relaxed) {
+            let is_assumed: bool = self.retention.get().is_none();
+            tracing::warn!(
+                topic = name,
+                ?age,
+                ?retention,
+                is_assumed,
+                "a record is older than its topic's retention, so Kafka may delete it before it is read: map the event's time to a field with `occurred_at`, or set the topic's `message.timestamp.type` to `LogAppendTime`"
+            );
+        }
+    }
+
     /// Sets the size of batches to what the topic takes, and to `at_most` bytes.
     pub(super) async fn measure(
         &self,
@@ -46,12 +75,24 @@ impl Topic {
         config: &ClientConfig,
         life: &Life,
     ) {
-        let limit = life
+        let settings = life
             .ended
-            .run_until_cancelled(limit_of(name, config, life))
-            .await;
+            .run_until_cancelled(settings_of(name, config, life))
+            .await
+            .flatten();
+        let setting = |name: &str| settings.as_ref()?.get(name)?.value.as_deref();
+        if let Some(millis) = setting("retention.ms") {
+            let is_deleted_by_age: bool = setting("message.timestamp.type")
+                != Some("LogAppendTime")
+                && setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
+            // -1 means for ever.
+            let retention: Option<Duration> = millis.parse().ok().map(Duration::from_millis);
+            self.retention
+                .get_or_init(|| retention.filter(|_| is_deleted_by_age));
+        }
         // Each size has a producer, so there are few sizes.
-        let bytes = match limit.flatten() {
+        let bytes = match setting("max.message.bytes").and_then(|bytes| bytes.parse::<usize>().ok())
+        {
             Some(limit) if limit < at_most => 1 << limit.max(1).ilog2(),
             _ => at_most,
         };
@@ -60,20 +101,14 @@ impl Topic {
 }
 
 /// The client is not kept: nothing reads its errors, and they would pile up.
-async fn limit_of(topic: &str, config: &ClientConfig, life: &Life) -> Option<usize> {
+async fn settings_of(topic: &str, config: &ClientConfig, life: &Life) -> Option<ConfigResource> {
     let admin: Client<AdminClient<DefaultClientContext>> = Client::new(config.create().ok()?, life);
     let options = AdminOptions::new().request_timeout(Some(ANSWER_TIME));
     let topics = [ResourceSpecifier::Topic(topic)];
-    let described = admin
+    admin
         .describe_configs(&topics, &options)
         .await
         .ok()?
         .pop()?
-        .ok()?;
-    described
-        .get("max.message.bytes")?
-        .value
-        .as_ref()?
-        .parse()
         .ok()
 }

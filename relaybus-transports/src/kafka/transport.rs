@@ -41,13 +41,13 @@ impl KafkaTransport {
     }
 
     /// Returns whether records are currently reaching the inbox: the cluster is reachable, the consumer has joined its
-    /// group, and no received batch is stuck waiting to be stored. The result stays `true` during a cooperative
+    /// group and may read a topic, and no received batch is stuck. The result stays `true` during a cooperative
     /// rebalance.
     #[must_use]
     pub fn is_consuming(&self) -> bool {
         let is_running = |status: &watch::Receiver<Status>| {
             let (has_ended, status) = (status.has_changed().is_err(), status.borrow());
-            !has_ended && status.has_joined && status.stalls == 0
+            !has_ended && status.stoppage().is_none()
         };
         self.is_connected() && self.0.subscription.get().is_some_and(is_running)
     }
@@ -74,15 +74,10 @@ impl KafkaOptions {
     /// `RELAYBUS_CONFIGURATION` when an option is out of range, or librdkafka rejects a property.
     pub fn build(self) -> Result<KafkaTransport> {
         self.check()?;
-        let start = if self.from_beginning {
-            "earliest"
-        } else {
-            "latest"
-        };
         let consumer = self
             .group
             .as_ref()
-            .map(|group| self.settings.for_consumer(group, start));
+            .map(|group| self.settings.for_consumer(group));
         Ok(KafkaTransport(Arc::new(Inner {
             consumer: Mutex::new(consumer.transpose()?),
             connection: Arc::new(Connection::new(self)?),
@@ -147,6 +142,17 @@ impl Transport for KafkaTransport {
             Some(_) => self.is_consuming(),
             None => self.is_connected(),
         }
+    }
+
+    fn problem(&self) -> Option<String> {
+        if !self.is_connected() {
+            return Some(format!(
+                "not connected to Kafka: {}",
+                self.0.connection.health.cause()
+            ));
+        }
+        let status = self.0.subscription.get()?.borrow();
+        status.stoppage().or_else(|| status.access.problem())
     }
 
     fn close(&self) -> BoxFuture<'_, Result<()>> {

@@ -53,6 +53,11 @@ impl Endpoint {
         }
     }
 
+    /// Whether another attempt may reach another node.
+    pub(super) fn may_vary(&self) -> bool {
+        matches!(self.url, Url::Asked(_))
+    }
+
     async fn uri(&self) -> Result<AMQPUri> {
         match &self.url {
             Url::Fixed(url) => self.parse(url),
@@ -107,12 +112,16 @@ pub(super) struct Link {
 
 impl Link {
     /// Connects under a name that the broker's tools show.
-    pub(super) async fn open(endpoint: &Endpoint, name: String) -> Result<Self> {
+    pub(super) async fn open(endpoint: &Endpoint, name: String, limit: Duration) -> Result<Self> {
         let uri = endpoint.uri().await?;
         let (host, port) = (&uri.authority.host, uri.authority.port);
         let what = format!("connect to RabbitMQ at `{host}:{port}`");
-        let link = Self::handshake(uri, &endpoint.tls, name).await;
-        link.map_err(|error| cannot(&what, &error))
+        match within(limit, Self::handshake(uri, &endpoint.tls, name)).await {
+            Some(link) => link.map_err(|error| cannot(&what, &error)),
+            None => Err(unavailable(format!(
+                "cannot {what}: it did not respond within {limit:?}; check its address, or raise `startup_timeout`"
+            ))),
+        }
     }
 
     async fn handshake(uri: AMQPUri, tls: &OwnedTLSConfig, name: String) -> lapin::Result<Self> {
@@ -146,6 +155,11 @@ impl Link {
 
     pub(super) fn is_blocked(&self) -> bool {
         self.connection.status().blocked()
+    }
+
+    /// The most channels that the connection may have, or 0 without a limit.
+    pub(super) fn channel_max(&self) -> u16 {
+        self.connection.configuration().channel_max()
     }
 
     /// The bytes that one frame may have.
@@ -207,6 +221,13 @@ impl Link {
 
     pub(super) fn cut(&self) {
         self.socket.cut();
+    }
+}
+
+/// Closes a channel and waits briefly for the broker, so that the channel's number is free again.
+pub(super) async fn close_channel(channel: &Channel) {
+    if channel.status().connected() {
+        within(GOODBYE, channel.close(REPLY_SUCCESS, "OK".into())).await;
     }
 }
 

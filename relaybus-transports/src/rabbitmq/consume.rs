@@ -6,10 +6,11 @@
 //!
 //! **A message that kills its consumer takes no neighbour along.** The broker counts each such end against
 //! all messages that were held, so a whole prefetch would reach the delivery limit together. A new
-//! connection therefore takes messages singly for as long as they have come back repeatedly.
+//! connection therefore takes messages singly for as long as they have come back repeatedly. An ordered
+//! consumer must not: the queue would put a part that it returns behind the rest. It stores them singly instead.
 
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Mutex;
 
 use futures_util::StreamExt;
 use lapin::message::Delivery;
@@ -20,19 +21,17 @@ use relaybus::{Error, Result};
 
 use super::connection::Link;
 use super::error::{ACCESS_REFUSED, cannot, reply_code, unavailable};
-use super::message::{DELIVERY_COUNT, number};
+use super::message::is_suspect;
 use super::reconnect::Duty;
 use super::settle::Settler;
-use crate::shared::background::pause;
+use crate::shared::background::{lock, pause};
 use crate::shared::gather::gather;
-
-/// A message that has come back so often is taken singly. Once is any restart of a service.
-const SUSPECT_RETURNS: u64 = 2;
 
 pub(super) struct Consuming {
     settler: Settler,
     patterns: Vec<ShortString>,
-    is_up: AtomicBool,
+    /// Why it is not consuming.
+    problem: Mutex<Option<String>>,
 }
 
 /// How the work of a connection begins.
@@ -48,9 +47,11 @@ impl Duty for Consuming {
 
     async fn prepare(&self, link: Link) -> Result<Self::Session> {
         let channel = self.settler.topology.declare(&link, &self.patterns).await?;
-        let opening = match self.settler.options.prefetch_count() {
-            1 => self.stream(&channel).await,
-            _ => self.single(&channel).await,
+        let options = &self.settler.options;
+        let opening = if options.keeps_order() || options.prefetch_count() == 1 {
+            self.stream(&channel).await
+        } else {
+            self.single(&channel).await
         };
         // Any other failure may be that of a message, which must not keep a service from starting.
         if let Err(error) = &opening
@@ -61,7 +62,7 @@ impl Duty for Consuming {
                 error,
             ));
         }
-        self.is_up.store(true, Ordering::Release);
+        *lock(&self.problem) = None;
         Ok((link, channel, opening))
     }
 
@@ -83,8 +84,8 @@ impl Duty for Consuming {
         )))
     }
 
-    fn went_down(&self, _: &Error) {
-        self.is_up.store(false, Ordering::Release);
+    fn went_down(&self, why: &Error) {
+        *lock(&self.problem) = Some(why.to_string());
     }
 }
 
@@ -93,12 +94,16 @@ impl Consuming {
         Self {
             settler,
             patterns,
-            is_up: AtomicBool::new(false),
+            problem: Mutex::new(Some("the consumer has not started".to_owned())),
         }
     }
 
     pub(super) fn is_up(&self) -> bool {
-        self.is_up.load(Ordering::Acquire)
+        lock(&self.problem).is_none()
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        lock(&self.problem).clone()
     }
 
     async fn consume(&self, link: &Link, channel: &Channel, opening: Opening) -> lapin::Result<()> {
@@ -136,9 +141,9 @@ impl Consuming {
                 Opening::Single(delivery) => *delivery,
                 Opening::Stream(consumer) => return Ok(consumer),
             };
-            let returns: u64 = number(&delivery, DELIVERY_COUNT).unwrap_or(0);
+            let was_suspect: bool = is_suspect(&delivery);
             self.settler.settle(channel, vec![delivery]).await?;
-            next = if returns >= SUSPECT_RETURNS && !self.settler.stopping.is_cancelled() {
+            next = if was_suspect && !self.settler.stopping.is_cancelled() {
                 self.single(channel).await?
             } else {
                 self.stream(channel).await?

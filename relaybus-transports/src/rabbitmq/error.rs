@@ -30,7 +30,7 @@ pub(super) fn cannot(what: &str, error: &lapin::Error) -> Error {
             "check the username, the password and the user's permissions in the virtual host"
         }
         Some(PRECONDITION_FAILED) => {
-            "it already exists with different options, and the transport never alters it; use the same options or a different name"
+            "it already exists with different options, and the transport never alters it; use the same options or a different name, or consume it as it is with `existing_queue`"
         }
         _ => return unavailable(format!("cannot {what} ({error})")),
     };

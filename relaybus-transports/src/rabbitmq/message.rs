@@ -14,7 +14,7 @@ use super::error::limit_exceeded;
 const PERSISTENT: u8 = 2;
 /// On a copy: the routing key that the message came with at first.
 pub(super) const ROUTING_KEY: &str = "x-relaybus-routing-key";
-pub(super) const DELIVERY_COUNT: &str = "x-delivery-count";
+const DELIVERY_COUNT: &str = "x-delivery-count";
 /// What a queue counts on a message. It differs between deliveries, so no codec sees it.
 pub(super) const COUNTERS: [&str; 2] = [DELIVERY_COUNT, "x-acquired-count"];
 /// Room in the frame of the headers for the properties, and for what the broker adds on the way.
@@ -145,6 +145,11 @@ pub(super) fn routing_key(delivery: &Delivery) -> &str {
     let noted = header(delivery, ROUTING_KEY).and_then(AMQPValue::as_long_string);
     let noted = noted.and_then(|key| str::from_utf8(key.as_bytes()).ok());
     noted.unwrap_or(delivery.routing_key.as_str())
+}
+
+/// Whether a message has come back so often that it may be what ends its consumers. Once is any restart of a service.
+pub(super) fn is_suspect(delivery: &Delivery) -> bool {
+    number::<u64>(delivery, DELIVERY_COUNT) >= Some(2)
 }
 
 /// A header that is a whole number, of whatever width.

@@ -11,12 +11,14 @@
 //! ```
 //!
 //! The transport uses one topic exchange. When sending, a destination is a routing key. When subscribing, it is a
-//! binding pattern such as `orders.*`. Events keep their order only with [`RabbitMqOptions::ordered`].
+//! binding pattern such as `orders.*`. Events keep their order only with
+//! [`RabbitMqOptions::ordered_batches`] or [`RabbitMqOptions::ordered`].
 //!
 //! The transport opens separate connections for publishing and consuming. A broker that is low on memory or disk
 //! space blocks every connection that publishes, and consumers must keep running to drain its queues. Each
 //! connection reconnects independently when it is lost.
 
+mod channels;
 mod connection;
 mod consume;
 mod copy_headers;
@@ -32,6 +34,7 @@ mod topology;
 mod transport;
 mod writer;
 
+pub use crate::shared::backoff::Jitter;
 /// The `lapin` AMQP client, re-exported so that the application can use the same version for its own work with the
 /// broker.
 pub use lapin;

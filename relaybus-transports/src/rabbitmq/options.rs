@@ -10,7 +10,11 @@ use relaybus::{Error, Result};
 
 use super::connection::{Endpoint, Url};
 use super::retry_queues::Tiers;
-use crate::shared::backoff::Backoff;
+use crate::shared::backoff::{Backoff, Jitter};
+
+/// The default prefetch, and the fixed one of `ordered_batches`. Members with different values would break the order,
+/// so a release that changes it must also change the queue's marker in `topology.rs`.
+const PREFETCH: u16 = 500;
 
 /// The settings of a [`RabbitMqTransport`](super::RabbitMqTransport).
 #[derive(Clone)]
@@ -26,9 +30,11 @@ pub struct RabbitMqOptions {
     pub(super) dead_letter_queue: Option<String>,
     pub(super) codec: Arc<dyn Codec>,
     pub(super) ordered: bool,
+    pub(super) ordered_batches: bool,
+    pub(super) is_existing_queue: bool,
     pub(super) prefetch: Option<u16>,
     pub(super) batch_size: usize,
-    pub(super) delivery_limit: u32,
+    pub(super) delivery_limit: Option<u32>,
     pub(super) store_attempts: u32,
     pub(super) store_backoff: Backoff,
     pub(super) tiers: Tiers,
@@ -51,8 +57,8 @@ impl RabbitMqOptions {
         self
     }
 
-    /// Sets the name of the durable topic exchange. The transport declares it if it does not exist. Defaults to
-    /// `relaybus`.
+    /// Sets the name of the durable topic exchange. The transport declares it if it does not exist, and otherwise
+    /// uses it whatever its type is. Defaults to `relaybus`.
     pub fn exchange(mut self, exchange: impl Into<String>) -> Self {
         self.exchange = exchange.into();
         self
@@ -75,6 +81,16 @@ impl RabbitMqOptions {
     pub fn queue(mut self, queue: impl Into<String>) -> Self {
         self.queue = Some(queue.into());
         self
+    }
+
+    /// Consumes a queue that somebody else has declared, whatever its type and arguments are.
+    ///
+    /// The transport neither declares nor binds this queue, so the destinations in `receive_from` have no effect. It
+    /// uses no retry queues: a message that cannot be stored waits in memory. The queue's own arguments decide what
+    /// the broker does with a message that is redelivered too often, and `delivery_limit` has no effect.
+    pub fn existing_queue(mut self, queue: impl Into<String>) -> Self {
+        self.is_existing_queue = true;
+        self.queue(queue)
     }
 
     /// Sets the name of the dead-letter exchange, which is a direct exchange. Defaults to `<exchange>.dead`.
@@ -110,6 +126,17 @@ impl RabbitMqOptions {
         self
     }
 
+    /// Like [`ordered`](Self::ordered), but the active member receives and stores messages in batches, which is much
+    /// faster. Defaults to `false`.
+    ///
+    /// The order survives a failover only if all members have the same prefetch, so the prefetch is fixed at 500. The
+    /// queue is marked as batched, and the broker rejects a member that declares it without this option. You cannot
+    /// change this option for an existing queue.
+    pub fn ordered_batches(mut self, ordered: bool) -> Self {
+        self.ordered_batches = ordered;
+        self
+    }
+
     /// Sets the maximum number of unacknowledged messages that the consumer holds. Defaults to 500, or to 1 if the
     /// `ordered` option is enabled.
     pub fn prefetch(mut self, messages: u16) -> Self {
@@ -124,10 +151,10 @@ impl RabbitMqOptions {
     }
 
     /// Sets how many times the broker redelivers a message whose consumer crashed or disconnected without
-    /// acknowledging it. After that, the broker dead-letters the message. Defaults to 10. You cannot change this
-    /// option for an existing queue.
+    /// acknowledging it. After that, the broker dead-letters the message. Defaults to 10, or to 100 with
+    /// `ordered_batches`. You cannot change this option for an existing queue.
     pub fn delivery_limit(mut self, returns: u32) -> Self {
-        self.delivery_limit = returns;
+        self.delivery_limit = Some(returns);
         self
     }
 
@@ -138,18 +165,44 @@ impl RabbitMqOptions {
         self
     }
 
-    /// Sets the initial and maximum delay between attempts to store a batch. The delay doubles after each attempt.
-    /// Defaults to 200 ms and 5 s.
+    /// Sets the initial and maximum delay between attempts to store a batch. By default, it doubles after each
+    /// attempt. Defaults to 200 ms and 5 s.
     pub fn store_backoff(mut self, initial: Duration, max: Duration) -> Self {
-        self.store_backoff = Backoff::new(initial, max);
+        (self.store_backoff.next, self.store_backoff.max) = (initial, max);
+        self
+    }
+
+    /// Sets the factor by which the [`store_backoff`](Self::store_backoff) grows. Defaults to 2.
+    pub fn store_factor(mut self, factor: f64) -> Self {
+        self.store_backoff.factor = factor;
+        self
+    }
+
+    /// Sets the jitter of the [`store_backoff`](Self::store_backoff). Defaults to [`Jitter::Equal`].
+    pub fn store_jitter(mut self, jitter: Jitter) -> Self {
+        self.store_backoff.jitter = jitter;
         self
     }
 
     /// Sets the initial and maximum delay between redeliveries of a received message that could not be stored in the
-    /// database. The delay doubles each time. Unless the `ordered` option is enabled, messages wait in retry queues on
+    /// database. By default, it doubles each time. Unless the `ordered` option is enabled, messages wait in retry queues on
     /// the broker, with one queue for each delay. Defaults to 2 s and 5 min.
     pub fn redelivery_backoff(mut self, initial: Duration, max: Duration) -> Self {
-        self.tiers = Tiers::new(initial, max);
+        (self.tiers.0.next, self.tiers.0.max) = (initial, max);
+        self
+    }
+
+    /// Sets the factor by which the [`redelivery_backoff`](Self::redelivery_backoff) grows. A smaller factor needs
+    /// more retry queues, of which there can be 40. Defaults to 2.
+    pub fn redelivery_factor(mut self, factor: f64) -> Self {
+        self.tiers.0.factor = factor;
+        self
+    }
+
+    /// Sets the jitter of the [`redelivery_backoff`](Self::redelivery_backoff). The result is rounded to the delay of
+    /// a retry queue. Defaults to [`Jitter::Equal`].
+    pub fn redelivery_jitter(mut self, jitter: Jitter) -> Self {
+        self.tiers.0.jitter = jitter;
         self
     }
 
@@ -167,10 +220,22 @@ impl RabbitMqOptions {
         self
     }
 
-    /// Sets the initial and maximum delay between connection attempts. The delay doubles after each attempt.
-    /// Defaults to 500 ms and 30 s.
+    /// Sets the initial and maximum delay between connection attempts. By default, it doubles after each
+    /// attempt. Defaults to 500 ms and 30 s.
     pub fn reconnect_backoff(mut self, initial: Duration, max: Duration) -> Self {
-        self.reconnect_backoff = Backoff::new(initial, max);
+        (self.reconnect_backoff.next, self.reconnect_backoff.max) = (initial, max);
+        self
+    }
+
+    /// Sets the factor by which the [`reconnect_backoff`](Self::reconnect_backoff) grows. Defaults to 2.
+    pub fn reconnect_factor(mut self, factor: f64) -> Self {
+        self.reconnect_backoff.factor = factor;
+        self
+    }
+
+    /// Sets the jitter of the [`reconnect_backoff`](Self::reconnect_backoff). Defaults to [`Jitter::Equal`].
+    pub fn reconnect_jitter(mut self, jitter: Jitter) -> Self {
+        self.reconnect_backoff.jitter = jitter;
         self
     }
 
@@ -204,6 +269,9 @@ impl RabbitMqOptions {
     }
 
     /// Sets the timeout for one attempt to connect and to declare the exchanges and queues. Defaults to 30 s.
+    ///
+    /// With [`builder_with`](super::RabbitMqTransport::builder_with), startup makes further attempts within this time,
+    /// and one node may take a quarter of it to accept the connection.
     pub fn startup_timeout(mut self, timeout: Duration) -> Self {
         self.startup_timeout = timeout;
         self
@@ -261,12 +329,17 @@ impl RabbitMqOptions {
             dead_letter_queue: None,
             codec: Arc::new(CloudEvents::Binary),
             ordered: false,
+            ordered_batches: false,
+            is_existing_queue: false,
             prefetch: None,
             batch_size: 250,
-            delivery_limit: 10,
+            delivery_limit: None,
             store_attempts: 3,
             store_backoff: Backoff::new(Duration::from_millis(200), Duration::from_secs(5)),
-            tiers: Tiers::new(Duration::from_secs(2), Duration::from_secs(300)),
+            tiers: Tiers(Backoff::new(
+                Duration::from_secs(2),
+                Duration::from_secs(300),
+            )),
             max_age: Duration::from_secs(3600),
             reconnect: true,
             reconnect_backoff: Backoff::new(Duration::from_millis(500), Duration::from_secs(30)),
@@ -280,8 +353,20 @@ impl RabbitMqOptions {
         }
     }
 
+    pub(super) fn keeps_order(&self) -> bool {
+        self.ordered || self.ordered_batches
+    }
+
     pub(super) fn prefetch_count(&self) -> u16 {
-        self.prefetch.unwrap_or(if self.ordered { 1 } else { 500 })
+        let takes_one: bool = self.ordered && !self.ordered_batches;
+        self.prefetch
+            .unwrap_or(if takes_one { 1 } else { PREFETCH })
+    }
+
+    /// The end of a batched consumer counts against a whole prefetch, so that mode tolerates more of them.
+    pub(super) fn returns_allowed(&self) -> u32 {
+        self.delivery_limit
+            .unwrap_or(if self.ordered_batches { 100 } else { 10 })
     }
 
     pub(super) fn check(&self) -> Result<()> {
@@ -294,7 +379,7 @@ impl RabbitMqOptions {
             ("group", self.group.as_deref() == Some("")),
             ("prefetch", self.prefetch == Some(0)),
             ("batch_size", self.batch_size == 0),
-            ("delivery_limit", self.delivery_limit == 0),
+            ("delivery_limit", self.delivery_limit == Some(0)),
             ("store_attempts", self.store_attempts == 0),
             ("max_message_size", self.max_message_size == 0),
             ("redeclare_interval", self.redeclare_interval.is_zero()),
@@ -306,9 +391,14 @@ impl RabbitMqOptions {
                 "`{option}` of the RabbitMQ transport is zero or empty: set a value, or omit the option to use its default"
             )));
         }
-        if self.ordered && self.prefetch_count() > 1 {
+        if self.ordered_batches && (self.prefetch.is_some() || self.is_existing_queue) {
             return Err(Error::configuration(
-                "`ordered` requires a `prefetch` of 1, because the broker may redeliver several messages in a different order: remove the `prefetch` option",
+                "`ordered_batches` keeps the order only if all members have the same prefetch, which it ensures with a queue of its own: remove the options `prefetch` and `existing_queue`",
+            ));
+        }
+        if self.ordered && self.prefetch > Some(1) {
+            return Err(Error::configuration(
+                "`ordered` requires a `prefetch` of 1, because the broker may redeliver several messages in a different order: remove the `prefetch` option, and use `ordered_batches` for more throughput",
             ));
         }
         if !self.reconnect && !self.fail_on_connect_error {
@@ -328,7 +418,7 @@ impl fmt::Debug for RabbitMqOptions {
             .field("exchange", &self.exchange)
             .field("group", &self.group)
             .field("queue", &self.queue)
-            .field("ordered", &self.ordered)
+            .field("ordered", &self.keeps_order())
             .finish_non_exhaustive()
     }
 }

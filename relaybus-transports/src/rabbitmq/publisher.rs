@@ -11,7 +11,8 @@ use relaybus::{Error, Result};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::connection::Link;
+use super::channels::Channels;
+use super::connection::{Link, close_channel};
 use super::error::{cannot, unavailable};
 use super::message::Outgoing;
 use super::options::RabbitMqOptions;
@@ -22,7 +23,7 @@ use crate::shared::background::{lock, spawn};
 
 /// Runs that wait for a writer; further senders wait for room.
 const WAITING_RUNS: usize = 1024;
-/// Brokers limit the channels of a connection. Beyond this a writer ends for each that begins.
+/// Beyond this number, a writer ends for each that begins.
 const MAX_WRITERS: usize = 100;
 
 /// The publishing side of a transport, across its connections.
@@ -54,10 +55,12 @@ impl Duty for Publishing {
 
     async fn prepare(&self, link: Link) -> Result<Owned> {
         let declared = channel_to(&link, &self.exchange, ExchangeKind::Topic).await;
-        declared.map_err(|error| {
+        let channel = declared.map_err(|error| {
             cannot(&format!("declare the exchange `{}`", self.exchange), &error)
         })?;
+        close_channel(&channel).await;
         let publisher = Arc::new(Publisher {
+            channels: Arc::new(Channels::new(link.channel_max())),
             link: Arc::new(link),
             exchange: self.exchange.clone(),
             patience: self.options.publish_timeout,
@@ -91,6 +94,7 @@ impl Drop for Owned {
 /// One connection and its writers.
 pub(super) struct Publisher {
     pub(super) link: Arc<Link>,
+    channels: Arc<Channels>,
     exchange: ShortString,
     patience: Duration,
     writers: Mutex<HashMap<Address, mpsc::Sender<Run>>>,
@@ -143,6 +147,7 @@ impl Publisher {
         let (sender, runs) = mpsc::channel(WAITING_RUNS);
         let writer = Writer {
             link: self.link.clone(),
+            channels: self.channels.clone(),
             address: to.clone(),
             declares: to.exchange == self.exchange,
             patience: self.patience,

@@ -4,6 +4,7 @@
 //! restore a consumer that the broker has cancelled.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use relaybus::{Error, Result};
 use tokio_util::sync::CancellationToken;
@@ -34,7 +35,7 @@ pub(super) async fn start<D: Duty>(
     options: Arc<RabbitMqOptions>,
     stopping: CancellationToken,
 ) -> Result<impl Future<Output = ()> + Send> {
-    match open(&*duty, &options).await {
+    match open_first(&*duty, &options).await {
         Err(error)
             if options.fail_on_connect_error || matches!(error, Error::Configuration { .. }) =>
         {
@@ -42,6 +43,30 @@ pub(super) async fn start<D: Duty>(
         }
         first => Ok(async move { keep(&*duty, &options, &stopping, first).await }),
     }
+}
+
+/// With a function for the URL, one node that is down must not fail the start.
+async fn open_first<D: Duty>(duty: &D, options: &RabbitMqOptions) -> Result<D::Session> {
+    if !options.endpoint.may_vary() || !options.fail_on_connect_error {
+        return open(duty, options).await;
+    }
+    let mut last: Error = silent(options);
+    let attempts = async {
+        let mut backoff = options.reconnect_backoff;
+        loop {
+            match open(duty, options).await {
+                Err(error) if error.is_retryable() => {
+                    tracing::warn!(transport = options.name, role = D::ROLE, %error, "not connected to RabbitMQ: retrying");
+                    last = error;
+                }
+                opened => return opened,
+            }
+            pause(backoff.next_wait().min(options.startup_timeout / 16)).await;
+        }
+    };
+    within(options.startup_timeout, attempts)
+        .await
+        .unwrap_or(Err(last))
 }
 
 async fn keep<D: Duty>(
@@ -84,14 +109,24 @@ async fn keep<D: Duty>(
 
 async fn open<D: Duty>(duty: &D, options: &RabbitMqOptions) -> Result<D::Session> {
     let name = format!("relaybus {} {}", options.name, D::ROLE);
+    let limit: Duration = options.startup_timeout;
+    let per_node: Duration = if options.endpoint.may_vary() {
+        limit / 4
+    } else {
+        limit
+    };
     let opening = async {
-        duty.prepare(Link::open(&options.endpoint, name).await?)
+        duty.prepare(Link::open(&options.endpoint, name, per_node).await?)
             .await
     };
-    let limit = options.startup_timeout;
-    within(limit, Box::pin(opening)).await.unwrap_or_else(|| {
-        Err(unavailable(format!(
-            "RabbitMQ did not respond within {limit:?}: check its address, or raise `startup_timeout`"
-        )))
-    })
+    within(limit, Box::pin(opening))
+        .await
+        .unwrap_or_else(|| Err(silent(options)))
+}
+
+fn silent(options: &RabbitMqOptions) -> Error {
+    let limit: Duration = options.startup_timeout;
+    unavailable(format!(
+        "RabbitMQ did not respond within {limit:?}: check its address, or raise `startup_timeout`"
+    ))
 }

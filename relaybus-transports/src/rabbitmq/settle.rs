@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::copy_headers;
 use super::error::{MALFORMED, unavailable};
-use super::message::{Outgoing, incoming, routing_key};
+use super::message::{Outgoing, incoming, is_suspect, routing_key};
 use super::options::RabbitMqOptions;
 use super::publisher::Publishing;
 use super::send::outcome;
@@ -52,7 +52,43 @@ pub(super) struct Settler {
 
 impl Settler {
     /// Leaves messages unsettled only when the transport stops or the channel has ended.
-    pub(super) async fn settle(
+    pub(super) async fn settle(&self, channel: &Channel, held: Vec<Delivery>) -> lapin::Result<()> {
+        if !self.options.keeps_order() || held.len() == 1 {
+            return self.settle_together(channel, held).await;
+        }
+        if !held.iter().any(is_suspect)
+            && let Ok(invalid) = self.decode(&held).store(&self.inbox).await
+        {
+            return self.finish(channel, held, &invalid).await;
+        }
+        // Only the first message waits and ages, as with a prefetch of 1.
+        for delivery in held {
+            if self.stopping.is_cancelled() || !channel.status().connected() {
+                break;
+            }
+            self.settle_together(channel, vec![delivery]).await?;
+        }
+        Ok(())
+    }
+
+    /// Dead-letters the invalid messages of a stored batch, and acknowledges the others.
+    async fn finish(
+        &self,
+        channel: &Channel,
+        held: Vec<Delivery>,
+        invalid: &[Invalid],
+    ) -> lapin::Result<()> {
+        match self.bury_among(channel, held, invalid).await?.last() {
+            Some(last) => {
+                channel
+                    .basic_ack(last.delivery_tag, BasicAckOptions { multiple: true })
+                    .await
+            }
+            None => Ok(()),
+        }
+    }
+
+    async fn settle_together(
         &self,
         channel: &Channel,
         mut held: Vec<Delivery>,
@@ -63,12 +99,7 @@ impl Settler {
             let error = match self.store(channel, &batch).await {
                 None => return Ok(()),
                 Some(Ok(invalid)) => {
-                    let stored = self.bury_among(channel, held, &invalid).await?;
-                    if let Some(last) = stored.last() {
-                        channel
-                            .basic_ack(last.delivery_tag, BasicAckOptions { multiple: true })
-                            .await?;
-                    }
+                    self.finish(channel, held, &invalid).await?;
                     break;
                 }
                 Some(Err(error)) => error,
@@ -237,16 +268,29 @@ impl Settler {
             "dead-lettering a received message"
         );
         let properties = copy_headers::for_dead_letters(delivery, why);
-        let Err(error) = self
-            .copy(&self.topology.dead_exchange, queue, properties, delivery)
+        let mut backoff = self.options.store_backoff;
+        while let Err(error) = self
+            .copy(
+                &self.topology.dead_exchange,
+                queue,
+                properties.clone(),
+                delivery,
+            )
             .await
-        else {
-            return acknowledge(channel, delivery).await;
-        };
-        tracing::warn!(transport, %error, "could not copy a message to the dead-letter exchange: rejecting it, so the broker dead-letters it without the failure reason");
-        channel
-            .basic_reject(delivery.delivery_tag, BasicRejectOptions { requeue: false })
-            .await
+        {
+            if self.topology.dead_letters_rejected_messages() {
+                tracing::warn!(transport, %error, "could not copy a message to the dead-letter exchange: rejecting it, so the broker dead-letters it without the failure reason");
+                return channel
+                    .basic_reject(delivery.delivery_tag, BasicRejectOptions { requeue: false })
+                    .await;
+            }
+            tracing::warn!(transport, %error, "could not copy a message to the dead-letter exchange: retrying");
+            if self.wait(channel, backoff.next_wait()).await.is_none() {
+                // The error prevents the acknowledgement of the batch, which would cover this message.
+                return Err(std::io::Error::other(error.to_string()).into());
+            }
+        }
+        acknowledge(channel, delivery).await
     }
 
     async fn copy(

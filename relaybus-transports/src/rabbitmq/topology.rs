@@ -1,21 +1,31 @@
 //! The exchanges, queues and bindings that the transport declares. It alters and removes none.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use lapin::options::{ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{Channel, ExchangeKind};
 use relaybus::{Error, Result};
 
 use super::connection::Link;
-use super::error::{ACCESS_REFUSED, PRECONDITION_FAILED, cannot, reply_code};
+use super::error::{ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED, cannot, reply_code};
 use super::message::{short, text};
 use super::options::RabbitMqOptions;
+
+/// Marks the queue of `ordered_batches`, as a limit that no queue reaches. The broker compares only arguments that it
+/// knows, and rejects a member that declares the queue without this one.
+const BATCHES_MARKER: (&str, i64) = ("x-max-length-bytes", (1 << 53) - 1);
 
 /// What a subscription needs at the broker.
 #[derive(Clone)]
 pub(super) struct Topology {
     exchange: ShortString,
     pub(super) queue: ShortString,
-    arguments: FieldTable,
+    /// `None` for a queue that somebody else declares and binds.
+    arguments: Option<FieldTable>,
+    /// Whether the broker has confirmed that the queue has these arguments. Clones share it.
+    is_verified: Arc<AtomicBool>,
     pub(super) dead_exchange: ShortString,
     dead_queue: ShortString,
     /// With their delays in milliseconds.
@@ -44,12 +54,18 @@ impl Topology {
             )));
         }
         let mut arguments = passing_on(dead_exchange.as_str(), &queue);
-        let limit = AMQPValue::LongLongInt(options.delivery_limit.into());
+        let limit = AMQPValue::LongLongInt(options.returns_allowed().into());
         arguments.insert("x-delivery-limit".into(), limit);
         let mut retry_queues = Vec::new();
-        if options.ordered {
+        if options.ordered_batches {
+            arguments.insert(
+                BATCHES_MARKER.0.into(),
+                AMQPValue::LongLongInt(BATCHES_MARKER.1),
+            );
+        }
+        if options.keeps_order() {
             arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(true));
-        } else {
+        } else if !options.is_existing_queue {
             for delay in options.tiers.all() {
                 retry_queues.push((delay, name(&format!("{queue}.retry.{delay}"))?));
             }
@@ -57,7 +73,8 @@ impl Topology {
         Ok(Some(Self {
             exchange,
             queue,
-            arguments,
+            arguments: (!options.is_existing_queue).then_some(arguments),
+            is_verified: Arc::default(),
             dead_exchange,
             dead_queue,
             retry_queues,
@@ -70,40 +87,65 @@ impl Topology {
         tier.map(|(_, queue)| queue)
     }
 
-    /// Declares everything, on a new channel. Messages come last, when they have somewhere to go.
-    pub(super) async fn declare(&self, link: &Link, patterns: &[ShortString]) -> Result<Channel> {
-        let declaring = async {
-            self.declare_dead_letters(link).await?;
-            let channel = channel_to(link, &self.exchange, ExchangeKind::Topic).await?;
-            bind(&channel, &self.dead_queue, &self.dead_exchange, &self.queue).await?;
-            declare_queue(&channel, &self.queue, self.arguments.clone()).await?;
-            for (delay, queue) in &self.retry_queues {
-                let mut arguments = passing_on("", &self.queue);
-                arguments.insert(
-                    "x-message-ttl".into(),
-                    AMQPValue::LongLongInt(delay.cast_signed()),
-                );
-                declare_queue(&channel, queue, arguments).await?;
-            }
-            for pattern in patterns {
-                bind(&channel, &self.queue, &self.exchange, pattern).await?;
-            }
-            Ok(channel)
-        };
-        let declared = declaring.await;
-        declared.map_err(|error| cannot(&format!("declare the queue `{}`", self.queue), &error))
+    /// Whether it is certain that the broker moves a rejected message to the dead letters instead of dropping it.
+    pub(super) fn dead_letters_rejected_messages(&self) -> bool {
+        self.is_verified.load(Relaxed)
     }
 
-    async fn declare_dead_letters(&self, link: &Link) -> lapin::Result<()> {
-        let channel = channel_to(link, &self.dead_exchange, ExchangeKind::Direct).await?;
+    /// Declares everything, and returns a new channel. Messages come last, when they have somewhere to go.
+    pub(super) async fn declare(&self, link: &Link, patterns: &[ShortString]) -> Result<Channel> {
+        self.declare_all(link, patterns).await.map_err(|error| {
+            let queue: &ShortString = &self.queue;
+            match reply_code(&error) {
+                Some(NOT_FOUND) if self.arguments.is_none() => Error::configuration(format!(
+                    "the queue `{queue}` does not exist ({error}): create it, or use `queue` instead of `existing_queue`"
+                )),
+                Some(PRECONDITION_FAILED) if error.to_string().contains(BATCHES_MARKER.0) => Error::configuration(format!(
+                    "the queue `{queue}` was declared with another setting of `ordered_batches` ({error}): all members of a group need the same setting; to change it, use a new `group`"
+                )),
+                _ => cannot(&format!("declare the queue `{queue}`"), &error),
+            }
+        })
+    }
+
+    async fn declare_all(&self, link: &Link, patterns: &[ShortString]) -> lapin::Result<Channel> {
+        let mut channel: Channel = self.declare_dead_letters(link).await?;
+        let Some(arguments) = &self.arguments else {
+            find_queue(&channel, &self.queue).await?;
+            return Ok(channel);
+        };
+        channel_to(link, &self.exchange, ExchangeKind::Topic).await?;
+        let is_verified: bool =
+            ensure_queue(link, &mut channel, &self.queue, arguments.clone()).await?;
+        self.is_verified.store(is_verified, Relaxed);
+        for (delay, queue) in &self.retry_queues {
+            let mut arguments = passing_on("", &self.queue);
+            arguments.insert(
+                "x-message-ttl".into(),
+                AMQPValue::LongLongInt(delay.cast_signed()),
+            );
+            ensure_queue(link, &mut channel, queue, arguments).await?;
+        }
+        for pattern in patterns {
+            bind(&channel, &self.queue, &self.exchange, pattern).await?;
+        }
+        Ok(channel)
+    }
+
+    async fn declare_dead_letters(&self, link: &Link) -> lapin::Result<Channel> {
+        let mut channel = channel_to(link, &self.dead_exchange, ExchangeKind::Direct).await?;
         // Without a limit of its own, RabbitMQ 4 drops a dead letter that was looked at twenty times.
         let mut arguments = FieldTable::default();
         arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
-        match declare_queue(&channel, &self.dead_queue, arguments).await {
+        match ensure_queue(link, &mut channel, &self.dead_queue, arguments).await {
             // It exists with arguments of its owner's choice.
-            Err(error) if reply_code(&error) == Some(PRECONDITION_FAILED) => Ok(()),
-            declared => declared,
+            Err(error) if reply_code(&error) == Some(PRECONDITION_FAILED) => {
+                channel = link.channel().await?
+            }
+            declared => drop(declared?),
         }
+        bind(&channel, &self.dead_queue, &self.dead_exchange, &self.queue).await?;
+        Ok(channel)
     }
 }
 
@@ -117,7 +159,7 @@ pub(super) fn name(name: &str) -> Result<ShortString> {
     })
 }
 
-/// A new channel, once the exchange exists. A user who may not declare it can use one that is there.
+/// A new channel, once the exchange exists. One that is there is used however its owner declared it.
 pub(super) async fn channel_to(
     link: &Link,
     exchange: &ShortString,
@@ -138,11 +180,11 @@ pub(super) async fn channel_to(
             Ok(channel)
         }
     };
-    match declare(false).await {
-        Err(error) if reply_code(&error) == Some(ACCESS_REFUSED) => {
-            declare(true).await.or(Err(error))
+    match declare(true).await {
+        Err(error) if matches!(reply_code(&error), Some(NOT_FOUND | ACCESS_REFUSED)) => {
+            declare(false).await
         }
-        declared => declared,
+        found => found,
     }
 }
 
@@ -160,18 +202,43 @@ fn passing_on(exchange: &str, routing_key: &ShortString) -> FieldTable {
     arguments
 }
 
-async fn declare_queue(
-    channel: &Channel,
+/// Declares a queue, or finds it if the user may not declare it. Returns whether the broker has checked the arguments.
+/// A refusal closes `channel`, which is then replaced.
+async fn ensure_queue(
+    link: &Link,
+    channel: &mut Channel,
     queue: &ShortString,
     mut arguments: FieldTable,
-) -> lapin::Result<()> {
+) -> lapin::Result<bool> {
     arguments.insert("x-queue-type".into(), text("quorum"));
     let options = QueueDeclareOptions {
         durable: true,
         ..Default::default()
     };
-    let declared = channel.queue_declare(queue.clone(), options, arguments);
-    declared.await.map(drop)
+    match channel
+        .queue_declare(queue.clone(), options, arguments)
+        .await
+    {
+        Err(refusal) if reply_code(&refusal) == Some(ACCESS_REFUSED) => {
+            *channel = link.channel().await?;
+            find_queue(channel, queue)
+                .await
+                .map(|()| false)
+                .or(Err(refusal))
+        }
+        declared => declared.map(|_| true),
+    }
+}
+
+async fn find_queue(channel: &Channel, queue: &ShortString) -> lapin::Result<()> {
+    let options = QueueDeclareOptions {
+        passive: true,
+        ..Default::default()
+    };
+    channel
+        .queue_declare(queue.clone(), options, FieldTable::default())
+        .await
+        .map(drop)
 }
 
 async fn bind(

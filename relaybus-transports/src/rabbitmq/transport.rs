@@ -116,7 +116,7 @@ impl Transport for RabbitMqTransport {
 
     /// The broker goes on behind a message that it returns or rejects, so a run can lose its order.
     fn takes_runs(&self) -> bool {
-        !self.0.options.ordered
+        !self.0.options.keeps_order()
     }
 
     fn publish<'a>(&'a self, request: SendRequest<'a>) -> BoxFuture<'a, Result<()>> {
@@ -155,6 +155,18 @@ impl Transport for RabbitMqTransport {
         let can_send =
             self.is_connected() && !self.0.is_blocked() && !self.0.stopping.is_cancelled();
         can_send && (self.is_consuming() || !self.0.consuming.initialized())
+    }
+
+    fn problem(&self) -> Option<String> {
+        if let Err(error) = self.0.publishing.current() {
+            return Some(error.to_string());
+        }
+        if self.0.is_blocked() {
+            return Some(
+                "RabbitMQ is low on memory or disk space and blocks publishers".to_owned(),
+            );
+        }
+        self.0.consuming.get()?.problem()
     }
 
     fn close(&self) -> BoxFuture<'_, Result<()>> {

@@ -21,7 +21,8 @@ use lapin::{Channel, Confirmation, ExchangeKind};
 use relaybus::clock::{Clock, SystemClock};
 use tokio::sync::{mpsc, oneshot};
 
-use super::connection::Link;
+use super::channels::Channels;
+use super::connection::{Link, close_channel};
 use super::message::Outgoing;
 use super::topology::channel_to;
 use crate::shared::background::within;
@@ -56,6 +57,7 @@ pub(super) type Run = Vec<(Outgoing, oneshot::Sender<Answer>)>;
 
 pub(super) struct Writer {
     pub(super) link: Arc<Link>,
+    pub(super) channels: Arc<Channels>,
     pub(super) address: Address,
     /// Whether the exchange is the one of events, which a new channel declares: it may have been deleted.
     pub(super) declares: bool,
@@ -75,8 +77,13 @@ impl Writer {
     /// Writes runs until nobody can hand one in, on a new channel whenever one has ended.
     pub(super) async fn work(self, mut runs: mpsc::Receiver<Run>) {
         while let Some(run) = runs.recv().await {
+            let _reserved = self.channels.reserve().await;
             match self.open().await {
-                Ok(channel) => self.serve(&Arc::new(channel), run, &mut runs).await,
+                Ok(channel) => {
+                    let channel: Arc<Channel> = Arc::new(channel);
+                    self.serve(&channel, run, &mut runs).await;
+                    close_channel(&channel).await;
+                }
                 Err(error) => {
                     let waiting = std::iter::from_fn(|| runs.try_recv().ok()).flatten();
                     for (_, answer) in run.into_iter().chain(waiting) {
@@ -102,15 +109,23 @@ impl Writer {
     async fn serve(&self, channel: &Arc<Channel>, first: Run, runs: &mut mpsc::Receiver<Run>) {
         let mut flight = VecDeque::new();
         self.write(channel, first, &mut flight);
+        let mut takes_runs: bool = true;
         let end = loop {
-            let has_room = flight.len() < MAX_IN_FLIGHT;
+            let (is_idle, has_room) = (flight.is_empty(), flight.len() < MAX_IN_FLIGHT);
             tokio::select! {
                 biased;
                 Some(confirm) = self.oldest(&mut flight) => match confirm {
-                    Ok(confirm) => answer_oldest(&mut flight, confirm),
+                    Ok(confirm) => {
+                        answer_oldest(&mut flight, confirm);
+                        takes_runs = takes_runs && !self.channels.take_request();
+                    }
                     Err(end) => break end,
                 },
-                Some(run) = runs.recv(), if has_room => self.write(channel, run, &mut flight),
+                run = runs.recv(), if takes_runs && has_room => match run {
+                    Some(run) => self.write(channel, run, &mut flight),
+                    None => takes_runs = false,
+                },
+                () = self.channels.requested(), if takes_runs && is_idle => return,
                 else => return,
             }
         };

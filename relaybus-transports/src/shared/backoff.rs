@@ -1,19 +1,43 @@
-//! Waits between attempts: doubled each time, capped, and spread so that replicas do not return together.
+//! Waits between attempts: growing, capped, and spread so that replicas do not return together.
 
 use std::time::Duration;
 
 use relaybus::{Error, Result};
 
+/// How much of a backoff delay is left to chance, so that replicas do not retry at the same moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+#[cfg_attr(
+    not(feature = "rabbitmq"),
+    allow(dead_code, unreachable_pub, reason = "only RabbitMQ has the option")
+)]
+pub enum Jitter {
+    /// The delay is between half of the backoff and all of it. This is the default.
+    #[default]
+    Equal,
+    /// The delay is between zero and the backoff.
+    Full,
+    /// The delay is the backoff.
+    None,
+}
+
 /// The waits of one series of failures. Each series starts with a copy of the configured value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
-    next: Duration,
-    max: Duration,
+    pub(crate) next: Duration,
+    pub(crate) max: Duration,
+    pub(crate) factor: f64,
+    pub(crate) jitter: Jitter,
 }
 
 impl Backoff {
     pub(crate) const fn new(initial: Duration, max: Duration) -> Self {
-        Self { next: initial, max }
+        Self {
+            next: initial,
+            max,
+            factor: 2.0,
+            jitter: Jitter::Equal,
+        }
     }
 
     /// Refuses waits that would spin or shrink. `option` is the name that the user knows them by.
@@ -24,18 +48,39 @@ impl Backoff {
                 self.next, self.max
             )));
         }
+        if !(self.factor.is_finite() && self.factor >= 1.0) {
+            return Err(Error::configuration(format!(
+                "the factor of `{option}` is {}: set a finite number of at least 1",
+                self.factor
+            )));
+        }
         Ok(())
     }
 
-    /// The next wait: between half of the present step and all of it.
+    /// The step after `step`, before jitter.
+    pub(crate) fn grown(&self, step: Duration) -> Duration {
+        let grown = Duration::try_from_secs_f64(step.as_secs_f64() * self.factor);
+        grown.unwrap_or(Duration::MAX).min(self.max)
+    }
+
+    /// A random delay for `step`.
     #[allow(
         clippy::disallowed_methods,
         reason = "a real broker repeats from no seed"
     )]
+    pub(crate) fn jittered(&self, step: Duration) -> Duration {
+        let random_part: Duration = match self.jitter {
+            Jitter::Equal => step / 2,
+            Jitter::Full => step,
+            Jitter::None => Duration::ZERO,
+        };
+        step - random_part / 1000 * fastrand::u32(..=1000)
+    }
+
     pub(crate) fn next_wait(&mut self) -> Duration {
-        let step = self.next;
-        self.next = step.saturating_mul(2).min(self.max);
-        step - step / 2000 * fastrand::u32(..=1000)
+        let step: Duration = self.next;
+        self.next = self.grown(step);
+        self.jittered(step)
     }
 }
 
@@ -50,5 +95,17 @@ mod tests {
             assert!((step / 2..=step).contains(&backoff.next_wait().as_millis()));
         }
         assert!(Backoff::new(Duration::MAX, Duration::MAX).next_wait() >= Duration::MAX / 2);
+    }
+
+    #[test]
+    fn the_factor_and_the_jitter_shape_the_waits() {
+        let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+        (backoff.factor, backoff.jitter) = (3.0, Jitter::None);
+        assert_eq!(
+            [(); 4].map(|()| backoff.next_wait().as_millis()),
+            [100, 300, 900, 1000]
+        );
+        backoff.jitter = Jitter::Full;
+        assert!((0..1000).any(|_| backoff.next_wait() < Duration::from_millis(250)));
     }
 }

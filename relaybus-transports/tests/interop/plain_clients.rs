@@ -1,11 +1,11 @@
 //! Clients that know nothing of CloudEvents, and what they can write that our clients choke on.
 
 use relaybus::codec::{CloudEvents, PlainJson, fixed, from_field, from_header};
-use relaybus_testing::transport_suite::kit::{event, within};
+use relaybus_testing::transport_suite::kit::event;
 use serde_json::json;
 
 use crate::peers::{Peer, kcat, output};
-use crate::place::{PATIENCE, Place};
+use crate::place::Place;
 
 fn any_json() -> PlainJson {
     PlainJson::typed_by(fixed("order.placed.v1")).id(from_field("id"))
@@ -68,9 +68,8 @@ async fn a_kafka_header_whose_name_is_no_text_is_left_out() {
     );
 }
 
-/// The client is built without zstd.
 #[tokio::test]
-async fn compressed_records_are_read_and_those_that_cannot_be_are_not_skipped() {
+async fn records_in_every_compression_are_read() {
     let place = Place::kafka().await;
     for id in ["gzip", "snappy", "lz4", "zstd", "none"] {
         let body = json!({ "id": id, "filler": "x".repeat(5000) }).to_string();
@@ -81,14 +80,9 @@ async fn compressed_records_are_read_and_those_that_cannot_be_are_not_skipped() 
         .await;
     }
     let (transport, heard) = place.listen(any_json()).await;
-    heard.until(3).await;
-    assert!(
-        within(PATIENCE, || !transport.is_ready()).await,
-        "{:?}",
-        heard.ids()
-    );
+    heard.until(5).await;
     transport.close().await.unwrap();
-    assert_eq!(heard.ids(), ["gzip", "snappy", "lz4"]);
+    assert_eq!(heard.ids(), ["gzip", "snappy", "lz4", "zstd", "none"]);
 }
 
 /// The client ends its connection at such a message, until the broker makes it a dead letter.

@@ -1,7 +1,6 @@
 //! The CloudEvents SDKs of Python and JavaScript, in both modes.
 
-use relaybus::Envelope;
-use relaybus::codec::{Binding, CloudEvents, Codec, Message, Refusal};
+use relaybus::codec::CloudEvents;
 use relaybus::event::RawPayload;
 use relaybus_testing::transport_suite::kit::event;
 use serde_json::{Value, json};
@@ -109,27 +108,12 @@ async fn we_read_theirs() {
     }
 }
 
-struct ByRecordKey;
-
-impl Codec for ByRecordKey {
-    fn encode<'e>(&'e self, event: &'e Envelope, binding: Binding) -> Result<Message<'e>, Refusal> {
-        CloudEvents::Binary.encode(event, binding)
-    }
-
-    fn decode(&self, message: &Message<'_>) -> Result<Envelope, Refusal> {
-        let mut message = message.clone();
-        message.headers.retain(|(name, _)| name != "ce_subject");
-        CloudEvents::Binary.decode(&message)
-    }
-}
-
 #[tokio::test]
-async fn a_subject_that_is_not_the_record_key_takes_a_codec_of_ones_own() {
+async fn a_subject_that_is_not_the_record_key_becomes_a_header() {
     let (place, mut event) = (Place::kafka().await, theirs("e1"));
     event["partitionkey"] = "customer-7".into();
     let writing = Peer::Python.does(&place, json!([{ "mode": "binary", "event": event }]));
-    let (_, invalid) = place.receive(CloudEvents::Binary, 1, writing).await;
-    assert!(invalid[0].contains("`ce_subject`"), "{invalid:?}");
-    let (events, _) = place.receive(ByRecordKey, 1, async {}).await;
+    let (events, _) = place.receive(CloudEvents::Binary, 1, writing).await;
+    assert!(events[0].headers.get("subject").is_some());
     assert_eq!(events[0].key.as_ref().unwrap().as_str(), "customer-7");
 }

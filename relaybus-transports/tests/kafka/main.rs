@@ -10,9 +10,11 @@
 
 mod bus;
 mod contract;
+mod damaged_logs;
 mod groups;
 mod invalid;
 mod kit;
+mod offsets;
 mod options;
 mod outages;
 mod security;

@@ -1,14 +1,17 @@
 //! TLS, SASL and rights, on one broker that asks for them.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::future::join_all;
 use relaybus::transport::Transport;
 use relaybus_servers::kafka::PASSWORD;
 use relaybus_servers::{Certificates, Kafka};
 use relaybus_transports::kafka::{KafkaOptions, Sasl};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::kit::*;
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_asks_who_is_there() {
     let certificates = Certificates::new().unwrap();
     let kafka = Kafka::secured(&certificates).unwrap();
@@ -24,6 +27,7 @@ async fn a_broker_that_asks_who_is_there() {
         login(Sasl::Plain, "admin", PASSWORD),
         login(Sasl::ScramSha256, "admin", PASSWORD),
         login(Sasl::ScramSha512, "admin", PASSWORD),
+        at(kafka.sasl_brokers()).oidc(token_endpoint().await, "admin", PASSWORD),
         at(kafka.mutual_brokers()).tls_identity(
             certificates.certificate("client"),
             certificates.key("client"),
@@ -58,6 +62,32 @@ async fn a_broker_that_asks_who_is_there() {
     .await;
 }
 
+/// Stands in for an identity provider, and gives everybody an unsigned token of `admin`. Returns its URL.
+async fn token_endpoint() -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url: String = format!("http://{}/token", listener.local_addr().unwrap());
+    let [header, claims] = [r#"{"alg":"none"}"#, r#"{"sub":"admin","exp":4000000000}"#]
+        .map(|part| URL_SAFE_NO_PAD.encode(part));
+    let body: String = format!(r#"{{"access_token":"{header}.{claims}."}}"#);
+    let answer: String = format!(
+        "HTTP/1.1 200 OK\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        body.len()
+    );
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut request: Vec<u8> = Vec::new();
+            while !request.ends_with(b"client_credentials")
+                && client
+                    .read_buf(&mut request)
+                    .await
+                    .is_ok_and(|read| read > 0)
+            {}
+            drop(client.write_all(answer.as_bytes()).await);
+        }
+    });
+    url
+}
+
 async fn sends_and_receives(kafka: &Kafka, options: KafkaOptions) {
     let topic = Cluster(kafka.brokers()).topic(1, &[]).await;
     let (both, heard) = listening(options, &topic).await;
@@ -74,10 +104,10 @@ async fn fails_to_start(options: KafkaOptions, words: &str) {
     transport.close().await.unwrap();
 }
 
-async fn rights_come_and_go(kafka: &Kafka, guest: KafkaOptions) {
+async fn rights_come_and_go(kafka: &Kafka, options: KafkaOptions) {
     let cluster = Cluster(kafka.brokers());
     let topic = cluster.topic(1, &[("max.message.bytes", "300000")]).await;
-    let (guest, heard) = (connected(guest).await, Listener::new(PATIENCE));
+    let (guest, heard) = (connected(options.clone()).await, Listener::new(PATIENCE));
     let error = subscribe(&guest, &[&topic], heard.clone())
         .await
         .unwrap_err();
@@ -121,5 +151,27 @@ async fn rights_come_and_go(kafka: &Kafka, guest: KafkaOptions) {
     assert!(route(&guest, &topic, &runs(10, 20..40)).await.is_empty());
     heard.until(400).await;
     assert_in_order(&heard.ids(), 400);
-    guest.close().await.unwrap();
+
+    // The right to write still lets it see the topic and join its group.
+    let read = |change| {
+        kafka
+            .acl(&format!("{change} --operation Read --topic {topic}"))
+            .unwrap()
+    };
+    read("--remove");
+    until("it names the topic", || {
+        guest
+            .problem()
+            .is_some_and(|problem| problem.contains(&topic))
+    })
+    .await;
+    assert!(!guest.is_ready());
+    let newcomer = connected(options).await;
+    let error = subscribe(&newcomer, &[&topic], Listener::new(PATIENCE))
+        .await
+        .unwrap_err();
+    assert_error(&error, "RELAYBUS_CONFIGURATION", &topic);
+    read("--add");
+    until("it is ready without a new record", || guest.is_ready()).await;
+    tokio::try_join!(guest.close(), newcomer.close()).unwrap();
 }

@@ -20,6 +20,16 @@ fn settings_that_cannot_work_are_refused_and_no_text_has_the_password() {
         (options().ca_certificates("pem"), "amqps://"),
         (options().prefetch(0), "`prefetch`"),
         (options().ordered(true).prefetch(2), "`ordered`"),
+        (
+            options().ordered_batches(true).prefetch(2),
+            "`ordered_batches`",
+        ),
+        (options().store_factor(0.5), "factor of `store_backoff`"),
+        (
+            options().reconnect_factor(f64::NAN),
+            "factor of `reconnect_backoff`",
+        ),
+        (options().redelivery_factor(1.01), "`redelivery_factor`"),
         (options().exchange(""), "is not a valid AMQP name"),
         (
             options().queue("q".repeat(248)),
@@ -119,6 +129,34 @@ async fn the_url_is_asked_for_at_every_attempt() {
         .reconnect_backoff(SOON, SOON);
     let transport = connected(options.fail_on_connect_error(false)).await;
     until("ready", async || transport.is_ready()).await;
+}
+
+#[tokio::test]
+async fn the_start_passes_over_nodes_that_are_down() {
+    let (rig, down) = (Rig::new(), Rig::new());
+    down.proxy.refuse();
+    let (urls, calls) = (
+        [down.url.clone(), down.url.clone(), rig.url.clone()],
+        AtomicUsize::new(0),
+    );
+    let options = RabbitMqTransport::builder_with(move || {
+        std::future::ready(Ok(urls[calls.fetch_add(1, Ordering::SeqCst) % 3].clone()))
+    });
+    let options = options
+        .exchange(&rig.exchange)
+        .queue(rig.queue(""))
+        .ordered(true)
+        .reconnect_backoff(SOON, SOON);
+    assert!(listening(options.clone()).await.0.is_ready());
+    rig.proxy.refuse();
+    let error = options
+        .startup_timeout(SOON * 10)
+        .build()
+        .unwrap()
+        .connect()
+        .await
+        .unwrap_err();
+    assert_eq!(error.code(), UNAVAILABLE);
 }
 
 #[tokio::test]

@@ -7,7 +7,9 @@
 )]
 
 mod connection;
+mod foreign_topology;
 mod harmed;
+mod ordered_batches;
 mod receiving;
 mod restricted;
 mod rig;
@@ -17,3 +19,4 @@ use rig::Rig;
 
 relaybus_testing::transport_contract! { mod contract; factory = Rig::new() }
 relaybus_testing::transport_contract! { mod ordered_contract; factory = Rig::new().ordered() }
+relaybus_testing::transport_contract! { mod batched_contract; factory = Rig::new().ordered_batches() }

@@ -48,7 +48,7 @@ impl Receive for Troubled {
 }
 
 /// Leaves events in the queue, and nobody who consumes them.
-async fn backlog(options: relaybus_transports::rabbitmq::RabbitMqOptions, count: usize) {
+pub(crate) async fn backlog(options: relaybus_transports::rabbitmq::RabbitMqOptions, count: usize) {
     listening(options.clone()).await.0.close().await.unwrap();
     send_all(&connected(options).await, THERE, &events(count)).await;
 }
@@ -112,7 +112,11 @@ async fn without_its_retry_queue_a_message_waits_in_hand() {
 
 #[tokio::test]
 async fn a_message_that_fails_for_too_long_is_a_dead_letter_and_its_neighbours_are_not() {
-    for rig in [Rig::new(), Rig::new().ordered()] {
+    for rig in [
+        Rig::new(),
+        Rig::new().ordered(),
+        Rig::new().ordered_batches(),
+    ] {
         backlog(rig.options(), 10).await;
         let transport = connected(rig.options().redelivery_max_age(SOON * 6)).await;
         let heard = Listener::new(PATIENCE);

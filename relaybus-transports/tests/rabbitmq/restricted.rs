@@ -13,7 +13,7 @@ use crate::rig::*;
 async fn what_a_broker_refuses_is_blamed_on_the_right_thing() {
     let (files, tls_port) = (Certificates::new().unwrap(), free_port().unwrap());
     let settings = format!(
-        "max_message_size = 50000\nlisteners.ssl.1 = 127.0.0.1:{tls_port}\n\
+        "max_message_size = 50000\nchannel_max = 16\nlisteners.ssl.1 = 127.0.0.1:{tls_port}\n\
          ssl_options.cacertfile = {}\nssl_options.certfile = {}\nssl_options.keyfile = {}\n\
          ssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = true",
         files.certificate("ca").display(),
@@ -24,6 +24,8 @@ async fn what_a_broker_refuses_is_blamed_on_the_right_thing() {
     too_large_among_small(&broker).await;
     unknown_users_and_hosts(&broker).await;
     permissions(&broker).await;
+    without_the_right_to_declare(&broker).await;
+    more_routing_keys_than_channels(&broker).await;
     tls(&broker, &files, tls_port).await;
     consumer_timeout(&broker).await;
 }
@@ -98,6 +100,51 @@ async fn permissions(broker: &RabbitMq) {
         .unwrap();
     send_all(&clerk, THERE, &events(3)).await;
     heard.until(3).await;
+}
+
+async fn without_the_right_to_declare(broker: &RabbitMq) {
+    let rig = Rig::at(&broker.url());
+    broker
+        .control(&["set_permissions", "clerk", "^$", ".*", ".*"])
+        .unwrap();
+    let as_clerk = rig.options_at(&rig.url.replace("guest:", "clerk:"));
+    let error = as_clerk
+        .clone()
+        .build()
+        .unwrap()
+        .connect()
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("permissions"), "{error}");
+    listening(rig.options()).await.0.close().await.unwrap();
+    let (clerk, heard) = listening(as_clerk).await;
+    heard.fail_next(4);
+    send_all(&clerk, THERE, &events(3)).await;
+    heard.until(3).await;
+}
+
+async fn more_routing_keys_than_channels(broker: &RabbitMq) {
+    let rig = Rig::at(&broker.url());
+    let (transport, heard) = listening(rig.options().publish_timeout(PATIENCE)).await;
+    let send_to = async |key: usize, round: usize| {
+        let sent = send(
+            &transport,
+            &format!("orders.{key}"),
+            &[&event(&format!("{key}-{round}"), None)],
+        )
+        .await;
+        sent.1.unwrap();
+    };
+    for key in 0..24 {
+        send_to(key, 0).await;
+    }
+    join_all((0..120).map(async |key| {
+        for round in 1..4 {
+            send_to(key, round).await;
+        }
+    }))
+    .await;
+    heard.until(24 + 360).await;
 }
 
 async fn tls(broker: &RabbitMq, files: &Certificates, port: u16) {

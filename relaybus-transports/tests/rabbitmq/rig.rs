@@ -32,6 +32,7 @@ pub(crate) struct Rig {
     /// Also what the names of queues begin with.
     pub(crate) exchange: String,
     is_ordered: bool,
+    has_batches: bool,
     groups: Mutex<BTreeSet<String>>,
 }
 
@@ -57,6 +58,7 @@ impl Rig {
             proxy,
             exchange: format!("test-{:x}", fastrand::u64(..)),
             is_ordered: false,
+            has_batches: false,
             groups: Mutex::new(["billing".to_owned()].into()),
         }
     }
@@ -64,6 +66,11 @@ impl Rig {
     pub(crate) fn ordered(mut self) -> Self {
         self.is_ordered = true;
         self
+    }
+
+    pub(crate) fn ordered_batches(mut self) -> Self {
+        self.has_batches = true;
+        self.ordered()
     }
 
     /// Of the group `billing`, with short waits.
@@ -77,6 +84,7 @@ impl Rig {
             .queue_prefix(&self.exchange)
             .group("billing")
             .ordered(self.is_ordered)
+            .ordered_batches(self.has_batches)
             .store_backoff(SOON / 10, SOON)
             .redelivery_backoff(SOON, SOON)
             .reconnect_backoff(SOON, SOON * 4)

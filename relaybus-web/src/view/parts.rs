@@ -134,7 +134,7 @@ pub(crate) fn needs<'a>(
 fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
     let (colour, icon) = match need.kind {
         NeedKind::Dead => ("dead", icons::DEAD),
-        NeedKind::Missed => ("dead", icons::WARNING),
+        NeedKind::Missed | NeedKind::Impaired => ("dead", icons::WARNING),
         NeedKind::NoWorker => ("dead", icons::NO_WORKER),
         NeedKind::HeldUp => ("retry", icons::KEY),
         NeedKind::Paused => ("hold", icons::PAUSE),
@@ -158,6 +158,7 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
                         a.btn.main href=(request.to("/dead").with("handler", id)) { "Review" }
                     }
                     (.., Some(remedy)) if request.may_act() => { (button(request, remedy)) }
+                    _ if need.kind == NeedKind::Impaired => { a.btn href=(request.to("/workers")) { "View workers" } }
                     // Only the pause of a backfill has no remedy.
                     (.., None) if need.kind == NeedKind::Paused => { a.btn href=(request.to("/actions")) { "View action" } }
                     (_, Some(id), _) => { a.btn href=(request.to("/handlers").with("id", id)) { "View handler" } }

@@ -1,5 +1,7 @@
 //! Detects the problems that need an operator, and describes each one with a suggested fix.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use super::action::{Action, Command, DeadLetters};
@@ -46,7 +48,8 @@ pub struct Need {
     pub command: String,
 }
 
-/// The type of problem that a [`Need`] describes. The variants are ordered from most to least severe.
+/// The type of problem that a [`Need`] describes. The variants are ordered from most to least severe, except for the
+/// last two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -68,8 +71,11 @@ pub enum NeedKind {
     /// A handler or an ordering key is paused.
     Paused,
     /// Events of a handler's types were stored without a delivery for it, because a process without the handler
-    /// published them. This is the most severe problem, although it is the last variant.
+    /// published them. It is more severe than all the problems above.
     Missed,
+    /// A worker reports that it cannot claim deliveries, or that one of its transports does not work. This is the most
+    /// severe problem.
+    Impaired,
 }
 
 impl NeedKind {
@@ -86,6 +92,7 @@ impl NeedKind {
             Self::Interrupted => "interrupted",
             Self::Paused => "paused",
             Self::Missed => "missed events",
+            Self::Impaired => "impaired",
         }
     }
 }
@@ -149,6 +156,7 @@ impl Admin {
                 .iter()
                 .filter_map(|worker| overdue(worker, now)),
         );
+        needs.extend(impaired(&scene.workers, now));
         let actions = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
         needs.extend(actions.iter().filter_map(|action| interrupted(action, now)));
         for action in actions.iter().filter(|action| !action.is_finished) {
@@ -165,7 +173,13 @@ impl Admin {
         needs.retain(|need| {
             need.kind != NeedKind::Missed || !need.handler.iter().any(|id| renamed.contains(id))
         });
-        needs.sort_by_key(|need| (need.kind != NeedKind::Missed, need.kind));
+        needs.sort_by_key(|need| {
+            (
+                need.kind != NeedKind::Impaired,
+                need.kind != NeedKind::Missed,
+                need.kind,
+            )
+        });
         Ok(needs)
     }
 
@@ -246,6 +260,13 @@ impl Admin {
 
     async fn no_worker(&self, queue: &Queue, scene: &Scene) -> Result<Option<Need>> {
         let (store, handler) = (self.store()?, &queue.handler);
+        // A worker that cannot renew its session still runs, and its own problem names the cause.
+        let is_impaired = |worker: &Worker| {
+            !worker.problems(scene.now).is_empty() && worker.report_of(handler).is_some()
+        };
+        if scene.workers.iter().any(is_impaired) {
+            return Ok(None);
+        }
         let first = store
             .page(&Listing::Unfinished(handler.clone()), None, 1)
             .await?;
@@ -325,6 +346,33 @@ impl Admin {
             Need::new(NeedKind::Missed, handler, headline, detail).mended_by(backfill),
         ))
     }
+}
+
+/// One problem for each text that workers report, because the replicas of a service usually share a cause.
+fn impaired(workers: &[Worker], now: Timestamp) -> Vec<Need> {
+    let mut by_text: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
+    for worker in workers {
+        for problem in worker.problems(now) {
+            by_text.entry(problem).or_default().push(&worker.id);
+        }
+    }
+    let need = |(problem, ids): (&String, Vec<&str>)| Need {
+        kind: NeedKind::Impaired,
+        handler: None,
+        delivery: None,
+        headline: match ids.len() {
+            1 => format!("Worker {} cannot do its work", ids[0]),
+            count => format!(
+                "Worker {} and {} more cannot do their work",
+                ids[0],
+                count - 1
+            ),
+        },
+        detail: problem.clone(),
+        remedy: None,
+        command: Command::new("workers").0,
+    };
+    by_text.into_iter().map(need).collect()
 }
 
 fn parked(view: &HandlerView) -> Option<String> {

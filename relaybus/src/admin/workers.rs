@@ -81,6 +81,14 @@ impl Worker {
         sessions.flat_map(|session| &session.handlers)
     }
 
+    /// The problems in the worker's report, unless the worker has stopped reporting.
+    pub(super) fn problems(&self, now: Timestamp) -> &[String] {
+        match &self.report {
+            Some(report) if now.since(report.seen_at) <= 3 * reports::INTERVAL => &report.problems,
+            _ => &[],
+        }
+    }
+
     pub(super) fn report_of(&self, handler: &HandlerId) -> Option<&HandlerReport> {
         self.report.as_ref()?.handlers.get(handler)
     }

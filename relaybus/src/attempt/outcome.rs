@@ -102,10 +102,14 @@ impl Failure {
 
     pub(super) fn kept(error: Error, store: &AnyStore) -> Self {
         let kept = guarded_sync(|| {
-            Ok(Self {
+            let mut failure = Self {
                 fault: fault_of(&error, store),
                 ..Self::of(&error)
-            })
+            };
+            if failure.fault == Some(StoreFault::Aborted) {
+                failure.info.message.insert_str(0, ABORTED);
+            }
+            Ok(failure)
         });
         dropped(error);
         kept.unwrap_or_else(|panic| Self::of(&panic))
@@ -191,6 +195,10 @@ pub(crate) struct Outcome {
     pub(crate) ending: Ending,
 }
 
+/// Precedes the error of an attempt whose transaction the database has aborted.
+const ABORTED: &str = "the database aborted the handler's transaction, which may have exceeded the server's time limit \
+    (`transactionLifetimeLimitSeconds` on MongoDB): ";
+
 /// Returns the database fault that caused a handler's error, if any. A non-retryable error is never treated as a
 /// database fault, so it is still dead-lettered.
 pub(super) fn fault_of(error: &Error, store: &AnyStore) -> Option<StoreFault> {
@@ -198,7 +206,15 @@ pub(super) fn fault_of(error: &Error, store: &AnyStore) -> Option<StoreFault> {
         return None;
     }
     causes(error).find_map(|cause| match cause.downcast_ref::<Error>() {
-        Some(Error::SerializationFailure { .. }) => Some(StoreFault::Conflict),
+        Some(Error::SerializationFailure { source }) => {
+            let is_aborted =
+                |source: &crate::BoxError| store.fault_in(&**source) == Some(StoreFault::Aborted);
+            Some(if source.as_ref().is_some_and(is_aborted) {
+                StoreFault::Aborted
+            } else {
+                StoreFault::Conflict
+            })
+        }
         _ => store.fault_in(cause),
     })
 }

@@ -15,7 +15,7 @@
 //! | Fault | Consecutive free attempts | Reason |
 //! | --- | --- | --- |
 //! | `Conflict` | [`FREE_CONFLICTS`] | Each attempt already includes several runs, and a handler that always conflicts needs an operator |
-//! | `Broken` | [`FREE_BREAKS`] | This is more than a restart, or a failover and failback, causes |
+//! | `Broken`, `Aborted` | [`FREE_BREAKS`] | This is more than a restart, or a failover and failback, causes |
 //! | `Unavailable` | Unlimited | The store knows that the handler is not the cause |
 //!
 //! The delivery's backoff grows after each free attempt. Two cases are never counted: a transaction that could not be
@@ -62,7 +62,7 @@ impl Count {
     fn is_free(&self, fault: StoreFault) -> bool {
         match fault {
             StoreFault::Conflict => self.conflicts <= FREE_CONFLICTS,
-            StoreFault::Broken => self.breaks <= FREE_BREAKS,
+            StoreFault::Broken | StoreFault::Aborted => self.breaks <= FREE_BREAKS,
             StoreFault::Unavailable => true,
         }
     }
@@ -99,7 +99,7 @@ impl Uncharged {
         count.failures = count.failures.saturating_add(1);
         match fault {
             StoreFault::Conflict => count.conflicts += 1,
-            StoreFault::Broken => count.breaks += 1,
+            StoreFault::Broken | StoreFault::Aborted => count.breaks += 1,
             StoreFault::Unavailable => {}
         }
         Some(*count)

@@ -139,6 +139,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             is_running: false.into(),
             store_answers: StoreAnswers::default(),
             warned_unrouted: std::sync::Mutex::default(),
+            failure_streaks: Default::default(),
             warned_ignored: std::sync::Mutex::default(),
             commit_polls: Arc::default(),
             store_reports_commits: OnceLock::new(),

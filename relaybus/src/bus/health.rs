@@ -52,6 +52,9 @@ pub struct Health {
     /// restarts the dispatcher after a delay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dispatcher_error: Option<ErrorInfo>,
+    /// What currently keeps the dispatcher or a transport from doing its work, one sentence for each.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
     /// The store's error, if the store failed or did not respond.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorInfo>,
@@ -102,6 +105,19 @@ impl Lifecycle {
 }
 
 impl Engine {
+    /// What currently keeps the dispatcher or a transport from doing its work.
+    pub(super) fn problems(&self) -> Vec<String> {
+        let of_store = self.store_answers.dispatch_error();
+        let of_store =
+            of_store.map(|error| format!("It cannot claim or complete deliveries: {error}."));
+        let of_transports = self.transports.iter().filter_map(|(name, transport)| {
+            let unready = || (!transport.is_ready()).then(|| "it is not ready".to_owned());
+            let problem: String = transport.problem().or_else(unready)?;
+            Some(format!("Its transport `{name}` has a problem: {problem}."))
+        });
+        of_store.into_iter().chain(of_transports).collect()
+    }
+
     /// Probes the store by querying its time. Returns whether the store has a clock of its own.
     pub(super) async fn ask_the_store(&self) -> Result<bool> {
         let sent = self.clock.monotonic();
@@ -208,6 +224,7 @@ impl<S: EventStore> RelayBus<S> {
         self.lifecycle.is_working()
             && !self.lifecycle.dispatchers.bus_sessions.lacks_a_session()
             && !engine.store_answers.is_silent()
+            && !engine.store_answers.rejects_dispatch()
             && engine
                 .transports
                 .values()
@@ -250,6 +267,7 @@ impl<S: EventStore> RelayBus<S> {
                 statistics,
                 lag_milliseconds: lag.map(|lag| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX)),
                 overdue: self.lifecycle.overdue_handlers(),
+                problems: engine.problems(),
                 dispatcher_error: self.lifecycle.dispatcher_fault(),
                 error,
             }

@@ -78,6 +78,13 @@ impl Receive for Engine {
             observer.invalid_message(&report)
         });
     }
+
+    fn ignores<'a>(&'a self, event_type: &'a EventType) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let elsewhere: Elsewhere = self.unhandled_types(&[event_type]).await?;
+            Ok(self.is_ignored(event_type, &elsewhere))
+        })
+    }
 }
 
 impl Engine {
@@ -89,7 +96,11 @@ impl Engine {
 
     /// Stores what can be stored and has a handler, with one commit.
     async fn store_received(&self, batch: Vec<Received>) -> Result<Answers> {
-        let elsewhere = self.unhandled_types(&batch).await?;
+        let types: Vec<&EventType> = batch
+            .iter()
+            .map(|received| &received.event.event_type)
+            .collect();
+        let elsewhere = self.unhandled_types(&types).await?;
         let now = self.now();
         let mut events = Vec::with_capacity(batch.len());
         // None where the store has the answer.
@@ -122,10 +133,11 @@ impl Engine {
             .collect())
     }
 
-    async fn unhandled_types(&self, batch: &[Received]) -> Result<Elsewhere> {
+    async fn unhandled_types(&self, received: &[&EventType]) -> Result<Elsewhere> {
         let unhandled = |known: &Known| -> HashSet<&EventType> {
-            let types = batch.iter().map(|received| &received.event.event_type);
-            types
+            received
+                .iter()
+                .copied()
                 .filter(|name| {
                     known
                         .handlers_of(&self.handlers, name, Origin::Received)
@@ -161,11 +173,7 @@ impl Engine {
         elsewhere: &Elsewhere,
     ) -> Result<Option<NewEvent>> {
         check(&event)?;
-        if elsewhere
-            .get(&event.event_type)
-            .is_some_and(|handlers| handlers.is_empty())
-        {
-            self.warn_ignored(&event.event_type);
+        if self.is_ignored(&event.event_type, elsewhere) {
             return Ok(None);
         }
         let other_names = self.handlers.other_names(&event.event_type).to_vec();
@@ -176,12 +184,20 @@ impl Engine {
         Ok(Some(event))
     }
 
-    fn warn_ignored(&self, event_type: &EventType) {
+    /// Whether no handler takes the type. Logs each such type once.
+    fn is_ignored(&self, event_type: &EventType, elsewhere: &Elsewhere) -> bool {
+        if elsewhere
+            .get(event_type)
+            .is_none_or(|handlers| !handlers.is_empty())
+        {
+            return false;
+        }
         let warned = self.warned_ignored.lock();
         let mut warned = warned.unwrap_or_else(PoisonError::into_inner);
         if warned.len() < MAX_WARNED_TYPES && warned.insert(event_type.clone()) {
             tracing::warn!(%event_type, "a received event type has no handler: events of this type are acknowledged and not stored");
         }
+        true
     }
 
     async fn append_received(

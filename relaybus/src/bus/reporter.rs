@@ -157,6 +157,13 @@ impl Reporter {
         self.worker.running = taken(None);
         self.worker.handlers = handlers.collect();
         self.worker.long_runs = long_runs.collect();
+        // Transports are not connected yet in the first report, and no longer in the last.
+        let is_working: bool = self.has_begun && !self.worker.has_stopped;
+        self.worker.problems = if is_working {
+            engine.problems()
+        } else {
+            Vec::new()
+        };
     }
 
     async fn write(&mut self, store: &dyn AdminStore) -> Result {

@@ -2,12 +2,16 @@
 
 use std::borrow::Cow;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
 use super::{Binding, Refusal};
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, Identity, RawPayload};
 use crate::error::Error;
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::headers::Headers;
+use crate::trace::{TRACEPARENT, TRACESTATE};
 
 /// A broker message: the output of encoding an event, and the input for decoding one.
 ///
@@ -66,6 +70,9 @@ const MAX_PROPERTY: usize = 255;
 
 /// Beginnings of the headers that brokers and transports write onto AMQP messages for themselves.
 const OWN_AMQP_HEADERS: [&str; 4] = ["x-death", "x-first-death-", "x-last-death-", "x-relaybus-"];
+
+/// The headers of W3C Trace Context and W3C Baggage, which instrumented clients read and write.
+const TRACE_HEADERS: [&str; 3] = [TRACEPARENT, TRACESTATE, "baggage"];
 
 impl<'m> Message<'m> {
     /// Creates an empty message for the given broker protocol.
@@ -164,7 +171,8 @@ impl<'m> Message<'m> {
     ) -> Result<Envelope, Refusal> {
         let id = EventId::new(id).map_err(reason_of)?;
         let event_type = EventType::new(event_type).map_err(reason_of)?;
-        let payload = RawPayload::new(payload).map_err(reason_of)?;
+        let payload = RawPayload::new(payload)
+            .map_err(|error| reason_of(error).for_type(event_type.as_str()))?;
         let occurred_at = occurred_at
             .or(self.timestamp)
             .ok_or("neither the message nor the broker provides a timestamp for the event")?;
@@ -266,6 +274,29 @@ impl<'m> Message<'m> {
             .collect()
     }
 
+    /// The message's W3C trace headers, under their lowercase names.
+    pub(super) fn trace_headers(&self) -> Vec<(String, String)> {
+        let is_trace = |name: &str| {
+            TRACE_HEADERS
+                .iter()
+                .any(|one| one.eq_ignore_ascii_case(name))
+        };
+        let mut headers: Vec<(String, String)> = self.plain_headers(|name| !is_trace(name));
+        for (name, _) in &mut headers {
+            name.make_ascii_lowercase();
+        }
+        headers
+    }
+
+    /// Copies the event's trace context to the headers with the W3C names, unless the message has them.
+    pub(super) fn push_trace_headers(&mut self, event: &'m Envelope) {
+        for name in TRACE_HEADERS {
+            if let (Some(value), None) = (event.headers.get(name), self.header(name)) {
+                self.push_header(name, value);
+            }
+        }
+    }
+
     fn source(&self) -> &str {
         let sender = non_empty(self.properties.app_id.as_deref());
         sender.unwrap_or(&self.destination)
@@ -276,7 +307,7 @@ impl<'m> Message<'m> {
         let Some(key) = self.key.as_deref().filter(|key| !key.is_empty()) else {
             return Ok(None);
         };
-        let text = storable(key).map_or_else(|| base64(key), str::to_owned);
+        let text = storable(key).map_or_else(|| STANDARD.encode(key), str::to_owned);
         OrderingKey::new(text).map(Some).map_err(reason_of)
     }
 }
@@ -308,42 +339,9 @@ pub(super) fn reason_of(error: Error) -> Refusal {
     }
 }
 
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let byte = |i: usize| u32::from(group.get(i).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for digit in 0..4 {
-            let value = (bits >> (18 - 6 * digit)) & 63;
-            let is_padding = digit > group.len();
-            text.push(if is_padding {
-                '='
-            } else {
-                char::from(DIGITS[value as usize])
-            });
-        }
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn base64_as_everybody_writes_it() {
-        for (bytes, text) in [
-            (&b"f"[..], "Zg=="),
-            (b"fo", "Zm8="),
-            (b"foo", "Zm9v"),
-            (b"foobar", "Zm9vYmFy"),
-            (&[0, 0, 0, 0, 0, 0, 0, 5], "AAAAAAAAAAU="),
-            (&[0xFF, 0xFE], "//4="),
-        ] {
-            assert_eq!(base64(bytes), text);
-        }
-    }
 
     #[test]
     fn a_key_that_is_no_text_is_still_a_key() {

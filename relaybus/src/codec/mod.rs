@@ -2,7 +2,7 @@
 //!
 //! | Codec | Encodes | Decodes |
 //! | --- | --- | --- |
-//! | [`CloudEvents::Binary`] (default) | Attributes as headers, the payload as the body | Binary mode only |
+//! | [`CloudEvents::Binary`] (default) | Attributes as headers, the payload as the body | Binary mode, and structured mode if the content type says so |
 //! | [`CloudEvents::Structured`] | One JSON document | Binary and structured mode |
 //! | [`JsonEnvelope`] | A custom JSON envelope, or only the payload | The same format |
 //! | [`PlainJson`] | CloudEvents in binary mode | Any JSON body, and CloudEvents |
@@ -41,6 +41,7 @@ use std::sync::Arc;
 
 use crate::envelope::Envelope;
 use crate::error::{Error, Result};
+use crate::event::EventType;
 use crate::transport::WireType;
 
 /// The broker protocol of a message, which determines where a codec can put the event's fields.
@@ -116,6 +117,7 @@ pub trait Codec: Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     reason: String,
+    event_type: Option<EventType>,
 }
 
 impl Refusal {
@@ -124,7 +126,22 @@ impl Refusal {
     pub fn new(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
+            event_type: None,
         }
+    }
+
+    /// Records the event type of a message that cannot be decoded. If the receiving service has no handler for that
+    /// type, the transport ignores the message instead of dead-lettering it. An invalid type name has no effect.
+    #[must_use]
+    pub fn for_type(mut self, event_type: &str) -> Self {
+        self.event_type = EventType::new(event_type).ok();
+        self
+    }
+
+    /// Returns the event type of the message, if the codec could read it.
+    #[must_use]
+    pub fn event_type(&self) -> Option<&EventType> {
+        self.event_type.as_ref()
     }
 
     /// Returns the reason.

@@ -150,11 +150,18 @@ impl Codec for PlainJson {
         }
         let event_type =
             found(Some(&self.event_type), message).ok_or("the message has no event type")?;
+        self.decode_as(&event_type, message)
+            .map_err(|refusal| refusal.for_type(&event_type))
+    }
+}
+
+impl PlainJson {
+    fn decode_as(&self, event_type: &str, message: &Message<'_>) -> Result<Envelope, Refusal> {
         let id = found(self.id.as_ref(), message)
             .or_else(|| message.broker_id())
             .ok_or("the message has no id, and the broker provides no stable id for it")?;
         let occurred_at = self.occurred_at.as_ref().and_then(|pick| pick(message));
-        let mut event = message.event(&id, &event_type, message.text()?, occurred_at)?;
+        let mut event = message.event(&id, event_type, message.text()?, occurred_at)?;
         if let Some(key) = found(self.key.as_ref(), message) {
             event.key = Some(OrderingKey::new(key).map_err(reason_of)?);
         }

@@ -228,7 +228,8 @@ impl DispatchLoop {
         if self.settles_first().await {
             return None;
         }
-        let sweeps = self.claims_by_itself() && now >= self.sweep_at;
+        // Sweeps continue during a shutdown, because other workers may take a silent one for dead.
+        let sweeps = self.manual_run.is_none() && now >= self.sweep_at;
         if sweeps {
             // Claim a dead worker's deliveries in the same store call as the sweep that frees them.
             self.schedule.wake();
@@ -248,7 +249,7 @@ impl DispatchLoop {
             .lease_deadline
             .renew_at()
             .min(self.completions.due_at());
-        if self.claims_by_itself() {
+        if self.manual_run.is_none() {
             until = until.min(self.sweep_at);
         }
         if let Next::WaitUntil(at) = next {
@@ -301,6 +302,8 @@ impl DispatchLoop {
         self.engine.store_answers.failed();
         if let Some(batch) = &mut self.manual_run {
             batch.fault = Some(error);
+        } else {
+            self.engine.store_answers.dispatch_failed(&error);
         }
         let (now, longest) = (self.engine.clock.monotonic(), self.max_backoff());
         if let Some(until) = self.store.failed(now, longest) {
@@ -310,6 +313,7 @@ impl DispatchLoop {
 
     pub(super) fn store_answered(&mut self) {
         self.store.succeeded();
+        self.engine.store_answers.dispatch_succeeded();
         self.engine
             .store_answers
             .answered(self.engine.clock.monotonic());

@@ -98,6 +98,9 @@ impl DispatchLoop {
         let scheduled = specs.clone().filter(|spec| spec.is_scheduled());
         request.scheduled = scheduled.map(|spec| spec.id.clone()).collect();
         self.scheduler = Scheduler::new(&request.scheduled);
+        let transactional = specs.clone().filter(|spec| spec.transactional);
+        request.transactional = transactional.map(|spec| spec.id.clone()).collect();
+        request.sweep_interval = self.manual_run.is_none().then_some(options.poll_interval);
         let parking = specs.filter(|spec| spec.parks());
         request.parking = parking.map(|spec| spec.id.clone()).collect();
         request.siblings = self.assignment.siblings;

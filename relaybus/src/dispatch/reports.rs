@@ -11,6 +11,9 @@ use crate::store::operate::ErrorId;
 
 pub(super) fn completed(engine: &Engine, attempt: AttemptInfo<'_>) {
     engine.delivery_finished(&attempt.event.id);
+    if engine.failure_streaks.succeeded(attempt.handler) {
+        log_attempt!(info, attempt, "deliveries succeed again");
+    }
     let report = DeliveryCompleted { attempt };
     engine.observers.call(Interest::DELIVERY, |observer| {
         observer.delivery_completed(&report)
@@ -40,6 +43,12 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
             log_attempt!(info, attempt, ?delay, reason = %error.message, "the handler asked to wait: the attempt does not count toward the attempt limit");
         } else if matches!(failure.settlement.verdict, Verdict::Postpone { .. }) {
             log_attempt!(warn, attempt, ?delay, error = %error.message, "attempt failed because of a database error and does not count toward the attempt limit: retry scheduled");
+        } else if never_gives_up(engine, attempt)
+            && engine
+                .failure_streaks
+                .failed(attempt.handler, engine.clock.monotonic())
+        {
+            log_attempt!(warn, attempt, ?delay, error = %error.message, "deliveries are failing and will be retried until they succeed");
         } else {
             log_attempt!(debug, attempt, ?delay, error = %error.message, "retry scheduled");
         }
@@ -59,4 +68,9 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
             observer.delivery_dead(&report)
         });
     }
+}
+
+fn never_gives_up(engine: &Engine, attempt: AttemptInfo<'_>) -> bool {
+    let spec = engine.handlers.by_id.get(attempt.handler);
+    spec.is_some_and(|spec| spec.retry.attempts.is_none())
 }

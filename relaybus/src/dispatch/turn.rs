@@ -249,7 +249,7 @@ impl DispatchLoop {
             reports::failed(&self.engine, &failure);
             self.end_run(failure.run);
         }
-        if sent.renews {
+        if sent.renews || turn.renewed {
             self.renewed(sent.at, sent.rings);
         }
         self.completed(sent.count, &turn.completed);

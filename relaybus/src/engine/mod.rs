@@ -7,6 +7,7 @@ mod after_commit;
 mod appending;
 mod batching;
 mod erasing;
+mod failure_streaks;
 mod forgotten;
 mod handlers;
 mod isolated;
@@ -61,6 +62,7 @@ use crate::trace::Tracer;
 use crate::transport::Transport;
 use after_commit::CommitPolls;
 use erasing::FinishedEvents;
+use failure_streaks::FailureStreaks;
 use subscribers::Subscribers;
 
 /// Makes event ids, when the user wants other ones than version 7 UUIDs.
@@ -91,6 +93,7 @@ pub(crate) struct Engine {
     /// The bus has started and nobody has stopped it.
     pub(crate) is_running: AtomicBool,
     pub(crate) store_answers: StoreAnswers,
+    pub(crate) failure_streaks: FailureStreaks,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,
     pub(crate) warned_ignored: Mutex<HashSet<EventType>>,
     pub(crate) commit_polls: Arc<CommitPolls>,

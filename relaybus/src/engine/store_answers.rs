@@ -4,11 +4,13 @@
 //! result for a while, a background task probes a remote store by querying its time. A local store has no clock to
 //! query, so the task probes it with a small read, and only after a failure.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
+
+use crate::error::{Error, ErrorInfo};
 
 /// The result of the most recent call to the store.
 #[derive(Debug, Default)]
@@ -17,6 +19,10 @@ pub(crate) struct StoreAnswers {
     heard: AtomicU64,
     is_silent: AtomicBool,
     silenced: Notify,
+    /// Whether the last dispatch cycle failed, and whether retrying is unlikely to help.
+    has_dispatch_failed: AtomicBool,
+    is_rejected: AtomicBool,
+    dispatch_error: std::sync::Mutex<String>,
     /// Held while deliveries are counted, which may take long: once at a time.
     pub(crate) counting: Arc<Mutex<()>>,
 }
@@ -34,6 +40,37 @@ impl StoreAnswers {
         if !self.is_silent.swap(true, Ordering::AcqRel) {
             self.silenced.notify_waiters();
         }
+    }
+
+    pub(crate) fn dispatch_failed(&self, error: &Error) {
+        *self
+            .dispatch_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = ErrorInfo::of(error).message;
+        self.has_dispatch_failed.store(true, Ordering::Release);
+        self.is_rejected
+            .store(!error.is_retryable(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn dispatch_succeeded(&self) {
+        self.has_dispatch_failed.store(false, Ordering::Relaxed);
+        self.is_rejected.store(false, Ordering::Relaxed);
+    }
+
+    /// The error of the last dispatch cycle, if it failed.
+    pub(crate) fn dispatch_error(&self) -> Option<String> {
+        let has_failed: bool = self.has_dispatch_failed.load(Ordering::Acquire);
+        has_failed.then(|| {
+            self.dispatch_error
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone()
+        })
+    }
+
+    /// Whether the store rejects the dispatcher's statements. It may still answer probes.
+    pub(crate) fn rejects_dispatch(&self) -> bool {
+        self.is_rejected.load(Ordering::Relaxed)
     }
 
     /// Waits until the last that was heard of the store is a failure.

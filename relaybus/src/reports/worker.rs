@@ -48,6 +48,9 @@ pub struct WorkerReport {
     /// Up to ten of the worker's slow handler attempts, longest first. An attempt counts as slow once it has been
     /// running for the lease duration that is configured on the bus.
     pub long_runs: Vec<LongRun>,
+    /// What kept the worker's dispatcher or one of its transports from doing its work, one sentence for each.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
 }
 
 impl WorkerReport {

@@ -166,6 +166,9 @@ pub struct Turn {
     /// If `true`, the dispatcher should claim again once one of its deliveries has finished. This applies even if the
     /// `more` field is `false`, because deliveries may still be due.
     pub full: bool,
+    /// Whether the store has renewed the lease for its full length, counted from [`TurnRequest::steady`], although the
+    /// request did not ask for that.
+    pub renewed: bool,
     /// The number of lanes that the store accessed while claiming deliveries. A lane is a hash partition of the
     /// deliveries. This number applies only to stores that assign whole lanes to workers, and the bus uses it only for
     /// reporting to observers.
@@ -202,6 +205,7 @@ impl Turn {
             runs,
             more,
             full: false,
+            renewed: false,
             lanes: 0,
             taken_over: 0,
             look_again: None,

@@ -15,4 +15,7 @@ pub enum StoreFault {
     /// The store has confirmed, independently of this error, that the database is currently unavailable for the
     /// operation.
     Unavailable,
+    /// The database aborted the transaction without a conflict. A failover does that once. A handler that outlasts
+    /// the database's limit for transactions meets it on every attempt.
+    Aborted,
 }

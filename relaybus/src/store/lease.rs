@@ -50,6 +50,11 @@ pub struct SessionRequest {
     pub parking: Vec<HandlerId>,
     /// The handlers whose deliveries the dispatcher claims through [queues](super::queues). Empty by default.
     pub scheduled: Vec<HandlerId>,
+    /// The handlers that run inside the transaction that completes their delivery. Empty by default.
+    pub transactional: Vec<HandlerId>,
+    /// How often the dispatcher sends a [sweep](super::TurnRequest::sweep) for as long as the session is open. A store
+    /// can treat the sweeps as heartbeats. Defaults to `None`, which promises no regular sweeps.
+    pub sweep_interval: Option<Duration>,
 }
 
 impl SessionRequest {
@@ -72,6 +77,8 @@ impl SessionRequest {
             siblings: 0,
             parking: Vec::new(),
             scheduled: Vec::new(),
+            transactional: Vec::new(),
+            sweep_interval: None,
         }
     }
 

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 
 use crate::envelope::Envelope;
 use crate::error::Result;
+use crate::event::EventType;
 
 /// Stores and deduplicates the events that a transport receives from a broker. Cloning is cheap.
 #[derive(Clone, Debug)]
@@ -30,6 +31,11 @@ pub trait Receive: fmt::Debug + Send + Sync + 'static {
 
     /// Reports a message that could not be decoded as an event.
     fn invalid(&self, transport: &str, destination: &str, reason: &str);
+
+    /// Whether events of this type would be ignored, as described for [`Inbox::ignores`]. Defaults to false.
+    fn ignores<'a>(&'a self, _event_type: &'a EventType) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
 }
 
 /// An event received from a broker, with the destination that it came from.
@@ -106,6 +112,18 @@ impl Inbox {
         let answers = self.receive_all(vec![received]).await?;
         let answer = answers.into_iter().next();
         answer.unwrap_or(Ok(ReceiveOutcome::Ignored))
+    }
+
+    /// Returns whether the inbox would ignore an event of this type, because no handler takes it. A transport
+    /// acknowledges an undecodable message of such a type instead of dead-lettering it.
+    ///
+    /// # Errors
+    /// Returns the store's error if the subscriptions cannot be read. The transport should try again.
+    ///
+    /// # Cancel safety
+    /// This method only reads from the store, so it is safe to cancel.
+    pub async fn ignores(&self, event_type: &EventType) -> Result<bool> {
+        self.receiver.ignores(event_type).await
     }
 
     /// Reports a message that could not be decoded, so that observers can count it.

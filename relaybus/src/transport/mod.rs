@@ -104,6 +104,13 @@ pub trait Transport: Send + Sync + 'static {
     /// Whether the transport can publish and, if it has subscriptions, is receiving.
     fn is_ready(&self) -> bool;
 
+    /// Describes what currently keeps the transport from sending or receiving, for operators. The text appears in
+    /// `relaybus status` and in the health report, so it must not contain credentials. A transport that is ready can
+    /// have a problem too, such as one topic of several that it may not read. Defaults to `None`.
+    fn problem(&self) -> Option<String> {
+        None
+    }
+
     /// Shuts down gracefully: stops receiving, waits for in-flight messages, and closes the connections that the
     /// transport opened itself. This method must be idempotent.
     fn close(&self) -> BoxFuture<'_, Result<()>>;

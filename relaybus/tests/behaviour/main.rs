@@ -20,6 +20,7 @@ mod event_types;
 mod forgotten;
 mod handlers;
 mod identity;
+mod impaired;
 mod inbox;
 mod kit;
 mod large_events;

@@ -69,8 +69,6 @@ fn what_is_no_cloud_event_in_binary_mode_is_refused() {
         record.headers.retain(|(other, _)| other != name);
         record
     };
-    let mut tombstone = record();
-    tombstone.body = None;
     for (message, reason) in [
         (
             without("ce_specversion"),
@@ -104,18 +102,9 @@ fn what_is_no_cloud_event_in_binary_mode_is_refused() {
             "the message's content type is `application/xml`, expected `application/json`",
         ),
         (
-            with("content-type", "application/cloudevents+json"),
-            "the message's content type is `application/cloudevents+json`, expected `application/json`",
-        ),
-        (
             record().with_header("Ce_Id", "e-2"),
             "the CloudEvent has the attribute `id` twice",
         ),
-        (
-            with("ce_subject", "order-2").with_key("order-1"),
-            "the record key differs from the `ce_subject` header, which is `order-2`: both carry the event's ordering key, so the producer must set them to the same value",
-        ),
-        (tombstone, "the message has no body"),
         (record().with_body(&[0xFF]), "the message body is not UTF-8"),
     ] {
         assert_eq!(refusal(&CloudEvents::Binary, &message), reason);
@@ -144,9 +133,14 @@ fn structured_mode_reads_both_modes() {
         .with_body(DOCUMENT);
     let event = CloudEvents::Structured.decode(&document).unwrap();
     assert_eq!(event.payload.as_str(), r#"{ "total" : 12.50 }"#);
-    assert_eq!(event.key.unwrap().as_str(), "order-5");
+    assert_eq!(event.key.unwrap().as_str(), "anything");
     assert_eq!(event.occurred_at, TIME);
-    assert_eq!(event.headers.as_json(), r#"{"traceparent":"00-ab-cd-01"}"#);
+    let headers = [
+        ("traceparent", "00-ab-cd-01"),
+        ("sampled", "true"),
+        ("subject", "order-5"),
+    ];
+    assert_eq!(event.headers, Headers::new(headers).unwrap());
     assert!(CloudEvents::Structured.decode(&record()).is_ok());
     let both_ways = document.clone().with_header("ce_specversion", "1.0");
     assert_eq!(
@@ -154,8 +148,163 @@ fn structured_mode_reads_both_modes() {
         CloudEvents::Structured.decode(&document)
     );
     assert_eq!(
-        refusal(&CloudEvents::Binary, &document),
-        "the message's content type is `application/cloudevents+json`, expected `application/json`"
+        CloudEvents::Binary.decode(&document),
+        CloudEvents::Structured.decode(&document)
+    );
+}
+
+#[test]
+fn the_record_key_orders_and_the_subject_only_without_one() {
+    for (message, key, subject) in [
+        (with("ce_subject", "parcels/7"), "parcels/7", None),
+        (
+            with("ce_subject", "parcels/7").with_key("parcels/7"),
+            "parcels/7",
+            None,
+        ),
+        (
+            with("ce_subject", "parcels/7").with_key("tour-3"),
+            "tour-3",
+            Some("parcels/7"),
+        ),
+    ] {
+        let event = CloudEvents::Binary.decode(&message).unwrap();
+        assert_eq!(
+            (event.key.unwrap().as_str(), event.headers.get("subject")),
+            (key, subject)
+        );
+    }
+}
+
+fn document_with(fields: &str) -> Result<relaybus::Envelope, relaybus::codec::Refusal> {
+    let body: String = format!(
+        r#"{{"specversion":"1.0","id":"1","source":"/s","type":"gate.opened.v1"{fields}}}"#
+    );
+    CloudEvents::Structured.decode(
+        &Message::kafka("gates")
+            .with_body(&body)
+            .with_timestamp(TIME),
+    )
+}
+
+#[test]
+fn data_may_be_absent_or_in_base64() {
+    for (fields, payload) in [
+        ("", "null"),
+        (r#","data":null,"subject":null"#, "null"),
+        (r#","data":1,"data_base64":null"#, "1"),
+        (r#","data_base64":"eyJhIjoxfQ==""#, r#"{"a":1}"#),
+        (
+            r#","data_base64":"eyJhIjoxfQ","datacontenttype":"application/json; charset=utf-8""#,
+            r#"{"a":1}"#,
+        ),
+    ] {
+        assert_eq!(
+            document_with(fields).unwrap().payload.as_str(),
+            payload,
+            "{fields}"
+        );
+    }
+    let mut without_value = with("content-type", "application/avro");
+    without_value.body = None;
+    for message in [without_value, record().with_body("")] {
+        assert_eq!(
+            CloudEvents::Binary
+                .decode(&message)
+                .unwrap()
+                .payload
+                .as_str(),
+            "null"
+        );
+    }
+}
+
+#[test]
+fn the_schema_and_extensions_of_every_type_become_headers() {
+    let event = document_with(r#","dataschema":"urn:s","rehearsal":true,"count":-7"#).unwrap();
+    assert_eq!(
+        event.headers,
+        Headers::new([
+            ("dataschema", "urn:s"),
+            ("rehearsal", "true"),
+            ("count", "-7")
+        ])
+        .unwrap()
+    );
+    let event = CloudEvents::Binary
+        .decode(&with("ce_dataschema", "urn:s"))
+        .unwrap();
+    assert_eq!(event.headers.get("dataschema"), Some("urn:s"));
+}
+
+#[test]
+fn a_payload_that_is_not_json_is_refused_with_its_event_type() {
+    let refusals = [
+        document_with(r#","data_base64":"AA==","datacontenttype":"application/avro""#),
+        document_with(r#","data_base64":"/w==""#),
+        document_with(r#","data_base64":"?""#),
+        document_with(r#","data_base64":"AA==","data":1"#),
+        CloudEvents::Binary.decode(&with("ce_type", "gate.opened.v1").with_body("<xml/>")),
+        CloudEvents::Binary.decode(
+            &with("ce_type", "gate.opened.v1").with_header("content-type", "application/avro"),
+        ),
+    ];
+    for refusal in refusals.map(Result::unwrap_err) {
+        assert_eq!(
+            refusal.event_type().unwrap().as_str(),
+            "gate.opened.v1",
+            "{refusal}"
+        );
+    }
+}
+
+#[test]
+fn a_source_is_sent_as_a_uri_reference_and_arrives_unchanged() {
+    for (source, sent) in [
+        ("North Gate", "North%20Gate"),
+        ("Zoë 100%", "Zo%C3%AB%20100%25"),
+        ("my app:v2", "my%20app%3Av2"),
+        ("a#b#c[0]", "a#b%23c%5B0%5D"),
+        ("https://[::1]:8/a%20b?c=d#e", "https://[::1]:8/a%20b?c=d#e"),
+        ("urn:shop:orders", "urn:shop:orders"),
+    ] {
+        let mut event = bare_event("e-1");
+        event.source = source.into();
+        assert_eq!(
+            CloudEvents::Binary
+                .encode(&event, Binding::Kafka)
+                .unwrap()
+                .header("ce_source"),
+            Some(sent)
+        );
+        for codec in [CloudEvents::Binary, CloudEvents::Structured] {
+            for binding in [Binding::Kafka, Binding::Amqp] {
+                assert_eq!(
+                    codec
+                        .decode(&codec.encode(&event, binding).unwrap())
+                        .unwrap(),
+                    event
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn trace_context_crosses_rabbitmq_under_its_w3c_names() {
+    let event = full_event(&[
+        ("traceparent", "00-ab-cd-01"),
+        ("tracestate", "a=b"),
+        ("baggage", "c=d"),
+    ]);
+    let mut message = CloudEvents::Binary.encode(&event, Binding::Amqp).unwrap();
+    assert_eq!(message.header("relaybus:traceparent"), Some("00-ab-cd-01"));
+    message
+        .headers
+        .retain(|(name, _)| !name.starts_with("relaybus:"));
+    assert_eq!(
+        CloudEvents::Binary.decode(&message).unwrap().headers,
+        event.headers
     );
 }
 
@@ -168,14 +317,6 @@ fn documents_that_are_none_are_refused() {
     let start = "the message is not a CloudEvent: it has no attribute headers, and its body is not a JSON object";
     assert_eq!(read("[]"), start);
     assert_eq!(read("{"), start);
-    assert_eq!(
-        read(r#"{"id":"1"}"#),
-        "the CloudEvent has no `data` field, which must contain the event's JSON payload"
-    );
-    assert_eq!(
-        read(r#"{"specversion":"1.0","data_base64":"AA=="}"#),
-        "the CloudEvent's payload is binary (`data_base64`), expected JSON"
-    );
     assert_eq!(
         read(r#"{"specversion":"1.0","id":"1","id":"2","data":1}"#),
         "the CloudEvent has the attribute `id` twice"

@@ -31,11 +31,15 @@ const DATABASE: &str = "bench_broker";
 const IN_FLIGHT: usize = 800;
 /// Received events that are stored together.
 const BATCH: usize = 500;
+const ORDERED: &str = "receiving a backlog";
 const SHAPES: [(&str, Option<usize>); 3] = [
     ("no keys", None),
     ("10 keys", Some(10)),
     ("1,000 keys", Some(1_000)),
 ];
+
+/// A transport, and the name of its mode.
+type Mode = (&'static str, Arc<dyn Transport>);
 
 /// A broker with one destination.
 pub(super) trait Broker {
@@ -48,6 +52,11 @@ pub(super) trait Broker {
 
     /// A transport in a group, which receives in batches of [`BATCH`].
     fn transport(&self) -> Result<Arc<dyn Transport>, BoxError>;
+
+    /// Transports that receive the same destination in groups of their own, each with the name of its ordered mode.
+    fn ordered_transports(&self) -> Result<Vec<Mode>, BoxError> {
+        Ok(Vec::new())
+    }
 
     /// The rate at which the client alone gets these events confirmed, encoded beforehand.
     async fn bare(&self, events: &[Envelope]) -> Result<f64, BoxError>;
@@ -137,9 +146,43 @@ pub(super) async fn run<B: Broker>(
             receive(server, None, &to, &events).await?,
         );
     }
+    ordered_modes(&broker, server, &to, count / 4, rounds, &mut rates).await?;
     broker.clean().await?;
     server.drop(DATABASE).await?;
     Ok(judge(B::NAME, &rates))
+}
+
+/// Receives the same backlog in each ordered mode, and in the default mode that they are compared with.
+async fn ordered_modes<B: Broker>(
+    broker: &B,
+    server: &mut Server,
+    from: &str,
+    count: usize,
+    rounds: usize,
+    rates: &mut Rates,
+) -> Result<(), BoxError> {
+    let modes = broker.ordered_transports()?;
+    if modes.is_empty() {
+        return Ok(());
+    }
+    for (_, declaring) in modes {
+        declaring
+            .subscribe(&[from.to_owned()], Counted::new(None, 0).inbox())
+            .await?;
+        declaring.close().await?;
+    }
+    for _ in 0..rounds {
+        let events: Vec<Envelope> = envelopes(count, Some(1_000));
+        broker.bare(&events).await?;
+        for (mode, transport) in broker.ordered_transports()? {
+            rates.add(
+                ORDERED,
+                mode,
+                receive(server, Some(transport), from, &events).await?,
+            );
+        }
+    }
+    Ok(())
 }
 
 fn judge(group: &'static str, rates: &Rates) -> Report {
@@ -173,6 +216,21 @@ fn judge(group: &'static str, rates: &Rates) -> Report {
         "ratio",
         Goal::AtLeast(1.0),
     );
+    if rates.0.iter().any(|(name, _)| name.starts_with(ORDERED)) {
+        let usual: f64 = rates.tell(&mut report, ORDERED, "default");
+        for (mode, goal) in [
+            ("ordered", Goal::None),
+            ("ordered_batches", Goal::AtLeast(0.5)),
+        ] {
+            let rate: f64 = rates.tell(&mut report, ORDERED, mode);
+            report.figure(
+                &format!("{ORDERED}: {mode} / default"),
+                rate / usual,
+                "ratio",
+                goal,
+            );
+        }
+    }
     report
 }
 

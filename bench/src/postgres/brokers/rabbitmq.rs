@@ -15,10 +15,11 @@ use relaybus::{BoxError, Envelope};
 use relaybus_transports::rabbitmq::{RabbitMqTransport, lapin};
 
 use super::counted::Counted;
-use super::{Broker, IN_FLIGHT, address, rate_since};
+use super::{Broker, IN_FLIGHT, Mode, address, rate_since};
 
 /// One delay, so one retry queue.
 const DELAY: Duration = Duration::from_secs(1);
+const MODES: [&str; 3] = ["default", "ordered", "ordered_batches"];
 
 pub(crate) struct RabbitMq {
     url: String,
@@ -112,6 +113,20 @@ impl Broker for RabbitMq {
         Ok(Arc::new(options.redelivery_backoff(DELAY, DELAY).build()?))
     }
 
+    fn ordered_transports(&self) -> Result<Vec<Mode>, BoxError> {
+        let transport = |mode: &'static str| {
+            let options =
+                RabbitMqTransport::builder(&self.url).queue(format!("{}.{mode}", self.queue));
+            let options = options
+                .ordered(mode == "ordered")
+                .ordered_batches(mode == "ordered_batches");
+            let transport: Arc<dyn Transport> =
+                Arc::new(options.redelivery_backoff(DELAY, DELAY).build()?);
+            Ok((mode, transport))
+        };
+        MODES.into_iter().map(transport).collect()
+    }
+
     async fn bare(&self, events: &[Envelope]) -> Result<f64, BoxError> {
         let properties = events
             .iter()
@@ -130,13 +145,16 @@ impl Broker for RabbitMq {
     }
 
     async fn clean(&self) -> Result<(), BoxError> {
-        for end in ["", ".dead", &format!(".retry.{}", DELAY.as_millis())] {
-            self.channel
-                .queue_delete(
-                    format!("{}{end}", self.queue).into(),
-                    QueueDeleteOptions::default(),
-                )
-                .await?;
+        let queues = MODES.map(|mode| format!("{}.{mode}", self.queue));
+        for queue in queues.iter().chain([&self.queue]) {
+            for end in ["", ".dead", &format!(".retry.{}", DELAY.as_millis())] {
+                self.channel
+                    .queue_delete(
+                        format!("{queue}{end}").into(),
+                        QueueDeleteOptions::default(),
+                    )
+                    .await?;
+            }
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use relaybus::clock::Timestamp;
 use relaybus::store::{Turn, TurnRequest};
 use relaybus::{Error, Result};
 
@@ -82,9 +83,21 @@ impl Inner {
             && request.completed.is_empty()
             && request.finished.is_empty()
             && !sweeps;
-        if !held.is_empty() || session.must_record || request.renew.is_some() || is_bare {
-            self.record(session, &held, Vec::new(), request.renew)
-                .await?;
+        let beats: bool = sweeps
+            && session
+                .heartbeat
+                .as_ref()
+                .is_some_and(|beat| beat.is_due(request.steady));
+        let renew: Option<Timestamp> = request
+            .renew
+            .or(beats.then(|| request.steady.after(session.lease)));
+        // Writes are slow just after an election, so a turn that has renewed makes no second one without need.
+        if !held.is_empty() || session.must_record || renew.is_some() && !renews_first || is_bare {
+            self.record(session, &held, Vec::new(), renew).await?;
+        }
+        if let (Some(heartbeat), Some(_)) = (&mut session.heartbeat, renew) {
+            heartbeat.sent(request.steady);
+            turn.renewed = request.renew.is_none();
         }
         let lanes: HashSet<u8> = held
             .iter()
@@ -177,6 +190,9 @@ fn prepare(session: &mut MongoSession, request: &TurnRequest<'_>) -> bool {
     let soon = request.steady.after(session.lease / 3);
     if was_cut_off && soon >= session.ends {
         session.patient_until = Some(soon.after(session.limit()));
+    }
+    if let (true, Some(heartbeat)) = (was_cut_off, &mut session.heartbeat) {
+        heartbeat.had_trouble(request.steady);
     }
     let went_back = session.last_now > request.now.after(SMALL_STEP);
     session.last_now = session.last_now.max(request.now);

@@ -21,11 +21,12 @@ use relaybus::Result;
 use super::server::{PATIENCE, Server};
 use crate::mongodb::documents::{Row, long};
 use crate::mongodb::error::{DriverError, checked, malformed};
+use crate::mongodb::options::PRIMARY;
 
 const PART_BYTES: usize = 6 << 20;
 const PART_LENGTH: usize = 20_000;
-/// Queries of one command. A pipeline may have 1,000 stages, and each is a frame of a stack.
-const MOST_QUERIES: usize = 100;
+/// Queries of one command. Each adds a stage to the first, and small Atlas clusters allow 50 stages in a pipeline.
+const MOST_QUERIES: usize = 40;
 
 /// A pipeline on a collection.
 #[derive(Debug)]
@@ -105,7 +106,7 @@ impl<'a> Commands<'a> {
     pub(crate) async fn write(&mut self, mut command: Document) -> Result<Document> {
         let (server, patience) = (self.server, self.patience());
         if let Some(session) = self.transaction.as_deref_mut() {
-            let sent = server.db.run_command(command).session(session);
+            let sent = server.command(command).session(session);
             return server
                 .call(self.what, patience, async { checked(sent.await?) })
                 .await;
@@ -115,7 +116,7 @@ impl<'a> Commands<'a> {
             "writeConcern",
             doc! { "w": "majority", "wtimeout": self.millis() },
         );
-        let sent = server.db.run_command(command);
+        let sent = server.command(command);
         let answer = server
             .call(self.what, patience, async { checked(sent.await?) })
             .await?;
@@ -236,11 +237,7 @@ impl<'a> Commands<'a> {
         }
         let limit = i64::try_from(most).unwrap_or(0);
         let count = doc! { "count": self.server.outbox.name(), "query": filter, "hint": index, "limit": limit };
-        let sent = self
-            .server
-            .db
-            .run_command(self.as_read(count))
-            .into_future();
+        let sent = self.server.command(self.as_read(count)).into_future();
         let answer = self.server.call(self.what, self.patience(), sent).await?;
         let count = answer.get_i64("n").or(answer.get_i32("n").map(i64::from));
         Ok(count.map_err(malformed)?.unsigned_abs())
@@ -274,7 +271,10 @@ async fn all_of(
     command: Document,
     session: Option<&mut ClientSession>,
 ) -> Result<Vec<RawDocumentBuf>, DriverError> {
-    let sent = server.db.run_cursor_command(command);
+    let sent = server
+        .db
+        .run_cursor_command(command)
+        .selection_criteria(PRIMARY);
     let batches: Vec<RawBatch> = match session {
         Some(session) => {
             let mut cursor = sent.session(&mut *session).batch().await?;

@@ -2,6 +2,7 @@
 
 pub(super) mod clock;
 pub(super) mod commands;
+pub(super) mod handler_sessions;
 pub(super) mod key_lines;
 pub(super) mod server;
 pub(super) mod transaction;

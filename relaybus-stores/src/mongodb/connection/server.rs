@@ -4,7 +4,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mongodb::bson::{self, RawDocumentBuf, doc};
+use mongodb::action::RunCommand;
+use mongodb::bson::{self, Document, RawDocumentBuf, doc};
 use mongodb::{Collection, Database};
 use relaybus::{Error, Result, clock::Timestamp};
 
@@ -12,6 +13,7 @@ use super::clock::ServerClock;
 use super::lock;
 use crate::background::{instant, within};
 use crate::mongodb::error::{DriverError, is_outage, store_error, timed_out};
+use crate::mongodb::options::PRIMARY;
 
 /// How long a command may take where nothing else says. It outlasts an election.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
@@ -34,6 +36,7 @@ pub(crate) struct Server {
     /// The latest write of this process that was confirmed.
     written: Mutex<Option<bson::Timestamp>>,
     is_fit: AtomicBool,
+    is_sharded: AtomicBool,
     is_down: AtomicBool,
     is_closed: AtomicBool,
 }
@@ -53,9 +56,20 @@ impl Server {
             clock: ServerClock::default(),
             written: Mutex::default(),
             is_fit: AtomicBool::new(false),
+            is_sharded: AtomicBool::new(false),
             is_down: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         }
+    }
+
+    /// A command for the primary. Without that, it would inherit the read preference of the caller's transaction.
+    pub(crate) fn command(&self, command: Document) -> RunCommand<'_> {
+        self.db.run_command(command).selection_criteria(PRIMARY)
+    }
+
+    /// Whether the server is a `mongos`, as far as [`Self::hello`] has found.
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.is_sharded.load(Ordering::Relaxed)
     }
 
     /// The answer to a call of the driver, which by itself would wait for a silent server for ever.
@@ -77,10 +91,14 @@ impl Server {
     /// Asks the server what it is, and for its time.
     pub(crate) async fn hello(&self) -> Result<Timestamp> {
         let sent = instant();
-        let hello = self.db.run_command(doc! { "hello": 1 }).into_future();
+        let hello = self.command(doc! { "hello": 1 }).into_future();
         // Longer than the driver looks for a server: its error says which it has tried.
         let hello = self.call("reach MongoDB", PATIENCE * 2, hello).await?;
-        if !hello.contains_key("setName") && hello.get_str("msg").ok() != Some("isdbgrid") {
+        self.is_sharded.store(
+            hello.get_str("msg").ok() == Some("isdbgrid"),
+            Ordering::Relaxed,
+        );
+        if !hello.contains_key("setName") && !self.is_sharded() {
             return Err(Error::configuration(
                 "the MongoDB server is standalone, but transactions require a replica set: start it with `mongod --replSet rs0` and run `rs.initiate()` once; a single member is enough",
             ));
@@ -132,7 +150,7 @@ impl Server {
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
-    fn require_open(&self) -> Result<()> {
+    pub(crate) fn require_open(&self) -> Result<()> {
         if self.is_closed.load(Ordering::Relaxed) {
             return Err(Error::store(
                 "the MongoDB store is closed: create a new store",

@@ -25,6 +25,7 @@ use mongodb::options::TransactionOptions;
 use relaybus::store::{CommitError, Database, Family, HandleOf, Lends, StoreTransaction};
 use relaybus::{Error, Result};
 
+use super::handler_sessions::HandlerSessions;
 use super::key_lines::Place;
 use super::server::{PATIENCE, Server};
 use super::{lock, random_byte};
@@ -83,6 +84,10 @@ pub(crate) struct Own {
     pub(crate) is_torn: AtomicBool,
     pub(crate) has_due: AtomicBool,
     options: TransactionOptions,
+    /// Whether its session belongs to [`HandlerSessions`].
+    is_of_handler: bool,
+    /// The session's operation time before the transaction.
+    began_after: Option<mongodb::bson::Timestamp>,
 }
 
 /// The open transactions of a store, by their sessions: handlers publish through the bare session.
@@ -91,6 +96,7 @@ pub(crate) struct Transactions {
     server: Arc<Server>,
     wakeups: Arc<Wakeups>,
     open: Mutex<HashMap<Uuid, Arc<Own>>>,
+    pub(crate) handler_sessions: HandlerSessions,
 }
 
 impl Transactions {
@@ -99,6 +105,7 @@ impl Transactions {
             server,
             wakeups,
             open: Mutex::default(),
+            handler_sessions: HandlerSessions::default(),
         })
     }
 
@@ -106,19 +113,13 @@ impl Transactions {
         self: &Arc<Self>,
         mut options: TransactionOptions,
         budget: Option<Duration>,
+        is_of_handler: bool,
     ) -> Result<MongoTransaction> {
         self.server.require_fit().await?;
         // The server takes whole milliseconds of 31 bits, and 0 for no limit.
         let most = budget.map(|budget| budget.clamp(Duration::from_millis(1), PATIENCE));
         options.max_commit_time = options.max_commit_time.or(most);
-        let mut session = Box::new(
-            self.server
-                .db
-                .client()
-                .start_session()
-                .await
-                .map_err(not_begun)?,
-        );
+        let mut session = Box::new(self.session(is_of_handler).await?);
         let id = id_of(&session);
         let own = Arc::new(Own {
             name: Database::new(id.to_string()),
@@ -127,6 +128,8 @@ impl Transactions {
             is_torn: AtomicBool::new(false),
             has_due: AtomicBool::new(false),
             options,
+            is_of_handler,
+            began_after: session.operation_time(),
         });
         own.start(&mut session).await?;
         lock(&self.open).insert(id, Arc::clone(&own));
@@ -135,6 +138,25 @@ impl Transactions {
             own,
             all: Arc::clone(self),
         })
+    }
+
+    async fn session(&self, is_of_handler: bool) -> Result<ClientSession> {
+        if is_of_handler && let Some(session) = self.handler_sessions.take() {
+            return Ok(session);
+        }
+        let session: ClientSession = self
+            .server
+            .db
+            .client()
+            .start_session()
+            .await
+            .map_err(not_begun)?;
+        if is_of_handler {
+            self.handler_sessions
+                .list(&self.server, session.id().clone())
+                .await?;
+        }
+        Ok(session)
     }
 
     pub(crate) fn own(&self, session: &ClientSession) -> Option<Arc<Own>> {
@@ -244,6 +266,7 @@ impl Ending {
         if self.own.has_due.load(Ordering::Relaxed) {
             self.all.wakeups.committed();
         }
+        self.keep_session();
         ended
     }
 
@@ -287,23 +310,30 @@ impl Ending {
     }
 
     async fn roll_back(mut self) {
-        let may_be_overtaken =
-            self.session.operation_time().is_none() || self.own.is_torn.load(Ordering::Relaxed);
+        let may_be_overtaken = self.session.operation_time() == self.own.began_after
+            || self.own.is_torn.load(Ordering::Relaxed);
         abort(&mut self.session).await;
         if may_be_overtaken {
             self.supersede().await;
+        } else {
+            self.keep_session();
+        }
+    }
+
+    fn keep_session(self) {
+        if self.own.is_of_handler && self.all.server.require_open().is_ok() {
+            self.all.handler_sessions.put(*self.session);
         }
     }
 
     async fn supersede(mut self) {
         if self.own.start(&mut self.session).await.is_ok() {
             let server = &self.all.server;
-            let nothing = server
-                .db
-                .run_command(doc! { "find": &server.keys, "filter": { "_id": 0 } });
+            let nothing = server.command(doc! { "find": &server.keys, "filter": { "_id": 0 } });
             // If the server does not get it, its own limit on transactions is what is left.
             drop(within(PATIENCE, nothing.session(&mut *self.session).into_future()).await);
             abort(&mut self.session).await;
+            self.keep_session();
         }
     }
 }

@@ -6,10 +6,13 @@
 //! | `x`, `ls`, `ck` | when its lease ends, how long that lasts, and by which clock |
 //! | `r` | when it was last renewed, by the server's clock; only for operators |
 //! | `hs`, `w` | its handlers, and those of which it wants more buckets |
+//! | `sl` | how long it may be silent, if it sends heartbeats |
+//! | `tx`, `ss` | its transactional handlers, and the driver sessions in which they run |
 //! | `own` | its pairs of a handler and a bucket, under a unique index |
 //! | `f` | what may be running: groups of ids `i` under the claims `c`; with `r`, a run in its order |
 
 use std::collections::{HashMap, HashSet};
+use std::time::Duration;
 
 use mongodb::bson::{Bson, RawBsonRef, RawDocument};
 use relaybus::Result;
@@ -33,6 +36,9 @@ pub(crate) fn epoch_of(owner: &str) -> i64 {
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) lease: Other,
+    pub(crate) number: i64,
+    pub(crate) silence_limit: Option<Duration>,
+    pub(crate) transactional: Vec<HandlerId>,
     pub(crate) handlers: Vec<HandlerId>,
     pub(crate) wants: Vec<HandlerId>,
     pub(crate) pairs: HashSet<i64>,
@@ -63,6 +69,9 @@ impl Peer {
                 lease: number_at(document, "ls").unwrap_or(0),
                 clock: number_at(document, "ck").unwrap_or(0),
             },
+            number: number_at(document, "t").unwrap_or(0),
+            silence_limit: number_at(document, "sl").map(Duration::from_micros),
+            transactional: handlers_in(array("tx")),
             handlers: handlers_in(array("hs")),
             wants: handlers_in(array("w")),
             pairs: elements(array("own")).filter_map(number).collect(),

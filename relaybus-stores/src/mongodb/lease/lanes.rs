@@ -15,7 +15,7 @@ use crate::mongodb::inner::Inner;
 impl Inner {
     /// Every session without what it has in flight, and with the server's time.
     pub(crate) fn all_sessions(&self) -> Query<'_> {
-        let fields = doc! { "is": "session", "now": "$$NOW", "x": 1, "ls": 1, "ck": 1, "hs": 1, "w": 1, "own": 1 };
+        let fields = doc! { "is": "session", "now": "$$NOW", "t": 1, "sl": 1, "x": 1, "ls": 1, "ck": 1, "hs": 1, "w": 1, "own": 1 };
         Query {
             collection: &self.server.sessions,
             stages: vec![doc! { "$project": fields }],

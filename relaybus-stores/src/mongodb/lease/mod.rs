@@ -1,6 +1,6 @@
 //! Sessions: one document each, which is its lease, owns its buckets and lists what it may run.
 //!
-//! A session claims only from buckets that its document has for certain. Nobody else changes that
+//! A session claims only from buckets that its document has for certain. No other process changes that
 //! document; a takeover deletes it.
 //!
 //! - *A command runs late*, after its successor. Each has a number, and changes the document only
@@ -15,6 +15,7 @@
 pub(super) mod document;
 mod lanes;
 pub(super) mod session;
+mod silence;
 pub(super) mod takeover;
 
 use mongodb::bson::{Bson, DateTime, doc};
@@ -31,19 +32,36 @@ impl Inner {
         // An insert would create the collection, without the index that keeps sessions apart.
         self.verify().await?;
         let mut session = MongoSession::new(request, self.wakeups.earliest_heard());
+        session.heartbeat = silence::Heartbeat::of(request, self.options.silence_limit);
         let mut commands = self.server.to("open a session").within(session.limit());
         let others = commands.ask(vec![self.all_sessions()]).await?;
         let others: Vec<Peer> = others.iter().map(|other| Peer::read(other)).collect();
         let opened = DateTime::from_millis(self.server.now().await?.as_millis());
-        let document = doc! {
+        let mut document = doc! {
             "_id": &session.owner, "t": session.number, "own": session.pairs(),
             "x": session.ends.as_micros(), "ls": Timestamp::EPOCH.after(session.lease).as_micros(),
             "ck": takeover::own_clock(), "r": opened, "rv": crate::revision::REVISION,
             "hs": request.handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
         };
+        if let Some(heartbeat) = &session.heartbeat {
+            document.insert("sl", Timestamp::EPOCH.after(heartbeat.limit).as_micros());
+            document.insert(
+                "tx",
+                request
+                    .transactional
+                    .iter()
+                    .map(HandlerId::as_str)
+                    .collect::<Vec<_>>(),
+            );
+        }
+        let mut listed = self.transactions.handler_sessions.listed.lock().await;
+        if !request.transactional.is_empty() {
+            document.insert("ss", listed.add_owner(&session.owner_name));
+        }
         commands
             .write(doc! { "insert": &self.server.sessions, "documents": [document] })
             .await?;
+        drop(listed);
         // The session exists now, and may own buckets: its first turn goes on from here.
         session.was_cut_off = self.share(&mut session, &others).await.is_err();
         Ok(session)

@@ -12,6 +12,7 @@ use relaybus::registry::HandlerId;
 use relaybus::store::{AfterCrash, Lease, RateLimit, SessionRequest};
 
 use super::document::{epoch_of, pair};
+use super::silence::Heartbeat;
 use crate::lanes::Mask;
 use crate::lanes::sharing::Owned;
 use crate::mongodb::claim::paused::Paused;
@@ -23,6 +24,9 @@ use crate::mongodb::documents::{BUCKETS, bucket_of, id_of};
 #[derive(Debug)]
 pub struct MongoSession {
     pub(crate) owner: String,
+    /// The same, for `HandlerSessions`, which forgets the session when this is dropped.
+    pub(crate) owner_name: Arc<str>,
+    pub(crate) heartbeat: Option<Heartbeat>,
     pub(crate) epoch: i64,
     pub(crate) lease: Duration,
     pub(crate) siblings: usize,
@@ -108,6 +112,8 @@ impl MongoSession {
     pub(crate) fn new(request: &SessionRequest, earliest_heard: Arc<AtomicI64>) -> Self {
         Self {
             owner: request.owner.clone(),
+            owner_name: request.owner.as_str().into(),
+            heartbeat: None,
             epoch: epoch_of(&request.owner),
             lease: request.lease,
             siblings: request.siblings,

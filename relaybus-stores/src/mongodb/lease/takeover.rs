@@ -1,23 +1,29 @@
 //! The end of a session: one transaction deletes its document, which frees its buckets, and counts
 //! up the claims of what it held.
 //!
-//! - *It renews meanwhile.* The document is deleted only with the expiry that was seen.
+//! A session is taken over when its lease has ended, or earlier when it is silent: see `silence`.
+//!
+//! - *It renews meanwhile.* The document is deleted only with the expiry and the command number that were seen.
+//! - *A silent worker is alive, and still runs its handlers.* Deliveries of plain handlers become due when its lease
+//!   would have ended. Those of transactional handlers are due at once, because the old claim cannot commit.
+//! - *It has left a transaction open.* The takeover first kills its handlers' driver sessions.
 //! - *A handler's transaction completes one of its deliveries.* Both write that document, so only
 //!   one commits. A takeover that meets the other gives up, and a later sweep tries again.
 //! - *The server was away*, and every lease has ended. Who is back first gives the others time to
 //!   renew, so that an outage is charged to nobody.
 
-use mongodb::bson::{Document, RawDocumentBuf, doc};
+use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
 use relaybus::store::{AfterCrash, StoreTransaction, TurnRequest, stable_hash};
 use relaybus::{Result, clock::Timestamp};
 
 use super::document::{InFlight, Peer};
 use super::session::MongoSession;
+use crate::lanes::ended_sessions::Other;
 use crate::machine::clock_name_or_own;
-use crate::mongodb::connection::commands::Commands;
+use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::connection::lock;
 use crate::mongodb::connection::transaction::Tries;
-use crate::mongodb::documents::{due_field, fence};
+use crate::mongodb::documents::{due_field, elements, fence, field};
 use crate::mongodb::error::{is_conflict, malformed, may_run_again};
 use crate::mongodb::inner::Inner;
 
@@ -28,28 +34,41 @@ pub(crate) fn own_clock() -> i64 {
     stable_hash(clock_name_or_own()).cast_signed()
 }
 
+/// The times of a takeover, by the store's clock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Takeover {
+    pub(crate) at: Timestamp,
+    /// When the lease would have ended, if the takeover is early.
+    pub(crate) lease_ends: Option<Timestamp>,
+}
+
+/// A session to take over.
+struct Dead {
+    owner: String,
+    /// Matches its document only if that has not changed.
+    which: Document,
+    takeover: Takeover,
+}
+
 impl Inner {
     /// Takes over those of `others` that have ended, and leaves them out; how many it took.
     pub(crate) async fn take_over(
         &self,
-        session: &MongoSession,
+        session: &mut MongoSession,
         others: &mut Vec<Peer>,
         request: &TurnRequest<'_>,
     ) -> usize {
-        let leases: Vec<_> = others.iter().map(|other| other.lease.clone()).collect();
-        let margin = self.options.takeover_margin;
-        let ended =
-            lock(&self.sightings).look(&leases, own_clock(), request.steady.as_micros(), margin);
+        let dead: Vec<Dead> = self.find_dead(session, others, request);
         if session.patient_until > Some(request.steady) {
             return 0;
         }
         let mut taken = 0;
-        for dead in ended
-            .iter()
-            .filter(|other| !request.living.contains(&other.owner))
-        {
-            let which = doc! { "_id": &dead.owner, "x": dead.ends };
-            match self.end_session(session, which, Some(request.now)).await {
+        for dead in dead {
+            self.kill_transactions(session, dead.which.clone()).await;
+            match self
+                .end_session(session, dead.which, Some(dead.takeover))
+                .await
+            {
                 Ok(true) => {
                     others.retain(|other| other.lease.owner != dead.owner);
                     taken += 1;
@@ -68,6 +87,84 @@ impl Inner {
         taken
     }
 
+    /// The sessions whose lease has ended or that are silent, oldest first.
+    fn find_dead(
+        &self,
+        session: &mut MongoSession,
+        others: &[Peer],
+        request: &TurnRequest<'_>,
+    ) -> Vec<Dead> {
+        let leases: Vec<Other> = others.iter().map(|other| other.lease.clone()).collect();
+        let (margin, mut sightings) = (self.options.takeover_margin, lock(&self.sightings));
+        let ended: Vec<Other> =
+            sightings.look(&leases, own_clock(), request.steady.as_micros(), margin);
+        let mut peers: Vec<&Peer> = others
+            .iter()
+            .filter(|other| !request.living.contains(&other.lease.owner))
+            .collect();
+        peers.sort_by_key(|peer| peer.lease.ends);
+        if let Some(heartbeat) = &mut session.heartbeat {
+            heartbeat.look(peers.iter().copied(), request.steady);
+        }
+        let dead = |peer: &Peer| {
+            let owner: String = peer.lease.owner.clone();
+            let mut which = doc! { "_id": &owner, "x": peer.lease.ends };
+            let mut takeover = Takeover {
+                at: request.now,
+                lease_ends: None,
+            };
+            if !ended.contains(&peer.lease) {
+                session
+                    .heartbeat
+                    .as_ref()
+                    .filter(|heartbeat| heartbeat.finds_silent(peer))?;
+                which.insert("t", peer.number);
+                let ends = Timestamp::from_micros(sightings.end_of(&peer.lease, own_clock()))
+                    .after(margin);
+                takeover.lease_ends = Some(request.now.after(ends.since(request.steady)));
+            }
+            Some(Dead {
+                owner,
+                which,
+                takeover,
+            })
+        };
+        peers.into_iter().filter_map(dead).collect()
+    }
+
+    /// Aborts the open transactions of a session's handlers. If the server refuses, as it does for another user's
+    /// sessions and under the strict Stable API, its own limit on transactions ends them.
+    async fn kill_transactions(&self, by: &MongoSession, which: Document) {
+        const KILLING: &str = "abort a dead worker's transactions";
+        let killed = async {
+            let query =
+                Query::on(&self.server.sessions, which).then(doc! { "$project": { "ss": 1 } });
+            let found: Vec<RawDocumentBuf> = self
+                .server
+                .to(KILLING)
+                .within(by.limit())
+                .ask(vec![query])
+                .await?;
+            let ids = found
+                .iter()
+                .filter_map(|document| field(document, "ss"))
+                .flat_map(elements);
+            let ids: Vec<Bson> = ids.filter_map(|id| id.try_into().ok()).collect();
+            // An empty list would kill every session of the user.
+            if ids.is_empty() {
+                return Ok(());
+            }
+            let kill = self
+                .server
+                .command(doc! { "killSessions": ids })
+                .into_future();
+            self.server.call(KILLING, by.limit(), kill).await.map(drop)
+        };
+        if let Err(error) = killed.await {
+            tracing::debug!(%error, "a dead worker's transactions stay open until the server's limit");
+        }
+    }
+
     pub(crate) async fn close_session(&self, session: MongoSession) -> Result<()> {
         let mut tries = Tries::within(session.limit());
         loop {
@@ -81,12 +178,12 @@ impl Inner {
         }
     }
 
-    /// Whether it was there. With the time of a takeover, what may have started is charged.
+    /// Whether it was there. In a takeover, what may have started is charged.
     async fn end_session(
         &self,
         by: &MongoSession,
         which: Document,
-        taken_at: Option<Timestamp>,
+        takeover: Option<Takeover>,
     ) -> Result<bool> {
         let mut transaction = self.begin_own(Some(by.limit())).await?;
         let mut commands = self
@@ -95,7 +192,7 @@ impl Inner {
             .within(by.limit())
             .inside(&mut transaction);
         let was_there = self
-            .remove_session(&mut commands, which, &by.after_crash, taken_at)
+            .remove_session(&mut commands, which, &by.after_crash, takeover)
             .await?;
         if was_there {
             transaction.commit().await?;
@@ -109,7 +206,7 @@ impl Inner {
         commands: &mut Commands<'_>,
         which: Document,
         after_crash: &AfterCrash,
-        taken_at: Option<Timestamp>,
+        takeover: Option<Takeover>,
     ) -> Result<bool> {
         let answer = commands
             .write(doc! { "findAndModify": &self.server.sessions, "query": which, "remove": true })
@@ -121,7 +218,7 @@ impl Inner {
         let held = ended.in_flight(commands).await?;
         let changes = held
             .into_iter()
-            .map(|held| freed(held, after_crash, taken_at))
+            .map(|held| freed(held, &ended, after_crash, takeover))
             .collect();
         commands.update(changes).await?;
         Ok(true)
@@ -130,18 +227,25 @@ impl Inner {
 
 fn freed(
     held: InFlight,
+    session: &Peer,
     after_crash: &AfterCrash,
-    taken_at: Option<Timestamp>,
+    takeover: Option<Takeover>,
 ) -> (Document, Document) {
     let InFlight {
         row,
         may_have_started,
     } = held;
     let mut fields = doc! { "c": row.claims.saturating_add(1) };
-    if let (true, Some(now), Some(handler)) = (may_have_started, taken_at, &row.handler) {
+    if let (true, Some(takeover), Some(handler)) = (may_have_started, takeover, &row.handler) {
         let attempts = row.attempts.saturating_add(1);
         fields.insert("a", i64::from(attempts));
-        if let Some(due_at) = after_crash.due_at(handler, attempts, now) {
+        let not_before: Option<Timestamp> = takeover
+            .lease_ends
+            .filter(|_| !session.transactional.contains(handler));
+        if let Some(due_at) = after_crash
+            .due_at(handler, attempts, takeover.at)
+            .max(not_before)
+        {
             fields.extend(doc! { due_field(row.key.as_ref()): due_at.as_micros(), "y": true });
         }
     }

@@ -17,6 +17,7 @@ use crate::mongodb::connection::transaction::Tries;
 use crate::mongodb::documents::number_at;
 use crate::mongodb::error::{DUPLICATE, code_in, may_run_again};
 use crate::mongodb::inner::Inner;
+use crate::mongodb::lease::takeover::Takeover;
 use crate::mongodb::purge::Place;
 use crate::mongodb::wakeups::{ANYTHING, bell};
 use crate::rejections::unknown_change;
@@ -135,9 +136,17 @@ impl Inner {
             }
             Change::EndSession(owner) => {
                 let (which, at_once) = (doc! { "_id": owner }, AfterCrash::default());
-                self.remove_session(commands, which, &at_once, Some(now))
-                    .await?
-                    .into()
+                self.remove_session(
+                    commands,
+                    which,
+                    &at_once,
+                    Some(Takeover {
+                        at: now,
+                        lease_ends: None,
+                    }),
+                )
+                .await?
+                .into()
             }
             Change::Purge(request) => {
                 if step.steps_before == 0 {

@@ -64,6 +64,8 @@ pub(crate) struct Way {
     given_up: AtomicBool,
     /// Connections that were opened to write through.
     opened: AtomicU64,
+    /// Whether row-level security applied to the store's tables at the last check.
+    has_row_security: AtomicBool,
     pub(crate) read_only: ReadOnly,
 }
 
@@ -74,6 +76,7 @@ impl Way {
             found: OnceCell::new(),
             given_up: AtomicBool::new(false),
             opened: AtomicU64::new(0),
+            has_row_security: AtomicBool::new(false),
             read_only: ReadOnly::default(),
         }
     }
@@ -105,6 +108,19 @@ impl Way {
     /// How many connections were opened: what was read before the newest one may be out of date.
     pub(crate) fn opened(&self) -> u64 {
         self.opened.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_row_security(&self, applies: bool) {
+        self.has_row_security.store(applies, Ordering::Relaxed);
+    }
+
+    /// The value of the setting `row_security` for sessions: see the module `row_security`.
+    pub(crate) fn row_security(&self) -> &'static str {
+        if self.has_row_security.load(Ordering::Relaxed) {
+            "on"
+        } else {
+            "off"
+        }
     }
 
     pub(crate) fn is_known(&self) -> bool {

@@ -5,7 +5,7 @@
 //! is rolled back. The server may still run the old statement; statement numbers make that harmless.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, ConnectOptions};
@@ -15,6 +15,7 @@ use super::pooler::Way;
 use super::pooler::reached;
 use crate::postgres::args::{Binds, learn_types, query};
 use crate::postgres::background::{SERVER_TIMEOUT, timed_out, within};
+use crate::postgres::background::{instant, passed_since};
 use crate::postgres::error::{is_disconnect, is_outdated};
 use crate::postgres::sql::BEGIN;
 use crate::statements::Statement;
@@ -27,11 +28,16 @@ const SETTINGS: [(&str, &str); 5] = [
     ("jit", "off"),
 ];
 
+/// A connection that was idle for longer is tested before its use, because the server or a proxy may have closed it.
+/// The default poll interval is shorter.
+const TRUSTED_IDLE: Duration = Duration::from_millis(1_500);
+
 /// A connection that is opened at first use and after each loss.
 #[derive(Debug)]
 pub(crate) struct SessionConnection {
     login: Login,
     connection: Option<PgConnection>,
+    used_at: Instant,
     statement_timeout: Duration,
     way: Arc<Way>,
     /// A transaction was begun by [`SessionConnection::run`].
@@ -45,6 +51,7 @@ impl SessionConnection {
         Self {
             login,
             connection: None,
+            used_at: instant(),
             statement_timeout,
             way,
             in_transaction: false,
@@ -64,6 +71,7 @@ impl SessionConnection {
         let mut settings = vec![
             ("default_transaction_isolation", "read committed"),
             ("statement_timeout", &*timeout),
+            ("row_security", self.way.row_security()),
         ];
         settings.extend(SETTINGS);
         reached(self.login.options(), self.way.reach(), &settings)
@@ -72,8 +80,9 @@ impl SessionConnection {
     /// The same for one transaction.
     fn begin(&self) -> String {
         let mut text = format!(
-            "{BEGIN}; SET LOCAL statement_timeout = {}",
-            self.statement_timeout.as_millis()
+            "{BEGIN}; SET LOCAL statement_timeout = {}; SET LOCAL row_security = {}",
+            self.statement_timeout.as_millis(),
+            self.way.row_security()
         );
         for (name, value) in SETTINGS {
             text.push_str(&format!("; SET LOCAL {name} = {value}"));
@@ -139,12 +148,20 @@ impl SessionConnection {
     }
 
     async fn take(&mut self) -> Result<PgConnection, sqlx::Error> {
-        match self.connection.take() {
-            Some(connection) => Ok(connection),
-            None => within(SERVER_TIMEOUT, self.open())
-                .await
-                .unwrap_or_else(timed_out),
+        if let Some(mut connection) = self.connection.take() {
+            let is_trusted: bool = self.in_transaction || passed_since(self.used_at) < TRUSTED_IDLE;
+            if is_trusted
+                || matches!(
+                    within(SERVER_TIMEOUT, sqlx::Connection::ping(&mut connection)).await,
+                    Some(Ok(()))
+                )
+            {
+                return Ok(connection);
+            }
         }
+        within(SERVER_TIMEOUT, self.open())
+            .await
+            .unwrap_or_else(timed_out)
     }
 
     async fn open(&self) -> Result<PgConnection, sqlx::Error> {
@@ -164,7 +181,7 @@ impl SessionConnection {
         // What was prepared on it may be found there no more.
         let is_good = |error| !self.way.note(error) && !is_disconnect(error) && !is_outdated(error);
         if answer.as_ref().err().is_none_or(is_good) {
-            self.connection = Some(connection);
+            (self.connection, self.used_at) = (Some(connection), instant());
         } else {
             self.in_transaction = false;
         }

@@ -1,4 +1,4 @@
--- The rows of `meta` that say which code may use the tables.
+-- The rows of `meta` that say which code may use the tables, and the checks before their use.
 
 -- name: record_session
 -- A record is written after its session's row, so a record without a session belongs to one that has ended.
@@ -11,3 +11,38 @@ INSERT INTO {meta} (name, value) VALUES ('session:' || :owner::text, :revision) 
 
 -- name: raise_minimum_reader
 UPDATE {meta} SET value = :revision WHERE name = 'version' AND value < :revision
+
+-- name: row_security
+-- The tables on which row-level security applies to this role, and whether policies cover all four commands.
+SELECT c.oid::regclass::text, (
+  SELECT coalesce(bool_or(p.polcmd = '*') OR count(DISTINCT p.polcmd) = 4, false) FROM pg_policy p
+  WHERE p.polrelid = c.oid AND p.polpermissive
+    AND EXISTS (SELECT FROM unnest(p.polroles) r WHERE CASE r WHEN 0 THEN true ELSE pg_has_role(r, 'USAGE') END))
+FROM unnest(string_to_array(:tables::text, ' ')) name JOIN pg_class c ON c.oid = to_regclass(name)
+WHERE c.relrowsecurity AND row_security_active(c.oid)
+
+-- name: lagging_sequences
+-- Each sequence is read after the snapshot was taken, so a concurrent publish cannot make it look behind. Only a
+-- sequence that is unused or behind is compared with the events, which have no index for that.
+WITH numbers AS MATERIALIZED (
+  SELECT pg_sequence_last_value({numbers_literal}) AS last,
+    greatest((SELECT max(id) FROM {deliveries}), (SELECT max(epoch) FROM {sessions})) AS used
+  WHERE has_sequence_privilege({numbers_literal}, 'USAGE') AND current_setting('transaction_read_only') = 'off'
+), highest AS MATERIALIZED (
+  SELECT greatest(used, (SELECT max(sequence) FROM {events})) AS used FROM numbers WHERE last IS NULL OR last < used
+), actions AS MATERIALIZED (
+  SELECT s AS name FROM pg_get_serial_sequence('{actions}', 'number') s
+  WHERE has_sequence_privilege(s, 'UPDATE') AND has_sequence_privilege(s, 'USAGE') AND current_setting('transaction_read_only') = 'off'
+)
+SELECT {numbers_literal}::text, used FROM highest WHERE used IS NOT NULL
+UNION ALL
+SELECT name, used FROM actions, (SELECT max(number) AS used FROM {actions}) a WHERE coalesce(pg_sequence_last_value(name), 0) < used
+UNION ALL
+SELECT s::text, 1 FROM to_regclass('{subscriptions_version}') s
+WHERE CASE WHEN has_sequence_privilege(s, 'UPDATE') AND current_setting('transaction_read_only') = 'off' THEN pg_sequence_last_value(s) IS NULL END
+
+-- name: advance_sequence
+-- The lock keeps a second process from setting the sequence back. The margin covers numbers that are drawn meanwhile.
+WITH locked AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock_class}::bigint))
+SELECT setval(:sequence::text::regclass, :highest::bigint + 100000) FROM locked
+WHERE coalesce(pg_sequence_last_value(:sequence::text::regclass), 0) < :highest::bigint

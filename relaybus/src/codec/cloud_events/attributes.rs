@@ -2,12 +2,16 @@
 
 use std::borrow::Cow;
 
-use crate::codec::message::{headers_of, reason_of};
+use super::source;
+use crate::codec::message::headers_of;
 use crate::codec::{Binding, Message, Refusal, time};
 use crate::envelope::Envelope;
 use crate::event::OrderingKey;
 
 pub(super) const VERSION: &str = "1.0";
+
+/// The header for a subject that is not the ordering key.
+const SUBJECT: &str = "subject";
 
 /// Attributes by their names in the specification; those of relaybus are extensions of it.
 #[derive(Default)]
@@ -19,11 +23,11 @@ pub(super) struct Attributes<'m> {
     pub(super) time: Option<Cow<'m, str>>,
     pub(super) subject: Option<Cow<'m, str>>,
     pub(super) data_content_type: Option<Cow<'m, str>>,
-    data_schema: Option<Cow<'m, str>>,
+    source_name: Option<Cow<'m, str>>,
     pub(super) correlation_id: Option<Cow<'m, str>>,
     causation_id: Option<Cow<'m, str>>,
-    /// Extensions of others. They become headers.
-    extensions: Vec<(String, String)>,
+    /// `dataschema`, and the extensions of others. They become headers.
+    pub(super) extensions: Vec<(String, String)>,
 }
 
 impl<'m> Attributes<'m> {
@@ -41,7 +45,7 @@ impl<'m> Attributes<'m> {
             ("time", &mut self.time),
             ("subject", &mut self.subject),
             ("datacontenttype", &mut self.data_content_type),
-            ("dataschema", &mut self.data_schema),
+            (source::NAME, &mut self.source_name),
             ("correlationid", &mut self.correlation_id),
             ("causationid", &mut self.causation_id),
         ];
@@ -60,6 +64,14 @@ impl<'m> Attributes<'m> {
             }
         }
         Ok(())
+    }
+
+    /// Adds the event type to a refusal, so that a service without a handler for it ignores the message.
+    pub(super) fn refuse(&self, refusal: Refusal) -> Refusal {
+        match &self.event_type {
+            Some(event_type) => refusal.for_type(event_type),
+            None => refusal,
+        }
     }
 
     /// The event, with this payload and the headers that travelled beside the attributes.
@@ -94,17 +106,23 @@ impl<'m> Attributes<'m> {
             })?),
         };
         let mut event = message.event(&id, &event_type, payload, occurred_at)?;
-        event.set_source(source);
+        let name = self
+            .source_name
+            .filter(|name| source::as_uri(name) == source);
+        event.set_source(name.unwrap_or(source));
+        let mut all: Vec<(String, String)> = self.extensions;
+        all.extend(headers);
+        // A record key decides the partition and so the order. The subject is the key only where there is none.
         if let Some(subject) = non_empty(self.subject) {
-            let key = OrderingKey::new(subject).map_err(reason_of)?;
-            event.key = Some(key);
+            event.key = event.key.or_else(|| OrderingKey::new(&*subject).ok());
+            if event.key.as_ref().map(OrderingKey::as_str) != Some(&subject) {
+                all.push((SUBJECT.to_owned(), subject.into_owned()));
+            }
         }
         if let Some(correlation) = non_empty(self.correlation_id) {
             event.correlation_id = correlation.into();
         }
         event.causation_id = non_empty(self.causation_id).map(Into::into);
-        let mut all = self.extensions;
-        all.extend(headers);
         event.headers = headers_of(all)?;
         Ok(event)
     }

@@ -3,12 +3,11 @@
 use std::borrow::Cow;
 
 use super::attributes::{Attributes, VERSION};
-use super::{behind, media_type, without_parameters};
+use super::{JSON, NO_DATA, behind, check_is_json, media_type, source, without_parameters};
 use crate::codec::{Binding, Message, Refusal, time};
 use crate::envelope::Envelope;
 
 pub(super) const CONTENT_TYPE: &str = "content-type";
-const JSON: &str = "application/json";
 
 /// Names of attributes on Kafka.
 const KAFKA: &str = "ce_";
@@ -67,7 +66,10 @@ fn write_kafka<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(),
     message.push_header("ce_specversion", VERSION);
     message.push_header("ce_id", event.id.as_str());
     message.push_header("ce_type", event.event_type.as_str());
-    message.push_header("ce_source", &*event.source);
+    message.push_header("ce_source", source::as_uri(&event.source));
+    if let Some(name) = source::name_of(&event.source) {
+        message.push_header(format!("{KAFKA}{}", source::NAME), name);
+    }
     message.push_header("ce_time", time_of(event)?);
     if let Some(key) = &event.key {
         message.push_header("ce_subject", key.as_str());
@@ -101,7 +103,10 @@ fn write_amqp<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(), 
     message.push_header("cloudEvents:specversion", VERSION);
     message.push_header("cloudEvents:id", event.id.as_str());
     message.push_header("cloudEvents:type", event.event_type.as_str());
-    message.push_header("cloudEvents:source", &*event.source);
+    message.push_header("cloudEvents:source", source::as_uri(&event.source));
+    if let Some(name) = source::name_of(&event.source) {
+        message.push_header(format!("{}{}", AMQP[0], source::NAME), name);
+    }
     message.push_header("cloudEvents:time", time_of(event)?);
     message.push_header("cloudEvents:datacontenttype", JSON);
     if let Some(key) = &event.key {
@@ -114,6 +119,7 @@ fn write_amqp<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(), 
     for (name, value) in event.headers.iter() {
         message.push_header(format!("{OURS}{name}"), value);
     }
+    message.push_trace_headers(event);
     Ok(())
 }
 
@@ -143,24 +149,20 @@ pub(super) fn decode(message: &Message<'_>) -> Result<Envelope, Refusal> {
             attributes.set(attribute, text)?;
         }
     }
-    match message.binding {
-        Binding::Kafka => check_subject(message, &attributes)?,
-        Binding::Amqp => fall_back(message, &mut attributes),
+    if message.binding == Binding::Amqp {
+        fall_back(message, &mut attributes);
     }
-    check_content_type(message, &attributes)?;
-    attributes.into_event(message, message.text()?, own_headers(message))
+    let payload: &str =
+        payload(message, &attributes).map_err(|refusal| attributes.refuse(refusal))?;
+    attributes.into_event(message, payload, own_headers(message))
 }
 
-/// Where a record has a subject, that is its key: two keys would be two orders.
-fn check_subject(message: &Message<'_>, attributes: &Attributes<'_>) -> Result<(), Refusal> {
-    match attributes.subject.as_deref() {
-        Some(subject) if message.key.as_deref().unwrap_or_default() != subject.as_bytes() => {
-            Err(Refusal::new(format!(
-                "the record key differs from the `ce_subject` header, which is `{subject}`: both carry the event's ordering key, so the producer must set them to the same value"
-            )))
-        }
-        _ => Ok(()),
+fn payload<'m>(message: &'m Message<'_>, attributes: &Attributes<'_>) -> Result<&'m str, Refusal> {
+    if message.body.as_deref().unwrap_or_default().is_empty() {
+        return Ok(NO_DATA);
     }
+    check_content_type(message, attributes)?;
+    message.text()
 }
 
 /// What has no header may be a property.
@@ -178,7 +180,6 @@ fn fall_back<'m>(message: &'m Message<'_>, attributes: &mut Attributes<'m>) {
     }
 }
 
-/// A payload without a type is tried as JSON: SDKs leave the type out.
 fn check_content_type(message: &Message<'_>, attributes: &Attributes<'_>) -> Result<(), Refusal> {
     let names = message.headers.iter().map(|(name, _)| name);
     let mut stating = names.filter(|name| name.eq_ignore_ascii_case(CONTENT_TYPE));
@@ -188,18 +189,7 @@ fn check_content_type(message: &Message<'_>, attributes: &Attributes<'_>) -> Res
         )));
     }
     let by_attribute = attributes.data_content_type.as_deref();
-    let stated = media_type(message).or_else(|| by_attribute.map(without_parameters));
-    let is_json = |media: &str| {
-        let media = media.to_ascii_lowercase();
-        let is_envelope = media.starts_with("application/cloudevents");
-        !is_envelope && (media == JSON || media == "text/json" || media.ends_with("+json"))
-    };
-    match stated {
-        Some(media) if !media.is_empty() && !is_json(media) => Err(Refusal::new(format!(
-            "the message's content type is `{media}`, expected `{JSON}`"
-        ))),
-        _ => Ok(()),
-    }
+    check_is_json(media_type(message).or_else(|| by_attribute.map(without_parameters)))
 }
 
 /// The event's own headers, under their own names.
@@ -217,5 +207,8 @@ pub(super) fn own_headers(message: &Message<'_>) -> Vec<(String, String)> {
             *name = own.to_owned();
         }
     }
-    headers
+    match message.binding {
+        Binding::Kafka => headers,
+        Binding::Amqp => [message.trace_headers(), headers].concat(),
+    }
 }

@@ -5,12 +5,17 @@
 
 mod attributes;
 mod binary;
+mod source;
 mod structured;
 
 use std::borrow::Cow;
 
 use super::{Binding, Codec, Message, Refusal};
 use crate::envelope::Envelope;
+
+const JSON: &str = "application/json";
+/// The payload of an event without data.
+const NO_DATA: &str = "null";
 
 /// Encodes and decodes events as CloudEvents 1.0, a format that has SDKs in many languages.
 ///
@@ -24,15 +29,20 @@ use crate::envelope::Envelope;
 /// | correlation, causation | `ce_correlationid`, `ce_causationid` | `cloudEvents:correlationid`, `cloudEvents:causationid` |
 /// | headers | `<name>`, or `x-relaybus-h-<name>` if the name is reserved | `relaybus:<name>` |
 ///
-/// When decoding, unknown extension attributes, such as `ce_traceparent`, become headers of the event.
+/// On RabbitMQ, the headers `traceparent`, `tracestate` and `baggage` are also sent and read without the prefix. A
+/// source that is not a URI reference is percent-encoded, and is sent unchanged in the attribute `relaybussource`.
+///
+/// When decoding, `dataschema` and extension attributes such as `ce_traceparent` become headers of the event. A Kafka
+/// record's key is the ordering key, and a subject that differs from it becomes the header `subject`. An event without
+/// data has the payload `null`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CloudEvents {
-    /// Binary mode: attributes are message headers, and the payload is the body. Decoding accepts only binary mode, so
-    /// a producer that sends another format is noticed immediately. This is the default.
+    /// Binary mode: attributes are message headers, and the payload is the body. Decoding also accepts a message
+    /// in structured mode if its content type is `application/cloudevents+json`. This is the default.
     #[default]
     Binary,
     /// Structured mode: the body is one JSON document that contains the attributes, with the payload under `data`.
-    /// Decoding accepts both modes, so you can migrate a topic from one mode to the other.
+    /// Decoding accepts both modes, and also a document that has no content type.
     Structured,
 }
 
@@ -46,12 +56,25 @@ impl Codec for CloudEvents {
 
     fn decode(&self, message: &Message<'_>) -> Result<Envelope, Refusal> {
         // The content type decides: a document may have its attributes as headers too.
-        let is_document = || structured::is_one(message) || !binary::is_one(message);
-        match self {
-            Self::Structured if is_document() => structured::decode(message),
-            Self::Structured | Self::Binary => binary::decode(message),
+        if structured::is_one(message) || *self == Self::Structured && !binary::is_one(message) {
+            structured::decode(message)
+        } else {
+            binary::decode(message)
         }
     }
+}
+
+/// A payload without a media type is tried as JSON, because SDKs leave the type out.
+fn check_is_json(media: Option<&str>) -> Result<(), Refusal> {
+    let stated: &str = media.unwrap_or_default();
+    let media: String = stated.to_ascii_lowercase();
+    let is_json: bool = media == JSON || media == "text/json" || media.ends_with("+json");
+    if media.is_empty() || is_json && !media.starts_with("application/cloudevents") {
+        return Ok(());
+    }
+    Err(Refusal::new(format!(
+        "the message's content type is `{stated}`, expected `{JSON}`"
+    )))
 }
 
 /// Whether a message says that it is a CloudEvent, in either mode.

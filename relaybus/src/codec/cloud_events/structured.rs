@@ -1,14 +1,20 @@
 //! Structured mode: one JSON document with the attributes and the payload.
 
+use std::borrow::Cow;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+
 use super::attributes::{Attributes, VERSION};
 use super::binary::{self, CONTENT_TYPE, key_of, time_of};
-use super::{behind, media_type};
+use super::{NO_DATA, behind, check_is_json, media_type, source, without_parameters};
 use crate::codec::json::{Object, Said, push_text, said};
 use crate::codec::message::is_own_amqp_header;
 use crate::codec::{Binding, Message, Refusal};
 use crate::envelope::Envelope;
 
 const STRUCTURED: &str = "application/cloudevents+json";
+const NOT_BASE64: &str = "the CloudEvent's `data_base64` is not a Base64 string";
 
 pub(super) fn encode(event: &Envelope, binding: Binding) -> Result<Message<'_>, Refusal> {
     binary::check(event)?;
@@ -39,11 +45,13 @@ pub(super) fn encode(event: &Envelope, binding: Binding) -> Result<Message<'_>, 
 
 fn document(event: &Envelope) -> Result<String, Refusal> {
     let time = time_of(event)?;
+    let uri: Cow<'_, str> = source::as_uri(&event.source);
     let attributes = [
         ("specversion", Some(VERSION)),
         ("id", Some(event.id.as_str())),
         ("type", Some(event.event_type.as_str())),
-        ("source", Some(&*event.source)),
+        ("source", Some(&*uri)),
+        (source::NAME, source::name_of(&event.source)),
         ("time", Some(time.as_str())),
         ("subject", event.key.as_ref().map(|key| key.as_str())),
         ("datacontenttype", Some("application/json")),
@@ -73,22 +81,44 @@ pub(super) fn decode(message: &Message<'_>) -> Result<Envelope, Refusal> {
     let document = Object::read(message.text()?)
         .ok_or("the message is not a CloudEvent: it has no attribute headers, and its body is not a JSON object")?;
     let mut attributes = Attributes::default();
-    let mut data = None;
+    let (mut data, mut encoded): (Option<&str>, Option<Cow<'_, str>>) = (None, None);
     for (name, value) in document.iter() {
         match (name, said(value)) {
+            (_, Said::Nothing) => {}
             ("data", _) => data = Some(value),
-            ("data_base64", _) => {
-                return Err(
-                    "the CloudEvent's payload is binary (`data_base64`), expected JSON".into(),
-                );
-            }
+            ("data_base64", Said::Text(text)) => encoded = Some(text),
+            ("data_base64", Said::Other) => return Err(NOT_BASE64.into()),
             (_, Said::Text(text)) => attributes.set(name, text)?,
-            (_, Said::Nothing | Said::Other) => {}
+            // A boolean, or a value for which CloudEvents has no type.
+            (_, Said::Other) => attributes
+                .extensions
+                .push((name.to_owned(), value.to_owned())),
         }
     }
-    let data = data
-        .ok_or("the CloudEvent has no `data` field, which must contain the event's JSON payload")?;
-    attributes.into_event(message, data, headers(message))
+    let payload: Result<Cow<'_, str>, Refusal> = match (data, encoded) {
+        (Some(_), Some(_)) => Err("the CloudEvent has both `data` and `data_base64`".into()),
+        (None, Some(encoded)) => decode_base64(&encoded, &attributes).map(Cow::Owned),
+        (data, None) => Ok(data.unwrap_or(NO_DATA).into()),
+    };
+    let payload: Cow<'_, str> = payload.map_err(|refusal| attributes.refuse(refusal))?;
+    attributes.into_event(message, &payload, headers(message))
+}
+
+fn decode_base64(encoded: &str, attributes: &Attributes<'_>) -> Result<String, Refusal> {
+    check_is_json(
+        attributes
+            .data_content_type
+            .as_deref()
+            .map(without_parameters),
+    )?;
+    let bytes: Vec<u8> = STANDARD_NO_PAD
+        .decode(encoded.trim_end_matches('='))
+        .map_err(|_| NOT_BASE64)?;
+    if bytes.is_empty() {
+        return Ok(NO_DATA.to_owned());
+    }
+    String::from_utf8(bytes)
+        .map_err(|_| "the CloudEvent's `data_base64` is not UTF-8, expected JSON".into())
 }
 
 fn headers(message: &Message<'_>) -> Vec<(String, String)> {

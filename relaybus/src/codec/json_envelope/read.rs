@@ -24,11 +24,10 @@ pub(super) fn decode(
     names: &WireNames,
     message: &Message<'_>,
 ) -> Result<Envelope, Refusal> {
-    let text = message.text()?;
     let body = if mapping.is_bare {
         None
     } else {
-        Some(Object::read(text).ok_or("the message body is not a JSON object")?)
+        Some(Object::read(message.text()?).ok_or("the message body is not a JSON object")?)
     };
     let found = Found {
         mapping,
@@ -41,13 +40,14 @@ pub(super) fn decode(
             .text(Part::Type)?
             .ok_or("the message has no event type")?,
     };
-    let payload = found.payload(text)?;
-    let mut event = message.event(
-        &found.id()?,
-        names.type_of(&event_type),
-        &payload,
-        found.occurred_at()?,
-    )?;
+    let event_type: &str = names.type_of(&event_type);
+    event_of(&found, event_type).map_err(|refusal| refusal.for_type(event_type))
+}
+
+fn event_of(found: &Found<'_>, event_type: &str) -> Result<Envelope, Refusal> {
+    let (mapping, message) = (found.mapping, found.message);
+    let payload = found.payload(message.text()?)?;
+    let mut event = message.event(&found.id()?, event_type, &payload, found.occurred_at()?)?;
     if mapping.is_mapped(Part::Key) {
         let key = found.text(Part::Key)?;
         event.key = key.map(OrderingKey::new).transpose().map_err(reason_of)?;
@@ -59,7 +59,7 @@ pub(super) fn decode(
         event.correlation_id = correlation.into();
     }
     event.causation_id = found.text(Part::CausationId)?.map(Into::into);
-    event.headers = headers_of(found.headers()?)?;
+    event.headers = headers_of([found.trace_headers(), found.headers()?].concat())?;
     Ok(event)
 }
 
@@ -170,6 +170,14 @@ impl<'m> Found<'m> {
         }
         let all = members.iter().chain([(field, others.as_str())]);
         Ok(Cow::Owned(json::object(all)))
+    }
+
+    /// A format that keeps its headers in the body may still come from a client that traces in message headers.
+    fn trace_headers(&self) -> Vec<(String, String)> {
+        match self.mapping.headers {
+            HeadersIn::Message => Vec::new(),
+            _ => self.message.trace_headers(),
+        }
     }
 
     fn headers(&self) -> Result<Vec<(String, String)>, Refusal> {

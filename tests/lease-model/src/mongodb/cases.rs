@@ -16,6 +16,9 @@ pub fn few() -> Vec<Config> {
         ("u", "cpllh"),
         ("uo", "clh"),
         ("klk", "Prc"),
+        ("kk", "slf"),
+        ("kk", "Tskl"),
+        ("uo", "sc"),
     ];
     few.map(|(work, troubles)| Config::new(work, troubles))
         .into()
@@ -26,8 +29,8 @@ pub fn few() -> Vec<Config> {
 pub fn every() -> Vec<Config> {
     let mut all = few();
     let (one_run, two_runs) = (
-        ["cllfh", "pllf", "cplf", "ppl", "Prclf"],
-        ["clfh", "plh", "plf", "cpf", "Prcl"],
+        ["cllfh", "pllf", "cplf", "ppl", "Prclf", "sklfh", "sscl"],
+        ["clfh", "plh", "plf", "cpf", "Prcl", "sklf", "sph"],
     );
     for (work, troubles) in [
         ("kkk", one_run),
@@ -96,5 +99,6 @@ pub fn catches() -> Vec<Catch> {
         catch(&[Rule::Margin], "u", "p", ALONE),
         catch(&[Rule::DoubtWaits], "u", "Tl", DOUBT),
         catch(&[Rule::MajorityReads], "u", "Pr", DURABLE),
+        catch(&[Rule::SilentWorkIsDelayed], "u", "s", ALONE),
     ]
 }

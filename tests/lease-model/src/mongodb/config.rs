@@ -73,6 +73,8 @@ pub enum Rule {
     DoubtWaits,
     /// A claim reads what a majority has.
     MajorityReads,
+    /// After an early takeover, what a plain handler may have started is not due until the old lease has ended.
+    SilentWorkIsDelayed,
 }
 
 /// One search.
@@ -83,7 +85,7 @@ pub struct Config {
     pub(super) work: &'static str,
     /// A letter for each time that something happens: `c` a crash, `p` a pause past the lease, `l`
     /// a command without an answer, `f` a failed attempt, `h` a hand back, `r` a publish that is
-    /// rolled back. With `T` handlers are transactional, with `P` the work is yet to be published.
+    /// rolled back, `s` an early takeover, `k` a killed transaction. With `T` handlers are transactional, with `P` the work is yet to be published.
     pub(super) troubles: String,
     pub(super) without: Vec<Rule>,
     /// The one promise that is looked at; all without it.

@@ -8,6 +8,10 @@
 //! commands. Two workers die, stand still past their lease and lose answers; commands stop half-way
 //! or arrive late. [`promise`] has what holds all the same, [`Rule`] what it takes.
 //!
+//! A session can also be taken over early, at any moment, because a peer has found it silent. Its worker may then
+//! still start and run what it holds. Plain handlers keep every promise but [`promise::CLAIM`] and [`promise::DUE`].
+//! Such a run of a transactional handler may overlap with others, and only [`promise::FENCE`] is kept for it.
+//!
 //! # What is not modelled
 //!
 //! How far a claim looks, how buckets are shared (a worker takes any free pair and may hand back

@@ -82,11 +82,34 @@ impl World<'_> {
     }
 
     pub(super) fn take_over(&mut self, session: usize) -> Option<()> {
-        let (config, dead) = (self.config, self.state.sessions[session].take()?);
+        let lease: Lease = self.state.sessions[session]?.lease;
         only_if(
-            dead.lease == Lease::Over
-                || (dead.lease == Lease::OverByAFastClock && !config.has(Rule::Margin)),
+            lease == Lease::Over
+                || (lease == Lease::OverByAFastClock && !self.config.has(Rule::Margin)),
         )?;
+        self.end_session(session, None)
+    }
+
+    pub(super) fn take_over_early(&mut self, session: usize) -> Option<()> {
+        let delays: bool =
+            !self.config.troubles.contains('T') && self.config.has(Rule::SilentWorkIsDelayed);
+        self.end_session(session, u8::try_from(session).ok().filter(|_| delays))
+    }
+
+    /// `killSessions`: the transaction ends, and its commit will fail.
+    pub(super) fn kill(&mut self, delivery: usize) -> Option<()> {
+        only_if(self.state.deliveries[delivery].open.take()? == Open::Attended)?;
+        let mut held = self
+            .state
+            .workers
+            .iter_mut()
+            .filter_map(|worker| worker.hand[delivery].as_mut());
+        held.find(|held| held.1 == Phase::Committing)?.1 = Phase::Failed;
+        Some(())
+    }
+
+    fn end_session(&mut self, session: usize, waits_for: Option<u8>) -> Option<()> {
+        let (config, dead) = (self.config, self.state.sessions[session].take()?);
         let snapshot = self.state.deliveries;
         let is_there = |delivery: usize| {
             dead.list[delivery].is_some() && snapshot[delivery].life == Life::Pending
@@ -109,6 +132,10 @@ impl World<'_> {
                 self.judge(promise::CHARGE, !snapshot[delivery].ran);
             } else {
                 self.judge(promise::CHARGE, is_held(delivery) && self.is_next(delivery));
+                if waits_for.is_some() {
+                    let document: &mut Delivery = &mut self.state.deliveries[delivery];
+                    (document.due, document.waits_for) = (false, waits_for);
+                }
             }
             if config.has(Rule::TakeoverCountsUp) {
                 self.state.deliveries[delivery].end_claim();
@@ -152,6 +179,10 @@ impl World<'_> {
 
     pub(super) fn become_due(&mut self, delivery: usize) -> Option<()> {
         let document = &mut self.state.deliveries[delivery];
+        let ended: Option<usize> = document.waits_for.take().map(usize::from);
+        for worker in &mut self.state.workers {
+            worker.past_deadline |= Some(worker.session) == ended;
+        }
         only_if(document.life == Life::Pending && !std::mem::replace(&mut document.due, true))
     }
 

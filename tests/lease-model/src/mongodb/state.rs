@@ -8,7 +8,7 @@ pub(super) const WORKERS: usize = 2;
 const DELIVERIES: usize = 3;
 /// A worker opens a new one after each crash or pause, three times at most.
 pub(super) const SESSIONS: usize = 4 * WORKERS;
-const TROUBLES: [char; 6] = ['c', 'p', 'l', 'f', 'h', 'r'];
+const TROUBLES: [char; 8] = ['c', 'p', 'l', 'f', 'h', 'r', 's', 'k'];
 
 /// Some deliveries, each with its claims. Those of a key are a run.
 pub(super) type List = [Option<u8>; DELIVERIES];
@@ -30,6 +30,8 @@ pub(super) struct Delivery {
     pub(super) life: Life,
     pub(super) claims: u8,
     pub(super) due: bool,
+    /// The session whose lease must end before it is due.
+    pub(super) waits_for: Option<u8>,
     /// An open transaction has written its completion: other writes wait, or conflict.
     pub(super) open: Option<Open>,
     /// For the judge alone: its place among the commits, and whether it ran under these claims.

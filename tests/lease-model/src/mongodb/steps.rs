@@ -50,7 +50,10 @@ const COMMANDS: [OfWorker; 6] = [
     ("commits #", Some('l'), |me, it| me.commit(it)),
 ];
 
-const OF_SERVER: [OfServer; 7] = [
+const OF_SERVER: [OfServer; 8] = [
+    ("the transaction of # is killed", Some('k'), |world, it| {
+        world.kill(it)
+    }),
     ("# is published", None, |world, it| world.publish(it)),
     ("# reaches a majority", None, |world, it| {
         world.decide_publish(it, Life::Pending)
@@ -182,6 +185,10 @@ impl Model for Protocol<'_> {
             let words = "session # is taken over";
             attempt(Step { words, number, by }, None, &|world| {
                 world.take_over(number)
+            });
+            let words = "session # is taken over early";
+            attempt(Step { words, number, by }, Some('s'), &|world| {
+                world.take_over_early(number)
             });
         }
     }

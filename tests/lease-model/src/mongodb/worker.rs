@@ -192,16 +192,28 @@ impl Acting<'_, '_> {
         };
         only_if(config.before(delivery).all(is_over))?;
 
+        let sessions = self.world.state.sessions;
+        // Taken over early, and not aware of it yet.
+        let is_evicted =
+            |worker: &Worker| config.troubles.contains('s') && sessions[worker.session].is_none();
+        let is_fenced = |worker: &Worker| is_evicted(worker) && config.troubles.contains('T');
+        if is_fenced(&me) {
+            return Some(());
+        }
         let runs = |other: usize| {
             me.orphans[other].is_some()
-                || workers
-                    .iter()
-                    .any(|worker| !worker.past_deadline && worker.is(other, Phase::Running))
+                || workers.iter().any(|worker| {
+                    !worker.past_deadline && !is_fenced(worker) && worker.is(other, Phase::Running)
+                })
         };
         let world = &mut *self.world;
         let document = world.state.deliveries[delivery];
         world.judge(promise::ALONE, !config.key_of(delivery).any(runs));
         world.judge(promise::ORDER, world.is_next(delivery));
+        if is_evicted(&me) {
+            world.judge(promise::ORDER, document.life == Life::Pending);
+            return Some(());
+        }
         world.judge(promise::DUE, document.due);
         world.judge(promise::CLAIM, document.is_under(claims) && !document.ran);
         world.judge(promise::DURABLE, document.life != Life::Unpublished);

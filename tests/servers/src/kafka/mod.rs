@@ -141,8 +141,8 @@ impl Kafka {
         address(self.proxy.port())
     }
 
-    /// The address for SASL over TLS. `admin` may do everything, by `PLAIN` or SCRAM; `guest` logs in by
-    /// `PLAIN` and has the rights that [`Self::acl`] gives.
+    /// The address for SASL over TLS. `admin` may do everything, by `PLAIN`, SCRAM or an unsigned OAuth token;
+    /// `guest` logs in by `PLAIN` and has the rights that [`Self::acl`] gives.
     pub fn sasl_brokers(&self) -> String {
         address(self.ports.sasl)
     }
@@ -155,6 +155,13 @@ impl Kafka {
     /// What stands before [`Self::proxied_brokers`].
     pub fn proxy(&self) -> &Proxy {
         &self.proxy
+    }
+
+    /// The first log segment of a partition, for tests that damage it.
+    pub fn segment(&self, topic: &str, partition: i32) -> PathBuf {
+        self.folder
+            .path()
+            .join(format!("data/{topic}-{partition}/{:020}.log", 0))
     }
 
     /// Its process, to be killed or frozen.
@@ -246,7 +253,9 @@ fn security(certificates: &Certificates, folder: &Path) -> Result<String> {
     Ok(format!(
         "ssl.keystore.type=PEM\nssl.keystore.location={}\nssl.truststore.type=PEM\nssl.truststore.location={}\n\
          listener.name.mutual.ssl.client.auth=required\n\
-         sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512\n\
+         sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER\n\
+         listener.name.sasl.oauthbearer.{login}.oauthbearer.OAuthBearerLoginModule required \
+         unsecuredLoginStringClaim_sub=\"admin\";\n\
          listener.name.sasl.plain.{login}.plain.PlainLoginModule required \
          user_admin=\"{PASSWORD}\" user_guest=\"{PASSWORD}\";\n\
          listener.name.sasl.scram-sha-256.{login}.scram.ScramLoginModule required;\n\
@@ -272,6 +281,17 @@ pub fn java(class: &str) -> Result<Command> {
     ]);
     java.arg("-cp").arg(install()?.join("libs/*")).arg(class);
     Ok(java)
+}
+
+/// Installs the headers of libcurl, which the Kafka client needs for OpenID Connect, if they are missing.
+///
+/// # Errors
+///
+/// When they are missing and cannot be installed.
+pub fn install_curl_headers() -> std::result::Result<(), Box<dyn std::error::Error>> {
+    programs::ensure("libcurl4-openssl-dev", "run only `cargo test`", || {
+        tools::on_path("curl-config").map(drop)
+    })
 }
 
 fn install() -> Result<PathBuf> {

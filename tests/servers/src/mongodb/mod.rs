@@ -1,11 +1,13 @@
 //! MongoDB's `mongod`, from conda-forge: alone or as a replica set, with its fail points.
 
+mod sharded;
 mod wire;
 
 use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+pub use self::sharded::Sharded;
 use self::wire::{Fields, ask, says};
 use crate::machine::{Folder, free_port, listens, variable};
 use crate::process::{Process, eventually};
@@ -76,7 +78,11 @@ impl Mongodb {
     /// # Errors
     /// When the program is missing or fails.
     pub fn replica_set_with(members: usize, arguments: &[&str]) -> Result<Self> {
-        let arguments = [&["--replSet", SET, "--oplogSize=256"], arguments].concat();
+        Self::named_set(SET, members, arguments)
+    }
+
+    fn named_set(name: &str, members: usize, arguments: &[&str]) -> Result<Self> {
+        let arguments = [&["--replSet", name, "--oplogSize=256"], arguments].concat();
         let mut set = Self::start(members, &arguments)?;
         set.replicated = true;
         let hosts = set
@@ -88,7 +94,8 @@ impl Mongodb {
             .number("electionTimeoutMillis", 2000)
             .number("heartbeatIntervalMillis", 500);
         let config = Fields::default()
-            .text("_id", SET)
+            .text("_id", name)
+            .number("configsvr", arguments.contains(&"--configsvr").into())
             .array("members", hosts)
             .document("settings", &settings);
         let first = set.port(0);

@@ -1,0 +1,66 @@
+//! The default build reaches databases as their providers offer them.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::process::{Command, Output};
+
+use relaybus_servers::{Certificates, Folder, cluster, postgres};
+
+fn relaybus(command: &str, store: &str) -> (bool, String) {
+    let output: Output = Command::new(env!("CARGO_BIN_EXE_relaybus"))
+        .args([command, "--store", store])
+        .output()
+        .unwrap();
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&output.stderr).into_owned(),
+    )
+}
+
+#[test]
+fn postgres_over_tls() {
+    let (files, folder) = (Certificates::new().unwrap(), Folder::new("tls").unwrap());
+    let [certificate, key, rules]: [PathBuf; 3] =
+        ["crt", "key", "hba"].map(|name| folder.path().join(name));
+    std::fs::copy(files.certificate("server"), &certificate).unwrap();
+    std::fs::copy(files.key("server"), &key).unwrap();
+    std::fs::write(&rules, "hostssl all all 127.0.0.1/32 trust\n").unwrap();
+    std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o600)).unwrap();
+    for path in [folder.path(), &key, &certificate] {
+        cluster::own(path).unwrap();
+    }
+    let [certificate, key, rules] =
+        [certificate, key, rules].map(|path| path.display().to_string());
+    let settings: String = format!(
+        "ssl = on\nssl_cert_file = '{certificate}'\nssl_key_file = '{key}'\nhba_file = '{rules}'\n"
+    );
+    let server = postgres::with_settings(&settings).unwrap();
+    let url = |options: &str| format!("{}?{options}", server.address());
+
+    let verified: String = format!(
+        "sslmode=verify-full&sslrootcert={}",
+        files.certificate("ca").display()
+    );
+    assert_eq!(relaybus("setup", &url(&verified)), (true, String::new()));
+    assert_eq!(
+        relaybus("status", &url("sslmode=require")),
+        (true, String::new())
+    );
+    for (options, words) in [
+        ("sslmode=disable", "`sslmode=require`"),
+        ("sslmode=verify-full", "`sslrootcert`"),
+    ] {
+        let (is_ok, error) = relaybus("status", &url(options));
+        assert!(!is_ok && error.contains(words), "{error}");
+    }
+}
+
+/// The driver rejects this host, which has a port, only if it knows the scheme. It makes no DNS query.
+#[test]
+fn mongodb_srv_is_a_known_scheme() {
+    let (is_ok, error) = relaybus("status", "mongodb+srv://localhost:1/shop");
+    assert!(
+        !is_ok && error.contains("not valid") && !error.contains("built without"),
+        "{error}"
+    );
+}

@@ -1,0 +1,95 @@
+//! Heartbeats, and finding the sessions that have stopped sending them.
+//!
+//! While other sessions exist, each sweep renews the lease, which raises the number `t` in the session's document. The
+//! document states how long the session may be silent. A peer that sees the same `t` for that long takes it over early.
+//!
+//! **An outage of the server causes no early takeover.** A peer judges others only while its own heartbeats succeed on
+//! time. After a failed or late sweep of its own, it waits until the others' commands have timed out and been repeated.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use relaybus::clock::Timestamp;
+use relaybus::store::SessionRequest;
+
+use super::document::Peer;
+
+/// The number of sweeps that must fit into the silence limit.
+const HEARTBEATS: u32 = 3;
+
+/// The state of a session that sends heartbeats. All times are steady.
+#[derive(Debug)]
+pub(crate) struct Heartbeat {
+    /// How long this session may be silent.
+    pub(crate) limit: Duration,
+    /// How long it judges nobody after trouble of its own.
+    patience: Duration,
+    judges_from: Timestamp,
+    swept_at: Timestamp,
+    sent_at: Timestamp,
+    has_peers: bool,
+    /// The `t` of each peer, and when it was first seen.
+    seen: HashMap<String, (i64, Timestamp)>,
+}
+
+impl Heartbeat {
+    /// `None` for a session that others must judge by its lease, because it sweeps too rarely or its lease is short.
+    pub(crate) fn of(request: &SessionRequest, limit: Duration) -> Option<Self> {
+        let fits: bool =
+            request.sweep_interval?.saturating_mul(HEARTBEATS) <= limit && limit < request.lease;
+        fits.then(|| Self {
+            limit,
+            // Twice the timeout of a command.
+            patience: request.lease / 3 * 2,
+            judges_from: request.steady,
+            swept_at: request.steady,
+            sent_at: request.steady,
+            has_peers: false,
+            seen: HashMap::new(),
+        })
+    }
+
+    /// Notes that a turn of this session has failed.
+    pub(crate) fn had_trouble(&mut self, now: Timestamp) {
+        self.judges_from = now.after(self.patience);
+    }
+
+    /// Takes in a sweep that began at `now`. `peers` are the sessions of other buses.
+    pub(crate) fn look<'p>(&mut self, peers: impl Iterator<Item = &'p Peer>, now: Timestamp) {
+        // Nearly long enough for this session to look silent itself.
+        if now.since(std::mem::replace(&mut self.swept_at, now)) > self.limit / 6 * 5 {
+            self.had_trouble(now);
+        }
+        let seen = peers.map(|peer| {
+            let before = self
+                .seen
+                .get(&peer.lease.owner)
+                .filter(|(number, _)| *number == peer.number);
+            (
+                peer.lease.owner.clone(),
+                before.copied().unwrap_or((peer.number, now)),
+            )
+        });
+        self.seen = seen.collect();
+        self.has_peers = !self.seen.is_empty();
+    }
+
+    /// Whether a peer of the last sweep has been silent for longer than it allows.
+    pub(crate) fn finds_silent(&self, peer: &Peer) -> bool {
+        let (Some(limit), Some((_, since))) =
+            (peer.silence_limit, self.seen.get(&peer.lease.owner))
+        else {
+            return false;
+        };
+        self.swept_at >= self.judges_from && self.swept_at.since(*since) >= limit
+    }
+
+    /// Whether a sweep at `now` must write a heartbeat. Very frequent sweeps skip some.
+    pub(crate) fn is_due(&self, now: Timestamp) -> bool {
+        self.has_peers && now.since(self.sent_at) >= self.limit / 10
+    }
+
+    pub(crate) fn sent(&mut self, now: Timestamp) {
+        self.sent_at = now;
+    }
+}

@@ -1,0 +1,38 @@
+//! Keeps row-level security from making rows look missing.
+//!
+//! A hidden delivery would never run, and retention would delete its event. The store therefore works under row-level
+//! security only if policies give its role access to the tables. While no table has it, sessions set
+//! `row_security = off`, so that enabling it later causes an error instead of empty results.
+
+use relaybus::{Error, Result};
+use sqlx::Row;
+
+use super::args::Binds;
+use super::error::store_error;
+use super::inner::Inner;
+
+const CHECKING: &str = "check the tables for row-level security";
+
+impl Inner {
+    /// Fails if row-level security hides a table's rows from this role. Returns whether any table has it.
+    pub(super) async fn check_row_security(&self) -> Result<bool> {
+        let binds = Binds::default().bind("tables", self.names.all_objects().join(" "));
+        let rows = self.ask(CHECKING, &self.sql.row_security, binds).await?;
+        for row in &rows {
+            let read = || Ok((row.try_get(0)?, row.try_get(1)?));
+            let (table, has_policies): (String, bool) =
+                read().map_err(|error| store_error(CHECKING, error))?;
+            if !has_policies {
+                return Err(hidden(&table));
+            }
+        }
+        self.way.set_row_security(!rows.is_empty());
+        Ok(!rows.is_empty())
+    }
+}
+
+pub(super) fn hidden(table: &str) -> Error {
+    Error::configuration(format!(
+        "row-level security hides the rows of `{table}` from this role: disable it on the store's tables, or give the role a policy `USING (true)` on each of them"
+    ))
+}

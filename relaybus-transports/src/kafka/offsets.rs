@@ -1,0 +1,102 @@
+//! Where the consumer starts in a partition, and which offsets it commits.
+//!
+//! **No record that a topic still has is skipped once the group has started.** What threatens that:
+//!
+//! - *A partition has no valid offset,* because it is new or retention has passed the offset. The client then always
+//!   starts at the beginning. `from_beginning(false)` only commits the end offsets of topics that are new to the group.
+//! - *The log was truncated below the committed offset and has grown again,* as after an unclean leader election.
+//!   Offsets are committed with their leader epoch. The client checks that epoch on a seek but not on an assignment, so
+//!   each assigned partition gets a seek, and its records are dropped until then.
+
+use rdkafka::consumer::{CommitMode, Consumer as _, StreamConsumer};
+use rdkafka::error::KafkaResult;
+use rdkafka::{Offset, TopicPartitionList};
+
+use super::producer::ANSWER_TIME;
+use super::rebalance::Member;
+
+/// The end offsets of those topics that exist. It blocks.
+pub(super) fn ends(
+    consumer: &StreamConsumer<Member>,
+    topics: &[String],
+) -> KafkaResult<TopicPartitionList> {
+    let mut partitions = TopicPartitionList::new();
+    for topic in topics {
+        let metadata = consumer.fetch_metadata(Some(topic), ANSWER_TIME)?;
+        for partition in metadata
+            .topics()
+            .iter()
+            .flat_map(|topic| topic.partitions())
+        {
+            partitions.add_partition_offset(topic, partition.id(), Offset::End)?;
+        }
+    }
+    if partitions.count() == 0 {
+        return Ok(partitions);
+    }
+    checked(consumer.offsets_for_times(partitions, ANSWER_TIME)?)
+}
+
+/// Commits `ends` for each topic in which the group has no offset at all. It blocks.
+pub(super) fn skip_history(
+    consumer: &StreamConsumer<Member>,
+    ends: &TopicPartitionList,
+) -> KafkaResult<()> {
+    if ends.count() == 0 {
+        return Ok(());
+    }
+    let committed: TopicPartitionList =
+        checked(consumer.committed_offsets(ends.clone(), ANSWER_TIME)?)?;
+    let mut starts = TopicPartitionList::new();
+    for end in ends.elements() {
+        let of_topic = committed.elements_for_topic(end.topic());
+        if of_topic.iter().all(|one| one.offset() == Offset::Invalid) {
+            starts.add_partition_offset(end.topic(), end.partition(), end.offset())?;
+        }
+    }
+    if starts.count() == 0 {
+        return Ok(());
+    }
+    consumer.commit(&starts, CommitMode::Sync)
+}
+
+/// Moves the partitions to their committed offsets. It blocks, and fails until the client has begun to fetch them.
+pub(super) fn seek_committed(
+    consumer: &StreamConsumer<Member>,
+    partitions: TopicPartitionList,
+) -> KafkaResult<()> {
+    let starts: TopicPartitionList = checked(consumer.committed_offsets(partitions, ANSWER_TIME)?)?;
+    for mut start in starts.elements() {
+        if start.offset() == Offset::Invalid {
+            start.set_offset(Offset::Beginning)?;
+        }
+    }
+    checked(consumer.seek_partitions(starts, ANSWER_TIME)?).map(drop)
+}
+
+/// Marks the consumer's positions for the next commit. Call it only when every polled record is stored, apart from
+/// those of partitions that are paused or await their seek.
+///
+/// A position has the leader epoch, and is past the markers of transactions, so the group's lag reaches zero.
+pub(super) fn mark(consumer: &StreamConsumer<Member>) {
+    let marked = consumer.position().and_then(|positions| {
+        for mut position in positions.elements() {
+            let (member, topic, number) =
+                (consumer.context(), position.topic(), position.partition());
+            if member.awaits_seek(topic, number) {
+                position.set_offset(Offset::Invalid)?;
+            } else if let Some(offset) = member.paused_at(topic, number) {
+                position.set_offset(Offset::Offset(offset))?;
+            }
+        }
+        consumer.store_offsets(&positions)
+    });
+    if let Err(error) = marked {
+        tracing::debug!(%error, "a partition was revoked before its batch was finished: the partition's next owner will receive the batch again");
+    }
+}
+
+fn checked(list: TopicPartitionList) -> KafkaResult<TopicPartitionList> {
+    list.elements().iter().try_for_each(|one| one.error())?;
+    Ok(list)
+}

@@ -1,0 +1,106 @@
+//! Finds the topics that the consumer may not read.
+//!
+//! Joining a group needs no permission on its topics. The client reports a rejected fetch once, without the topic, and
+//! does not report when fetches succeed again. A short-lived consumer therefore fetches from the end of each topic.
+
+use std::time::Duration;
+
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::types::RDKafkaRespErr;
+use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+use tokio::sync::watch;
+
+use super::close::on_a_thread;
+use super::producer::ANSWER_TIME;
+use super::rebalance::Status;
+use crate::shared::background::pause;
+
+/// The time between two checks while a topic is forbidden.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The result of a check. A topic whose broker did not answer counts as readable.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Access {
+    forbidden: Vec<String>,
+    /// Whether a topic is forbidden, and all others are forbidden too or missing.
+    pub(super) reads_nothing: bool,
+}
+
+impl Access {
+    pub(super) async fn check(config: &ClientConfig, topics: &[String]) -> Self {
+        let (config, topics) = (config.clone(), topics.to_vec());
+        let checked = on_a_thread(move || {
+            let (mut forbidden, mut missing): (Vec<String>, usize) = (Vec::new(), 0);
+            for topic in &topics {
+                match fetch(&config, topic)
+                    .err()
+                    .and_then(|error| error.rdkafka_error_code())
+                {
+                    Some(Code::TopicAuthorizationFailed) => forbidden.push(topic.clone()),
+                    Some(Code::UnknownTopicOrPartition) => missing += 1,
+                    _ => {}
+                }
+            }
+            let reads_nothing: bool =
+                !forbidden.is_empty() && forbidden.len() + missing == topics.len();
+            Self {
+                forbidden,
+                reads_nothing,
+            }
+        });
+        checked.await.unwrap_or_default()
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        let topics: String = self.forbidden.join("`, `");
+        (!topics.is_empty())
+            .then(|| format!("Kafka rejects fetches from `{topics}`: grant this user read access"))
+    }
+}
+
+/// Checks again whenever the client has reported a rejection, and then until every topic is readable. It never returns.
+pub(super) async fn watch(
+    config: &ClientConfig,
+    topics: &[String],
+    status: &watch::Sender<Status>,
+) {
+    let mut changes: watch::Receiver<Status> = status.subscribe();
+    loop {
+        drop(
+            changes
+                .wait_for(|status| status.doubts_access || status.access != Access::default())
+                .await,
+        );
+        status.send_modify(|status| status.doubts_access = false);
+        let access: Access = Access::check(config, topics).await;
+        if access != status.borrow().access {
+            match access.problem() {
+                Some(problem) => tracing::warn!("{problem}"),
+                None => tracing::info!("the Kafka consumer may read all of its topics again"),
+            }
+        }
+        status.send_modify(|status| status.access = access);
+        pause(RECHECK_INTERVAL).await;
+    }
+}
+
+/// It blocks. The consumer never subscribes or commits, so the group does not hear of it.
+fn fetch(config: &ClientConfig, topic: &str) -> KafkaResult<()> {
+    let mut config: ClientConfig = config.clone();
+    config
+        .set("enable.partition.eof", "true")
+        .set("enable.auto.commit", "false")
+        .set("fetch.wait.max.ms", "1")
+        .remove("group.instance.id");
+    let consumer: BaseConsumer = config.create()?;
+    let metadata = consumer.fetch_metadata(Some(topic), ANSWER_TIME)?;
+    let error: Option<RDKafkaRespErr> = metadata.topics().first().and_then(|topic| topic.error());
+    if let Some(error) = error {
+        return Err(KafkaError::MetadataFetch(error.into()));
+    }
+    let mut end = TopicPartitionList::new();
+    end.add_partition_offset(topic, 0, Offset::End)?;
+    consumer.assign(&end)?;
+    consumer.poll(ANSWER_TIME).transpose().map(drop)
+}

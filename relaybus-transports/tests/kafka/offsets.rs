@@ -1,0 +1,235 @@
+//! Where a group starts, what it commits, and records that are at risk.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use rdkafka::Offset;
+use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
+use rdkafka::client::DefaultClientContext;
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
+use relaybus::codec::{JsonEnvelope, body};
+use relaybus::transport::Transport;
+use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus};
+use serde::{Deserialize, Serialize};
+
+use crate::kit::*;
+
+/// A CloudEvent of another producer.
+pub(crate) fn record<'r>(
+    topic: &'r str,
+    partition: i32,
+    id: &str,
+    event_type: &str,
+    body: &'r [u8],
+) -> FutureRecord<'r, [u8], [u8]> {
+    let attributes = [
+        ("ce_specversion", "1.0"),
+        ("ce_id", id),
+        ("ce_type", event_type),
+        ("ce_source", "/other"),
+    ];
+    let headers = attributes
+        .into_iter()
+        .fold(OwnedHeaders::new(), |headers, (key, value)| {
+            headers.insert(Header {
+                key,
+                value: Some(value),
+            })
+        });
+    FutureRecord::to(topic)
+        .partition(partition)
+        .headers(headers)
+        .payload(body)
+}
+
+#[tokio::test]
+async fn a_group_that_skips_the_history_skips_nothing_later() {
+    let cluster = Cluster::shared();
+    let topic: String = cluster.topic(1, &[]).await;
+    let put = async |partition: i32, id: &str| {
+        cluster
+            .put(record(&topic, partition, id, "note.v1", b"1"))
+            .await
+    };
+    let member = || {
+        cluster
+            .member(&topic)
+            .from_beginning(false)
+            .set("topic.metadata.refresh.interval.ms", "300")
+    };
+    put(0, "history").await;
+    listening(member(), &topic).await.0.close().await.unwrap();
+    put(0, "while stopped").await;
+    let (transport, heard) = listening(member(), &topic).await;
+    heard.until(1).await;
+
+    let admin: AdminClient<DefaultClientContext> = cluster.client().create().unwrap();
+    let added = admin
+        .create_partitions(&[NewPartitions::new(&topic, 2)], &AdminOptions::new())
+        .await;
+    added.unwrap().remove(0).unwrap();
+    until("the partition has a leader", || {
+        admin
+            .inner()
+            .fetch_watermarks(&topic, 1, MOMENT * 25)
+            .is_ok()
+    })
+    .await;
+    put(1, "in the new partition").await;
+    heard.until(2).await;
+    assert_eq!(heard.ids(), ["while stopped", "in the new partition"]);
+    transport.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_lag_reaches_zero_behind_a_transactional_producer() {
+    let cluster = Cluster::shared();
+    let topic: String = cluster.topic(1, &[]).await;
+    let (transport, heard) = listening(cluster.member(&topic), &topic).await;
+    let producer: FutureProducer = cluster
+        .client()
+        .set("transactional.id", &topic)
+        .create()
+        .unwrap();
+    producer.init_transactions(PATIENCE).unwrap();
+    for (id, commits) in [("committed", true), ("aborted", false)] {
+        producer.begin_transaction().unwrap();
+        producer
+            .send(record(&topic, 0, id, "note.v1", b"1"), PATIENCE)
+            .await
+            .unwrap();
+        let ended = if commits {
+            producer.commit_transaction(PATIENCE)
+        } else {
+            producer.abort_transaction(PATIENCE)
+        };
+        ended.unwrap();
+    }
+    until("both markers are committed", || {
+        cluster.committed(&topic, &topic) == Offset::Offset(4)
+    })
+    .await;
+    assert_eq!(heard.ids(), ["committed"]);
+    transport.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_group_with_another_assignor_is_reported_with_the_setting() {
+    let cluster = Cluster::shared();
+    let topic: String = cluster.topic(1, &[]).await;
+    let (other, _) = listening(
+        cluster
+            .member(&topic)
+            .consumer_set("partition.assignment.strategy", "range"),
+        &topic,
+    )
+    .await;
+    let ours = connected(
+        cluster
+            .member(&topic)
+            .startup_timeout(Duration::from_secs(2)),
+    )
+    .await;
+    eventually("the error names the setting", async || {
+        let error = subscribe(&ours, &[&topic], Listener::new(PATIENCE))
+            .await
+            .unwrap_err();
+        error
+            .to_string()
+            .contains("`partition.assignment.strategy`")
+    })
+    .await;
+    tokio::try_join!(other.close(), ours.close()).unwrap();
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("gate.opened.v1")]
+struct Opened;
+
+#[tokio::test]
+async fn a_payload_that_is_not_json_is_a_dead_letter_only_if_its_type_is_handled() {
+    let cluster = Cluster::shared();
+    let topic: String = cluster.topic(1, &[]).await;
+    cluster
+        .put(record(&topic, 0, "unhandled", "scan.v1", b"\0\xFF"))
+        .await;
+    cluster
+        .put(record(&topic, 0, "handled", "gate.opened.v1", b"\0\xFF"))
+        .await;
+    cluster
+        .put(record(&topic, 0, "without data", "gate.opened.v1", b""))
+        .await;
+    let (handled, mut ids) = tokio::sync::mpsc::unbounded_channel();
+    let handler = Handler::new("gates", move |event: Envelope<Opened>, _| {
+        handled.send(event.id.to_string()).unwrap();
+        std::future::ready(())
+    });
+    let bus = RelayBus::builder(MemoryStore::new())
+        .transport(Arc::new(cluster.member(&topic).build().unwrap()));
+    let bus = bus
+        .receive_from("kafka", [&topic])
+        .handler(handler)
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    assert_eq!(ids.recv().await.unwrap(), "without data");
+    until("all are committed", || {
+        cluster.committed(&topic, &topic) == Offset::Offset(3)
+    })
+    .await;
+    bus.stop().await.unwrap();
+    assert_eq!(cluster.ids(&format!("{topic}.dead")).await, ["handled"]);
+}
+
+#[derive(Clone, Default)]
+struct Log(Arc<Mutex<Vec<u8>>>);
+
+impl std::io::Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.lock().unwrap().write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_record_that_is_older_than_the_retention_is_logged_once() {
+    let (cluster, log) = (Cluster::shared(), Log::default());
+    let writer: Log = log.clone();
+    let _guard = tracing::subscriber::set_default(
+        tracing_subscriber::fmt()
+            .with_writer(move || writer.clone())
+            .finish(),
+    );
+    let codec = JsonEnvelope::typed_by(body("type"))
+        .id(body("id"))
+        .payload("data")
+        .build()
+        .unwrap();
+    let sender = connected(cluster.options().codec(codec)).await;
+    let day: (&str, &str) = ("retention.ms", "86400000");
+    for (settings, warnings) in [
+        (&[day][..], 1),
+        (&[day, ("message.timestamp.type", "LogAppendTime")], 0),
+        (&[("retention.ms", "-1")], 0),
+    ] {
+        let topic: String = cluster.topic(1, settings).await;
+        let mut events = [event("e1", None), event("e2", None)];
+        for event in &mut events {
+            event.occurred_at = relaybus::clock::Timestamp::from_micros(1_000_000);
+        }
+        send_all(&sender, &topic, &events).await;
+        let text: String = String::from_utf8_lossy(&log.0.lock().unwrap()).into_owned();
+        assert_eq!(
+            text.lines()
+                .filter(|line| line.contains(&topic) && line.contains("retention"))
+                .count(),
+            warnings,
+            "{settings:?}"
+        );
+    }
+    sender.close().await.unwrap();
+}

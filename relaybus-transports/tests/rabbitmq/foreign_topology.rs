@@ -1,0 +1,62 @@
+//! Exchanges and queues that somebody else has declared.
+
+use lapin::options::ExchangeDeclareOptions;
+use lapin::{BasicProperties, ExchangeKind};
+use relaybus_testing::transport_suite::kit::{Listener, send_all};
+
+use crate::rig::*;
+
+#[tokio::test]
+async fn exchanges_of_another_type_are_used_as_they_are() {
+    let rig = Rig::new();
+    let options = ExchangeDeclareOptions {
+        durable: true,
+        ..Default::default()
+    };
+    for name in [rig.exchange.clone(), format!("{}.dead", rig.exchange)] {
+        rig.plain()
+            .await
+            .exchange_declare(name.into(), ExchangeKind::Fanout, options, table([]))
+            .await
+            .unwrap();
+    }
+    let (transport, heard) = listening(rig.options()).await;
+    send_all(&transport, THERE, &events(3)).await;
+    heard.until(3).await;
+}
+
+#[tokio::test]
+async fn a_classic_queue_takes_an_option_and_loses_no_dead_letter() {
+    let rig = Rig::new();
+    let options = rig
+        .options()
+        .existing_queue(rig.queue(""))
+        .redeclare_interval(NEVER);
+    let transport = connected(options.clone()).await;
+    let fails_with = async |options, words: &str| {
+        let error = subscribe(&connected(options).await, Listener::new(PATIENCE))
+            .await
+            .unwrap_err();
+        assert!(
+            error.code() == "RELAYBUS_CONFIGURATION" && error.to_string().contains(words),
+            "{error}"
+        );
+    };
+    fails_with(options.clone(), "does not exist").await;
+    rig.plain_queue(table([])).await;
+    fails_with(rig.options(), "`existing_queue`").await;
+
+    let heard = Listener::new(PATIENCE);
+    subscribe(&transport, heard.clone()).await.unwrap();
+    heard.fail_next(5);
+    send_all(&transport, THERE, &events(3)).await;
+    heard.until(3).await;
+
+    // This queue has no dead-letter exchange, so the broker would drop a rejected message.
+    rig.delete_queue(".dead").await;
+    rig.put_plain(THERE, b"?", BasicProperties::default()).await;
+    // sleep: the copy must fail a few times, which nothing signals.
+    tokio::time::sleep(SOON * 6).await;
+    let _declares_it_again = listening(options).await;
+    assert_eq!(rig.take(&rig.queue(".dead"), 1).await[0].data, b"?");
+}

@@ -1,0 +1,44 @@
+//! `cargo xtask compatibility`: the stores' tests on servers that the full suite has no time for.
+
+use relaybus_servers::mongodb::{self, Sharded};
+use relaybus_servers::{Folder, Started, postgres, tools};
+
+use crate::Outcome;
+use crate::steps::Steps;
+use crate::test_command::{counted, of_everything};
+
+/// The oldest PostgreSQL that the store supports.
+const OLDEST_POSTGRES: &str = "13";
+
+pub(crate) fn run() -> Outcome {
+    let mut steps = Steps::default();
+    steps.step("PostgreSQL 13", |tally| {
+        // The server's user may be unable to read the target folder.
+        let (installed, folder) = (
+            tools::conda("postgresql", OLDEST_POSTGRES)?,
+            Folder::new("oldest")?,
+        );
+        let copy = folder.path().join("programs");
+        relaybus_servers::run(
+            std::process::Command::new("cp")
+                .arg("-aL")
+                .arg(installed)
+                .arg(&copy),
+        )?;
+        let server: Started = postgres::start(copy.join("bin"), folder, postgres::SETTINGS)?;
+        let mut command = of_everything("test");
+        command
+            .args(["--test", "postgres"])
+            .env(postgres::SERVICE.variable, server.address());
+        counted(crate::child::run(&mut command)?, tally)
+    });
+    steps.step("sharded MongoDB", |tally| {
+        let cluster: Sharded = Sharded::start()?;
+        let mut command = of_everything("test");
+        command
+            .args(["--test", "mongodb", "contract::"])
+            .env(mongodb::SERVICE.variable, cluster.url());
+        counted(crate::child::run(&mut command)?, tally)
+    });
+    steps.finish()
+}
