@@ -40,6 +40,16 @@ pub(crate) struct Decision {
     pub(crate) has_new: bool,
 }
 
+impl Decision {
+    /// A worker that is shutting down would never claim from new lanes, so it neither takes nor asks for any.
+    pub(crate) fn taking_if(mut self, may_take: bool) -> Self {
+        if !may_take {
+            (self.take, self.wants) = (0, false);
+        }
+        self
+    }
+}
+
 /// The lanes of a handler that a worker owns, of the `ALL` that the store shares out.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Owned<const ALL: usize = LANES> {

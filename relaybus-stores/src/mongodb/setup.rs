@@ -86,11 +86,14 @@ impl Inner {
     }
 
     async fn check_collections_without_indexes(&self) -> Result<()> {
-        self.indexes(&self.server.meta).await?;
         if self.options.scheduling {
             self.indexes(&self.server.rate_limits).await?;
         }
-        Ok(())
+        match self.indexes(&self.server.meta).await {
+            // A user that was created for release 0.2.0 may have no privileges on this collection.
+            Err(error) if code_in(&error) == Some(UNAUTHORIZED) => Ok(()),
+            listed => listed.map(drop),
+        }
     }
 
     async fn missing_indexes(

@@ -19,11 +19,17 @@ impl Inner {
         let binds = Binds::default().bind("tables", self.names.all_objects().join(" "));
         let rows = self.ask(CHECKING, &self.sql.row_security, binds).await?;
         for row in &rows {
-            let read = || Ok((row.try_get(0)?, row.try_get(1)?));
-            let (table, has_policies): (String, bool) =
+            let read = || Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?));
+            let (table, shows_some, shows_all): (String, bool, bool) =
                 read().map_err(|error| store_error(CHECKING, error))?;
-            if !has_policies {
+            if !shows_some {
                 return Err(hidden(&table));
+            }
+            if !shows_all {
+                tracing::warn!(
+                    table,
+                    "a row-level security policy with a condition applies to this table, and events are lost if it ever hides a row: give the role a policy `USING (true)`, and exempt it from restrictive policies"
+                );
             }
         }
         self.way.set_row_security(!rows.is_empty());

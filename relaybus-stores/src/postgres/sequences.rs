@@ -36,7 +36,7 @@ impl Inner {
                     highest,
                     "advanced a sequence that was behind the stored rows, as after logical replication: events that were published since the move may run before older events of their keys"
                 ),
-                Err(error) if error.is_retryable() => return Err(error),
+                Err(error) if !lacks_a_privilege(&error) => return Err(error),
                 Err(_) => {
                     return Err(Error::configuration(format!(
                         "the sequence {sequence} is behind the stored rows, as after logical replication, so new events would overtake older ones: run `SELECT setval('{sequence}', {highest})` as its owner"

@@ -166,7 +166,12 @@ impl Inner {
     }
 
     async fn apply_revisions(&self, from: i64) -> Result<()> {
-        let failed = |error| store_error(UPGRADING, error);
+        let failed = |error: sqlx::Error| match has_duplicate_ids(&error) {
+            true => relaybus::Error::configuration(format!(
+                "two deliveries have the same id, as after a restore without the sequences ({error}): let the workers handle the backlog, requeue or discard the dead letters, and run `relaybus setup` again"
+            )),
+            false => store_error(UPGRADING, error),
+        };
         let revisions = &self.builder.revisions;
         let mut connection = self.upgrade_connection().await?;
         for (revision, steps) in numbered(revisions).filter(|(number, _)| *number > from) {
@@ -268,4 +273,15 @@ async fn is_true(connection: &mut PgConnection, text: String) -> sqlx::Result<bo
 
 fn is_retryable(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| RETRYABLE.contains(&code.as_str()))
+        && !has_duplicate_ids(error)
+}
+
+/// Whether the primary key cannot be built, because a sequence that was behind has given two deliveries one id.
+fn has_duplicate_ids(error: &sqlx::Error) -> bool {
+    error.as_database_error().is_some_and(|error| {
+        error.is_unique_violation()
+            && error
+                .table()
+                .is_some_and(|table| table.ends_with("deliveries"))
+    })
 }

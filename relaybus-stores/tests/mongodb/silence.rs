@@ -259,6 +259,13 @@ async fn after_a_kill_the_open_transaction_is_aborted_for_a_user_with_read_write
         .await
         .unwrap()
         .database("admin");
+    // Without a login, the server lets only an administrator be created.
+    admin
+        .run_command(doc! { "createUser": "root", "pwd": "secret", "roles": ["root"] })
+        .await
+        .unwrap();
+    let root = mongodb::Client::with_uri_str(server.url().replace("://", "://root:secret@"));
+    let admin = root.await.unwrap().database("admin");
     admin.run_command(doc! { "createUser": "shop", "pwd": "secret", "roles": [{ "role": "readWrite", "db": "shop" }] }).await.unwrap();
     let url: String = format!(
         "{}&tls=true&tlsCAFile={authority}",

@@ -249,7 +249,12 @@ async fn restricted_roles_work_or_are_told_what_they_lack() {
     );
     drop(worker.stop().await);
 
-    server.run("CREATE POLICY all_rows ON shop.relaybus_deliveries TO other USING (true); ALTER TABLE shop.relaybus_meta ENABLE ROW LEVEL SECURITY; CREATE POLICY no_rows ON shop.relaybus_meta USING (false)").await;
+    server.run("CREATE POLICY all_rows ON shop.relaybus_deliveries TO other USING (true); CREATE POLICY none ON shop.relaybus_deliveries AS RESTRICTIVE FOR SELECT USING (false)").await;
+    assert_says(
+        server.store("other").verify().await,
+        "`shop.relaybus_deliveries`",
+    );
+    server.run("DROP POLICY none ON shop.relaybus_deliveries; ALTER TABLE shop.relaybus_meta ENABLE ROW LEVEL SECURITY; CREATE POLICY no_rows ON shop.relaybus_meta USING (false)").await;
     assert_says(server.store("other").verify().await, "row-level security");
     server
         .run("ALTER POLICY no_rows ON shop.relaybus_meta USING (true)")

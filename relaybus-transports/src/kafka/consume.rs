@@ -174,7 +174,9 @@ impl Subscription {
             self.status.send_modify(|status| status.access = access);
         }
         while !self.connection.options.from_beginning && lock(&self.ends).is_none() {
-            let (consumer, topics) = (consumer.clone(), self.topics.clone());
+            let (consumer, mut topics) = (consumer.clone(), self.topics.clone());
+            // The broker would reject the commit for such a topic, and with it the start of all others.
+            topics.retain(|topic| !self.status.borrow().access.forbids(topic));
             match on_a_thread(move || offsets::ends(&consumer, &topics)).await {
                 Ok(Ok(ends)) => *lock(&self.ends) = Some(ends),
                 _ => pause(RETRY_INTERVAL).await,
@@ -201,7 +203,10 @@ impl Subscription {
                 return true;
             }
             Ok(Err(error)) => {
-                tracing::debug!(%error, "could not seek to the committed offsets: retrying")
+                tracing::debug!(%error, "could not seek to the committed offsets: retrying");
+                consumer
+                    .context()
+                    .seek_failed(&error, self.connection.options.publish_timeout);
             }
             Err(_) => {}
         }

@@ -52,6 +52,10 @@ impl Access {
         checked.await.unwrap_or_default()
     }
 
+    pub(super) fn forbids(&self, topic: &str) -> bool {
+        self.forbidden.iter().any(|own| own == topic)
+    }
+
     pub(super) fn problem(&self) -> Option<String> {
         let topics: String = self.forbidden.join("`, `");
         (!topics.is_empty())

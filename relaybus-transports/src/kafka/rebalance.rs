@@ -39,6 +39,8 @@ pub(super) struct Status {
     pub(super) doubts_access: bool,
     /// Whether the group's offsets for `from_beginning(false)` or a seek are outstanding.
     pub(super) is_seeking: bool,
+    /// The monotonic time at which the outstanding seek first failed, and its error once it has failed for too long.
+    seek_failure: Option<(Duration, Option<String>)>,
     /// Why the client could not unpack a batch, and the monotonic time of that.
     unpack_error: Option<(String, Duration)>,
 }
@@ -59,6 +61,10 @@ impl Status {
             )
         } else if self.access.reads_nothing {
             self.access.problem()
+        } else if let Some((_, Some(error))) = &self.seek_failure {
+            Some(format!(
+                "the consumer cannot find its committed offsets ({error})"
+            ))
         } else if self.stalls > 0 {
             Some(
                 "received records cannot be stored or dead-lettered: see the service's log"
@@ -130,7 +136,9 @@ impl Member {
     }
 
     pub(super) fn leave(&self) {
-        self.report(|status| status.has_joined = false);
+        self.report(|status| {
+            (status.has_joined, status.is_seeking, status.seek_failure) = (false, false, None)
+        });
         *lock(&self.status) = None;
     }
 
@@ -178,7 +186,18 @@ impl Member {
 
     pub(super) fn sought_all(&self) {
         lock(&self.unsought).clear();
-        self.report(|status| status.is_seeking = false);
+        self.report(|status| (status.is_seeking, status.seek_failure) = (false, None));
+    }
+
+    /// Reports a seek that has kept failing for `patience`. The first attempts usually fail.
+    pub(super) fn seek_failed(&self, error: &KafkaError, patience: Duration) {
+        let now: Duration = SystemClock::default().monotonic();
+        self.report(|status| {
+            let (since, reported) = status.seek_failure.get_or_insert((now, None));
+            if now >= *since + patience && reported.replace(error.to_string()).is_none() {
+                tracing::warn!(%error, "the Kafka consumer cannot find its committed offsets, so it receives nothing: retrying");
+            }
+        });
     }
 
     pub(super) fn awaits_seek(&self, topic: &str, number: i32) -> bool {
@@ -227,7 +246,7 @@ impl Member {
             lock(&self.unsought).remove(&partition);
         }
         let is_seeking: bool = !lock(&self.unsought).is_empty();
-        self.report(|status| status.is_seeking = is_seeking);
+        self.report(|status| (status.is_seeking, status.seek_failure) = (is_seeking, None));
         let is_cooperative = is_cooperative(consumer);
         if !is_cooperative || consumer.assignment_lost() {
             self.report(|status| status.has_joined = false);

@@ -14,8 +14,12 @@ pub(super) struct Channels {
 impl Channels {
     /// `channel_max` is the negotiated limit, where 0 means none.
     pub(super) fn new(channel_max: u16) -> Self {
-        // One is left for a channel that is still being closed.
-        let count: u16 = channel_max.wrapping_sub(1).max(1);
+        let count: u16 = if channel_max == 0 {
+            u16::MAX
+        } else {
+            // The client never reuses the number that it assigned last, so one number must stay spare.
+            (channel_max - 1).max(1)
+        };
         Self {
             free: Semaphore::new(count.into()),
             requests: Semaphore::new(0),

@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use lapin::tcp::OwnedTLSConfig;
 use lapin::uri::{AMQPScheme, AMQPUri};
-use lapin::{AsyncTcpStream, Channel, Connection, ConnectionProperties, Event};
+use lapin::{AsyncTcpStream, Channel, Connection, ConnectionProperties, ErrorKind, Event};
 use relaybus::{BoxError, Error, Result};
 
 use super::error::{cannot, unavailable};
@@ -146,6 +146,15 @@ impl Link {
     }
 
     pub(super) async fn channel(&self) -> lapin::Result<Channel> {
+        // The client frees the number of a closed channel a moment after the close has returned.
+        for _ in 0..100 {
+            match self.connection.create_channel().await {
+                Err(error) if matches!(error.kind(), ErrorKind::ChannelsLimitReached) => {
+                    pause(Duration::from_millis(10)).await
+                }
+                created => return created,
+            }
+        }
         self.connection.create_channel().await
     }
 

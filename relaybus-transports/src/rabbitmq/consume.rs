@@ -7,7 +7,8 @@
 //! **A message that kills its consumer takes no neighbour along.** The broker counts each such end against
 //! all messages that were held, so a whole prefetch would reach the delivery limit together. A new
 //! connection therefore takes messages singly for as long as they have come back repeatedly. An ordered
-//! consumer must not: the queue would put a part that it returns behind the rest. It stores them singly instead.
+//! consumer must not: the queue would put a part that it returns behind the rest. It stores them singly instead,
+//! which protects only those before the harmful message: the prefetched ones behind it are dead-lettered with it.
 
 use std::convert::Infallible;
 use std::sync::Mutex;

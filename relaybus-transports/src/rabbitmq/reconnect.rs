@@ -55,7 +55,7 @@ async fn open_first<D: Duty>(duty: &D, options: &RabbitMqOptions) -> Result<D::S
         let mut backoff = options.reconnect_backoff;
         loop {
             match open(duty, options).await {
-                Err(error) if error.is_retryable() => {
+                Err(error) if !matches!(error, Error::Configuration { .. }) => {
                     tracing::warn!(transport = options.name, role = D::ROLE, %error, "not connected to RabbitMQ: retrying");
                     last = error;
                 }

@@ -94,8 +94,8 @@ impl Topology {
 
     /// Declares everything, and returns a new channel. Messages come last, when they have somewhere to go.
     pub(super) async fn declare(&self, link: &Link, patterns: &[ShortString]) -> Result<Channel> {
-        self.declare_all(link, patterns).await.map_err(|error| {
-            let queue: &ShortString = &self.queue;
+        let queue: &ShortString = &self.queue;
+        let channel: Channel = self.declare_all(link, patterns).await.map_err(|error| {
             match reply_code(&error) {
                 Some(NOT_FOUND) if self.arguments.is_none() => Error::configuration(format!(
                     "the queue `{queue}` does not exist ({error}): create it, or use `queue` instead of `existing_queue`"
@@ -105,7 +105,17 @@ impl Topology {
                 )),
                 _ => cannot(&format!("declare the queue `{queue}`"), &error),
             }
-        })
+        })?;
+        let has_batches: bool = self
+            .arguments
+            .as_ref()
+            .is_some_and(|own| own.contains_key(BATCHES_MARKER.0));
+        if has_batches && !self.is_verified.load(Relaxed) {
+            return Err(Error::configuration(format!(
+                "cannot check that the queue `{queue}` was declared for `ordered_batches`: grant this user the `configure` permission on it"
+            )));
+        }
+        Ok(channel)
     }
 
     async fn declare_all(&self, link: &Link, patterns: &[ShortString]) -> lapin::Result<Channel> {

@@ -35,7 +35,7 @@ async fn the_kinds_of_events_that_the_cloudevents_specification_shows() {
             .receive(CloudEvents::Structured, steps.len(), writing)
             .await;
         assert!(
-            invalid.len() == 2 && invalid[0].contains("`data_base64`"),
+            invalid.len() == 2 && invalid[0].contains("`application/octet-stream`"),
             "{invalid:?}"
         );
         for (event, document) in events.iter().zip(&documents[1..]) {

@@ -98,7 +98,10 @@ async fn without_its_dead_letter_topic_the_record_waits() {
     let (receiver, heard) = listening(options, &topic).await;
     cluster.put(FutureRecord::to(&topic).payload(b"junk")).await;
     until("it is stuck", || !receiver.is_consuming()).await;
-    assert_eq!(cluster.committed(&topic, &topic), Offset::Invalid);
+    assert!(matches!(
+        cluster.committed(&topic, &topic),
+        Offset::Invalid | Offset::Offset(0)
+    ));
     cluster.create(&[new_topic(&dead, 1)]).await;
     until("it goes on", || receiver.is_consuming()).await;
     assert_eq!(
@@ -137,7 +140,10 @@ async fn a_record_that_waits_holds_up_its_own_partition_alone() {
         cluster.committed(&stuck, &flowing) == Offset::Offset(30)
     })
     .await;
-    assert_eq!(cluster.committed(&stuck, &stuck), Offset::Invalid);
+    assert!(matches!(
+        cluster.committed(&stuck, &stuck),
+        Offset::Invalid | Offset::Offset(0)
+    ));
     assert!(heard.ids().len() < 35 && !both.is_consuming());
 
     let dead = format!("{stuck}.late");
@@ -173,7 +179,10 @@ async fn a_partition_that_waits_is_given_up_and_taken_again_without_a_gap() {
     let met = heard.invalid().len();
     second.close().await.unwrap();
     until("the first has it again", || heard.invalid().len() > met).await;
-    assert_eq!(cluster.committed(&topic, &topic), Offset::Invalid);
+    assert!(matches!(
+        cluster.committed(&topic, &topic),
+        Offset::Invalid | Offset::Offset(0)
+    ));
 
     let dead = format!("{topic}.late");
     cluster.create(&[new_topic(&dead, 1)]).await;

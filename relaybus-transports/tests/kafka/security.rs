@@ -70,7 +70,7 @@ async fn token_endpoint() -> String {
         .map(|part| URL_SAFE_NO_PAD.encode(part));
     let body: String = format!(r#"{{"access_token":"{header}.{claims}."}}"#);
     let answer: String = format!(
-        "HTTP/1.1 200 OK\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
         body.len()
     );
     tokio::spawn(async move {

@@ -117,6 +117,13 @@ async fn without_the_right_to_declare(broker: &RabbitMq) {
         .unwrap_err();
     assert!(error.to_string().contains("permissions"), "{error}");
     listening(rig.options()).await.0.close().await.unwrap();
+    let unchecked = as_clerk.clone().ordered_batches(true).build().unwrap();
+    let error = async {
+        unchecked.connect().await?;
+        subscribe(&unchecked, Listener::new(PATIENCE)).await
+    };
+    let error: String = error.await.unwrap_err().to_string();
+    assert!(error.contains("`ordered_batches`"), "{error}");
     let (clerk, heard) = listening(as_clerk).await;
     heard.fail_next(4);
     send_all(&clerk, THERE, &events(3)).await;

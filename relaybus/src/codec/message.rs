@@ -274,18 +274,16 @@ impl<'m> Message<'m> {
             .collect()
     }
 
-    /// The message's W3C trace headers, under their lowercase names.
-    pub(super) fn trace_headers(&self) -> Vec<(String, String)> {
-        let is_trace = |name: &str| {
-            TRACE_HEADERS
-                .iter()
-                .any(|one| one.eq_ignore_ascii_case(name))
-        };
-        let mut headers: Vec<(String, String)> = self.plain_headers(|name| !is_trace(name));
-        for (name, _) in &mut headers {
-            name.make_ascii_lowercase();
+    /// Adds the message's W3C trace headers to `headers`, unless those have them already.
+    pub(super) fn add_trace_headers(&self, headers: &mut Vec<(String, String)>) {
+        for trace in TRACE_HEADERS {
+            if !headers.iter().any(|(name, _)| name == trace) {
+                let found = self
+                    .plain_headers(|name| !name.eq_ignore_ascii_case(trace))
+                    .pop();
+                headers.extend(found.map(|(_, value)| (trace.to_owned(), value)));
+            }
         }
-        headers
     }
 
     /// Copies the event's trace context to the headers with the W3C names, unless the message has them.

@@ -24,6 +24,7 @@ struct Sent {
     at: Duration,
     now: Timestamp,
     sweeps: bool,
+    draining: bool,
     renews: bool,
     /// How often the session's alarm had rung.
     rings: u64,
@@ -45,6 +46,7 @@ impl Sent {
         request.finished = finished;
         request.renew = self.renews.then(|| request.steady.after(options.lease));
         request.sweep = self.sweeps;
+        request.draining = self.draining;
         request.claim = claim;
         request
     }
@@ -145,6 +147,7 @@ impl DispatchLoop {
             now: self.engine.now(),
             // Sweep once per poll interval even under load, so that dead sessions are found promptly.
             sweeps: at >= self.sweep_at,
+            draining: !self.claiming && self.manual_run.is_none(),
             renews: at >= renew_at || at + ahead > renew_at,
             rings: self.lease_deadline.alarm().rings(),
             count: self.completions.group().len(),

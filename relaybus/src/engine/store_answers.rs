@@ -48,8 +48,14 @@ impl StoreAnswers {
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = ErrorInfo::of(error).message;
         self.has_dispatch_failed.store(true, Ordering::Release);
-        self.is_rejected
-            .store(!error.is_retryable(), Ordering::Relaxed);
+        let is_rejected: bool = matches!(
+            error,
+            Error::Store {
+                retryable: false,
+                ..
+            } | Error::Configuration { .. }
+        );
+        self.is_rejected.store(is_rejected, Ordering::Relaxed);
     }
 
     pub(crate) fn dispatch_succeeded(&self) {

@@ -37,6 +37,9 @@ pub struct TurnRequest<'a> {
     /// leases have expired, and for due deliveries that earlier claims may have missed. The dispatcher sets this once
     /// per poll interval.
     pub sweep: bool,
+    /// Whether the dispatcher is shutting down and will claim nothing more. A store that shares out its deliveries
+    /// among the workers must not assign it any more of them.
+    pub draining: bool,
     /// The session names of other dispatchers that the caller knows to be alive. In this dispatch cycle, the store must
     /// not treat an expired lease as proof that one of them has died.
     pub living: &'a [String],
@@ -57,6 +60,7 @@ impl<'a> TurnRequest<'a> {
             finished: &[],
             renew: None,
             sweep: false,
+            draining: false,
             living: &[],
             claim: None,
             searches: &[],

@@ -136,8 +136,9 @@ impl Inner {
             .position(|one| one.lease.owner == session.owner);
         others.swap_remove(own.ok_or(Error::SessionLost)?);
         turn.store_time = scanned.server_time;
-        turn.taken_over = self.take_over(session, others, request).await;
-        let took = self.share(session, others).await?;
+        let read_at: Timestamp = request.steady.after(passed_since(began));
+        turn.taken_over = self.take_over(session, others, request, read_at).await;
+        let took = self.share(session, others, !request.draining).await?;
         if took && session.must_record {
             turn.look_again = Some(AFTER_A_RACE);
         }

@@ -31,7 +31,12 @@ impl Inner {
     }
 
     /// Decides what leaves and takes what is its due. Whether it has tried to take something.
-    pub(crate) async fn share(&self, session: &mut MongoSession, others: &[Peer]) -> Result<bool> {
+    pub(crate) async fn share(
+        &self,
+        session: &mut MongoSession,
+        others: &[Peer],
+        may_take: bool,
+    ) -> Result<bool> {
         let (mut after, mut taken) = (Vec::new(), Vec::<Bson>::new());
         for (id, handler) in &mut session.handlers {
             let is_free = |&bucket: &u8| {
@@ -47,7 +52,10 @@ impl Inner {
                 workers: rivals().count().max(session.siblings) + 1,
                 wanting: rivals().filter(|other| other.wants.contains(id)).count(),
             };
-            let decision = handler.buckets.look(&seen, || handler.held.buckets());
+            let decision = handler
+                .buckets
+                .look(&seen, || handler.held.buckets())
+                .taking_if(may_take);
             session.must_record |= handler.wants != decision.wants;
             handler.wants = decision.wants;
             // The lowest for each handler: those with the same buckets share a query.

@@ -63,7 +63,7 @@ impl Inner {
             .await?;
         drop(listed);
         // The session exists now, and may own buckets: its first turn goes on from here.
-        session.was_cut_off = self.share(&mut session, &others).await.is_err();
+        session.was_cut_off = self.share(&mut session, &others, true).await.is_err();
         Ok(session)
     }
 

@@ -54,20 +54,23 @@ impl Heartbeat {
         self.judges_from = now.after(self.patience);
     }
 
-    /// Takes in a sweep that began at `now`. `peers` are the sessions of other buses.
-    pub(crate) fn look<'p>(&mut self, peers: impl Iterator<Item = &'p Peer>, now: Timestamp) {
-        // Nearly long enough for this session to look silent itself.
-        if now.since(std::mem::replace(&mut self.swept_at, now)) > self.limit / 6 * 5 {
+    /// Takes in a sweep that began at `now` and had its answer at `read_at`. `peers` are the sessions of other buses.
+    /// Only the time from one answer to the beginning of a later sweep counts as silence.
+    pub(crate) fn look(&mut self, peers: &[&Peer], now: Timestamp, read_at: Timestamp) {
+        let limits = peers.iter().filter_map(|peer| peer.silence_limit);
+        // Nearly long enough for one of the sessions to look silent.
+        let longest_gap: Duration = limits.fold(self.limit, Duration::min) / 6 * 5;
+        if now.since(std::mem::replace(&mut self.swept_at, now)) > longest_gap {
             self.had_trouble(now);
         }
-        let seen = peers.map(|peer| {
+        let seen = peers.iter().map(|peer| {
             let before = self
                 .seen
                 .get(&peer.lease.owner)
                 .filter(|(number, _)| *number == peer.number);
             (
                 peer.lease.owner.clone(),
-                before.copied().unwrap_or((peer.number, now)),
+                before.copied().unwrap_or((peer.number, read_at)),
             )
         });
         self.seen = seen.collect();

@@ -57,14 +57,17 @@ impl Inner {
         session: &mut MongoSession,
         others: &mut Vec<Peer>,
         request: &TurnRequest<'_>,
+        read_at: Timestamp,
     ) -> usize {
-        let dead: Vec<Dead> = self.find_dead(session, others, request);
+        let dead: Vec<Dead> = self.find_dead(session, others, request, read_at);
         if session.patient_until > Some(request.steady) {
             return 0;
         }
         let mut taken = 0;
+        let owners: Vec<String> = dead.iter().map(|dead| dead.owner.clone()).collect();
         for dead in dead {
-            self.kill_transactions(session, dead.which.clone()).await;
+            self.kill_transactions(session, dead.which.clone(), &owners)
+                .await;
             match self
                 .end_session(session, dead.which, Some(dead.takeover))
                 .await
@@ -93,6 +96,7 @@ impl Inner {
         session: &mut MongoSession,
         others: &[Peer],
         request: &TurnRequest<'_>,
+        read_at: Timestamp,
     ) -> Vec<Dead> {
         let leases: Vec<Other> = others.iter().map(|other| other.lease.clone()).collect();
         let (margin, mut sightings) = (self.options.takeover_margin, lock(&self.sightings));
@@ -104,7 +108,7 @@ impl Inner {
             .collect();
         peers.sort_by_key(|peer| peer.lease.ends);
         if let Some(heartbeat) = &mut session.heartbeat {
-            heartbeat.look(peers.iter().copied(), request.steady);
+            heartbeat.look(&peers, request.steady, read_at);
         }
         let dead = |peer: &Peer| {
             let owner: String = peer.lease.owner.clone();
@@ -134,7 +138,7 @@ impl Inner {
 
     /// Aborts the open transactions of a session's handlers. If the server refuses, as it does for another user's
     /// sessions and under the strict Stable API, its own limit on transactions ends them.
-    async fn kill_transactions(&self, by: &MongoSession, which: Document) {
+    async fn kill_transactions(&self, by: &MongoSession, which: Document, dead: &[String]) {
         const KILLING: &str = "abort a dead worker's transactions";
         let killed = async {
             let query =
@@ -152,6 +156,20 @@ impl Inner {
             let ids: Vec<Bson> = ids.filter_map(|id| id.try_into().ok()).collect();
             // An empty list would kill every session of the user.
             if ids.is_empty() {
+                return Ok(());
+            }
+            // Another session of the same process lists the same ids. While that one is alive, the transactions are its own.
+            let sharing = doc! { "_id": { "$nin": dead }, "ss": &ids[0] };
+            let sharing =
+                Query::on(&self.server.sessions, sharing).then(doc! { "$project": { "_id": 1 } });
+            if !self
+                .server
+                .to(KILLING)
+                .within(by.limit())
+                .ask(vec![sharing])
+                .await?
+                .is_empty()
+            {
                 return Ok(());
             }
             let kill = self

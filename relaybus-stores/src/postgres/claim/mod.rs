@@ -138,7 +138,7 @@ impl Inner {
         request: &TurnRequest<'_>,
     ) -> Result<()> {
         let silent = self
-            .share_lanes(session, request.now, request.steady)
+            .share_lanes(session, request.now, request.steady, !request.draining)
             .await
             .inspect_err(|_| session.unsure = true)?;
         if self.builder.margin == Duration::MAX {
@@ -159,7 +159,7 @@ impl Inner {
             session.taken_over += taken;
         }
         if halted || taken > 0 {
-            self.share_lanes(session, request.now, request.steady)
+            self.share_lanes(session, request.now, request.steady, !request.draining)
                 .await
                 .inspect_err(|_| session.unsure = true)?;
         }

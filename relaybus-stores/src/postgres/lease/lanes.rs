@@ -38,6 +38,7 @@ impl Inner {
         session: &mut PostgresSession,
         now: Timestamp,
         steady: Timestamp,
+        may_take: bool,
     ) -> Result<Vec<i64>> {
         if session.unsure || self.must_sign(session) {
             self.sign(session, session.wants).await?;
@@ -47,7 +48,10 @@ impl Inner {
         let (mut missing, mut wants) = (Vec::new(), false);
         for (place, seen) in seen {
             let (own, held) = (&mut session.handlers[place], &session.held);
-            let decision = own.lanes.look(&seen, || busy_lanes(held, own.id));
+            let decision = own
+                .lanes
+                .look(&seen, || busy_lanes(held, own.id))
+                .taking_if(may_take);
             if decision.has_new {
                 session.search.begin_anew(place);
             }

@@ -36,7 +36,7 @@ const LOOKING: &str = "look up a delivery";
 const NUMBER_ATTEMPTS: usize = 300;
 impl Inner {
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
-        self.check_row_security().await?;
+        Box::pin(self.check_row_security()).await?;
         if !request.parking.is_empty() {
             self.require_additions("`on_dead = \"park\"`").await?;
         } else if !self.sql.has_looked() {
@@ -77,7 +77,7 @@ impl Inner {
         self.wakeups.signs.opened();
         // What is free is taken at once; a failure here is repaired by the first sweep.
         session.unsure = self
-            .share_lanes(&mut session, request.now, request.steady)
+            .share_lanes(&mut session, request.now, request.steady, true)
             .await
             .is_err();
         // A session that was dropped here would keep its lanes until its lease ends.

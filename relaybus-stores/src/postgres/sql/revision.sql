@@ -13,12 +13,17 @@ INSERT INTO {meta} (name, value) VALUES ('session:' || :owner::text, :revision) 
 UPDATE {meta} SET value = :revision WHERE name = 'version' AND value < :revision
 
 -- name: row_security
--- The tables on which row-level security applies to this role, and whether policies cover all four commands.
-SELECT c.oid::regclass::text, (
-  SELECT coalesce(bool_or(p.polcmd = '*') OR count(DISTINCT p.polcmd) = 4, false) FROM pg_policy p
-  WHERE p.polrelid = c.oid AND p.polpermissive
-    AND EXISTS (SELECT FROM unnest(p.polroles) r WHERE CASE r WHEN 0 THEN true ELSE pg_has_role(r, 'USAGE') END))
-FROM unnest(string_to_array(:tables::text, ' ')) name JOIN pg_class c ON c.oid = to_regclass(name)
+-- The tables on which row-level security applies to this role, whether its policies can show rows to all four commands,
+-- and whether they certainly show every row.
+SELECT c.oid::regclass::text, x.shows_some, x.shows_all
+FROM unnest(string_to_array(:tables::text, ' ')) name JOIN pg_class c ON c.oid = to_regclass(name) CROSS JOIN LATERAL (
+  SELECT count(DISTINCT command) FILTER (WHERE p.polpermissive AND condition <> 'false') = 4
+      AND count(*) FILTER (WHERE NOT p.polpermissive AND condition = 'false') = 0 AS shows_some,
+    count(DISTINCT command) FILTER (WHERE p.polpermissive AND condition = 'true') = 4
+      AND count(*) FILTER (WHERE NOT p.polpermissive AND condition <> 'true') = 0 AS shows_all
+  FROM pg_policy p, unnest(ARRAY['r', 'a', 'w', 'd']) command, coalesce(pg_get_expr(p.polqual, p.polrelid), 'true') condition
+  WHERE p.polrelid = c.oid AND p.polcmd::text IN ('*', command)
+    AND EXISTS (SELECT FROM unnest(p.polroles) r WHERE CASE r WHEN 0 THEN true ELSE pg_has_role(r, 'USAGE') END)) x
 WHERE c.relrowsecurity AND row_security_active(c.oid)
 
 -- name: lagging_sequences

@@ -161,7 +161,7 @@ UPDATE {deliveries} d SET claims = d.claims + 1, attempts = d.attempts + t.charg
   available_at = coalesce(t.due, least(d.available_at, :now::timestamptz)),
   updated_at = CASE WHEN t.due IS NULL AND d.available_at <= :now::timestamptz THEN d.updated_at ELSE :now::timestamptz END
 FROM unnest(:at::tid[], :ids::bigint[], :charges::int[], :due::timestamptz[]) AS t(at, id, charge, due)
-WHERE d.ctid = t.at AND d.id = t.id
+WHERE d.ctid = t.at AND d.id + 0 = t.id
 
 -- name: free_pairs
 UPDATE {handlers} t SET owners = n.owners, epoch = t.epoch + 1

@@ -14,7 +14,7 @@ WITH me AS MATERIALIZED (
     updated_at = CASE WHEN s.error IS NULL AND t.available_at <= :now::timestamptz THEN t.updated_at ELSE :now::timestamptz END,
     error_id = s.error_id, failures = CASE WHEN s.failure IS NULL THEN t.failures
       WHEN cardinality(t.failures) >= {failures_kept} THEN t.failures[1:1] || t.failures[3:] || s.failure ELSE t.failures || s.failure END{>parks}
-  FROM s WHERE EXISTS (SELECT 1 FROM me) AND t.ctid = s.at AND t.id = s.id AND t.claims = s.claims AND NOT t.dead
+  FROM s WHERE EXISTS (SELECT 1 FROM me) AND t.ctid = s.at AND t.id + 0 = s.id AND t.claims = s.claims AND NOT t.dead
   RETURNING t.id
 )
 SELECT EXISTS (SELECT 1 FROM me) AS alive, (SELECT array_agg(id) FROM u) AS applied
@@ -80,7 +80,7 @@ dead = true, claims = t.claims + 1, updated_at = :now::timestamptz, last_error =
 -- Buries what a turn has claimed and nobody can read.
 -- binds: handlers error_ids now error at ids parking
 UPDATE {deliveries} t SET {>buried}
-WHERE t.ctid = ANY(:at::tid[]) AND t.id = ANY(:ids::bigint[]) AND NOT t.dead {>parked_keys}
+WHERE t.ctid = ANY(:at::tid[]) AND t.id + 0 = ANY(:ids::bigint[]) AND NOT t.dead {>parked_keys}
 
 -- name: bury_gone
 -- Buries what the session's row lists and no event explains.

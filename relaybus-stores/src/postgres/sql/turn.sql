@@ -8,7 +8,8 @@
 
 -- name: delete_done
 DELETE FROM {deliveries} d USING unnest(:done_at::tid[], :done_ids::bigint[], :done_claims::int[]) AS t(at, id, claims)
-  WHERE d.ctid = t.at AND d.id = t.id AND d.claims = t.claims AND NOT d.dead
+  -- `+ 0` keeps the planner from the primary key: the address is cheaper.
+  WHERE d.ctid = t.at AND d.id + 0 = t.id AND d.claims = t.claims AND NOT d.dead
 
 -- name: completed
 WITH done AS (

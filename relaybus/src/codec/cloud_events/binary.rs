@@ -207,8 +207,8 @@ pub(super) fn own_headers(message: &Message<'_>) -> Vec<(String, String)> {
             *name = own.to_owned();
         }
     }
-    match message.binding {
-        Binding::Kafka => headers,
-        Binding::Amqp => [message.trace_headers(), headers].concat(),
+    if message.binding == Binding::Amqp {
+        message.add_trace_headers(&mut headers);
     }
+    headers
 }

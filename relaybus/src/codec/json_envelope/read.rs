@@ -59,7 +59,12 @@ fn event_of(found: &Found<'_>, event_type: &str) -> Result<Envelope, Refusal> {
         event.correlation_id = correlation.into();
     }
     event.causation_id = found.text(Part::CausationId)?.map(Into::into);
-    event.headers = headers_of([found.trace_headers(), found.headers()?].concat())?;
+    let mut headers: Vec<(String, String)> = found.headers()?;
+    // A format that keeps its headers in the body may still come from a client that traces in message headers.
+    if mapping.headers != HeadersIn::Message {
+        message.add_trace_headers(&mut headers);
+    }
+    event.headers = headers_of(headers)?;
     Ok(event)
 }
 
@@ -170,14 +175,6 @@ impl<'m> Found<'m> {
         }
         let all = members.iter().chain([(field, others.as_str())]);
         Ok(Cow::Owned(json::object(all)))
-    }
-
-    /// A format that keeps its headers in the body may still come from a client that traces in message headers.
-    fn trace_headers(&self) -> Vec<(String, String)> {
-        match self.mapping.headers {
-            HeadersIn::Message => Vec::new(),
-            _ => self.message.trace_headers(),
-        }
     }
 
     fn headers(&self) -> Result<Vec<(String, String)>, Refusal> {

@@ -95,7 +95,6 @@ impl Mongodb {
             .number("heartbeatIntervalMillis", 500);
         let config = Fields::default()
             .text("_id", name)
-            .number("configsvr", arguments.contains(&"--configsvr").into())
             .array("members", hosts)
             .document("settings", &settings);
         let first = set.port(0);
