@@ -193,7 +193,7 @@ impl PostgresStore {
     pub async fn finalize_upgrade(&self) -> Result<()> {
         // A mistyped name must fail, not create and finalize an empty store.
         self.verify().await?;
-        self.complete_setup().await?;
+        Box::pin(self.complete_setup()).await?;
         crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
         self.located(self.inner.raise_minimum_reader().await)
     }
@@ -287,7 +287,7 @@ impl EventStore for PostgresStore {
     }
 
     async fn verify(&self) -> Result<()> {
-        self.located(self.inner.verify().await)
+        self.located(Box::pin(self.inner.verify()).await)
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<PgTransaction> {

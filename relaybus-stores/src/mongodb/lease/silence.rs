@@ -55,7 +55,7 @@ impl Heartbeat {
     }
 
     /// Takes in a sweep that began at `now` and had its answer at `read_at`. `peers` are the sessions of other buses.
-    /// Only the time from one answer to the beginning of a later sweep counts as silence.
+    /// The time that a slow answer took does not count as silence.
     pub(crate) fn look(&mut self, peers: &[&Peer], now: Timestamp, read_at: Timestamp) {
         let limits = peers.iter().filter_map(|peer| peer.silence_limit);
         // Nearly long enough for one of the sessions to look silent.
@@ -63,6 +63,7 @@ impl Heartbeat {
         if now.since(std::mem::replace(&mut self.swept_at, now)) > longest_gap {
             self.had_trouble(now);
         }
+        let read_at: Timestamp = read_at.before(longest_gap / 10).max(now);
         let seen = peers.iter().map(|peer| {
             let before = self
                 .seen
