@@ -5,6 +5,7 @@
 //! command could not run.
 
 mod commands;
+mod messages;
 #[cfg(feature = "operate")]
 mod operate;
 mod outcome;
@@ -62,24 +63,28 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let name = arguments.get(1).and_then(|name| name.to_str());
     // Read by themselves, the checks have none of the options about stores.
     let ran = if name.is_some_and(Check::has_subcommand) {
-        Check::try_parse_from(arguments).map(check)
+        Check::try_parse_from(&arguments).map(check)
     } else {
-        Arguments::try_parse_from(arguments).map(carry_out)
+        Arguments::try_parse_from(&arguments).map(carry_out)
     };
     ExitCode::from(match ran {
         Ok(Ok(Outcome::Clean)) => CLEAN,
         Ok(Ok(Outcome::Found)) => FOUND,
         Ok(Err(failure)) => {
-            eprintln!("error: {failure}");
+            eprintln!(
+                "error: {}",
+                messages::masked(&failure.to_string(), &arguments)
+            );
             CANNOT_RUN
         }
         Err(usage) => {
-            drop(usage.print());
-            if usage.use_stderr() {
+            let code: u8 = if usage.use_stderr() {
                 CANNOT_RUN
             } else {
                 CLEAN
-            }
+            };
+            messages::print_usage(usage, &arguments);
+            code
         }
     })
 }

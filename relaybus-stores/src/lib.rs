@@ -25,6 +25,8 @@ mod revision;
 pub mod sqlite;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod statements;
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
+mod step_work;
 
 #[cfg(feature = "mongodb-any-bson")]
 pub use self::mongodb::MongoStore;

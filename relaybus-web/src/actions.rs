@@ -29,6 +29,9 @@ pub(crate) fn admit(request: &AuthorizedRequest) -> Result {
 /// Planning counts a selection exactly, which can be slow, so it requires the same access as executing.
 pub(crate) async fn plan(request: &AuthorizedRequest, action: Action) -> Result<Plan> {
     admit(request)?;
+    for handler in action.handlers() {
+        request.require_known(handler).await?;
+    }
     request.admin.plan(action).await
 }
 

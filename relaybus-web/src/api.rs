@@ -11,13 +11,13 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use relaybus::Error;
 use relaybus::admin::words::json_line;
-use relaybus::admin::{Action, Admin, Deliveries, DeliveryStatus, Plan};
+use relaybus::admin::{Action, DeliveryStatus, Export, Plan};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::actions::{self, Operation};
 use crate::reading::in_time;
-use crate::request::{AuthorizedRequest, ROWS, status_of};
+use crate::request::{AuthorizedRequest, PATIENCE, ROWS, status_of};
 use crate::site::KINDS;
 use crate::subscriptions;
 
@@ -48,7 +48,7 @@ pub(crate) async fn question(request: AuthorizedRequest) -> Answer {
 
 async fn answer(request: &AuthorizedRequest) -> Answer {
     let (admin, after) = (&request.admin, request.text("after"));
-    let handler = request.value("handler")?;
+    let handler = request.handler("handler").await?;
     match request.path.trim_start_matches("/api/v1/") {
         "overview" => json(request.site.overview().await.current().map_err(Failure)?),
         "figures" => json(
@@ -62,10 +62,22 @@ async fn answer(request: &AuthorizedRequest) -> Answer {
         ),
         "deliveries" => json(
             admin
-                .deliveries(&request.deliveries(admin.now().await?)?, ROWS)
+                .deliveries_within(
+                    &request.deliveries(admin.now().await?).await?,
+                    ROWS,
+                    PATIENCE,
+                )
                 .await?,
         ),
-        "delivery" => json(admin.explain(&request.needed("id")?).await?),
+        "delivery" => json(
+            admin
+                .explain(
+                    &admin
+                        .resolve_known(&request.needed::<String>("id")?)
+                        .await?,
+                )
+                .await?,
+        ),
         "errors" => {
             let first = usize::from(request.value::<u16>("from")?.unwrap_or(0));
             json(admin.errors(handler.as_ref(), first..first + KINDS).await?)
@@ -75,7 +87,11 @@ async fn answer(request: &AuthorizedRequest) -> Answer {
             json(subscriptions::read(admin, &admin.workers().await?, handler.as_ref()).await?)
         }
         "actions" => json(admin.actions(request.value("before")?, ROWS).await?),
-        "find" => json(admin.find(&request.needed::<String>("q")?, after).await?),
+        "find" => json(
+            admin
+                .find_within(&request.needed::<String>("q")?, after, PATIENCE)
+                .await?,
+        ),
         _ => Ok(StatusCode::NOT_FOUND.into_response()),
     }
 }
@@ -106,15 +122,13 @@ pub(crate) async fn payload(request: AuthorizedRequest) -> Answer {
         .into_response())
 }
 
-/// Streams dead letters with their events as JSON lines, reading one page at a time.
+/// Streams dead letters with their events as JSON lines, reading a few at a time.
 pub(crate) async fn save(request: AuthorizedRequest) -> Answer {
-    let mut query = request.deliveries(request.admin.now().await?)?;
-    query.status = Some(DeliveryStatus::Dead);
+    let mut query = request.deliveries(request.admin.now().await?).await?;
+    (query.status, query.retrying) = (Some(DeliveryStatus::Dead), false);
     // Once the answer has begun, an error can only cut it off.
     request.admin.deliveries(&query, 1).await?;
-    let lines = futures_util::stream::try_unfold(Some(query), move |query| {
-        lines(request.admin.clone(), query)
-    });
+    let lines = futures_util::stream::try_unfold(request.admin.export(query), lines);
     let headers = [
         (CONTENT_TYPE, "application/x-ndjson"),
         (
@@ -125,20 +139,7 @@ pub(crate) async fn save(request: AuthorizedRequest) -> Answer {
     Ok((headers, Body::from_stream(lines)).into_response())
 }
 
-async fn lines(
-    admin: Admin,
-    query: Option<Deliveries>,
-) -> Result<Option<(String, Option<Deliveries>)>, Error> {
-    let Some(mut query) = query else {
-        return Ok(None);
-    };
-    let page = admin.deliveries(&query, ROWS).await?;
-    let lines = admin
-        .with_events(&page.items)
-        .await?
-        .iter()
-        .flat_map(json_line)
-        .collect();
-    query.after = page.next;
-    Ok(Some((lines, query.after.is_some().then_some(query))))
+async fn lines(mut export: Export) -> Result<Option<(String, Export)>, Error> {
+    let batch = export.next_batch().await?;
+    Ok(batch.map(|batch| (batch.iter().flat_map(json_line).collect(), export)))
 }

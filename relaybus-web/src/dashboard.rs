@@ -8,6 +8,7 @@ use relaybus::store::EventStore;
 use relaybus::{RelayBus, Result};
 
 use crate::access::Access;
+use crate::request::normal_prefix;
 use crate::routes;
 use crate::server::Server;
 use crate::site::{Settings, Site};
@@ -31,6 +32,7 @@ impl Dashboard {
         let settings = Settings {
             admin,
             hosts: Vec::new(),
+            base_path: None,
             trace_link: None,
             environment,
             bus: None,
@@ -74,6 +76,15 @@ impl<A> Dashboard<A> {
         self
     }
 
+    /// Sets the path prefix that a reverse proxy removes from requests, such as `/shop`, so that links include it. By
+    /// default, the prefix is taken from the header `X-Forwarded-Prefix`. Do not include the path at which you nest
+    /// the router.
+    #[doc(alias("prefix", "proxy"))]
+    pub fn base_path(mut self, prefix: impl AsRef<str>) -> Self {
+        self.settings.base_path = Some(normal_prefix(prefix.as_ref()));
+        self
+    }
+
     /// Redacts additional payload and header fields. See [`Admin::hide`] for how the names are matched.
     #[doc(alias = "redact")]
     pub fn hide(mut self, fields: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
@@ -111,7 +122,8 @@ impl<A> Dashboard<A> {
 }
 
 impl Dashboard<Access> {
-    /// Builds the axum router, which you can nest under any path.
+    /// Builds the axum router, which you can nest under any path. With `Router::nest_service`, the overview is also
+    /// served at that path with a final slash, which `Router::nest` does not route.
     pub fn router<S: Clone + Send + Sync + 'static>(self) -> Router<S> {
         routes::router(Site::new(self.settings, self.access))
     }

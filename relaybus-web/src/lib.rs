@@ -11,7 +11,7 @@
 //!     .hosts(["orders.example"])
 //!     .hide(["email", "phone"])
 //!     .router();
-//! axum::Router::new().nest("/ops", dashboard)
+//! axum::Router::new().nest_service("/ops", dashboard)
 //! # }
 //! ```
 //!
@@ -35,9 +35,12 @@
 mod access;
 mod actions;
 mod api;
+mod api_errors;
 mod assets;
 mod dashboard;
 mod guard;
+#[doc(hidden)]
+pub mod input;
 mod pages;
 mod probes;
 mod reading;

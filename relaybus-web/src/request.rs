@@ -10,25 +10,33 @@ use axum::http::header::WWW_AUTHENTICATE;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use relaybus::admin::{Action, Actor, Admin, Deliveries, DeliveryId, Level};
-use relaybus::clock::{Timestamp, parse_duration};
+use relaybus::admin::{
+    Action, Actor, Admin, Deliveries, DeliveryId, DeliveryStatus, HandlerId, Level,
+};
+use relaybus::clock::Timestamp;
 use relaybus::{Error, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::access::cookie;
+use crate::access::{cookie, header};
 use crate::guard;
+use crate::input::{self, Moment};
 use crate::site::Site;
 
 /// Rows of a list.
 pub(crate) const ROWS: usize = 50;
+/// How long a request goes on scanning for a list or a search, before it offers to continue.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+/// The parameter that lets a request name a handler that has never run.
+pub(crate) const ALLOW_UNKNOWN: &str = "allowUnknownHandler";
 
 pub(crate) struct AuthorizedRequest {
     pub(crate) site: Arc<Site>,
     pub(crate) actor: Actor,
     /// The admin handle, restricted to the actor's access level.
     pub(crate) admin: Admin,
-    /// The path that the dashboard is nested under, and the one below it.
+    /// The prefix that a proxy has removed, the path that the dashboard is nested under, and the one below it.
+    prefix: String,
     base: String,
     pub(crate) path: String,
     query: Vec<(String, String)>,
@@ -59,7 +67,14 @@ impl FromRequestParts<Arc<Site>> for AuthorizedRequest {
             .get::<OriginalUri>()
             .map_or(path, |uri| uri.path());
         let query = form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes());
-        Ok(Self {
+        let forwarded = || header(request, "x-forwarded-prefix").map(normal_prefix);
+        let mut own = Self {
+            prefix: site
+                .settings
+                .base_path
+                .clone()
+                .or_else(forwarded)
+                .unwrap_or_default(),
             site: site.clone(),
             admin: site.settings.admin.clone().at_most(actor.level),
             actor,
@@ -72,7 +87,11 @@ impl FromRequestParts<Arc<Site>> for AuthorizedRequest {
             theme: ["light", "dark"]
                 .into_iter()
                 .find(|theme| cookie(request, "relaybus-theme") == Some(theme)),
-        })
+        };
+        if own.text(ALLOW_UNKNOWN) == Some("true") {
+            own.admin = own.admin.allow_unknown_handlers();
+        }
+        Ok(own)
     }
 }
 
@@ -91,12 +110,12 @@ impl AuthorizedRequest {
     /// A parameter that JSON has as a string or as a number.
     pub(crate) fn value<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
         let read = |text: &str| {
-            serde_json::from_value(text.into()).or_else(|_| serde_json::from_str(text))
+            serde_json::from_value(text.into())
+                .or_else(|error| serde_json::from_str(text).map_err(|_| error))
         };
-        self.text(name)
-            .map(read)
-            .transpose()
-            .map_err(|_| unreadable(name))
+        self.text(name).map(read).transpose().map_err(|error| {
+            Error::configuration(format!("the parameter `{name}` is invalid: {error}"))
+        })
     }
 
     pub(crate) fn needed<T: DeserializeOwned>(&self, name: &str) -> Result<T> {
@@ -104,42 +123,78 @@ impl AuthorizedRequest {
     }
 
     pub(crate) fn duration(&self, name: &str) -> Result<Option<Duration>> {
-        self.text(name).map(parse_duration).transpose()
+        self.text(name).map(input::duration).transpose()
     }
 
-    /// A parameter that is an age such as `7d`, or a timestamp such as `2026-01-01T14:00:00Z`.
-    pub(crate) fn moment(&self, name: &str, now: Timestamp) -> Result<Option<Timestamp>> {
-        let parse = |text: &str| -> Result<Timestamp> {
-            if text.contains('-') {
-                text.parse()
-            } else {
-                Ok(now.before(parse_duration(text)?).max(Timestamp::EPOCH))
-            }
+    /// The parameter `since`, which is an age such as `7d` or a time.
+    pub(crate) fn since(&self, now: Timestamp) -> Result<Option<Timestamp>> {
+        self.text("since")
+            .map(|text| Moment::parse(text)?.start(now))
+            .transpose()
+    }
+
+    /// A parameter that names a known handler.
+    pub(crate) async fn handler(&self, name: &str) -> Result<Option<HandlerId>> {
+        let Some(handler) = self
+            .text(name)
+            .map(|text| HandlerId::new(text.trim()))
+            .transpose()?
+        else {
+            return Ok(None);
         };
-        self.text(name).map(str::trim).map(parse).transpose()
+        self.require_known(&handler).await?;
+        Ok(Some(handler))
     }
 
-    pub(crate) fn deliveries(&self, now: Timestamp) -> Result<Deliveries> {
+    pub(crate) async fn require_known(&self, handler: &HandlerId) -> Result {
+        let overview = self.site.overview().await.value;
+        if overview.is_some_and(|overview| {
+            overview
+                .handlers
+                .iter()
+                .any(|view| view.queue.handler == *handler)
+        }) {
+            return Ok(());
+        }
+        self.admin.require_known(handler).await
+    }
+
+    pub(crate) async fn deliveries(&self, now: Timestamp) -> Result<Deliveries> {
         let mut query = Deliveries::default();
-        query.handler = self.value("handler")?;
+        query.handler = self.handler("handler").await?;
         query.key = self.value("key")?;
         query.event_type = self.value("type")?;
-        query.status = self.value("status")?;
+        query.retrying = self.text("status") == Some("retrying");
+        query.status = if query.retrying {
+            Some(DeliveryStatus::Pending)
+        } else {
+            self.value("status")?
+        };
         query.error = self.value("error")?;
-        query.since = self
-            .duration("since")?
-            .map(|span| now.before(span).max(Timestamp::EPOCH));
+        query.message = self.text("message").map(str::to_owned);
+        query.since = self.since(now)?;
+        query.until = self
+            .text("until")
+            .map(|text| Moment::parse(text)?.end(now))
+            .transpose()?;
         query.after = self.value("after")?;
         Ok(query)
     }
 
     pub(crate) fn to(&self, path: &str) -> Link {
-        let is_base = path == "/" && !self.base.is_empty();
-        Link(if is_base {
-            self.base.clone()
+        let path: &str = if path == "/" && !self.base.is_empty() {
+            ""
         } else {
-            format!("{}{path}", self.base)
-        })
+            path
+        };
+        Link(format!("{}{}{path}", self.prefix, self.base))
+    }
+
+    /// The list of one handler's retries, which has the actions on them.
+    pub(crate) fn to_retries(&self, handler: &HandlerId) -> Link {
+        self.to("/deliveries")
+            .with("status", "retrying")
+            .with("handler", handler)
     }
 
     pub(crate) fn to_delivery(&self, id: &DeliveryId) -> Link {
@@ -161,6 +216,31 @@ impl AuthorizedRequest {
         })
         .with(name, value)
     }
+}
+
+/// Returns a path prefix with one slash before each part. Other characters than those of a plain path are
+/// percent-encoded, so that a link cannot lead to another site.
+pub(crate) fn normal_prefix(prefix: &str) -> String {
+    let encoded = |byte: u8| match byte {
+        b'-'
+        | b'_'
+        | b'.'
+        | b'~'
+        | b'%'
+        | b':'
+        | b'@'
+        | b'0'..=b'9'
+        | b'a'..=b'z'
+        | b'A'..=b'Z' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    let parts = prefix
+        .trim()
+        .split('/')
+        .filter(|part| !matches!(*part, "" | "." | ".."));
+    parts
+        .map(|part| format!("/{}", part.bytes().map(encoded).collect::<String>()))
+        .collect()
 }
 
 /// An address within the dashboard.

@@ -7,7 +7,7 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH, SET_C
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::from_fn;
 use axum::response::{Html, IntoResponse, Redirect, Response};
-use axum::routing::{get, post};
+use axum::routing::{any, get, post};
 use axum::{Form, Router};
 use relaybus::Error;
 use relaybus::admin::{ActionRecord, Plan};
@@ -19,17 +19,20 @@ use crate::assets::ASSETS;
 use crate::request::{AuthorizedRequest, status_of, unpacked};
 use crate::site::Site;
 use crate::view::frame::{Page, frame};
-use crate::{api, guard, pages, probes};
+use crate::{api, api_errors, guard, pages, probes};
 
 pub(crate) fn router<S: Clone + Send + Sync + 'static>(site: Site) -> Router<S> {
-    let mut router = Router::new()
-        .route("/act", post(act))
-        .route("/theme", post(theme))
+    let api = Router::new()
         .route("/payload", get(api::payload))
         .route("/save", get(api::save))
         .route("/api/v1/plan", post(api::plan))
         .route("/api/v1/act", post(api::act))
         .route("/api/v1/{question}", get(api::question))
+        .route("/api/{*unknown}", any(StatusCode::NOT_FOUND));
+    let mut router = api
+        .route_layer(from_fn(api_errors::as_json))
+        .route("/act", post(act))
+        .route("/theme", post(theme))
         .route("/health", get(probes::health))
         .route("/ready", get(probes::ready));
     for path in pages::PATHS {
@@ -105,7 +108,9 @@ async fn carry_out(request: &AuthorizedRequest, form: Confirmed) -> Result<Actio
         let plan: Box<Plan> = unpacked("plan", &form.plan)?;
         (plan.number_to_type(), Operation::Begin(plan, form.reason))
     };
-    if let Some(count) = to_type.filter(|count| count.to_string() != form.typed) {
+    if let Some(count) =
+        to_type.filter(|count| count.to_string() != form.typed.trim().replace(',', ""))
+    {
         return Err(Error::configuration(format!(
             "nothing was deleted: go back and type `{count}` to confirm"
         )));

@@ -15,6 +15,8 @@ pub(crate) const KINDS: usize = 10;
 pub(crate) struct Settings {
     pub(crate) admin: Admin,
     pub(crate) hosts: Vec<String>,
+    /// The path prefix that a proxy removes, without a final slash.
+    pub(crate) base_path: Option<String>,
     pub(crate) trace_link: Option<String>,
     pub(crate) environment: Option<String>,
     pub(crate) bus: Option<RelayBus>,

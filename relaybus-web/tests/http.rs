@@ -2,6 +2,8 @@
 //! `relaybus-cli` has the tests with a browser.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
+#[path = "http/incidents.rs"]
+mod incidents;
 #[path = "http/rate_limits.rs"]
 mod rate_limits;
 #[path = "http/releases.rs"]

@@ -4,16 +4,13 @@ use std::io::{IsTerminal, stderr, stdin};
 use std::time::Duration;
 
 use relaybus::Error;
-use relaybus::admin::{
-    Action, ActionRecord, Actor, Admin, Count, DeadLetters, HandlerId, PauseTarget,
-};
+use relaybus::admin::{Action, ActionRecord, Actor, Admin, Count, PauseTarget};
 use relaybus::clock::{Clock, SystemClock};
 
-use super::arguments::{
-    ActionCommand, ActionsCommand, Begun, Consent, DeadAction, Selection, Target,
-};
+use super::arguments::{ActionCommand, ActionsCommand, Begun, Consent, DeadAction, Target};
 use super::output::Output;
 use super::progress::with_progress;
+use super::selection::{self, Pending};
 use super::text::Text;
 use super::views;
 use crate::outcome::{Failure, Outcome};
@@ -28,13 +25,31 @@ pub(super) async fn run(
 ) -> Result<Outcome, Failure> {
     let target = |Target { handler, key }| PauseTarget { handler, key };
     let (action, consent, reason) = match command {
-        ActionCommand::RunNow(deed) => {
-            let delivery = admin.resolve(&deed.on.id).await?;
-            (Action::RunNow { delivery }, deed.consent, deed.reason)
+        ActionCommand::RunNow {
+            deed,
+            first,
+            spread,
+        } => {
+            let action: Action =
+                match selection::pending(admin, deed.on, first.is_some() || spread.is_some())
+                    .await?
+                {
+                    Pending::One(delivery) => Action::RunNow { delivery },
+                    Pending::Retries(retries) => {
+                        let action: Action = first
+                            .into_iter()
+                            .fold(Action::run_retries(retries), Action::first);
+                        spread.into_iter().fold(action, Action::spread)
+                    }
+                };
+            (action, deed.consent, deed.reason)
         }
         ActionCommand::GiveUp(deed) => {
-            let delivery = admin.resolve(&deed.on.id).await?;
-            (Action::GiveUp { delivery }, deed.consent, deed.reason)
+            let action: Action = match selection::pending(admin, deed.on, false).await? {
+                Pending::One(delivery) => Action::GiveUp { delivery },
+                Pending::Retries(retries) => Action::give_up_retries(retries),
+            };
+            (action, deed.consent, deed.reason)
         }
         ActionCommand::Deliver(deed) => {
             let delivery = admin.resolve(&deed.on.id).await?;
@@ -56,7 +71,7 @@ pub(super) async fn run(
         }
         ActionCommand::Backfill(deed) => {
             let (handler, now) = (deed.on.handler, admin.now().await?);
-            let since = deed.on.since.map(|since| since.at(now));
+            let since = deed.on.since.map(|since| since.start(now)).transpose()?;
             (
                 Action::Backfill { handler, since },
                 deed.consent,
@@ -86,7 +101,7 @@ pub(super) async fn on_dead(
             first,
             spread,
         } => {
-            let selection = select(admin, deed.on).await?;
+            let selection = selection::dead_letters(admin, deed.on).await?;
             (
                 Action::Requeue {
                     selection,
@@ -98,29 +113,11 @@ pub(super) async fn on_dead(
             )
         }
         DeadAction::Discard(deed) => {
-            let selection = select(admin, deed.on).await?;
+            let selection = selection::dead_letters(admin, deed.on).await?;
             (Action::Discard { selection }, deed.consent, deed.reason)
         }
     };
     act(admin, action, &consent, &reason, out).await
-}
-
-pub(super) async fn select(
-    admin: &Admin,
-    Selection { of, filter }: Selection,
-) -> relaybus::Result<DeadLetters> {
-    let now = admin.now().await?;
-    let mut selection = if of.contains('#') {
-        DeadLetters::one(&admin.resolve(&of).await?)
-    } else {
-        DeadLetters::of(HandlerId::new(of)?)
-    };
-    selection.error = filter.error;
-    selection.event_type = filter.event_type;
-    selection.key = filter.key;
-    selection.since = filter.since.map(|since| since.at(now));
-    selection.until = filter.until.map(|until| until.at(now));
-    Ok(selection)
 }
 
 async fn act(
@@ -130,6 +127,9 @@ async fn act(
     reason: &str,
     out: &Output,
 ) -> Result<Outcome, Failure> {
+    for handler in action.handlers() {
+        admin.require_known(handler).await?;
+    }
     let plan = admin.plan(action).await?;
     let mut text = views::plan(&plan);
     if plan.count.is_some_and(Count::is_zero) {
@@ -152,7 +152,11 @@ async fn act(
     if record.count == 0 && record.unsubscribed == 0 {
         return Ok(Outcome::Found);
     }
-    if matches!(record.action, Action::Requeue { first: Some(_), .. }) && !out.is_json {
+    if matches!(
+        record.action,
+        Action::Requeue { first: Some(_), .. } | Action::RunRetries { first: Some(_), .. }
+    ) && !out.is_json
+    {
         return follow(admin, &record, out).await;
     }
     Ok(Outcome::Clean)

@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use relaybus::Result;
 use relaybus::admin::{ErrorId, HandlerId};
-use relaybus::clock::{Timestamp, parse_duration};
 use relaybus::event::{EventType, OrderingKey};
+use relaybus_web::input::{Moment, duration};
 
 #[derive(Args)]
 #[command(next_help_heading = "Store and output")]
@@ -33,10 +33,13 @@ pub(crate) struct Options {
     /// Pass this to `setup` to add what priorities, tenants and shared rate limits need.
     #[arg(long, global = true)]
     pub(super) scheduling: bool,
-    /// Comma-separated payload and header fields to redact, in addition to password, secret, token,
-    /// authorization, card and the fields in `RELAYBUS_HIDE`.
+    /// Comma-separated payload and header fields to redact, in addition to the usual names of credentials and
+    /// the fields in `RELAYBUS_HIDE`.
     #[arg(long, global = true, value_delimiter = ',')]
     pub(super) hide: Vec<String>,
+    /// Accept the id of a handler that has never run, for example to pause it before its first deployment.
+    #[arg(long, global = true)]
+    pub(super) allow_unknown_handler: bool,
     /// Print JSON instead of text.
     #[arg(long, global = true)]
     pub(super) json: bool,
@@ -56,12 +59,8 @@ pub(crate) enum Command {
     Dead {
         #[command(subcommand)]
         command: Option<DeadCommand>,
-        /// List only this handler's dead letters.
-        #[arg(value_parser = handler)]
-        handler: Option<HandlerId>,
-        /// The maximum number of error groups to list [default: 20].
-        #[arg(long)]
-        limit: Option<usize>,
+        #[command(flatten)]
+        listing: DeadListing,
     },
     #[command(flatten)]
     Action(ActionCommand),
@@ -98,7 +97,7 @@ pub(crate) enum Question {
     /// Show the problems that need attention. Exits with 1 if there are any.
     Status {
         /// Refresh at this interval, such as `2s`.
-        #[arg(long, value_parser = parse_duration, conflicts_with = "quiet")]
+        #[arg(long, value_parser = duration, conflicts_with = "quiet")]
         watch: Option<Duration>,
         /// Print nothing; report the result only through the exit code.
         #[arg(long)]
@@ -148,22 +147,27 @@ pub(crate) enum Question {
     Find {
         /// The text to search for.
         text: String,
-        /// Continue from the cursor that the previous search printed.
+        /// Continue from the cursor `next` in the JSON output of the previous search.
         #[arg(long)]
         after: Option<String>,
+        /// Search all events. By default, the search stops after 20 matches, or soon after it has found an event by id.
+        #[arg(long)]
+        all: bool,
     },
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Status {
     Pending,
+    /// Pending after a failed attempt.
+    Retrying,
     Processing,
     Dead,
 }
 
 #[derive(Args)]
 pub(crate) struct Named {
-    /// The delivery, as `<handler>#<event id>`. A UUID may be shortened to its first eight or more characters.
+    /// The delivery, as `<handler>#<event id>`. The event id alone is enough if it is unambiguous.
     pub(super) id: String,
 }
 
@@ -182,17 +186,20 @@ pub(crate) struct Paging {
 
 #[derive(Args)]
 pub(crate) struct Filter {
-    /// Select only dead letters in this error group. `relaybus dead` lists the ids.
-    #[arg(long)]
+    /// Select only this error group. `relaybus dead` lists the ids.
+    #[arg(long, value_parser = |text: &str| text.trim().parse::<ErrorId>())]
     pub(super) error: Option<ErrorId>,
+    /// Select only deliveries whose last error contains this text, in any case.
+    #[arg(long, value_parser = message)]
+    pub(super) message: Option<String>,
     /// Select only events of this type.
-    #[arg(long = "type", value_parser = |text: &str| EventType::new(text))]
+    #[arg(long = "type", value_parser = |text: &str| EventType::new(text.trim()))]
     pub(super) event_type: Option<EventType>,
     /// Select only events with this ordering key.
     #[arg(long, value_parser = key)]
     pub(super) key: Option<OrderingKey>,
     /// Select only deliveries stored (for dead letters: dead-lettered) at or after this time. Give an age such
-    /// as `2h`, or a timestamp such as `2026-01-01T14:00:00Z`.
+    /// as `2h`, or a time such as `2026-01-01 14:00`.
     #[arg(long, value_parser = Moment::parse)]
     pub(super) since: Option<Moment>,
     /// Select only deliveries stored (for dead letters: dead-lettered) at or before this time. Takes the same
@@ -203,14 +210,29 @@ pub(crate) struct Filter {
 
 #[derive(Args)]
 pub(crate) struct Selection {
-    /// A handler id, or a single dead letter as `<handler>#<event id>`.
+    /// A handler id, or a single delivery as `<handler>#<event id>`.
     pub(super) of: String,
     #[command(flatten)]
     pub(super) filter: Filter,
 }
 
+#[derive(Args)]
+pub(crate) struct DeadListing {
+    /// List only this handler's dead letters.
+    #[arg(value_parser = handler)]
+    pub(super) handler: Option<HandlerId>,
+    /// The maximum number of error groups to list [default: 20].
+    #[arg(long)]
+    pub(super) limit: Option<usize>,
+    /// List the dead letters whose error contains this text, instead of the error groups.
+    #[arg(long, value_parser = message)]
+    pub(super) message: Option<String>,
+}
+
 #[derive(Subcommand)]
 pub(crate) enum DeadCommand {
+    /// List the error groups, as `relaybus dead` does.
+    List(DeadListing),
     #[command(flatten)]
     Action(DeadAction),
     /// Export dead letters with their events to standard output, one JSON object per line.
@@ -233,7 +255,7 @@ pub(crate) enum DeadAction {
         #[arg(long)]
         first: Option<u64>,
         /// Spread the deliveries evenly over this duration, such as `10m`.
-        #[arg(long, value_parser = parse_duration)]
+        #[arg(long, value_parser = duration)]
         spread: Option<Duration>,
     },
     /// Delete dead letters permanently.
@@ -242,10 +264,19 @@ pub(crate) enum DeadAction {
 
 #[derive(Subcommand)]
 pub(crate) enum ActionCommand {
-    /// Run a scheduled retry or a delayed delivery now.
-    RunNow(Deed<Named>),
-    /// Dead-letter a pending delivery, so that the next delivery with the same key can run.
-    GiveUp(Deed<Named>),
+    /// Run a handler's scheduled retries now, or one retry or delayed delivery.
+    RunNow {
+        #[command(flatten)]
+        deed: Deed<Selection>,
+        /// Run only this many retries, to test whether they now succeed.
+        #[arg(long)]
+        first: Option<u64>,
+        /// Spread the retries evenly over this duration, such as `10m`.
+        #[arg(long, value_parser = duration)]
+        spread: Option<Duration>,
+    },
+    /// Dead-letter a handler's retries, or one pending delivery, so that later deliveries with the same keys can run.
+    GiveUp(Deed<Selection>),
     /// Deliver a stored event to a handler that it was not published for.
     Deliver(Deed<Named>),
     /// Pause a handler, or one of its ordering keys, so that no new attempts start.
@@ -311,7 +342,7 @@ pub(crate) struct Unsubscribe {
     #[arg(value_parser = handler)]
     pub(super) handler: HandlerId,
     /// Remove only the subscription to this event type.
-    #[arg(long = "type", value_parser = |text: &str| EventType::new(text))]
+    #[arg(long = "type", value_parser = |text: &str| EventType::new(text.trim()))]
     pub(super) event_type: Option<EventType>,
     /// Also delete the pending deliveries and dead letters of these subscriptions permanently.
     #[arg(long)]
@@ -323,25 +354,25 @@ pub(crate) struct Backfill {
     /// The handler, as listed by `relaybus subscriptions`.
     #[arg(value_parser = handler)]
     pub(super) handler: HandlerId,
-    /// Deliver only events stored at or after this time. Give an age such as `7d`, or a timestamp such as
-    /// `2026-01-01T14:00:00Z`.
+    /// Deliver only events stored at or after this time. Give an age such as `7d`, or a time such as
+    /// `2026-01-01 14:00`.
     #[arg(long, value_parser = Moment::parse)]
     pub(super) since: Option<Moment>,
 }
 
 #[derive(Args)]
 pub(crate) struct Session {
-    /// The session id, as listed by `relaybus workers`.
+    /// The session id, or the id of a worker that has one session, as listed by `relaybus workers`.
     pub(super) session: String,
 }
 
 #[derive(Args)]
 pub(crate) struct Ages {
     /// Delete events whose deliveries all completed at least this long ago, such as `7d`.
-    #[arg(long, value_parser = parse_duration)]
+    #[arg(long, value_parser = duration)]
     pub(super) completed: Option<Duration>,
     /// Delete deliveries that were dead-lettered at least this long ago, such as `30d`.
-    #[arg(long, value_parser = parse_duration)]
+    #[arg(long, value_parser = duration)]
     pub(super) dead: Option<Duration>,
 }
 
@@ -367,20 +398,18 @@ pub(crate) struct Web {
     #[arg(long, default_value = "127.0.0.1:7878")]
     pub(super) listen: SocketAddr,
     /// Require HTTP Basic authentication with this `name:password`.
-    #[arg(
-        long,
-        env = "RELAYBUS_WEB_BASIC",
-        hide_env_values = true,
-        conflicts_with = "token"
-    )]
+    #[arg(long, env = "RELAYBUS_WEB_BASIC", hide_env_values = true)]
     pub(super) basic: Option<String>,
-    /// Require this bearer token.
+    /// Require this bearer token. Together with `--basic`, either one is enough.
     #[arg(long, env = "RELAYBUS_WEB_TOKEN", hide_env_values = true)]
     pub(super) token: Option<String>,
     /// A host name that browsers use to reach the dashboard; may be repeated. `localhost` and IP addresses are
     /// always allowed.
     #[arg(long)]
     pub(super) host: Vec<String>,
+    /// The path prefix that a reverse proxy removes, such as `/shop`. Defaults to the header `X-Forwarded-Prefix`.
+    #[arg(long, env = "RELAYBUS_WEB_BASE_PATH")]
+    pub(super) base_path: Option<String>,
     /// A URL template for links to your tracing UI, with `{trace_id}` as the placeholder.
     #[arg(long)]
     pub(super) trace_link: Option<String>,
@@ -389,33 +418,26 @@ pub(crate) struct Web {
     pub(super) read_only: bool,
 }
 
-#[derive(Clone, Copy)]
-pub(super) enum Moment {
-    Ago(Duration),
-    At(Timestamp),
-}
-
-impl Moment {
-    fn parse(text: &str) -> Result<Self> {
-        if text.contains('-') {
-            text.parse().map(Self::At)
-        } else {
-            parse_duration(text).map(Self::Ago)
-        }
+/// No handler id contains a line end or a byte order mark, which an id from a file may carry.
+pub(super) fn handler(text: &str) -> Result<HandlerId> {
+    let text: &str = text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
+    // The error would quote a truncated URL, in which its password can no longer be found.
+    if text.contains("://") && text.contains('@') {
+        return Err(relaybus::Error::configuration(
+            "this is a URL, not a handler id: pass it with `--store`",
+        ));
     }
-
-    pub(super) fn at(self, now: Timestamp) -> Timestamp {
-        match self {
-            Self::Ago(span) => now.before(span).max(Timestamp::EPOCH),
-            Self::At(at) => at,
-        }
-    }
-}
-
-fn handler(text: &str) -> Result<HandlerId> {
     HandlerId::new(text)
 }
 
 fn key(text: &str) -> Result<OrderingKey> {
     OrderingKey::new(text)
+}
+
+/// An unset variable in a script must not select everything.
+fn message(text: &str) -> Result<String, &'static str> {
+    match text.trim() {
+        "" => Err("give a part of the error message"),
+        text => Ok(text.to_owned()),
+    }
 }

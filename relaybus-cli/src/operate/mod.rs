@@ -8,6 +8,9 @@ mod arguments;
 mod output;
 mod progress;
 mod questions;
+mod save;
+mod scans;
+mod selection;
 mod store;
 mod subscriptions;
 mod tables;
@@ -23,7 +26,7 @@ use arguments::DeadCommand;
 use output::Output;
 
 const MISPLACED_SELECTION: &str =
-    "a handler or `--limit` before the subcommand would be ignored: put it after the subcommand";
+    "a handler or an option before the subcommand would be ignored: put it after the subcommand";
 
 pub(crate) fn run(command: Command, options: &Options) -> Result<Outcome, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -42,16 +45,17 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
     match command {
         Command::Question(question) => return questions::ask(&open().await?, question, out).await,
         Command::Action(command) => return actions::run(&open().await?, command, out).await,
-        Command::Dead {
-            command,
-            handler,
-            limit,
-        } => match command {
-            None => {
-                questions::dead(&open().await?, handler.as_ref(), limit.unwrap_or(20), out).await?
-            }
-            Some(_) if handler.is_some() || limit.is_some() => {
+        Command::Dead { command, listing } => match command {
+            None => questions::dead(&open().await?, listing, out).await?,
+            Some(_)
+                if listing.handler.is_some()
+                    || listing.limit.is_some()
+                    || listing.message.is_some() =>
+            {
                 return Err(MISPLACED_SELECTION.into());
+            }
+            Some(DeadCommand::List(listing)) => {
+                questions::dead(&open().await?, listing, out).await?
             }
             Some(DeadCommand::Save {
                 selection,
@@ -63,7 +67,13 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
                 } else {
                     admin
                 };
-                questions::save(&admin, actions::select(&admin, selection).await?, out).await?;
+                save::run(
+                    &admin,
+                    selection::dead_letters(&admin, selection).await?,
+                    unhidden,
+                    out,
+                )
+                .await?;
             }
             Some(DeadCommand::Action(command)) => {
                 return actions::on_dead(&open().await?, command, out).await;

@@ -1,26 +1,20 @@
 //! The commands that only read.
 
-use std::cell::Cell;
 use std::time::Duration;
 
-use relaybus::Error;
 use relaybus::admin::words::printable;
 use relaybus::admin::{
-    Action, Admin, DeadLetters, Deliveries, Delivery, DeliveryId, DeliveryStatus, HandlerId,
-    Overview, Why,
+    Action, Admin, DeadLetters, Deliveries, DeliveryStatus, HandlerId, Overview, Why,
 };
-use relaybus::clock::{Clock, SystemClock, Timestamp};
+use relaybus::clock::{Clock, SystemClock};
 
-use super::arguments::{Filter, Paging, Question, Status};
+use super::arguments::{DeadListing, Paging, Question, Status};
 use super::output::Output;
 use super::subscriptions::{self, SubscriptionView};
 use super::tables::Tables;
 use super::text::Tone;
-use super::views;
+use super::{scans, selection, views};
 use crate::outcome::{Failure, Outcome};
-
-/// The page size for commands that read all pages.
-const PAGE: usize = 500;
 
 pub(super) async fn ask(
     admin: &Admin,
@@ -28,6 +22,24 @@ pub(super) async fn ask(
     out: &Output,
 ) -> Result<Outcome, Failure> {
     let tables = tables(admin, out).await?;
+    if let Question::Handlers { id: Some(handler) }
+    | Question::Subscriptions {
+        handler: Some(handler),
+    }
+    | Question::Keys(Paging {
+        handler: Some(handler),
+        ..
+    })
+    | Question::List {
+        paging: Paging {
+            handler: Some(handler),
+            ..
+        },
+        ..
+    } = &question
+    {
+        admin.require_known(handler).await?;
+    }
     match question {
         Question::Status {
             watch,
@@ -71,22 +83,26 @@ pub(super) async fn ask(
             status,
             all,
         } => {
-            let limit = (!all).then_some(paging.limit);
-            list(
-                admin,
-                query(paging, filter, status, tables.now),
-                limit,
-                tables,
-                out,
-            )
-            .await?;
+            let mut query: Deliveries = selection::query(filter, tables.now)?;
+            (query.handler, query.after) = (paging.handler, paging.after);
+            query.retrying = matches!(status, Some(Status::Retrying));
+            query.status = status.map(|status| match status {
+                Status::Pending | Status::Retrying => DeliveryStatus::Pending,
+                Status::Processing => DeliveryStatus::Processing,
+                Status::Dead => DeliveryStatus::Dead,
+            });
+            scans::list(admin, query, (!all).then_some(paging.limit), tables, out).await?;
         }
         Question::Show(named) => {
-            let found = admin.explain(&admin.resolve(&named.id).await?).await?;
+            let found = admin
+                .explain(&admin.resolve_known(&named.id).await?)
+                .await?;
             out.show(&found, views::delivery(&found))?;
         }
         Question::Explain(named) => {
-            let found = admin.explain(&admin.resolve(&named.id).await?).await?;
+            let found = admin
+                .explain(&admin.resolve_known(&named.id).await?)
+                .await?;
             out.show(&found, views::explanation(&found))?;
             match found.why {
                 Why::Done { actions } if actions.is_empty() => {}
@@ -94,9 +110,8 @@ pub(super) async fn ask(
                 _ => return Ok(Outcome::Found),
             }
         }
-        Question::Find { text, after } => {
-            let found = admin.find(&text, after.as_deref()).await?;
-            out.show(&found, views::found(&found, tables))?;
+        Question::Find { text, after, all } => {
+            scans::find(admin, &text, after.as_deref(), all, tables, out).await?
         }
     }
     Ok(Outcome::Clean)
@@ -162,12 +177,6 @@ async fn handlers(
         .find(|view| view.queue.handler == id)
     {
         Some(view) => view,
-        None if subscribed.is_empty() => {
-            return Err(Error::configuration(format!(
-                "`{id}` has no workers and no deliveries: `relaybus handlers` lists the known handlers"
-            ))
-            .into());
-        }
         None => return subscriptions::show_idle_handler(&id, &subscribed, tables, out),
     };
     let mut next = Deliveries::default();
@@ -198,80 +207,23 @@ async fn handlers(
     out.show(view, text)
 }
 
-fn query(paging: Paging, filter: Filter, status: Option<Status>, now: Timestamp) -> Deliveries {
-    let mut query = Deliveries::default();
-    (query.handler, query.after) = (paging.handler, paging.after);
-    (query.key, query.event_type, query.error) = (filter.key, filter.event_type, filter.error);
-    query.since = filter.since.map(|since| since.at(now));
-    query.until = filter.until.map(|until| until.at(now));
-    query.status = status.map(|status| match status {
-        Status::Pending => DeliveryStatus::Pending,
-        Status::Processing => DeliveryStatus::Processing,
-        Status::Dead => DeliveryStatus::Dead,
-    });
-    query
-}
-
-async fn list(
-    admin: &Admin,
-    query: Deliveries,
-    limit: Option<usize>,
-    tables: Tables,
-    out: &Output,
-) -> Result<(), Failure> {
-    if let Some(limit) = limit {
-        let page = admin.deliveries(&query, limit).await?;
-        return out.show(
-            &page,
-            views::with_more(tables.deliveries(&page.items), page.next.as_deref()),
-        );
+pub(super) async fn dead(admin: &Admin, listing: DeadListing, out: &Output) -> Result<(), Failure> {
+    let (limit, tables) = (
+        listing.limit.unwrap_or(20).max(1),
+        tables(admin, out).await?,
+    );
+    if let Some(handler) = &listing.handler {
+        admin.require_known(handler).await?;
     }
-    each_page(admin, query, out, async |page| {
-        if out.is_json {
-            page.iter().try_for_each(|delivery| out.json(delivery))
-        } else {
-            out.text(&tables.deliveries(page))
-        }
-    })
-    .await
-}
-
-async fn each_page(
-    admin: &Admin,
-    mut query: Deliveries,
-    out: &Output,
-    print: impl AsyncFn(&[Delivery]) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    loop {
-        let page = admin.deliveries(&query, PAGE).await?;
-        if !page.items.is_empty() {
-            print(&page.items).await?;
-        }
-        query.after = page.next;
-        if query.after.is_none() || out.is_closed.get() {
-            return Ok(());
-        }
+    if listing.message.is_some() {
+        let mut query = Deliveries::default();
+        (query.handler, query.message, query.status) =
+            (listing.handler, listing.message, Some(DeliveryStatus::Dead));
+        // This command has no `--after`, so it lists them all unless it has a limit.
+        return scans::list(admin, query, listing.limit, tables, out).await;
     }
-}
-
-pub(super) async fn dead(
-    admin: &Admin,
-    handler: Option<&HandlerId>,
-    limit: usize,
-    out: &Output,
-) -> Result<(), Failure> {
-    let errors = admin.errors(handler, 0..limit.max(1)).await?;
-    let mut text = tables(admin, out).await?.kinds(&errors.kinds);
-    if let Some(id) = handler.filter(|_| errors.kinds.is_empty()) {
-        let known = admin.handlers().await?;
-        if !known.iter().any(|view| view.queue.handler == *id)
-            && subscriptions::read(admin, Some(id)).await?.is_empty()
-        {
-            text.line(format!(
-                "{id} has no workers and no deliveries: check the handler id."
-            ));
-        }
-    }
+    let errors = admin.errors(listing.handler.as_ref(), 0..limit).await?;
+    let mut text = tables.kinds(&errors.kinds);
     if errors.total.number() > errors.kinds.len() as u64 {
         text.line(format!(
             "Showing {} of {} error groups: raise --limit to see more",
@@ -298,52 +250,28 @@ pub(super) async fn dead(
                 format!("  {}", requeue.clone().first(10).command()),
             )
             .toned(Tone::Command, format!("  {}", requeue.command()));
+        if kind
+            .earlier
+            .iter()
+            .any(|one| one.error != kind.newest.error)
+        {
+            text.line(
+                "The errors in this group differ in their details: `--message` selects by text.",
+            );
+        }
+        if errors
+            .kinds
+            .iter()
+            .filter(|other| other.handler == kind.handler)
+            .count()
+            > 1
+        {
+            let all = Action::requeue(DeadLetters::of(kind.handler.clone()).until(tables.now));
+            text.line(format!("Or requeue all error groups of {}:", kind.handler))
+                .toned(Tone::Command, format!("  {}", all.command()));
+        }
     }
     out.show(&errors, text)
-}
-
-/// Exports dead letters and prints the command that discards them. A dead letter is timestamped before its
-/// commit, so the discard could select more than were saved. The user must therefore compare the two counts.
-pub(super) async fn save(
-    admin: &Admin,
-    selection: DeadLetters,
-    out: &Output,
-) -> Result<(), Failure> {
-    let (selection, saved) = (selection.until(admin.now().await?), Cell::new(0));
-    let print = async |page: &[Delivery]| {
-        saved.set(saved.get() + page.len());
-        let letters = admin.with_events(page).await?;
-        letters.iter().try_for_each(|one| out.json(one))
-    };
-    each_letter(admin, selection.clone(), out, print).await?;
-    if !out.is_json && !out.is_closed.get() {
-        let saved = saved.get();
-        eprintln!(
-            "{saved} saved from the dead-letter queue. To discard these dead letters, run this command on the same store, and check that it shows the same count before you confirm:"
-        );
-        eprintln!("  {}", Action::Discard { selection }.command());
-    }
-    Ok(())
-}
-
-async fn each_letter(
-    admin: &Admin,
-    selection: DeadLetters,
-    out: &Output,
-    print: impl AsyncFn(&[Delivery]) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    if let Some(event) = selection.event.clone() {
-        let found = admin
-            .explain(&DeliveryId::new(selection.handler.clone(), event))
-            .await?;
-        return print(found.delivery.filter(|one| selection.has(one)).as_slice()).await;
-    }
-    let mut query = Deliveries::default();
-    (query.handler, query.status) = (Some(selection.handler), Some(DeliveryStatus::Dead));
-    (query.key, query.event_type, query.error) =
-        (selection.key, selection.event_type, selection.error);
-    (query.since, query.until) = (selection.since, selection.until);
-    each_page(admin, query, out, print).await
 }
 
 pub(super) async fn actions(

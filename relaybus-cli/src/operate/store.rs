@@ -26,12 +26,35 @@ enum Place {
 /// A store that has its tables. Nothing is created.
 pub(super) async fn admin(options: &Options) -> Result<Admin> {
     let admin = unverified(options).await?;
-    admin.verify().await?;
-    Ok(admin)
+    match admin.verify().await {
+        // A wrong address is likelier than missing tables, and `setup` would create an empty store there.
+        Err(Error::Configuration { message, .. }) if is_missing(&message) => {
+            let cause: &str = message.split(": call `setup`").next().unwrap_or_default();
+            Err(Error::configuration(format!(
+                "no store was found ({cause}): check `--store`, `--schema` and `--table-prefix`; only for a new store, run `relaybus setup`"
+            )))
+        }
+        verified => verified.map(|()| admin),
+    }
+}
+
+fn is_missing(message: &str) -> bool {
+    let signs: [&str; 4] = [
+        "not exist: call",
+        "` has no ",
+        "lacks its index",
+        "are missing",
+    ];
+    message.contains(": call `setup`")
+        && !message.contains("completion history")
+        && signs.iter().any(|sign| message.contains(sign))
 }
 
 pub(super) async fn unverified(options: &Options) -> Result<Admin> {
-    let admin = Admin::over(open(options).await?).hide(&options.hide);
+    let mut admin = Admin::over(open(options).await?).hide(&options.hide);
+    if options.allow_unknown_handler {
+        admin = admin.allow_unknown_handlers();
+    }
     Ok(also_hidden()
         .iter()
         .fold(admin, |admin, fields| admin.hide(fields.split(','))))
@@ -150,7 +173,31 @@ fn address(options: &Options) -> Option<String> {
         .clone()
         .into_iter()
         .chain(std::env::var("DATABASE_URL"));
-    given.find(|address| !address.is_empty())
+    given.find_map(|address| Some(cleaned(&address)).filter(|address| !address.is_empty()))
+}
+
+/// Removes the line end and the quotes that an environment file leaves around a value, and lowers the scheme's case.
+fn cleaned(address: &str) -> String {
+    if std::path::Path::new(address).is_file() {
+        return address.to_owned();
+    }
+    let address: &str = address.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
+    let unquoted = |quote: char| address.strip_prefix(quote)?.strip_suffix(quote);
+    let address: &str = unquoted('"').or(unquoted('\'')).unwrap_or(address);
+    match address.split_once("://") {
+        Some((scheme, rest)) => format!("{}://{rest}", scheme.to_lowercase()),
+        None => address.to_owned(),
+    }
+}
+
+/// Whether a `/`, `?` or `#` in the password ends the host early. A part of the password would then be taken for a port.
+fn has_broken_login(address: &str) -> bool {
+    let rest: &str = address.split_once("://").map_or("", |(_, rest)| rest);
+    let (host, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    let before_at: Option<&str> = tail.split_once('@').map(|(before, _)| before);
+    !host.contains('@')
+        && host.contains(':')
+        && before_at.is_some_and(|before| !before.contains('='))
 }
 
 fn place(options: &Options) -> Result<Place> {
@@ -159,6 +206,11 @@ fn place(options: &Options) -> Result<Place> {
             "no store was specified: pass `--store`, or set `RELAYBUS_STORE` or `DATABASE_URL`",
         )
     })?;
+    if !address.starts_with("sqlite:") && has_broken_login(&address) {
+        return Err(Error::configuration(
+            "the store URL is ambiguous: percent-encode special characters in the password, such as `%2F` for `/`, and write `%40` for an `@` elsewhere",
+        ));
+    }
     let (prefix, history) = (&options.table_prefix, options.completion_history);
     let builder = match address.split_once("://").map(|(scheme, _)| scheme) {
         #[cfg(feature = "postgres")]
@@ -222,6 +274,9 @@ pub(super) fn describe(failure: &Failure) -> String {
     ];
     let feature = features.iter().find(|(words, _)| text.contains(words));
     printable(&match feature {
+        None if text.contains("is not a known handler") => {
+            format!("{text}; for a handler that has never run, add `--allow-unknown-handler`")
+        }
         Some((_, feature)) => {
             format!("{text}; for this program, install it with `--features {feature}`")
         }

@@ -3,7 +3,7 @@
 use relaybus::Result;
 use relaybus::admin::words::time;
 use relaybus::admin::{
-    Action, Admin, Figure, HandlerId, HandlerState, Queue, Subscription, Worker,
+    Action, Admin, Count, Figure, HandlerId, HandlerState, Queue, Subscription, Worker,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ pub(super) async fn list(
     let text: Text = match handler {
         _ if !views.is_empty() => table(&views, tables),
         Some(id) => Text::of(format!(
-            "{id} has no subscriptions: check the handler id, or start a worker that has this handler and `durable_subscriptions(true)`."
+            "{id} has no subscriptions: start a worker that has this handler and `durable_subscriptions(true)`."
         )),
         None => Text::of(
             "No subscriptions. A worker subscribes its handlers when it starts with `durable_subscriptions(true)`.",
@@ -42,7 +42,7 @@ pub(super) async fn list(
     out.show(&views, text)
 }
 
-/// Runs `relaybus handlers <id>` for a handler that has subscriptions, but no workers and no deliveries. The JSON has
+/// Runs `relaybus handlers <id>` for a handler that has no workers and no deliveries. The JSON has
 /// the same fields as for any other handler.
 pub(super) fn show_idle_handler(
     id: &HandlerId,
@@ -55,17 +55,21 @@ pub(super) fn show_idle_handler(
         event_type: None,
         discard: false,
     };
-    let mut text = Text::of(format!(
-        "{id} is subscribed, but has no workers and no deliveries."
-    ));
-    text.line("")
-        .append(table(views, tables))
-        .line("")
-        .line("If the handler was removed, unsubscribe it:")
-        .toned(Tone::Command, format!("  {}", unsubscribe.command()));
+    let mut text = Text::of(format!("{id} has no workers and no deliveries."));
+    if !views.is_empty() {
+        text = Text::of(format!(
+            "{id} is subscribed, but has no workers and no deliveries."
+        ));
+        text.line("")
+            .append(table(views, tables))
+            .line("")
+            .line("If the handler was removed, unsubscribe it:")
+            .toned(Tone::Command, format!("  {}", unsubscribe.command()));
+    }
     let mut view: Value = json!({
         "state": HandlerState::NoWorker, "policy": null, "workers": [], "running": 0, "slots": 0,
         "perMinute": 0, "recent": Figure::default(), "pauses": [], "rateLimits": [], "heldKeys": [],
+        "retrying": Count::Exact(0),
     });
     let queue: Value = serde_json::to_value(Queue::new(id.clone()))?;
     for (name, value) in queue.as_object().into_iter().flatten() {

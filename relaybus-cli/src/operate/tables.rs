@@ -24,6 +24,7 @@ impl Tables {
             Name("STATE"),
             Number("WAITING"),
             Number("OLDEST"),
+            Number("RETRYING"),
             Number("DEAD"),
             Number("PER MIN"),
             Number("RUN P95"),
@@ -45,6 +46,7 @@ impl Tables {
                 view.state.as_str().to_owned(),
                 queue.waiting.to_string(),
                 or_dash(queue.oldest_due_at.map(|at| rough_span(self.now.since(at)))),
+                view.retrying.to_string(),
                 queue.dead.to_string(),
                 number(view.per_minute),
                 or_dash(view.recent.run.quantile(0.95).map(span)),
@@ -78,7 +80,7 @@ impl Tables {
         let rows = deliveries.iter().map(|delivery| {
             [
                 delivery.id.to_string(),
-                status(delivery.status).to_owned(),
+                status(delivery).to_owned(),
                 delivery.attempts.to_string(),
                 time(delivery.died_at.unwrap_or(delivery.due_at), self.now),
                 or_dash(delivery.key.as_ref()),
@@ -86,7 +88,7 @@ impl Tables {
                 or_dash(delivery.error.as_ref().map(|error| &error.message)),
             ]
         });
-        table(columns, rows, self.width, "No deliveries.")
+        table(columns, rows, self.width, "No deliveries match.")
     }
 
     pub(super) fn kinds(self, kinds: &[ErrorKind]) -> Text {
@@ -213,8 +215,9 @@ impl Tables {
     }
 }
 
-pub(super) fn status(status: DeliveryStatus) -> &'static str {
-    match status {
+pub(super) fn status(delivery: &Delivery) -> &'static str {
+    match delivery.status {
+        DeliveryStatus::Pending if delivery.attempts > 0 => "retrying",
         DeliveryStatus::Pending => "pending",
         DeliveryStatus::Processing => "processing",
         DeliveryStatus::Completed => "done",

@@ -36,10 +36,11 @@ pub(super) fn totals(
     }: &Overview,
 ) -> String {
     format!(
-        "handled {}/min   waiting {}   oldest {}   running {} of {}   dead {}",
+        "handled {}/min   waiting {}   oldest {}   retrying {}   running {} of {}   dead {}",
         number(totals.per_minute),
         totals.waiting,
         or_dash(totals.oldest_due_at.map(|at| rough_span(read_at.since(at)))),
+        totals.retrying,
         totals.running,
         totals.slots,
         totals.dead
@@ -143,7 +144,8 @@ pub(super) fn handler(view: &HandlerView, now: Timestamp) -> Text {
             .to_owned(),
         );
     }
-    fact("scheduled", view.queue.later.to_string());
+    fact("retrying", view.retrying.to_string());
+    fact("delayed", view.delayed().to_string());
     fact(
         "wait p95",
         or_dash(view.recent.wait.quantile(0.95).map(span)),
@@ -273,7 +275,13 @@ pub(super) fn delivery(found: &Explanation) -> Text {
             .others
             .iter()
             .find(|other| other.id.handler() == handler);
-        let status = tables::status(other.map_or(DeliveryStatus::Completed, |other| other.status));
+        let status = match other {
+            Some(other) => tables::status(other),
+            None if found.possibly_removed.contains(handler) => {
+                "done, or removed by an admin action"
+            }
+            None => "done",
+        };
         text.line(format!("  also for     {handler}: {status}"));
     }
     text.heading("PAYLOAD");
@@ -283,7 +291,7 @@ pub(super) fn delivery(found: &Explanation) -> Text {
     text
 }
 
-pub(super) fn found(found: &Found, tables: Tables) -> Text {
+pub(super) fn found(found: &Found, wanted: &str, tables: Tables) -> Text {
     let mut text = Text::default();
     for handler in &found.handlers {
         text.toned(
@@ -314,7 +322,11 @@ pub(super) fn found(found: &Found, tables: Tables) -> Text {
         }
     }
     if text.lines().is_empty() {
-        text.line("Nothing was found.");
+        text.line(if found.next.is_some() {
+            "Nothing was found so far."
+        } else {
+            "Nothing was found."
+        });
     }
     if let Some(at) = found.searched_back_to {
         let events = counted(Count::Exact(found.searched), "event", "events");
@@ -323,7 +335,14 @@ pub(super) fn found(found: &Found, tables: Tables) -> Text {
             time(at, tables.now)
         ));
     }
-    with_more(text, found.next.as_deref())
+    if found.next.is_some() {
+        text.line("Older events may match too. To search them all:")
+            .toned(
+                Tone::Command,
+                format!("  relaybus find --all -- {}", shell_word(wanted)),
+            );
+    }
+    text
 }
 
 pub(super) fn with_more(mut text: Text, next: Option<&str>) -> Text {

@@ -17,6 +17,10 @@ pub(super) async fn serve(web: Web, options: &Options, out: &Output) -> Result<(
     if let Some(address) = web.trace_link {
         dashboard = dashboard.trace_link(address);
     }
+    let has_base_path: bool = web.base_path.is_some();
+    if let Some(prefix) = web.base_path {
+        dashboard = dashboard.base_path(prefix);
+    }
     let access = match (
         web.basic.as_ref().map(|both| both.split_once(':')),
         web.token.as_deref(),
@@ -27,7 +31,15 @@ pub(super) async fn serve(web: Web, options: &Options, out: &Output) -> Result<(
             )
             .into());
         }
-        (Some(Some((name, password))), _) => Some(Access::basic(name, password)),
+        (None, None) if has_base_path => {
+            return Err("the sign-in link does not work behind a proxy: pass `--basic` or `--token` with `--base-path`".into());
+        }
+        (Some(Some((name, password))), token) => Some(
+            token
+                .map(Access::bearer)
+                .into_iter()
+                .fold(Access::basic(name, password), Access::or),
+        ),
         (None, token) => token.map(Access::bearer),
     };
     let server = match access {

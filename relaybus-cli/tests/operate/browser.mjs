@@ -62,6 +62,8 @@ async function mend() {
   await act(["Overview", "Resume…"], /Resumed/);
   await enter("q", "0193d2b5");
   await follow("crm.sync");
+  await reach(page.getByLabel("It has never run"));
+  await page.keyboard.press("Space");
   await enter("to", "audit.log");
   await confirm(/was created/);
   await act(["Deliveries", "0193d2b5", "Give up…"], /dead letter/);
@@ -92,7 +94,8 @@ async function look() {
   const paths = ["", "/dead", one("crm.sync#0193d2b5"), one(`billing.invoice#${hostile}`), "/handlers", "/handlers?id=search.reindex",
     "/figures?span=5m", `/deliveries?key=${encodeURIComponent(hostile)}`, "/keys", "/workers", "/actions", "/find?q=customer-8841",
     "/plan?from=search.reindex&to=search.index", "/plan?dead=0s", "/find?q=nowhere",
-    "/subscriptions", "/handlers?id=legacy.export", "/plan?backfill=legacy.export&since=7d"];
+    "/subscriptions", "/handlers?id=legacy.export", "/plan?backfill=legacy.export&since=7d",
+    "/deliveries?status=retrying&handler=crm.sync", "/dead?handler=billing.invoice"];
   for (const [number, path] of paths.entries()) {
     const source = await (await page.goto(base + path)).text();
     for (const never of [secret, "ada@example.org", "<img src=x", "\u202e", "\u001b"]) assert(!source.includes(never), `${never} in ${path}`);
@@ -138,7 +141,7 @@ async function live() {
   await Promise.all([page.waitForNavigation(), page.keyboard.type("gd")]);
   await page.keyboard.type("jjk");
   assert.equal(await page.evaluate(() => document.activeElement.tagName), "SUMMARY");
-  await page.getByLabel("All 120").check();
+  await page.getByLabel("All 120", { exact: true }).check();
   await page.getByLabel("Reason", { exact: true }).fill("half a sen");
 
   // Another port of this machine is the nearest foreigner: the browser sends the cookie along.
@@ -159,7 +162,7 @@ async function live() {
   const readAt = await page.locator(".live time").innerText();
   await page.locator(".live time").filter({ hasNotText: readAt }).waitFor();
   assert.equal(await page.evaluate(() => document.activeElement.value), "half a sen");
-  assert(await page.getByLabel("All 120").isChecked());
+  assert(await page.getByLabel("All 120", { exact: true }).isChecked());
   assert.deepEqual(complaints, []);
   await context.setOffline(true);
   await page.getByText("is not responding").waitFor();

@@ -67,6 +67,7 @@ fn drill(evening: &Evening) {
             .sh(0, "relaybus status")
             .contains("Nothing needs attention")
     );
+    crate::incidents::retries_are_shown_and_mended(evening);
 }
 
 /// Kills the CLI between the first and the last step of a requeue, while a worker handles what has
@@ -133,7 +134,7 @@ fn an_interrupted_discard_is_abandoned_and_what_was_saved_is_discarded() {
     );
     evening.sh(1, &format!("relaybus actions continue {number} --yes"));
 
-    let hint = evening.sh(0, "relaybus dead save billing.invoice >saved");
+    let hint = evening.sh(0, "relaybus dead save billing.invoice --unhidden >saved");
     assert_eq!(evening.sh(0, "wc -l <saved").trim(), "620");
     assert!(hint.starts_with("620 saved"), "{hint}");
     assert_eq!(

@@ -308,7 +308,7 @@ fn read_url(url: &str) -> Result<PgConnectOptions> {
     });
     ours.then(|| PgConnectOptions::from_str(url).ok()).flatten().ok_or_else(|| {
         Error::configuration(
-            "the URL of the PostgreSQL store is not valid: use the form `postgres://user:password@host:port/database`",
+            "the URL of the PostgreSQL store is not valid: use the form `postgres://user:password@host:port/database`, and percent-encode special characters in the password, such as `%2F` for `/`",
         )
     })
 }

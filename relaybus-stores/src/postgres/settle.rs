@@ -33,7 +33,7 @@ use super::lease::session::{PostgresSession, columns_of};
 const SETTLING: &str = "record the outcome of deliveries";
 
 /// What the tables say: an event without a recorded completion counts from its own time plus this.
-const SLACK_SECONDS: u64 = 3_600;
+pub(super) const SLACK_SECONDS: u64 = 3_600;
 /// A writer leaves out completions that are this much closer to their event than a purge assumes,
 /// in seconds: more than a statement's timeout and the clocks' difference.
 const SLACK_MARGIN: u64 = 600;

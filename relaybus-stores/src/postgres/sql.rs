@@ -236,6 +236,7 @@ statements! {
         chain;
         dead_groups;
         count_dead;
+        count_retries;
         count_completed;
         deliveries_of;
         events_by_id;

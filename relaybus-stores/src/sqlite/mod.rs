@@ -160,11 +160,12 @@ impl SqliteStore {
         SqliteStoreBuilder::new(path.into())
     }
 
-    /// Returns a builder for a store at a URL such as `sqlite://data/app.db`. Everything after `sqlite://` is used
-    /// literally as the path; percent-escapes and query parameters are not interpreted.
+    /// Returns a builder for a store at a URL such as `sqlite://data/app.db`. The URL is read as sqlx reads it:
+    /// percent-escapes are decoded, and the parameters `mode=rw`, `mode=rwc` and `cache` are accepted and have no effect.
+    /// If a file exists whose name is literally the rest of the URL, that file is used.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when the URL does not begin with `sqlite:` or has no path.
+    /// `RELAYBUS_CONFIGURATION` when the URL does not begin with `sqlite:`, has no path, or has another parameter.
     pub fn from_url(url: &str) -> Result<SqliteStoreBuilder> {
         options::path_of_url(url).map(SqliteStoreBuilder::new)
     }

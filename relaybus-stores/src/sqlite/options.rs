@@ -171,11 +171,31 @@ pub(super) fn path_of_url(url: &str) -> Result<PathBuf> {
         .strip_prefix("sqlite://")
         .or_else(|| url.strip_prefix("sqlite:"));
     match path {
-        Some(path) if !path.is_empty() => Ok(PathBuf::from(path)),
+        // Earlier releases took the whole text as the file's name.
+        Some(path) if Path::new(path).is_file() => Ok(PathBuf::from(path)),
+        Some(path) if !path.is_empty() && !path.starts_with('?') => decoded_path(path),
         _ => Err(Error::configuration(format!(
-            "`{url}` is not the URL of a SQLite store: write `sqlite://` and a path, such as `sqlite://data/bus.db`"
+            "`{}` is not the URL of a SQLite store: write `sqlite://` and a path, such as `sqlite://data/bus.db`",
+            relaybus::admin::words::without_passwords(url)
         ))),
     }
+}
+
+/// Reads a path with parameters as sqlx does. Only parameters that make no difference to the store are accepted.
+fn decoded_path(text: &str) -> Result<PathBuf> {
+    const HARMLESS: [&str; 5] = ["", "mode=rw", "mode=rwc", "cache=private", "cache=shared"];
+    let (path, parameters) = text.split_once('?').unwrap_or((text, ""));
+    if let Some(other) = parameters.split('&').find(|one| !HARMLESS.contains(one)) {
+        return Err(Error::configuration(format!(
+            "the SQLite store does not support the URL parameter `{other}`: remove it"
+        )));
+    }
+    let options = format!("sqlite://{path}")
+        .parse::<SqliteConnectOptions>()
+        .ok();
+    // sqlx would invent a name for a database in memory, which `resolve` rejects by its own name.
+    let decoded = options.filter(|_| path.contains('%'));
+    Ok(decoded.map_or_else(|| path.into(), |options| options.get_filename().into()))
 }
 
 /// The path SQLite will use, links in it resolved. Refuses what a store cannot live in.

@@ -27,7 +27,7 @@ use super::connection::call::{Call, Outcome, changes, rows};
 use super::inner::Inner;
 
 /// Completions within this time of their event are not recorded.
-const SLACK: Duration = Duration::from_secs(60);
+pub(super) const SLACK: Duration = Duration::from_secs(60);
 /// Rows that one call deletes.
 const ROWS_A_CALL: usize = 128;
 /// Most rows of an operator's step, which is one transaction.

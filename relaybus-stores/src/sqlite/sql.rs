@@ -92,6 +92,7 @@ statements! {
         chain;
         count_completed;
         count_dead;
+        count_retries;
         sessions_with;
         count_heads;
         dead_groups;

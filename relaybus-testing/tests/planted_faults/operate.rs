@@ -155,6 +155,14 @@ impl AdminStore for Mutant {
         })
     }
 
+    fn step_each<'a>(
+        &'a self,
+        step: &'a Step,
+        changes: &'a [(Change, Timestamp)],
+    ) -> Answer<'a, Record> {
+        self.inner.step_each(step, changes)
+    }
+
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
         self.inner.records(before, limit)
     }

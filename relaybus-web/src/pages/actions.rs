@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use relaybus::Result;
-use relaybus::admin::words::time;
-use relaybus::admin::{Action, ActionRecord, Count, DeliveryId, Overview};
+use relaybus::admin::words::{number, time};
+use relaybus::admin::{Action, ActionRecord, Count, DeliveryId, HandlerId, Overview};
 use relaybus::clock::Timestamp;
 
 use super::subscriptions::plan_options;
@@ -49,7 +49,7 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
 fn typed(count: Option<u64>) -> Markup {
     html! {
         @if let Some(count) = count {
-            label.field { "Type " (count) " to confirm" input name="typed" required pattern=(count) autocomplete="off"; }
+            label.field { "Type " (count) " to confirm" input name="typed" required pattern={ (count) "|" (number(count)) } autocomplete="off"; }
         }
     }
 }
@@ -80,15 +80,10 @@ async fn go_on(request: &AuthorizedRequest, number: u64) -> Result<Page> {
 /// A whole action from a link, or one that the fields of a form make.
 async fn asked_for(request: &AuthorizedRequest) -> Result<Action> {
     if let Some(action) = request.text("action") {
-        let mut action = unpacked("action", action)?;
-        if let Action::Requeue { first, spread, .. } = &mut action {
-            *first = request.value("first")?.or(*first);
-            *spread = request.duration("spread")?.or(*spread);
-        }
-        Ok(action)
+        super::bulk::narrow(request, unpacked("action", action)?)
     } else if let Some(event) = request.text("event") {
         Ok(Action::Deliver {
-            delivery: DeliveryId::new(request.needed("to")?, unpacked("event", event)?),
+            delivery: DeliveryId::new(to(request)?, unpacked("event", event)?),
         })
     } else if let Some(handler) = request.value("unsubscribe")? {
         Ok(Action::Unsubscribe {
@@ -99,12 +94,12 @@ async fn asked_for(request: &AuthorizedRequest) -> Result<Action> {
     } else if let Some(handler) = request.value("backfill")? {
         Ok(Action::Backfill {
             handler,
-            since: request.moment("since", request.admin.now().await?)?,
+            since: request.since(request.admin.now().await?)?,
         })
     } else if let Some(from) = request.value("from")? {
         Ok(Action::HandOver {
             from,
-            to: request.needed("to")?,
+            to: to(request)?,
         })
     } else {
         Ok(Action::Purge {
@@ -112,6 +107,10 @@ async fn asked_for(request: &AuthorizedRequest) -> Result<Action> {
             dead: request.duration("dead")?,
         })
     }
+}
+
+fn to(request: &AuthorizedRequest) -> Result<HandlerId> {
+    HandlerId::new(request.needed::<String>("to")?.trim())
 }
 
 pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
@@ -191,5 +190,5 @@ pub(super) async fn trial(
     } else {
         "warning"
     };
-    Ok(html! { p.(class) { "Requeued at " (time(record.at, now)) ". " (trial) "." } })
+    Ok(html! { p.(class) { "Started at " (time(record.at, now)) ". " (trial) "." } })
 }

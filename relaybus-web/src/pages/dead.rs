@@ -3,7 +3,9 @@
 use maud::{Markup, html};
 use relaybus::Result;
 use relaybus::admin::words::{counted, rough_span, shell_word, time};
-use relaybus::admin::{Action, DeadLetters, ErrorKind, HandlerId, Overview};
+use relaybus::admin::{
+    Action, DeadLetters, Deliveries, DeliveryStatus, ErrorKind, HandlerId, Overview,
+};
 use relaybus::clock::Timestamp;
 
 use super::actions::trial;
@@ -13,13 +15,13 @@ use crate::view::charts::spark;
 use crate::view::frame::Page;
 use crate::view::icons;
 use crate::view::parts::{empty, more, or_dash, pills, short};
-use crate::view::tables::{cell, table};
+use crate::view::tables::{cell, error_of, table};
 
 /// How many recent admin actions are searched for a trial requeue.
 const MAX_ACTIONS_SEARCHED: usize = 10;
 
 pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
-    let handler: Option<HandlerId> = request.value("handler")?;
+    let handler: Option<HandlerId> = request.handler("handler").await?;
     let first = usize::from(request.value::<u16>("after")?.unwrap_or(0));
     let errors = request
         .admin
@@ -30,6 +32,15 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
         .handlers
         .iter()
         .filter(|view| handler.is_none() && !view.queue.dead.is_zero());
+    let mut all = Deliveries::default();
+    all.status = Some(DeliveryStatus::Dead);
+    all.handler = match (&handler, with_dead.clone().count()) {
+        (None, 1) => with_dead
+            .clone()
+            .next()
+            .map(|view| view.queue.handler.clone()),
+        _ => handler.clone().filter(|_| !errors.kinds.is_empty()),
+    };
     let body = html! {
         div.filters {
             (pills(request, &["handler"]))
@@ -37,13 +48,16 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
                 a.pill href=(request.but("handler", &view.queue.handler)) { (view.queue.handler) " " b { (view.queue.dead) } }
             }
         }
-        section.card aria-label="Error groups" { (groups) }
+        div.stack {
+            @if errors.total.number() > 1 { (super::bulk::card_for(request, &all, overview.read_at)) }
+            section.card aria-label="Error groups" { (groups) }
+        }
         (more(request, "after", Some(first + KINDS).filter(|next| (*next as u64) < errors.total.number())))
     };
     let lead = html! {
         @if !errors.total.is_zero() {
             (counted(errors.total, "error group", "error groups"))
-            ". Dead letters do not block other deliveries, and are not retried until you requeue them."
+            ". Dead letters are not retried until you requeue them."
         }
     };
     let command = format!(
@@ -123,7 +137,7 @@ fn examples(request: &AuthorizedRequest, kind: &ErrorKind, now: Timestamp) -> Ma
     ];
     let rows = [&kind.newest].into_iter().chain(&kind.earlier).map(|one| {
         [
-            html! { a.mono href=(request.to_delivery(&one.id)) { (short(one.id.event_id(), 36)) } },
+            html! { a.mono href=(request.to_delivery(&one.id)) { (short(one.id.event_id(), 36)) } (error_of(one)) },
             html! { span.mono.soft { (short(or_dash(one.key.as_ref()), 30)) } },
             cell(or_dash(one.died_at.map(|at| time(at, now)))),
             cell(one.attempts),
@@ -144,8 +158,8 @@ fn examples(request: &AuthorizedRequest, kind: &ErrorKind, now: Timestamp) -> Ma
             h2 { "Latest dead letters (" (kind.count) " in total)" }
             (table("Latest dead letters in this error group", "No dead letters are left.", columns, rows))
             div.row {
-                a.btn.small.plain href=(all("/deliveries")) { "All " (kind.count) }
-                a.btn.small.plain href=(all("/save")) { "Save as JSON lines" }
+                a.btn.small.plain href=(all("/deliveries")) { "List and filter all " (kind.count) }
+                a.btn.small.plain href=(all("/save")) { "Save as JSON lines, redacted" }
             }
         }
     }

@@ -10,14 +10,14 @@ use relaybus::admin::{
 use crate::request::{AuthorizedRequest, packed};
 use crate::view::frame::Page;
 use crate::view::icons;
-use crate::view::parts::{button, card, delivery_state, or_dash};
+use crate::view::parts::{Mood, allow_unknown, button, card, delivery_state, or_dash, state};
 use crate::view::payload::payload;
 use crate::view::tables::table;
 
 pub(super) async fn page(request: &AuthorizedRequest) -> Result<Page> {
     let id = request
         .admin
-        .resolve(&request.needed::<String>("id")?)
+        .resolve_known(&request.needed::<String>("id")?)
         .await?;
     let found = &request.admin.explain(&id).await?;
     let (handler, command) = (
@@ -57,10 +57,11 @@ pub(super) async fn page(request: &AuthorizedRequest) -> Result<Page> {
 }
 
 fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
-    let is_calm = matches!(
-        found.why,
-        Why::Done { .. } | Why::Running { .. } | Why::Next { is_late: false }
-    );
+    let is_calm = match &found.why {
+        Why::Done { actions } => actions.is_empty(),
+        Why::Running { lease_until, .. } => *lease_until > found.read_at,
+        why => *why == Why::Next { is_late: false },
+    };
     let error = |delivery: &Delivery| html! { @if let Some(error) = &delivery.error { div.told { (error.message) } } };
     let remedies = html! { @for remedy in &found.remedies { (button(request, remedy)) } };
     let behind = html! { p { (counted(found.behind, "event is waiting", "events are waiting")) " behind it." } };
@@ -136,7 +137,11 @@ fn others(request: &AuthorizedRequest, found: &Explanation, event: &EventView) -
             let id = DeliveryId::new(handler.clone(), event.id.clone());
             [
                 html! { a.name href=(request.to_delivery(&id)) { (handler) } },
-                delivery_state(found.others.iter().find(|other| other.id == id)),
+                if found.possibly_removed.contains(handler) {
+                    state(Mood::Troubled, "done or removed")
+                } else {
+                    delivery_state(found.others.iter().find(|other| other.id == id))
+                },
             ]
         });
     html! {
@@ -145,6 +150,7 @@ fn others(request: &AuthorizedRequest, found: &Explanation, event: &EventView) -
             form.body.row action=(request.to("/plan")) {
                 input type="hidden" name="event" value=(packed(&event.id));
                 label.field { "Another handler" input name="to" size="14" required; }
+                (allow_unknown())
                 button.btn { "Deliver…" }
             }
         }

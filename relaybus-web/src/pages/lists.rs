@@ -1,12 +1,16 @@
 //! The list pages: deliveries, blocked keys, workers and search results.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 use relaybus::Result;
 use relaybus::admin::words::{number, shell_word, time};
-use relaybus::admin::{Action, DeliveryId, NeedKind, Overview, Worker, WorkerState};
+use relaybus::admin::{
+    Action, DeliveryId, DeliveryStatus, HandlerId, NeedKind, Overview, Worker, WorkerState,
+};
 use relaybus::clock::Timestamp;
 
-use crate::request::{AuthorizedRequest, ROWS};
+use crate::request::{AuthorizedRequest, PATIENCE, ROWS};
 use crate::view::frame::Page;
 use crate::view::parts::{
     Mood, button, card, choice, more, needs, or_dash, pills, short, slots, state,
@@ -15,29 +19,59 @@ use crate::view::tables::{self, cell, error_of, table};
 
 /// Held keys and ended workers on a page.
 const FEW: usize = 20;
+/// The parameters of the list of deliveries, which are also the options of `relaybus list`.
+const FILTERS: [&str; 8] = [
+    "status", "since", "until", "handler", "key", "type", "error", "message",
+];
+
+fn unfinished_scan() -> Markup {
+    html! { p.body.soft { "Nothing has matched so far, but the search is not finished. Continue on the next page." } }
+}
 
 pub(super) async fn deliveries(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    let (query, now) = (
+        request.deliveries(overview.read_at).await?,
+        overview.read_at,
+    );
     let page = request
         .admin
-        .deliveries(&request.deliveries(overview.read_at)?, ROWS)
+        .deliveries_within(&query, ROWS, PATIENCE)
         .await?;
     let statuses = [
         ("", "unfinished"),
         ("pending", "pending"),
+        ("retrying", "retrying"),
         ("processing", "processing"),
         ("dead", "dead"),
     ];
+    let handlers: BTreeSet<&HandlerId> = page.items.iter().map(|one| one.id.handler()).collect();
+    let has_actions: bool = query.retrying || query.status == Some(DeliveryStatus::Dead);
     let body = html! {
         div.filters {
             (choice(request, "status", &statuses))
             (choice(request, "since", &[("", "any time"), ("1h", "last hour"), ("24h", "last day")]))
-            (pills(request, &["handler", "key", "type", "error"]))
+            (pills(request, &["handler", "key", "type", "error", "message", "until"]))
+            @if has_actions && query.handler.is_none() {
+                @for id in handlers { a.pill href=(request.but("handler", id)) { "only " b { (id) } } }
+            }
         }
-        div.card { (tables::deliveries(request, &page.items, overview.read_at)) }
+        form.filters.row id="filter" action=(request.to("/deliveries")) {
+            @for name in FILTERS.into_iter().filter(|name| *name != "message") {
+                @if let Some(value) = request.text(name) { input type="hidden" name=(name) value=(value); }
+            }
+            label.field { "Error contains" input name="message" value=[request.text("message")]; }
+            button.btn { "Filter" }
+        }
+        div.stack {
+            @if !page.items.is_empty() { (super::bulk::card_for(request, &query, now)) }
+            div.card {
+                @if page.items.is_empty() && page.next.is_some() { (unfinished_scan()) } @else { (tables::deliveries(request, &page.items, now)) }
+            }
+        }
         (more(request, "after", page.next))
     };
     let mut command = "relaybus list".to_owned();
-    for name in ["status", "since", "handler", "key", "type", "error"] {
+    for name in FILTERS {
         command.extend(
             request
                 .text(name)
@@ -52,7 +86,11 @@ pub(super) async fn deliveries(request: &AuthorizedRequest, overview: &Overview)
 pub(super) async fn keys(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
     let page = request
         .admin
-        .held_keys(None, request.text("after"), FEW)
+        .held_keys(
+            request.handler("handler").await?.as_ref(),
+            request.text("after"),
+            FEW,
+        )
         .await?;
     let columns = [
         ("Key", ""),
@@ -64,7 +102,7 @@ pub(super) async fn keys(request: &AuthorizedRequest, overview: &Overview) -> Re
     let rows = page.items.iter().map(|held| {
         let first = &held.first;
         [
-            html! { a.name href=(request.to_delivery(&first.id)) { (short(&held.key, 60)) } (error_of(first)) },
+            html! { a.name href=(request.to_delivery(&first.id)) { (short(&held.key, 60)) } (error_of(first)) span.narrow.mono { (first.id.handler()) } },
             html! { span.mono { (first.id.handler()) } },
             cell(held.behind),
             cell(first.attempts),
@@ -145,7 +183,10 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
         request.text("q").unwrap_or_default().trim(),
         overview.read_at,
     );
-    let found = request.admin.find(text, request.text("after")).await?;
+    let found = request
+        .admin
+        .find_within(text, request.text("after"), PATIENCE)
+        .await?;
     let rows = found.events.iter().map(|event| {
         let to = |handler: &_| request.to_delivery(&DeliveryId::new(Clone::clone(handler), event.id.clone()));
         [
@@ -168,7 +209,11 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
         div.filters { @for id in &found.handlers { a.pill href=(request.to("/handlers").with("id", id)) { "handler " b { (id) } } } }
         div.stack {
             @if !found.deliveries.is_empty() { (card("Deliveries with this key", html! {}, tables::deliveries(request, &found.deliveries, now))) }
-            (card("Events", searched, table("Matching events", "No events were found.", columns, rows)))
+            (card("Events", searched, if found.events.is_empty() && found.next.is_some() {
+                unfinished_scan()
+            } else {
+                table("Matching events", "No events were found.", columns, rows)
+            }))
         }
         (more(request, "after", found.next))
     };

@@ -1,6 +1,7 @@
 //! The pages, by their paths.
 
 mod actions;
+mod bulk;
 mod dead;
 mod delivery;
 mod lists;
@@ -57,6 +58,6 @@ pub(crate) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
 }
 
 pub(crate) fn unread() -> Page {
-    let body = html! { p { "If the store has no tables yet, start a bus on it or run " code { "relaybus setup" } "." } };
+    let body = html! { p { "Check the store’s address, schema and table prefix. If the store is new, start a bus on it or run " code { "relaybus setup" } "." } };
     Page::new("The store has not been read yet", "relaybus status", body)
 }

@@ -6,14 +6,16 @@ use maud::{Markup, html};
 use relaybus::Result;
 use relaybus::admin::words::{counted, number, rough_span, shell_word, span, time};
 use relaybus::admin::{
-    Action, Count, Figures, HandlerId, HandlerState, HandlerView, Overview, PauseTarget,
+    Action, Count, Deliveries, Figures, HandlerId, HandlerState, HandlerView, Overview, PauseTarget,
 };
 
 use super::{dead, delivery, subscriptions};
 use crate::request::AuthorizedRequest;
 use crate::view::charts::Series;
 use crate::view::frame::Page;
-use crate::view::parts::{button, card, choice, empty, handler_state, needs, or_dash};
+use crate::view::parts::{
+    allow_unknown, button, card, choice, empty, handler_state, needs, or_dash,
+};
 use crate::view::tables::{self, cell};
 
 /// Handlers on the overview.
@@ -53,7 +55,7 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
         div.stack {
             (needs(request, overview.needs.iter()))
             (super::rate_limits::of(request, &overview.handlers, overview.read_at))
-            (five(overview, &overview.handlers, (totals.running, totals.slots, totals.workers)))
+            (totals_card(overview, &overview.handlers, (totals.running, totals.slots, totals.workers)))
             (charts)
             (card("Handlers", all, tables::handlers(request, overview, HANDLERS)))
         }
@@ -64,7 +66,7 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
 }
 
 /// The figures of some handlers together. Slots are shared, so they are given: taken, all, and their workers.
-fn five(
+fn totals_card(
     overview: &Overview,
     handlers: &[HandlerView],
     (running, slots, workers): (u64, u64, usize),
@@ -77,9 +79,14 @@ fn five(
     let points = overview.figures.points.iter();
     let hour =
         points.flat_map(|point| queues().filter_map(|queue| point.handlers.get(&queue.handler)));
-    let (handled, died) = hour.fold((0, 0), |sum, figure| {
-        (sum.0 + figure.handled, sum.1 + figure.dead)
+    let (handled, failed, died) = hour.fold((0, 0, 0), |sum, figure| {
+        (
+            sum.0 + figure.handled,
+            sum.1 + figure.failed,
+            sum.2 + figure.dead,
+        )
     });
+    let retrying: Count = handlers.iter().map(|view| view.retrying).sum();
     let is_held = handlers
         .iter()
         .any(|view| view.state != HandlerState::Running && !view.queue.waiting.is_zero());
@@ -91,11 +98,15 @@ fn five(
             }
             div {
                 dt { "Due and waiting" } dd.warn[is_held] { (queues().map(|queue| queue.waiting).sum::<Count>()) }
-                dd.note { (queues().map(|queue| queue.later).sum::<Count>()) " scheduled for later" }
+                dd.note { (handlers.iter().map(HandlerView::delayed).sum::<Count>()) " delayed" }
+            }
+            div {
+                dt { "Waiting for a retry" } dd.warn[!retrying.is_zero()] { (retrying) }
+                dd.note { (number(failed)) " failed attempts in the last hour" }
             }
             div {
                 dt { "Oldest due" } dd.warn[is_held] { (or_dash(oldest.map(|(at, _)| rough_span(overview.read_at.since(at))))) }
-                dd.note { @if let Some((_, handler)) = oldest { "in " (handler) } @else { "nothing is waiting" } }
+                dd.note { @if let Some((_, handler)) = oldest { "in " (handler) } @else { "nothing is due" } }
             }
             div {
                 dt { "Running" } dd { (running) small { " of " (slots) } }
@@ -133,7 +144,7 @@ async fn charts(
 
 pub(super) async fn table(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
     let (handler, figures) = (
-        request.value::<HandlerId>("id")?,
+        request.handler("id").await?,
         &figures(request, overview).await?,
     );
     let series = Series {
@@ -172,7 +183,7 @@ pub(super) async fn table(request: &AuthorizedRequest, overview: &Overview) -> R
 }
 
 pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
-    let Some(id) = request.value::<HandlerId>("id")? else {
+    let Some(id) = request.handler("id").await? else {
         let body = html! { div.card { (tables::handlers(request, overview, usize::MAX)) } };
         return Ok(Page::new("Handlers", "relaybus handlers", body)
             .lead(cell("Handlers with problems are listed first.")));
@@ -205,12 +216,15 @@ pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -
     } else {
         Action::Pause(target)
     };
+    let mut retries = Deliveries::default();
+    (retries.handler, retries.retrying) = (Some(id.clone()), true);
     let all = html! { a.btn.small href=(request.to("/dead").with("handler", &id)) { "All error groups" } };
     let body = html! {
         div.stack {
             (needs(request, overview.needs.iter().filter(|need| need.handler.as_ref() == Some(&id))))
+            @if !view.retrying.is_zero() { (super::bulk::card_for(request, &retries, overview.read_at)) }
             (super::rate_limits::of(request, std::slice::from_ref(view), overview.read_at))
-            (five(overview, std::slice::from_ref(view), (view.running, view.slots, view.workers.len())))
+            (totals_card(overview, std::slice::from_ref(view), (view.running, view.slots, view.workers.len())))
             (charts)
             (card("Details", html! {}, facts(request, overview, view)))
             (subscribed)
@@ -222,7 +236,7 @@ pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -
         (button(request, &pause)) (choice(request, "span", &SPANS))
     };
     Ok(Page::new(id.as_str(), command, body)
-        .lead(handler_state(view.state))
+        .lead(handler_state(view))
         .tools(tools))
 }
 
@@ -241,6 +255,7 @@ fn facts(request: &AuthorizedRequest, overview: &Overview, view: &HandlerView) -
                 form.row.after action=(request.to("/plan")) {
                     input type="hidden" name="from" value=(id);
                     label.field { "Reassign deliveries to" input name="to" list="handlers" required; }
+                    (allow_unknown())
                     datalist id="handlers" { @for other in &overview.handlers { option value=(other.queue.handler) {} } }
                     button.btn { "Hand over…" }
                 }

@@ -3,10 +3,12 @@
 use std::fmt::Display;
 
 use maud::{Markup, html};
-use relaybus::admin::{Action, Delivery, DeliveryStatus, HandlerState, Need, NeedKind};
+use relaybus::admin::{
+    Action, Delivery, DeliveryStatus, HandlerState, HandlerView, Need, NeedKind,
+};
 
 use super::icons;
-use crate::request::AuthorizedRequest;
+use crate::request::{ALLOW_UNKNOWN, AuthorizedRequest};
 
 /// A state has a word and a shape, never a colour alone.
 #[derive(Clone, Copy)]
@@ -29,8 +31,12 @@ pub(crate) fn state(mood: Mood, word: &str) -> Markup {
     html! { span.state.(colour) { svg viewBox="0 0 10 10" aria-hidden="true" { path.(kind) d=(shape) {} } (word) } }
 }
 
-pub(crate) fn handler_state(of: HandlerState) -> Markup {
+pub(crate) fn handler_state(view: &HandlerView) -> Markup {
+    let of: HandlerState = view.state;
     let mood = match of {
+        HandlerState::Running if !view.queue.dead.is_zero() => {
+            return state(Mood::Troubled, "has dead letters");
+        }
         HandlerState::Running => Mood::Well,
         HandlerState::Paused | HandlerState::RateLimited => Mood::Paused,
         HandlerState::NoWorker | HandlerState::Failing => Mood::Dead,
@@ -44,7 +50,7 @@ pub(crate) fn delivery_state(delivery: Option<&Delivery>) -> Markup {
         None | Some((DeliveryStatus::Completed, _)) => state(Mood::Well, "done"),
         Some((DeliveryStatus::Processing, _)) => state(Mood::Well, "processing"),
         Some((DeliveryStatus::Pending, 0)) => state(Mood::Waiting, "pending"),
-        Some((DeliveryStatus::Pending, _)) => state(Mood::Troubled, "failed"),
+        Some((DeliveryStatus::Pending, _)) => state(Mood::Troubled, "retrying"),
         Some((DeliveryStatus::Dead, _)) => state(Mood::Dead, "dead"),
     }
 }
@@ -78,6 +84,11 @@ pub(crate) fn button(request: &AuthorizedRequest, action: &Action) -> Markup {
             a.btn href=(request.to_plan(action)) { (action.verb()) @if of_key { " this key" } "…" }
         }
     }
+}
+
+/// The checkbox beside a field that takes a handler id.
+pub(crate) fn allow_unknown() -> Markup {
+    html! { label.choice { input type="checkbox" name=(ALLOW_UNKNOWN) value="true"; "It has never run" } }
 }
 
 pub(crate) fn more(request: &AuthorizedRequest, name: &str, next: Option<impl Display>) -> Markup {
@@ -156,6 +167,9 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
                     (Some(id), ..) => { a.btn href=(request.to_delivery(id)) { "Explain" } }
                     (_, Some(id), _) if need.kind == NeedKind::Dead => {
                         a.btn.main href=(request.to("/dead").with("handler", id)) { "Review" }
+                    }
+                    (_, Some(id), Some(remedy)) if matches!(need.kind, NeedKind::Failing | NeedKind::Retrying) => {
+                        a.btn href=(request.to_retries(id)) { "View retries" } (button(request, remedy))
                     }
                     (.., Some(remedy)) if request.may_act() => { (button(request, remedy)) }
                     _ if need.kind == NeedKind::Impaired => { a.btn href=(request.to("/workers")) { "View workers" } }

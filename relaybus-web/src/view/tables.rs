@@ -2,12 +2,12 @@
 
 use maud::{Markup, html};
 use relaybus::admin::words::{number, rough_span, span, time};
-use relaybus::admin::{Delivery, HandlerState, HandlerView, Overview};
+use relaybus::admin::{Count, Delivery, HandlerState, HandlerView, Overview};
 use relaybus::clock::Timestamp;
 
 use super::charts::spark;
 use super::parts::{delivery_state, empty, handler_state, or_dash, short, slots};
-use crate::request::AuthorizedRequest;
+use crate::request::{AuthorizedRequest, Link};
 
 /// `columns` are titles with the classes of their cells. Without rows there is the good `news`.
 pub(crate) fn table<const N: usize>(
@@ -40,7 +40,9 @@ pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: u
         ("Handler", ""),
         ("State", "wide"),
         ("Waiting", "num"),
-        ("Oldest", "num"),
+        ("Retrying", "num"),
+        ("Dead", "num"),
+        ("Oldest", "num wide"),
         ("Last hour", "wide"),
         ("Per minute", "num wide"),
         ("Run time p95", "num wide"),
@@ -58,10 +60,12 @@ pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: u
             html! {
                 a.name href=(request.to("/handlers").with("id", id)) { (id) }
                 span.sub { (events(view)) }
-                span.narrow { (handler_state(view.state)) }
+                span.narrow { (handler_state(view)) }
             },
-            handler_state(view.state),
+            handler_state(view),
             cell(queue.waiting),
+            count_link(view.retrying, request.to_retries(id)),
+            count_link(queue.dead, request.to("/dead").with("handler", id)),
             html! { span.care[view.state != HandlerState::Running] { (oldest) } },
             spark(&overview.figures, id, "l-run", |figure| figure.handled),
             cell(number(view.per_minute)),
@@ -80,6 +84,10 @@ pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: u
         columns,
         rows,
     )
+}
+
+fn count_link(count: Count, link: Link) -> Markup {
+    html! { @if count.is_zero() { (count) } @else { a.care href=(link) { (count) } } }
 }
 
 fn events(view: &HandlerView) -> String {
@@ -113,6 +121,7 @@ pub(crate) fn deliveries(
                 a.name href=(request.to_delivery(&delivery.id)) { (short(delivery.id.event_id(), 36)) }
                 span.sub { (only("type", delivery.event_type.as_str())) }
                 (error_of(delivery))
+                span.narrow { (only("handler", delivery.id.handler().as_str())) }
             },
             only("handler", delivery.id.handler().as_str()),
             delivery.key.as_ref().map_or_else(|| cell("–"), |key| only("key", key.as_str())),

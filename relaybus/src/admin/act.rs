@@ -23,7 +23,7 @@ use crate::store::{DeliveryId, DeliveryStatus, PurgeRequest};
 use crate::text::ascii_json;
 
 /// How many of a requeue's deliveries are listed in its audit log entry.
-const TRIED: usize = 10;
+pub(super) const TRIED: usize = 10;
 /// The maximum number of characters stored for an actor's name or a reason.
 const MAX_TEXT_CHARS: usize = 500;
 
@@ -152,6 +152,7 @@ impl Admin {
         };
         match change {
             NextChange::Admin(change) => self.store()?.step(&step(change)).await,
+            NextChange::Each(changes) => self.store()?.step_each(&step(NOTHING), &changes).await,
             NextChange::Subscription(change) => {
                 let store = self.subscription_store()?;
                 store.apply_change(&step(NOTHING), &change).await
@@ -218,6 +219,16 @@ impl Admin {
                 return self
                     .next_unsubscribe_change(progress, retired, changed)
                     .await;
+            }
+            Action::RunRetries {
+                selection, spread, ..
+            } => {
+                return self
+                    .next_run_retries(progress, &selection, spread.unwrap_or_default())
+                    .await;
+            }
+            Action::GiveUpRetries { selection } => {
+                return self.next_give_up_retries(progress, &selection).await;
             }
             Action::Backfill { handler, since } => {
                 return self.next_backfill_change(progress, &handler, since).await;
@@ -291,17 +302,21 @@ impl Progress {
             pass_began_at: None,
         }
     }
+
+    /// Returns when the next delivery of an action that is spread over `spread` becomes due.
+    pub(super) fn next_due_time(&mut self, spread: Duration) -> Timestamp {
+        let (gap, now) = (spread.div_f64(self.planned.max(1) as f64), self.updated_at);
+        // Keep the same rate after an interruption, instead of catching up in a burst.
+        let due_at: Timestamp = self
+            .last_due_at
+            .map_or(now, |last| last.after(gap).max(now));
+        *self.last_due_at.insert(due_at)
+    }
 }
 
 fn requeue(progress: &mut Progress, deliveries: Vec<Delivery>, spread: Duration) -> Change {
-    let gap = spread.div_f64(progress.planned.max(1) as f64);
-    let now = progress.updated_at;
     let timed = deliveries.into_iter().map(|delivery| {
-        // Keep the same rate after an interruption, instead of catching up in a burst.
-        let due_at = progress
-            .last_due_at
-            .map_or(now, |last| last.after(gap).max(now));
-        progress.last_due_at = Some(due_at);
+        let due_at = progress.next_due_time(spread);
         if progress.tried.len() < TRIED {
             progress.tried.push(delivery.id.clone());
         }
@@ -311,7 +326,7 @@ fn requeue(progress: &mut Progress, deliveries: Vec<Delivery>, spread: Duration)
 }
 
 /// The delivery keeps its last error, so that it joins the matching error group.
-fn give_up(delivery: Box<Delivery>) -> Change {
+pub(super) fn give_up(delivery: Box<Delivery>) -> Change {
     let untried = || ErrorInfo::of(&Error::non_retryable("an operator gave up on it"));
     let error = delivery.error.clone().unwrap_or_else(untried).to_json();
     Change::GiveUp(delivery, error)

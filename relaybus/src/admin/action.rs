@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::deliveries::has_message;
+use super::retries::Retries;
 use super::words::shell_word;
 use crate::clock::Timestamp;
 use crate::duration::seconds;
@@ -103,6 +105,23 @@ pub enum Action {
         /// If set, only events that were stored at or after this time are delivered.
         since: Option<Timestamp>,
     },
+    /// Makes scheduled retries due immediately. Delayed deliveries that have never failed are left alone.
+    #[non_exhaustive]
+    RunRetries {
+        /// The retries to run.
+        selection: Retries,
+        /// If set, only this many retries are run.
+        first: Option<u64>,
+        /// If set, the retries become due at even intervals over this duration. None is postponed.
+        #[serde(default, with = "seconds::optional")]
+        spread: Option<Duration>,
+    },
+    /// Dead-letters pending deliveries that have failed.
+    #[non_exhaustive]
+    GiveUpRetries {
+        /// The retries to dead-letter.
+        selection: Retries,
+    },
 }
 
 impl Action {
@@ -116,21 +135,57 @@ impl Action {
         }
     }
 
+    /// Creates an action that makes all scheduled retries in `selection` due immediately.
+    #[must_use]
+    pub fn run_retries(selection: Retries) -> Self {
+        Self::RunRetries {
+            selection,
+            first: None,
+            spread: None,
+        }
+    }
+
+    /// Creates an action that dead-letters all retries in `selection`.
+    #[must_use]
+    pub fn give_up_retries(selection: Retries) -> Self {
+        Self::GiveUpRetries { selection }
+    }
+
+    /// Returns the handlers that the action names.
+    #[must_use]
+    pub fn handlers(&self) -> Vec<&HandlerId> {
+        match self {
+            Self::Requeue { selection, .. } | Self::Discard { selection } => {
+                vec![&selection.handler]
+            }
+            Self::RunRetries { selection, .. } | Self::GiveUpRetries { selection } => {
+                vec![&selection.handler]
+            }
+            Self::RunNow { delivery } | Self::GiveUp { delivery } | Self::Deliver { delivery } => {
+                vec![delivery.handler()]
+            }
+            Self::Pause(target) | Self::Resume(target) => vec![&target.handler],
+            Self::HandOver { from, to } => vec![from, to],
+            Self::Unsubscribe { handler, .. } | Self::Backfill { handler, .. } => vec![handler],
+            Self::EndSession { .. } | Self::Purge { .. } => Vec::new(),
+        }
+    }
+
     /// Limits a requeue action to the earliest `count` dead letters. Use this to test a fix on a few dead letters
-    /// before you requeue the rest. Has no effect on other actions.
+    /// before you requeue the rest. It limits [`Action::RunRetries`] in the same way, and has no effect on other actions.
     #[must_use]
     pub fn first(mut self, count: u64) -> Self {
-        if let Self::Requeue { first, .. } = &mut self {
+        if let Self::Requeue { first, .. } | Self::RunRetries { first, .. } = &mut self {
             *first = Some(count);
         }
         self
     }
 
     /// Spreads a requeue action evenly over the duration `over`, so that the dead letters do not all become due at
-    /// once. Has no effect on other actions.
+    /// once. It spreads [`Action::RunRetries`] in the same way, and has no effect on other actions.
     #[must_use]
     pub fn spread(mut self, over: Duration) -> Self {
-        if let Self::Requeue { spread, .. } = &mut self {
+        if let Self::Requeue { spread, .. } | Self::RunRetries { spread, .. } = &mut self {
             *spread = Some(over);
         }
         self
@@ -142,8 +197,8 @@ impl Action {
         match self {
             Self::Requeue { .. } => "Requeue",
             Self::Discard { .. } => "Discard",
-            Self::RunNow { .. } => "Run now",
-            Self::GiveUp { .. } => "Give up",
+            Self::RunNow { .. } | Self::RunRetries { .. } => "Run now",
+            Self::GiveUp { .. } | Self::GiveUpRetries { .. } => "Give up",
             Self::Deliver { .. } => "Deliver",
             Self::Pause(_) => "Pause",
             Self::Resume(_) => "Resume",
@@ -171,6 +226,15 @@ impl Action {
                 .option("first", *first)
                 .option("spread", written(spread)),
             Self::Discard { selection } => selection.command(&name),
+            Self::RunRetries {
+                selection,
+                first,
+                spread,
+            } => selection
+                .command(&name)
+                .option("first", *first)
+                .option("spread", written(spread)),
+            Self::GiveUpRetries { selection } => selection.command(&name),
             Self::RunNow { delivery } | Self::GiveUp { delivery } | Self::Deliver { delivery } => {
                 command.argument(delivery)
             }
@@ -229,7 +293,7 @@ impl Command {
         Self(format!("{} {}", self.0, shell_word(&value.to_string())))
     }
 
-    fn flag(self, name: &str, is_set: bool) -> Self {
+    pub(super) fn flag(self, name: &str, is_set: bool) -> Self {
         if is_set {
             Self(format!("{} --{name}", self.0))
         } else {
@@ -237,7 +301,7 @@ impl Command {
         }
     }
 
-    fn option(self, name: &str, value: Option<impl ToString>) -> Self {
+    pub(super) fn option(self, name: &str, value: Option<impl ToString>) -> Self {
         let Some(value) = value.map(|value| value.to_string()) else {
             return self;
         };
@@ -273,6 +337,9 @@ pub struct DeadLetters {
     /// operator viewed the list, so that newer dead letters are not included. [`Admin::plan`](super::Admin::plan)
     /// replaces a missing or future value with the current time.
     pub until: Option<Timestamp>,
+    /// Selects only dead letters whose last error message contains this text, in any case. Redacted values do not match.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
 }
 
 impl DeadLetters {
@@ -287,6 +354,7 @@ impl DeadLetters {
             key: None,
             since: None,
             until: None,
+            message: None,
         }
     }
 
@@ -324,12 +392,19 @@ impl DeadLetters {
     }
 
     pub(super) fn is_its_range(&self) -> bool {
-        self.event.is_none() && self.event_type.is_none() && self.key.is_none()
+        self.event.is_none()
+            && self.event_type.is_none()
+            && self.key.is_none()
+            && self.message.is_none()
     }
 
     /// Returns whether `delivery` is a dead letter that matches this selection.
     #[must_use]
     pub fn has(&self, delivery: &Delivery) -> bool {
+        self.has_apart_from_message(delivery) && has_message(delivery, self.message.as_deref())
+    }
+
+    pub(super) fn has_apart_from_message(&self, delivery: &Delivery) -> bool {
         delivery.status == DeliveryStatus::Dead
             && *delivery.id.handler() == self.handler
             && delivery
@@ -364,6 +439,7 @@ impl DeadLetters {
         };
         command
             .option("error", self.error)
+            .option("message", self.message.as_ref())
             .option("type", self.event_type.as_ref())
             .option("key", self.key.as_ref())
             .option("since", self.since)

@@ -10,6 +10,8 @@ use super::access::Level;
 use super::action::DeadLetters;
 use super::handle::Admin;
 use super::redaction::Secrets;
+use super::retries::is_retry;
+use super::words::without_passwords;
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::{EventId, EventType, OrderingKey};
@@ -49,13 +51,18 @@ pub struct Deliveries {
     /// Lists only deliveries that were stored at or before this time. For dead letters, the filter uses the time at
     /// which they were dead-lettered instead.
     pub until: Option<Timestamp>,
+    /// Lists only deliveries whose last error message contains this text, in any case. Redacted values do not match.
+    pub message: Option<String>,
+    /// Lists only pending deliveries that have failed, whether or not their retry is due yet. The `error` filter then
+    /// applies to their last errors.
+    pub retrying: bool,
     /// The pagination cursor: the [`Page::next`] of the previous page.
     pub after: Option<String>,
 }
 
 impl Deliveries {
     fn listing(&self, handler: HandlerId) -> Listing {
-        if self.status == Some(DeliveryStatus::Dead) || self.error.is_some() {
+        if self.status == Some(DeliveryStatus::Dead) || self.error.is_some() && !self.retrying {
             let (error, since, until) = (self.error, self.since, self.until);
             return Listing::Dead(
                 DeadLetters {
@@ -73,9 +80,11 @@ impl Deliveries {
         }
     }
 
-    fn has(&self, delivery: &Delivery) -> bool {
+    /// Checks all filters except the message, which must be redacted first.
+    pub(super) fn has(&self, delivery: &Delivery) -> bool {
         let at = delivery.died_at.unwrap_or(delivery.stored_at);
         (self.key.is_none() || self.key == delivery.key)
+            && (!self.retrying || is_retry(delivery, self.error))
             && self.status.is_none_or(|status| status == delivery.status)
             && self
                 .event_type
@@ -134,7 +143,7 @@ pub struct WithEvent {
 impl Admin {
     /// Returns a page of about `limit` deliveries that match `query`. `limit` is capped at 1,000.
     ///
-    /// The filters on event type, time and the `processing` status cannot use an index. To stay fast, a call stops
+    /// The filters on event type, time, message, retries and the `processing` status cannot use an index. To stay fast, a call stops
     /// after it has skipped about 2,000 deliveries that do not match them. A page can therefore be short or empty even
     /// though more results follow. Keep requesting pages until [`Page::next`] is `None`.
     ///
@@ -145,6 +154,57 @@ impl Admin {
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.
     pub async fn deliveries(&self, query: &Deliveries, limit: usize) -> Result<Page<Delivery>> {
+        let mut page: Page<Delivery> = self.unredacted(query, limit).await?;
+        self.redact(&mut page.items).await?;
+        page.items
+            .retain(|one| has_message(one, query.message.as_deref()));
+        Ok(page)
+    }
+
+    /// Calls [`Admin::deliveries`] until it has found about `limit` deliveries, the list has ended, or `patience` has
+    /// passed.
+    ///
+    /// # Errors
+    /// The same as for [`Admin::deliveries`].
+    ///
+    /// # Cancel safety
+    /// This method only reads from the store, so it is safe to cancel.
+    pub async fn deliveries_within(
+        &self,
+        query: &Deliveries,
+        limit: usize,
+        patience: Duration,
+    ) -> Result<Page<Delivery>> {
+        let (began, limit) = (self.clock.monotonic(), limit.clamp(1, MAX_PAGE));
+        let (mut query, mut items): (Deliveries, Vec<Delivery>) = (query.clone(), Vec::new());
+        loop {
+            // Asking only for the missing ones would take a query for each row that the message filter drops.
+            let asked: usize = if query.message.is_some() {
+                limit.max(50)
+            } else {
+                limit - items.len()
+            };
+            let page: Page<Delivery> = self.deliveries(&query, asked).await?;
+            items.extend(page.items);
+            if page.next.is_none()
+                || items.len() >= limit
+                || self.clock.monotonic() - began >= patience
+            {
+                return Ok(Page {
+                    items,
+                    next: page.next,
+                });
+            }
+            query.after = page.next;
+        }
+    }
+
+    /// Returns a page that is neither redacted nor filtered by message.
+    pub(super) async fn unredacted(
+        &self,
+        query: &Deliveries,
+        limit: usize,
+    ) -> Result<Page<Delivery>> {
         if query.status == Some(DeliveryStatus::Completed) {
             return Err(Error::configuration(
                 "completed deliveries cannot be listed: search for the event instead, which lists its handlers",
@@ -152,11 +212,23 @@ impl Admin {
         }
         let (handler, after) = (query.handler.as_ref(), query.after.as_deref());
         let listing = |handler| Source::Listing(query.listing(handler));
-        let mut page = self
-            .across(handler, after, limit, listing, |one| query.has(one))
-            .await?;
-        self.redact(&mut page.items).await?;
-        Ok(page)
+        self.across(handler, after, limit, listing, |one| query.has(one))
+            .await
+    }
+
+    /// Keeps the deliveries whose redacted error message contains `text`. They stay unredacted.
+    pub(super) async fn keep_with_message(
+        &self,
+        deliveries: &mut Vec<Delivery>,
+        text: Option<&str>,
+    ) -> Result {
+        if text.is_some() {
+            let mut shown: Vec<Delivery> = deliveries.clone();
+            self.redact(&mut shown).await?;
+            let mut matches = shown.iter().map(|one| has_message(one, text));
+            deliveries.retain(|_| matches.next() == Some(true));
+        }
+        Ok(())
     }
 
     /// Returns a page from one handler's listing, or across all handlers. The cursor has the form
@@ -319,7 +391,7 @@ impl Admin {
         Ok(())
     }
 
-    fn redact_one(&self, delivery: &mut Delivery, secrets: Option<&Secrets>) {
+    pub(super) fn redact_one(&self, delivery: &mut Delivery, secrets: Option<&Secrets>) {
         let last = delivery.error.iter_mut().map(|error| &mut error.message);
         for message in last.chain(
             delivery
@@ -329,6 +401,9 @@ impl Admin {
         ) {
             if let Some(secrets) = secrets {
                 *message = secrets.out_of(message);
+            }
+            if !self.redaction.is_off() {
+                *message = without_passwords(message);
             }
             // Without its event nobody knows what is secret in it.
             if self.level < Level::Read || secrets.is_none() {
@@ -343,6 +418,17 @@ pub(super) enum Source {
     Listing(Listing),
     /// The dead letters that park their keys.
     Parked(HandlerId),
+}
+
+/// Whether the last error message contains `text`, in any case. Every delivery matches `None`.
+pub(super) fn has_message(delivery: &Delivery, text: Option<&str>) -> bool {
+    text.is_none_or(|text| {
+        let message: Option<String> = delivery
+            .error
+            .as_ref()
+            .map(|error| error.message.to_lowercase());
+        message.is_some_and(|message| message.contains(&text.to_lowercase()))
+    })
 }
 
 /// How long a delivery has been due.

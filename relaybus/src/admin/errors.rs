@@ -16,7 +16,7 @@ use crate::store::operate::{Count, DeadGroup, Delivery, ErrorId, Listing, patter
 
 /// The maximum number of error groups that are read.
 const KINDS: usize = 1_000;
-/// Each group is counted up to this limit for sorting. Only the returned groups are counted further.
+/// Each group is first counted up to this limit, which is enough to rank them unless several are larger.
 const GLANCE: u64 = 20;
 /// How many dead letters are read for each returned group.
 const LATEST: usize = 4;
@@ -69,9 +69,8 @@ impl Admin {
     /// `places` is the range of error groups to return: for example, `0..20` returns the first 20. Only the first 1,000
     /// groups are available.
     ///
-    /// For paging, groups with 20 or more dead letters come first, starting with the group that failed most recently.
-    /// The smaller groups follow, largest first. Within the returned page, the groups are then re-sorted so that the
-    /// largest comes first.
+    /// The largest group comes first. Groups of more than 10,000 dead letters count as equally large, unless you have
+    /// called [`Admin::count_exactly`].
     ///
     /// # Errors
     /// Returns the store's error if a query fails.
@@ -88,15 +87,45 @@ impl Admin {
     }
 
     pub(super) async fn glance(&self, handler: Option<&HandlerId>) -> Result<Vec<DeadGroup>> {
-        self.store()?.dead_groups(handler, GLANCE, KINDS).await
+        let store = self.store()?;
+        let groups: Vec<DeadGroup> = store.dead_groups(handler, GLANCE, KINDS).await?;
+        if groups
+            .iter()
+            .filter(|group| group.count == Count::AtLeast(GLANCE))
+            .count()
+            > 1
+        {
+            return store
+                .dead_groups(handler, self.counting.limit(), KINDS)
+                .await;
+        }
+        Ok(groups)
+    }
+
+    /// Completes the count of a group that [`Admin::glance`] has cut short.
+    async fn fully_counted(&self, mut group: DeadGroup) -> Result<DeadGroup> {
+        if group.count == Count::AtLeast(GLANCE) {
+            let range = DeadLetters::of(group.handler.clone())
+                .error(group.error_id)
+                .range();
+            group.count = self.store()?.count_dead(&range, self.counting).await?;
+        }
+        Ok(group)
     }
 
     pub(super) async fn errors_among(
         &self,
-        mut groups: Vec<DeadGroup>,
+        groups: Vec<DeadGroup>,
         places: Range<usize>,
     ) -> Result<ErrorKinds> {
         let total = Count::up_to(groups.len() as u64, KINDS as u64);
+        let mut groups: Vec<DeadGroup> = answers(
+            groups
+                .into_iter()
+                .map(|group| self.fully_counted(group))
+                .collect(),
+        )
+        .await?;
         groups.sort_by_key(|group| Reverse((group.count.number(), group.last_at, group.error_id)));
         groups.truncate(places.end.min(KINDS));
         groups.drain(..places.start.min(groups.len()));
@@ -137,20 +166,15 @@ impl Admin {
                     .cloned(),
             })
         });
-        let mut kinds: Vec<_> = kinds.collect();
-        kinds.sort_by_key(|kind| Reverse(kind.count.number()));
-        Ok(kinds)
+        Ok(kinds.collect())
     }
 
-    /// Completes the count of a group and reads its newest dead letters.
-    async fn with_latest(&self, mut group: DeadGroup) -> Result<(DeadGroup, Vec<Delivery>)> {
+    /// Reads the newest dead letters of a group.
+    async fn with_latest(&self, group: DeadGroup) -> Result<(DeadGroup, Vec<Delivery>)> {
         let store = self.store()?;
         let range = DeadLetters::of(group.handler.clone())
             .error(group.error_id)
             .range();
-        if !matches!(group.count, Count::Exact(_)) {
-            group.count = store.count_dead(&range, self.counting).await?;
-        }
         let latest = store.page(&Listing::Dead(range), None, LATEST).await?;
         Ok((group, latest.items))
     }

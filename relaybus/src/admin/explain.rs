@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::action::Action;
 use super::deliveries::EventView;
 use super::handle::Admin;
+use super::records::ActionRecord;
 use super::why::Why;
 use super::workers::{Worker, rejects, successor};
 use crate::clock::Timestamp;
@@ -50,6 +51,9 @@ pub struct Explanation {
     /// The deliveries of the same event to other handlers, if they are pending, being processed or dead-lettered.
     /// Completed deliveries are not listed.
     pub others: Vec<Delivery>,
+    /// The event's other handlers whose delivery is gone and may have been removed by one of the last 100 admin actions,
+    /// instead of being handled.
+    pub possibly_removed: Vec<HandlerId>,
     /// The handler's options, if a worker has reported them.
     pub policy: Option<HandlerPolicy>,
 }
@@ -90,9 +94,30 @@ impl Admin {
             .iter()
             .position(|one| one.id == *id)
             .map(|place| others.remove(place));
+        let is_gone = |handler: &&HandlerId| {
+            *handler != id.handler() && others.iter().all(|other| other.id.handler() != *handler)
+        };
+        let gone: Vec<&HandlerId> = event
+            .iter()
+            .flat_map(|event| &event.handlers)
+            .filter(is_gone)
+            .collect();
+        let mut actions: Vec<ActionRecord> = Vec::new();
+        if event.is_some() && (delivery.is_none() || !gone.is_empty()) {
+            actions = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
+        }
+        let was_touched = |handler: &&HandlerId| {
+            event.iter().any(|event| {
+                actions
+                    .iter()
+                    .any(|record| may_have_removed(record, handler, event))
+            })
+        };
+        let possibly_removed: Vec<HandlerId> =
+            gone.into_iter().filter(was_touched).cloned().collect();
         let (why, behind) = match (&event, &delivery) {
             (None, _) => (Why::Unknown, Count::default()),
-            (Some(event), None) => (self.why_absent(id, event).await?, Count::default()),
+            (Some(event), None) => (why_absent(id.handler(), event, actions), Count::default()),
             (Some(event), Some(delivery)) => self.why_present(delivery, event, &facts).await?,
         };
         let (mut sentence, mut remedies) = (why.sentence(now), why.remedies(id));
@@ -125,30 +150,9 @@ impl Admin {
             behind,
             event: event.map(|event| self.view_of(&event)),
             others,
+            possibly_removed,
             policy: facts.policy(id.handler()).cloned(),
         })
-    }
-
-    async fn why_absent(&self, id: &DeliveryId, event: &StoredEvent) -> Result<Why> {
-        let is_addressed = event.handlers.contains(id.handler());
-        let mut actions = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
-        actions.retain(|record| {
-            let concerns_it = match &record.action {
-                Action::Discard { selection } if is_addressed => {
-                    selection.handler == *id.handler() && selection.may_have_had(event)
-                }
-                Action::HandOver { from, to } if !is_addressed => {
-                    from == id.handler() && event.handlers.contains(to)
-                }
-                Action::Purge { dead, .. } => is_addressed && dead.is_some(),
-                _ => false,
-            };
-            concerns_it && record.count > 0 && record.updated_at >= event.stored_at
-        });
-        if !is_addressed && actions.is_empty() {
-            return Ok(Why::NotAddressed);
-        }
-        Ok(Why::Done { actions })
     }
 
     /// Returns the reason, and the number of deliveries waiting behind this one.
@@ -211,6 +215,39 @@ impl Admin {
         }
         Ok(why)
     }
+}
+
+fn why_absent(handler: &HandlerId, event: &StoredEvent, mut actions: Vec<ActionRecord>) -> Why {
+    actions.retain(|record| may_have_removed(record, handler, event));
+    if !event.handlers.contains(handler) && actions.is_empty() {
+        return Why::NotAddressed;
+    }
+    Why::Done { actions }
+}
+
+fn may_have_removed(record: &ActionRecord, handler: &HandlerId, event: &StoredEvent) -> bool {
+    let is_addressed: bool = event.handlers.contains(handler);
+    let concerns_it: bool = match &record.action {
+        Action::Discard { selection } if is_addressed => {
+            selection.handler == *handler && selection.may_have_had(event)
+        }
+        Action::Unsubscribe {
+            handler: retired,
+            event_type,
+            discard: true,
+        } if is_addressed => {
+            retired == handler
+                && event_type
+                    .iter()
+                    .all(|name| *name == event.envelope.event_type)
+        }
+        Action::HandOver { from, to } if !is_addressed => {
+            from == handler && event.handlers.contains(to)
+        }
+        Action::Purge { dead, .. } => is_addressed && dead.is_some(),
+        _ => false,
+    };
+    concerns_it && record.count > 0 && record.updated_at >= event.stored_at
 }
 
 impl Facts {

@@ -56,6 +56,16 @@ impl Figures {
         sum
     }
 
+    /// The metrics of the last step in which a handler finished an attempt.
+    pub(super) fn latest_attempts(&self, handler: &HandlerId) -> Option<&Figure> {
+        let mut figures = self
+            .points
+            .iter()
+            .rev()
+            .filter_map(|point| point.handlers.get(handler));
+        figures.find(|figure| figure.handled + figure.failed + figure.dead > 0)
+    }
+
     /// Estimates the deliveries handled in the last minute: the current partial minute plus a proportional share
     /// of the previous one.
     pub(super) fn per_minute(&self, handler: &HandlerId, now: Timestamp) -> u64 {

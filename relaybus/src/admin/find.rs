@@ -6,18 +6,17 @@ use serde::Serialize;
 
 use super::deliveries::{Deliveries, EVENTS_AT_ONCE, EventView};
 use super::handle::Admin;
-use super::workers::Worker;
+use super::names::{pasted, spellings};
 use crate::clock::Timestamp;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::DeliveryId;
 use crate::store::operate::{Delivery, EventSearch, StoredEvent};
 
 /// How long one search spends scanning events.
 const BUDGET: Duration = Duration::from_millis(500);
 /// A search stops after this many results of each type.
-const ENOUGH: usize = 20;
+pub(super) const ENOUGH: usize = 20;
 /// The minimum length of an id prefix. Shorter prefixes match too many ids.
 const SHORTEST_PREFIX: usize = 8;
 
@@ -32,8 +31,8 @@ pub struct Found {
     /// included.
     pub deliveries: Vec<Delivery>,
     /// The events that match the search text. The search first looks for event ids that equal or start with the text.
-    /// If no id matches, it looks for events whose ordering key, type, trace id, correlation id or causation id equals
-    /// the text. Events whose payload or headers contain the text then match too.
+    /// It then looks for events whose ordering key, type, trace id, correlation id or causation id equals the text, or
+    /// whose payload or headers contain it. These comparisons ignore case.
     pub events: Vec<EventView>,
     /// The number of events that the search scanned for the text.
     pub searched: u64,
@@ -43,10 +42,46 @@ pub struct Found {
     pub next: Option<String>,
 }
 
+impl Found {
+    /// Adds the results of the call that continued this search.
+    pub fn append(&mut self, later: Self) {
+        self.handlers.extend(later.handlers);
+        self.deliveries.extend(later.deliveries);
+        self.events.extend(later.events);
+        self.searched += later.searched;
+        self.searched_back_to = later.searched_back_to.or(self.searched_back_to);
+        self.next = later.next;
+    }
+}
+
 impl Admin {
+    /// Calls [`Admin::find`] until it has found an event, all events have been scanned, or `patience` has passed.
+    ///
+    /// # Errors
+    /// Returns the store's error if a query fails.
+    ///
+    /// # Cancel safety
+    /// This method only reads from the store, so it is safe to cancel.
+    pub async fn find_within(
+        &self,
+        text: &str,
+        after: Option<&str>,
+        patience: Duration,
+    ) -> Result<Found> {
+        let began: Duration = self.clock.monotonic();
+        let mut found: Found = self.find(text, after).await?;
+        while found.events.is_empty()
+            && found.next.is_some()
+            && self.clock.monotonic() - began < patience
+        {
+            found.append(self.find(text, found.next.as_deref()).await?);
+        }
+        Ok(found)
+    }
+
     /// Searches handlers, deliveries and events for `text`.
     ///
-    /// The search starts with indexed lookups, such as by event id. If no event id matches, it then scans events from
+    /// The search starts with indexed lookups, such as by event id. It then scans events from
     /// newest to oldest for up to half a second. To continue the scan, pass the [`Found::next`] of the previous call as
     /// `after`. Redacted fields, and data above the caller's access level, are not searched.
     ///
@@ -58,15 +93,26 @@ impl Admin {
     #[doc(alias = "search")]
     pub async fn find(&self, text: &str, after: Option<&str>) -> Result<Found> {
         let mut found = Found::default();
-        if text.is_empty() || text.contains('\0') {
+        if pasted(text).is_empty() || text.contains('\0') {
             return Ok(found);
+        }
+        let mut by_id: Vec<StoredEvent> = self.named(text).await?;
+        if let (true, Some((_, event))) = (by_id.is_empty(), text.split_once('#')) {
+            by_id = self.named(event).await?;
         }
         if after.is_none() {
             self.look_up(text, &mut found).await?;
-            if !found.events.is_empty() {
-                return Ok(found);
-            }
+            found.events = by_id.iter().map(|event| self.view_of(event)).collect();
         }
+        // Other events refer to this one by its whole id, however the search spelled it.
+        let wanted: String = match by_id.as_slice() {
+            [only] if only.envelope.id.as_str().len() >= text.len() || text.contains('#') => {
+                only.envelope.id.as_str().to_lowercase()
+            }
+            _ => pasted(text).to_lowercase(),
+        };
+        let is_new =
+            |event: &&StoredEvent| by_id.iter().all(|own| own.envelope.id != event.envelope.id);
         let deadline = self.clock.monotonic() + BUDGET;
         found.next = after.map(str::to_owned);
         loop {
@@ -75,7 +121,8 @@ impl Admin {
             found.events.extend(
                 page.items
                     .iter()
-                    .filter_map(|event| self.matching(event, text)),
+                    .filter(is_new)
+                    .filter_map(|event| self.matching(event, &wanted)),
             );
             found.searched += page.items.len() as u64;
             found.searched_back_to = page
@@ -94,18 +141,11 @@ impl Admin {
     }
 
     async fn look_up(&self, text: &str, found: &mut Found) -> Result {
-        let workers = self.workers().await?;
-        found.handlers = self.handlers_with_deliveries().await?;
-        found
-            .handlers
-            .extend(workers.iter().flat_map(Worker::handlers).cloned());
-        let subscriptions = self.subscriptions().await?.into_iter();
-        found.handlers.extend(subscriptions.map(|one| one.handler));
-        found
-            .handlers
-            .retain(|handler| handler.as_str().contains(text));
-        found.handlers.sort();
-        found.handlers.dedup();
+        let part: String = pasted(text).to_lowercase();
+        let known = self.current_handlers().await?.into_iter();
+        found.handlers = known
+            .filter(|handler| handler.as_str().to_lowercase().contains(&part))
+            .collect();
         if let Ok(key) = OrderingKey::new(text) {
             let query = Deliveries {
                 key: Some(key),
@@ -113,17 +153,23 @@ impl Admin {
             };
             found.deliveries = self.deliveries(&query, ENOUGH).await?.items;
         }
-        let mut events = self.named(text).await?;
-        if let (true, Some((_, event))) = (events.is_empty(), text.split_once('#')) {
-            events = self.named(event).await?;
-        }
-        found.events = events.iter().map(|event| self.view_of(event)).collect();
         Ok(())
+    }
+
+    /// Returns the events that the first of the text's [`spellings`] names.
+    pub(super) async fn named(&self, text: &str) -> Result<Vec<StoredEvent>> {
+        for spelling in spellings(text) {
+            let events: Vec<StoredEvent> = self.named_exactly(&spelling).await?;
+            if !events.is_empty() {
+                return Ok(events);
+            }
+        }
+        Ok(Vec::new())
     }
 
     /// Returns the events with this id, including those from other sources that are stored under an alias. If there are
     /// none, returns the events whose id starts with it.
-    async fn named(&self, text: &str) -> Result<Vec<StoredEvent>> {
+    async fn named_exactly(&self, text: &str) -> Result<Vec<StoredEvent>> {
         let (store, Ok(id)) = (self.store()?, EventId::new(text)) else {
             return Ok(Vec::new());
         };
@@ -143,15 +189,24 @@ impl Admin {
         Ok(store.events(EventSearch::Prefix(text), ENOUGH).await?.items)
     }
 
+    /// `text` is in lower case.
     fn matching(&self, stored: &StoredEvent, text: &str) -> Option<EventView> {
         let event = &stored.envelope;
-        let is_named = event.key.as_ref().is_some_and(|key| key == text)
-            || event.event_type == text
-            || *event.correlation_id == *text
-            || event.causation_id.as_deref() == Some(text);
+        let names: [Option<&str>; 4] = [
+            event.key.as_ref().map(OrderingKey::as_str),
+            Some(event.event_type.as_str()),
+            Some(&event.correlation_id),
+            event.causation_id.as_deref(),
+        ];
+        let is_named: bool = names
+            .iter()
+            .flatten()
+            .any(|name| name.to_lowercase() == text);
         let quoted = serde_json::Value::from(text).to_string();
-        let has_it =
-            |json: &str| json.contains(text) || json.contains(&quoted[1..quoted.len() - 1]);
+        let has_it = |json: &str| {
+            let json: String = searchable(json);
+            json.contains(text) || json.contains(&quoted[1..quoted.len() - 1])
+        };
         if !is_named && !has_it(event.payload.as_str()) && !has_it(event.headers.as_json()) {
             return None;
         }
@@ -163,47 +218,17 @@ impl Admin {
             .any(|shown| has_it(shown));
         (is_named || is_seen || view.trace_id.as_deref() == Some(text)).then_some(view)
     }
-
-    /// Parses a delivery id of the form `<handler>#<event id>`. If the event id is a UUID, you may shorten it to a
-    /// prefix of at least eight characters. This method then looks up the full id in the store.
-    ///
-    /// # Errors
-    /// Returns `RELAYBUS_CONFIGURATION` if `text` has a different form or matches several events; the message
-    /// lists the matching ids. Returns the store's error if the query fails.
-    ///
-    /// # Cancel safety
-    /// This method only reads from the store, so it is safe to cancel.
-    pub async fn resolve(&self, text: &str) -> Result<DeliveryId> {
-        let id: DeliveryId = text.parse()?;
-        let mut events = self.named(id.event_id().as_str()).await?;
-        let are_all = events.len() < ENOUGH;
-        // `invoice-12` is an id of its own, and no short form of `invoice-123`.
-        events.retain(|event| event.envelope.id == *id.event_id() || is_uuid(&event.envelope.id));
-        let is_addressed = |event: &StoredEvent| event.handlers.contains(id.handler());
-        if are_all && events.iter().any(is_addressed) {
-            events.retain(is_addressed);
-        }
-        match events.as_slice() {
-            [] => Ok(id),
-            [event] => Ok(DeliveryId::new(
-                id.handler().clone(),
-                event.envelope.id.clone(),
-            )),
-            several => {
-                let ids: Vec<_> = several
-                    .iter()
-                    .map(|event| event.envelope.id.as_str())
-                    .collect();
-                Err(Error::configuration(format!(
-                    "`{}` matches the ids of several events: use a longer prefix or one of `{}`",
-                    id.event_id(),
-                    ids.join("`, `")
-                )))
-            }
-        }
-    }
 }
 
-fn is_uuid(id: &EventId) -> bool {
-    id.as_str().split('-').map(str::len).eq([8, 4, 4, 4, 12])
+/// The text of a JSON document in lower case, with the escapes that can hide a match decoded.
+fn searchable(json: &str) -> String {
+    let has_escapes: bool = json.contains("\\u") || json.contains("\\/");
+    let decoded: Option<serde_json::Value> = has_escapes
+        .then(|| serde_json::from_str(json).ok())
+        .flatten();
+    // The original stays too, because decoding can change how a number is written.
+    decoded.map_or_else(
+        || json.to_lowercase(),
+        |value| format!("{json}\n{value}").to_lowercase(),
+    )
 }

@@ -25,6 +25,7 @@ pub struct Admin {
     pub(super) level: Level,
     pub(super) redaction: Redaction,
     pub(super) counting: Counting,
+    pub(super) allows_unknown_handlers: bool,
 }
 
 impl Admin {
@@ -44,6 +45,7 @@ impl Admin {
             level: Level::Act,
             redaction: Redaction::usual(),
             counting: Counting::Bounded,
+            allows_unknown_handlers: false,
         }
     }
 
@@ -62,8 +64,8 @@ impl Admin {
         self
     }
 
-    /// Redacts these payload and header fields at any nesting depth, in addition to the defaults: `password`, `secret`,
-    /// `token`, `authorization` and `card`. A name in `fields` also matches any field name that contains it as a whole
+    /// Redacts these payload and header fields at any nesting depth, in addition to the usual names of passwords, keys,
+    /// tokens, cookies and card data. A name in `fields` also matches any field name that contains it as a whole
     /// word, so `card` matches `cardNumber`. A name of five or more letters also matches the end of a word, so `token`
     /// matches `accesstoken`.
     ///
@@ -88,6 +90,14 @@ impl Admin {
     #[must_use]
     pub fn count_exactly(mut self) -> Self {
         self.counting = Counting::Exact;
+        self
+    }
+
+    /// Makes [`Admin::require_known`] accept every handler id, for example to pause a handler before its first
+    /// deployment.
+    #[must_use]
+    pub fn allow_unknown_handlers(mut self) -> Self {
+        self.allows_unknown_handlers = true;
         self
     }
 

@@ -9,9 +9,10 @@ use super::figures::Figures;
 use super::keys::HeldKey;
 use super::workers::Worker;
 use crate::clock::Timestamp;
+use crate::handler_id::HandlerId;
 use crate::reports::{Figure, HandlerPolicy, MINUTE};
 use crate::store::RateLimit;
-use crate::store::operate::{Pause, Queue};
+use crate::store::operate::{Count, Pause, Queue};
 
 /// Minutes that count as recent.
 const RECENT: usize = 5;
@@ -29,6 +30,8 @@ pub struct HandlerView {
     /// The handler's id and its delivery counts.
     #[serde(flatten)]
     pub queue: Queue,
+    /// The deliveries that have failed and whose retry is not due yet. They are a part of [`Queue::later`].
+    pub retrying: Count,
     /// The handler's overall state.
     pub state: HandlerState,
     /// The handler's event types and options, as reported by a worker.
@@ -56,12 +59,39 @@ pub struct HandlerView {
     pub held_keys: Vec<HeldKey>,
 }
 
-/// The overall state of a handler. The variants are ordered from most to least severe, except for the last.
+impl HandlerView {
+    /// Returns the number of deliveries that are not due yet and have never failed.
+    #[must_use]
+    pub fn delayed(&self) -> Count {
+        without(self.queue.later, self.retrying)
+    }
+}
+
+/// Subtracts a part from a count, and keeps its precision.
+pub(super) fn without(all: Count, part: Count) -> Count {
+    let rest: u64 = all.number().saturating_sub(part.number());
+    match all {
+        Count::Exact(_) => Count::Exact(rest),
+        Count::About(_) => Count::About(rest),
+        Count::AtLeast(_) => Count::AtLeast(rest),
+    }
+}
+
+/// A handler's retries that are not due yet.
+#[derive(Clone, Copy, Default)]
+pub(super) struct RetryCounts {
+    pub(super) all: Count,
+    /// Those that are more than a minute away.
+    pub(super) distant: u64,
+}
+
+/// The overall state of a handler. The variants are ordered from most to least severe, except for the last two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum HandlerState {
-    /// Most of the handler's recent attempts failed.
+    /// Most of the handler's recent attempts failed. A handler that has retries stays in this state until most of its
+    /// latest attempts succeed.
     Failing,
     /// An ordering key is blocked: events are waiting behind a failing delivery with the same key.
     /// A key that is parked by a dead letter also has this effect.
@@ -76,6 +106,8 @@ pub enum HandlerState {
     Running,
     /// The whole handler is rate limited. This ends by itself, so it is not a problem.
     RateLimited,
+    /// Some deliveries have failed, and their retry is more than a minute away.
+    Retrying,
 }
 
 impl HandlerState {
@@ -90,6 +122,7 @@ impl HandlerState {
             Self::Behind => "behind",
             Self::Running => "running",
             Self::RateLimited => "rate limited",
+            Self::Retrying => "retrying",
         }
     }
 }
@@ -104,7 +137,12 @@ pub(super) struct Scene {
 }
 
 impl Scene {
-    pub(super) fn view_of(&self, queue: Queue, mut held_keys: Vec<HeldKey>) -> HandlerView {
+    pub(super) fn view_of(
+        &self,
+        queue: Queue,
+        retries: RetryCounts,
+        mut held_keys: Vec<HeldKey>,
+    ) -> HandlerView {
         let id = &queue.handler;
         let workers = self.workers.iter().filter(|worker| worker.runs(id));
         let reports = workers.clone().filter_map(|worker| worker.report_of(id));
@@ -133,22 +171,32 @@ impl Scene {
                 .cloned()
                 .collect(),
             held_keys,
+            retrying: retries.all,
             queue,
         };
-        view.state = self.state_of(&view);
+        view.state = self.state_of(&view, retries);
         view
     }
 
-    fn state_of(&self, view: &HandlerView) -> HandlerState {
+    fn state_of(&self, view: &HandlerView, retries: RetryCounts) -> HandlerState {
         let queue = &view.queue;
-        let lately = self.figures.last(&queue.handler, 2);
-        let failed = lately.failed + lately.dead;
         let has_work = !(queue.waiting + queue.later).is_zero();
+        // Blocked keys explain their own retries.
+        let blocking = view
+            .held_keys
+            .iter()
+            .filter(|held| !held.first.is_parked)
+            .count() as u64;
+        let stays_failing: bool = retries.all.number() > blocking
+            && match self.figures.latest_attempts(&queue.handler) {
+                Some(latest) => latest.failed + latest.dead > latest.handled,
+                None => retries.distant > 0 && view.policy.is_some(),
+            };
         if view.pauses.iter().any(|pause| pause.target.key.is_none()) {
             HandlerState::Paused
         } else if view.workers.is_empty() {
             HandlerState::NoWorker
-        } else if has_work && failed >= FAILURES && failed > lately.handled {
+        } else if stays_failing || has_work && self.is_failing_now(&queue.handler) {
             HandlerState::Failing
         } else if !view.held_keys.is_empty() {
             HandlerState::KeyHeld
@@ -159,8 +207,17 @@ impl Scene {
             && waited(queue.oldest_due_at, self.now) > STALE
         {
             HandlerState::Behind
+        } else if retries.distant > 0 {
+            HandlerState::Retrying
         } else {
             HandlerState::Running
         }
+    }
+
+    /// Whether many attempts, and most of them, have failed in this minute and the previous one.
+    pub(super) fn is_failing_now(&self, handler: &HandlerId) -> bool {
+        let lately: Figure = self.figures.last(handler, 2);
+        let failed: u64 = lately.failed + lately.dead;
+        failed >= FAILURES && failed > lately.handled
     }
 }

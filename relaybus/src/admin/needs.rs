@@ -6,10 +6,12 @@ use serde::Serialize;
 
 use super::action::{Action, Command, DeadLetters};
 use super::deliveries::waited;
+use super::errors::pattern_in;
 use super::handle::{Admin, answers};
 use super::handlers::{HandlerState, HandlerView, Scene};
 use super::keys::HeldKey;
 use super::records::ActionRecord;
+use super::retries::Retries;
 use super::why::failed_times;
 use super::words::{counted, number, rough_span, span, time};
 use super::workers::{Worker, WorkerState, successor};
@@ -19,12 +21,14 @@ use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::reports::{LongRun, MINUTE, MissedEvents};
 use crate::store::DeliveryId;
-use crate::store::operate::{Count, DeadGroup, EventSearch, Listing, Pause, Queue};
+use crate::store::operate::{Count, DeadGroup, Delivery, EventSearch, Listing, Pause, Queue};
 
 /// How many recent admin actions are searched for interrupted ones.
 const MAX_ACTIONS_SEARCHED: usize = 50;
 /// The number of minutes after which an error counts as no longer occurring, or an attempt as overdue.
 const LONG: u32 = 5;
+/// How many of a handler's next deliveries are searched for an example of an error.
+const SAMPLE: usize = 50;
 
 /// A problem that needs an operator's attention, with a description and a suggested fix.
 #[doc(alias("problem", "alert"))]
@@ -49,7 +53,7 @@ pub struct Need {
 }
 
 /// The type of problem that a [`Need`] describes. The variants are ordered from most to least severe, except for the
-/// last two.
+/// last three.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -76,6 +80,8 @@ pub enum NeedKind {
     /// A worker reports that it cannot claim deliveries, or that one of its transports does not work. This is the most
     /// severe problem.
     Impaired,
+    /// Some deliveries have failed, and their retry is more than a minute away.
+    Retrying,
 }
 
 impl NeedKind {
@@ -93,6 +99,7 @@ impl NeedKind {
             Self::Paused => "paused",
             Self::Missed => "missed events",
             Self::Impaired => "impaired",
+            Self::Retrying => "retrying",
         }
     }
 }
@@ -194,7 +201,12 @@ impl Admin {
         needs.extend(self.missed(&view.queue.handler, scene).await?);
         match view.state {
             HandlerState::NoWorker => needs.extend(self.no_worker(&view.queue, scene).await?),
-            HandlerState::Failing => needs.push(failing(view, now)),
+            HandlerState::Failing if scene.is_failing_now(&view.queue.handler) => {
+                needs.push(failing(view, now))
+            }
+            HandlerState::Failing | HandlerState::Retrying => {
+                needs.push(self.retrying(view).await?)
+            }
             HandlerState::Behind => needs.push(behind(view, now)),
             HandlerState::KeyHeld
             | HandlerState::Paused
@@ -210,6 +222,37 @@ impl Admin {
                 .map(|pause| paused(&view.queue, pause, now)),
         );
         Ok(needs)
+    }
+
+    async fn retrying(&self, view: &HandlerView) -> Result<Need> {
+        let handler: &HandlerId = &view.queue.handler;
+        let (kind, headline) = match view.state {
+            HandlerState::Failing => (
+                NeedKind::Failing,
+                format!("The latest attempts of {handler} failed"),
+            ),
+            _ => (
+                NeedKind::Retrying,
+                format!("{handler} has failed deliveries"),
+            ),
+        };
+        let mut detail: String = retries(view);
+        let mut sample: Vec<Delivery> = self
+            .store()?
+            .page(&Listing::Unfinished(handler.clone()), None, SAMPLE)
+            .await?
+            .items;
+        sample.retain(|one| one.error.is_some() && one.attempts > 0);
+        sample.truncate(1);
+        self.redact(&mut sample).await?;
+        detail.extend(
+            sample
+                .iter()
+                .map(|one| format!(" One failed with “{}”.", pattern_in(one))),
+        );
+        detail += " Once the cause is fixed, you can run the retries early.";
+        let remedy = Action::run_retries(Retries::of(handler.clone()));
+        Ok(Need::new(kind, handler, headline, detail).mended_by(remedy))
     }
 
     async fn dead(
@@ -230,8 +273,12 @@ impl Admin {
         );
         let mut detail = match errors.total {
             Count::Exact(1) => format!("One error group: “{}”.", kind.pattern),
-            total => format!(
+            total @ Count::Exact(_) => format!(
                 "{total} error groups; {} failed with “{}”.",
+                kind.count, kind.pattern
+            ),
+            total => format!(
+                "{total} error groups, too many to find the largest; {} failed with “{}”.",
                 kind.count, kind.pattern
             ),
         };
@@ -402,14 +449,31 @@ fn waiting(queue: &Queue, now: Timestamp) -> String {
     }
 }
 
+fn retries(view: &HandlerView) -> String {
+    format!(
+        "{} for a retry.",
+        counted(
+            view.retrying,
+            "delivery is waiting",
+            "deliveries are waiting"
+        )
+    )
+}
+
 fn failing(view: &HandlerView, now: Timestamp) -> Need {
     let (handler, recent) = (&view.queue.handler, &view.recent);
     let detail = format!(
         "In the last five minutes, {} attempts failed and {} succeeded. {} \
-         Pause the handler so that deliveries do not use up their attempts.",
+         While the cause lasts, pause the handler so that deliveries do not use up their attempts. \
+         Once it is fixed, `{}` runs the retries early.",
         number(recent.failed + recent.dead),
         number(recent.handled),
-        waiting(&view.queue, now)
+        if view.retrying.is_zero() {
+            waiting(&view.queue, now)
+        } else {
+            retries(view)
+        },
+        Action::run_retries(Retries::of(handler.clone())).command()
     );
     let target = crate::store::operate::PauseTarget {
         handler: handler.clone(),

@@ -1,5 +1,6 @@
 //! The change that the next step of an action applies.
 
+use crate::clock::Timestamp;
 use crate::store::operate::Change;
 use crate::store::subscriptions::SubscriptionChange;
 
@@ -11,4 +12,5 @@ pub(super) const NOTHING: Change = Change::Discard(Vec::new());
 pub(super) enum NextChange {
     Admin(Change),
     Subscription(SubscriptionChange),
+    Each(Vec<(Change, Timestamp)>),
 }

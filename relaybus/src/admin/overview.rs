@@ -10,13 +10,13 @@ use serde::Serialize;
 use super::errors::ErrorKinds;
 use super::figures::Figures;
 use super::handle::{Admin, answers};
-use super::handlers::{HandlerState, HandlerView, Scene};
+use super::handlers::{HandlerState, HandlerView, RetryCounts, Scene};
 use super::needs::Need;
 use super::workers::{Worker, WorkerState};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
-use crate::reports::HOUR;
+use crate::reports::{HOUR, MINUTE};
 use crate::store::operate::{Count, DeadGroup, Queue};
 
 /// The overall status of a store, its handlers and its workers.
@@ -60,6 +60,8 @@ pub struct Totals {
     pub waiting: Count,
     /// The number of pending deliveries that are not due yet.
     pub later: Count,
+    /// How many of the deliveries that are not due yet have failed and wait for a retry.
+    pub retrying: Count,
     /// The number of dead letters.
     pub dead: Count,
     /// When the oldest waiting delivery became due.
@@ -111,6 +113,7 @@ impl Admin {
                 per_minute: handlers.iter().map(|handler| handler.per_minute).sum(),
                 waiting: queues.clone().map(|queue| queue.waiting).sum(),
                 later: queues.clone().map(|queue| queue.later).sum(),
+                retrying: handlers.iter().map(|handler| handler.retrying).sum(),
                 dead: queues.clone().map(|queue| queue.dead).sum(),
                 oldest_due_at: queues.filter_map(|queue| queue.oldest_due_at).min(),
                 running: reports.clone().map(|report| report.running).sum(),
@@ -187,6 +190,22 @@ impl Admin {
         Ok((scene, handlers))
     }
 
+    async fn retry_counts(&self, queue: &Queue, now: Timestamp) -> Result<RetryCounts> {
+        let (store, mut counts) = (self.store()?, RetryCounts::default());
+        if !queue.later.is_zero() {
+            counts.all = store
+                .count_retries(&queue.handler, now, self.counting)
+                .await?;
+        }
+        if !counts.all.is_zero() {
+            counts.distant = store
+                .count_retries(&queue.handler, now.after(MINUTE), self.counting)
+                .await?
+                .number();
+        }
+        Ok(counts)
+    }
+
     async fn handlers_in(&self, scene: &Scene, counted: Vec<Queue>) -> Result<Vec<HandlerView>> {
         let queues: BTreeMap<_, _> = scene
             .workers
@@ -200,7 +219,8 @@ impl Admin {
             .collect();
         let views = queues.into_values().map(|queue| async move {
             let held_keys = self.worst_keys(&queue).await?;
-            Ok(scene.view_of(queue, held_keys))
+            let retries: RetryCounts = self.retry_counts(&queue, scene.now).await?;
+            Ok(scene.view_of(queue, retries, held_keys))
         });
         let mut views = answers(views.collect()).await?;
         views.sort_by_key(|view| {

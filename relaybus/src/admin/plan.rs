@@ -92,6 +92,9 @@ impl Admin {
         if let Action::Requeue { selection, .. } | Action::Discard { selection } = &mut action {
             *selection = selection.clone().until(at);
         }
+        if let Action::EndSession { session } = &mut action {
+            *session = self.session_named(session).await?;
+        }
         if let Some(refusal) = self.refusal(&action).await? {
             return Err(refusal);
         }
@@ -116,6 +119,17 @@ impl Admin {
                 );
                 self.warn_of_released_keys(&mut plan, selection).await?;
             }
+            Action::RunRetries {
+                selection,
+                first,
+                spread,
+            } => {
+                self.plan_run_retries(&mut plan, selection, *first, *spread)
+                    .await?
+            }
+            Action::GiveUpRetries { selection } => {
+                self.plan_give_up_retries(&mut plan, selection).await?
+            }
             Action::RunNow { delivery }
             | Action::GiveUp { delivery }
             | Action::Deliver { delivery } => {
@@ -129,6 +143,7 @@ impl Admin {
             Action::Purge { completed, dead } => {
                 let letters = self.count_purged(*dead, at).await?;
                 plan_purge(&mut plan, *completed, *dead, letters);
+                warn_of_slack(&mut plan, *completed, self.store()?.purge_slack());
             }
             Action::Unsubscribe {
                 handler,
@@ -177,6 +192,10 @@ impl Admin {
             );
         }
         let only = [
+            selection
+                .message
+                .as_ref()
+                .map(|text| format!("only errors that contain “{text}”")),
             selection
                 .event
                 .as_ref()
@@ -293,6 +312,7 @@ impl Admin {
                 plan.notes.push(format!(
                     "attempts that are already running will be allowed to finish (workers last reported {running} running for {handler})"
                 ));
+                self.warn_of_idle_key(plan, target).await?;
                 self.warn_of_standstill(plan, handler).await?;
             }
             (_, true) => {
@@ -338,7 +358,7 @@ impl Admin {
             .push("the deliveries that this worker session is processing will be retried, and the interrupted attempts count toward the attempt limit".into());
         let workers = self.workers().await?;
         match workers.iter().flat_map(|worker| &worker.sessions).find(|one| one.owner == owner) {
-            None => plan.has_nothing_to_do("No such session exists: pass a session id, not a worker id"),
+            None => plan.has_nothing_to_do("No such session exists: `relaybus workers` lists the sessions"),
             Some(session) if session.expires_at > plan.at => plan.warnings.push(
                 "The lease has not expired, so the worker may be alive: until it notices that its session has ended, a delivery may run on two workers at once".into(),
             ),
@@ -348,13 +368,21 @@ impl Admin {
     }
 }
 
+/// Describes the rate at which `count` deliveries become due, unless they all do so at once.
+pub(super) fn pace(count: u64, spread: Duration) -> Option<String> {
+    if spread.is_zero() || count <= 1 {
+        return None;
+    }
+    let pace: String = match count as f64 / spread.as_secs_f64() {
+        rate @ 1.0.. => format!("{} per second", number(rate.round() as u64)),
+        _ => format!("one every {}", span(spread.div_f64(count as f64))),
+    };
+    Some(format!("{pace} for {}", span(spread)))
+}
+
 fn plan_spread(plan: &mut Plan, count: u64, spread: Duration) {
-    if !spread.is_zero() && count > 1 {
-        let pace = match count as f64 / spread.as_secs_f64() {
-            rate @ 1.0.. => format!("{} per second", number(rate.round() as u64)),
-            _ => format!("one every {}", span(spread.div_f64(count as f64))),
-        };
-        plan.notes.push(format!("{pace} for {}", span(spread)));
+    if let Some(pace) = pace(count, spread) {
+        plan.notes.push(pace);
         plan.warnings.push(
             "Newer events with the same keys wait until the requeued deliveries have run".into(),
         );
@@ -392,4 +420,15 @@ fn plan_purge(plan: &mut Plan, completed: Option<Duration>, dead: Option<Duratio
     plan.warnings.push(
         "Deletion is permanent, and deleted events are no longer deduplicated: if the same event arrives again, it will be handled again".into(),
     );
+}
+
+fn warn_of_slack(plan: &mut Plan, completed: Option<Duration>, slack: Duration) {
+    if let Some(age) = completed.filter(|_| !slack.is_zero()) {
+        let since: Timestamp = plan.at.before(age).before(slack).max(Timestamp::EPOCH);
+        plan.notes.push(format!(
+            "events stored after {} may be kept, because this store assumes that an event takes {} to complete",
+            time(since, plan.at),
+            span(slack)
+        ));
+    }
 }

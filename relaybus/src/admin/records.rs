@@ -8,7 +8,7 @@ use super::words::{counted, number, time};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::EventType;
-use crate::store::operate::{Count, Record};
+use crate::store::operate::{Count, Delivery, Record};
 use crate::store::{DEFAULT_PAGE, DeliveryId, DeliveryStatus, MAX_PAGE};
 
 /// An entry in the audit log: an admin action that has finished or is partly done.
@@ -221,6 +221,11 @@ impl Progress {
             _ if record.count == 0 => "Nothing changed".to_owned(),
             Action::Requeue { .. } => format!("{count} requeued"),
             Action::Discard { .. } => format!("{count} discarded"),
+            Action::RunRetries { .. } => format!(
+                "{} brought forward",
+                counted(Count::Exact(record.count), "retry", "retries")
+            ),
+            Action::GiveUpRetries { .. } => format!("{count} dead-lettered"),
             Action::HandOver { ref to, .. } if self.deletes > 0 => {
                 format!(
                     "{count} handed over to {to}, or deleted where it had already received the event"
@@ -301,7 +306,7 @@ impl Admin {
             })
     }
 
-    /// Reports on the first ten dead letters that `action` requeued: how many have succeeded, have failed again or
+    /// Reports on the first ten dead letters that `action` requeued, or the first ten retries that it ran: how many have succeeded, have failed again or
     /// are still waiting.
     ///
     /// # Errors
@@ -313,6 +318,13 @@ impl Admin {
         let mut trial = Trial::default();
         let mut later = self.actions(None, DEFAULT_PAGE).await?;
         later.retain(|other| other.number > action.number && other.count > 0);
+        let has_failed_again = |delivery: &Delivery| match action.action {
+            Action::RunRetries { .. } => delivery
+                .failures
+                .last()
+                .is_some_and(|failure| failure.at >= action.at),
+            _ => delivery.attempts > 0,
+        };
         for id in &action.tried {
             let is_doubtful = later.iter().any(|other| match &other.action {
                 Action::Discard { selection } => selection.handler == *id.handler(),
@@ -325,7 +337,7 @@ impl Admin {
                 None if is_doubtful => trial.gone += 1,
                 None => trial.handled += 1,
                 Some(delivery) if delivery.status == DeliveryStatus::Dead => trial.dead += 1,
-                Some(delivery) if delivery.attempts > 0 => trial.failing += 1,
+                Some(delivery) if has_failed_again(&delivery) => trial.failing += 1,
                 Some(_) => trial.waiting += 1,
             }
         }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::words::without_passwords;
 use crate::envelope::Envelope;
 
 /// The placeholder that replaces a redacted value. In JSON it appears as a string.
@@ -21,13 +22,46 @@ const LONG_NAME: usize = 5;
 /// How many levels of JSON encoded in a JSON string are searched. Webhook bodies are often encoded this way.
 const WRAPPINGS: u8 = 3;
 
+/// The names that are redacted by default. `docs/operations.md` lists them.
+const USUAL: [&str; 25] = [
+    "password",
+    "passwd",
+    "pwd",
+    "passphrase",
+    "passcode",
+    "secret",
+    "token",
+    "authorization",
+    "basic auth",
+    "credential",
+    "jwt",
+    "cookie",
+    "session id",
+    "sessid",
+    "session key",
+    "api key",
+    "access key",
+    "auth key",
+    "private key",
+    "signing key",
+    "encryption key",
+    "subscription key",
+    "card",
+    "cvv",
+    "cvc",
+];
+
 /// The names of the redacted fields, in lower case and without separators.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Redaction(Arc<[String]>);
 
 impl Redaction {
     pub(super) fn usual() -> Self {
-        Self::default().and(["password", "secret", "token", "authorization", "card"])
+        Self::default().and(USUAL)
+    }
+
+    pub(super) fn is_off(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(super) fn and(&self, fields: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
@@ -88,6 +122,10 @@ impl Redaction {
                         same if same == text => shown.push_str(token),
                         less => shown.push_str(&serde_json::Value::from(less).to_string()),
                     }
+                    None
+                }
+                (None, _) if !self.is_off() && token.contains('@') => {
+                    shown.push_str(&without_passwords(token));
                     None
                 }
                 (None, _) => {

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::action::Action;
+use super::action::{Action, DeadLetters};
 use super::handle::Admin;
+use super::retries::Retries;
 use super::subscriptions::Retired;
 use super::words::span;
 use crate::error::{Error, Result};
@@ -20,11 +21,19 @@ impl Admin {
             Action::Requeue {
                 spread: Some(spread),
                 ..
-            } if *spread > MAX_SPREAD => {
+            }
+            | Action::RunRetries { spread: Some(spread), .. } if *spread > MAX_SPREAD => {
                 format!(
-                    "cannot spread a requeue over `{}`, which is too long: choose 30 days or less",
+                    "cannot spread deliveries over `{}`, which is too long: choose 30 days or less",
                     span(*spread)
                 )
+            }
+            // An unset variable in a script must not select everything.
+            Action::Requeue { selection: DeadLetters { message: Some(text), .. }, .. }
+            | Action::Discard { selection: DeadLetters { message: Some(text), .. } }
+            | Action::RunRetries { selection: Retries { message: Some(text), .. }, .. }
+            | Action::GiveUpRetries { selection: Retries { message: Some(text), .. } } if text.trim().is_empty() => {
+                "the message filter is empty: give a part of the error message, or omit the filter".to_owned()
             }
             Action::Purge {
                 completed: None,

@@ -52,7 +52,10 @@ impl Admin {
                 .page(&Listing::DeadInOrder(selection.range()), after, BATCH)
                 .await?
         };
-        page.items.retain(|delivery| selection.has(delivery));
+        page.items
+            .retain(|delivery| selection.has_apart_from_message(delivery));
+        self.keep_with_message(&mut page.items, selection.message.as_deref())
+            .await?;
         Ok(page)
     }
 

@@ -10,7 +10,7 @@ use super::selection::BATCH;
 use super::words::number;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
-use crate::store::operate::{COUNTED, Delivery, EventSearch, Listing};
+use crate::store::operate::{COUNTED, Delivery, EventSearch, Listing, PauseTarget};
 
 impl Admin {
     pub(super) async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
@@ -21,6 +21,27 @@ impl Admin {
         } else if !self.has_worker(handler).await? {
             plan.warnings
                 .push(format!("No worker runs {handler} at the moment"));
+        }
+        Ok(())
+    }
+
+    /// A mistyped key would be paused instead of the one that was meant.
+    pub(super) async fn warn_of_idle_key(&self, plan: &mut Plan, target: &PauseTarget) -> Result {
+        let Some(key) = &target.key else {
+            return Ok(());
+        };
+        let listing = Listing::Key(target.handler.clone(), key.clone());
+        if self
+            .store()?
+            .page(&listing, None, 1)
+            .await?
+            .items
+            .is_empty()
+        {
+            plan.warnings.push(
+                "No delivery with exactly this key is pending at the moment: check its spelling"
+                    .into(),
+            );
         }
         Ok(())
     }
@@ -61,6 +82,7 @@ impl Admin {
         let all = DeadLetters::of(selection.handler.clone()).range();
         let (mut left_dead, mut selected, mut keyed, mut overtaking) = (HashSet::new(), 0, 0, 0);
         self.look_through(&Listing::DeadInOrder(all), |letter| {
+            // The message is not redacted here, which can only make the warning less exact.
             if selection.has(&letter) {
                 selected += 1;
                 keyed += u64::from(letter.key.is_some() && !letter.is_parked);

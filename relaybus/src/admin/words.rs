@@ -94,6 +94,28 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
+/// Replaces the password of each URL in `text` with [`HIDDEN`](super::HIDDEN).
+#[doc(alias = "mask")]
+#[must_use]
+pub fn without_passwords(text: &str) -> String {
+    let mut parts = text.split("://");
+    let mut shown: String = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        shown.push_str("://");
+        let end = part.find(|c: char| c.is_whitespace() || "/?#\"\\".contains(c));
+        let login: Option<&str> = part[..end.unwrap_or(part.len())]
+            .rsplit_once('@')
+            .map(|(login, _)| login);
+        match login.zip(login.and_then(|login| login.split_once(':'))) {
+            Some((login, (user, _))) => {
+                shown.extend([user, ":", super::HIDDEN, &part[login.len()..]])
+            }
+            None => shown.push_str(part),
+        }
+    }
+    shown
+}
+
 /// Quotes `text` as a single shell argument that is safe to print and to paste.
 #[doc(alias = "quote")]
 #[must_use]

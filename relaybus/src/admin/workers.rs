@@ -195,7 +195,7 @@ pub(super) fn successor(
 }
 
 /// The Sørensen-Dice coefficient of the two names' letter pairs.
-fn similarity(one: &str, other: &str) -> f64 {
+pub(super) fn similarity(one: &str, other: &str) -> f64 {
     let [one, other] = [one, other].map(|name| name.as_bytes().windows(2).collect::<BTreeSet<_>>());
     2.0 * one.intersection(&other).count() as f64 / (one.len() + other.len()).max(1) as f64
 }

@@ -151,7 +151,9 @@ impl SubscriptionStore for MemoryStore {
         change: &'a SubscriptionChange,
     ) -> Answer<'a, Record> {
         Box::pin(async move {
-            let record = self.shared.lock().step(step, Some(change));
+            let record = self.shared.lock().step(step, |state| {
+                (state.change_for_subscription(change, step.now), false)
+            });
             self.shared.watchers.wake();
             Ok(record)
         })

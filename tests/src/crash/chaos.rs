@@ -4,11 +4,12 @@ use std::fmt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use relaybus::{BoxError, RelayBus};
+use relaybus::{BoxError, RelayBus, bus::RelayBusBuilder};
 
 use super::clock::Hand;
 use super::evidence::Evidence;
 use super::fleet::{Counts, Fleet, Role};
+use super::operator::{self, Deeds, Operator};
 use super::verdict::{self, Figures};
 use super::{Base, Settings, bus};
 
@@ -29,6 +30,7 @@ const TOLD: usize = 8;
 pub struct Report {
     counts: Counts,
     figures: Figures,
+    deeds: Deeds,
     drained: Duration,
 }
 
@@ -47,6 +49,7 @@ impl fmt::Display for Report {
             "killed {killed_workers} workers and {killed_publishers} publishers, stopped {stopped} for longer than a lease, \
              asked {terminated} to end, {aborted} ended by a poison event, restarted the server {restarted} times"
         )?;
+        writeln!(f, "the operator changed {:?}", self.deeds.changed)?;
         write!(
             f,
             "{}; drained in {:.1} s",
@@ -91,16 +94,22 @@ async fn run_in<B: Base>(settings: &Settings, folder: &Path) -> Result<Report, B
     let mut hand = Hand::new(folder)?;
     let mut server = B::create(folder, settings).await?;
     let mut fleet = Fleet::new(settings, folder, B::NAME)?;
+    let operator = Operator::start::<B>(folder, settings.seed);
     harm::<B>(&mut fleet, &mut server, &mut hand, settings)?;
     hand.rest()?;
     let counts = fleet.counts;
     let began = Instant::now();
-    drain::<B>(&mut fleet, folder, settings.seed).await?;
+    drain::<B>(&mut fleet, &operator, folder, settings.seed).await?;
     let drained = began.elapsed();
     let mut faults = std::mem::take(&mut fleet.faults);
     let evidence = Evidence::collect::<B>(folder, settings, PUBLISHERS).await?;
     let (found, figures) = verdict::judge(&evidence);
     faults.extend(found);
+    let deeds: Deeds = operator.deeds().unwrap_or_else(|error| {
+        faults.push(error.to_string());
+        Deeds::default()
+    });
+    faults.extend(operator::judge(&deeds, &evidence));
     if !faults.is_empty() {
         let count = faults.len();
         faults.truncate(TOLD);
@@ -109,6 +118,7 @@ async fn run_in<B: Base>(settings: &Settings, folder: &Path) -> Result<Report, B
     Ok(Report {
         counts,
         figures,
+        deeds,
         drained,
     })
 }
@@ -193,7 +203,12 @@ fn act<B: Base>(fleet: &mut Fleet, rng: &mut fastrand::Rng) {
 }
 
 /// Ends the publishers, waits until nothing is left to do, ends the workers.
-async fn drain<B: Base>(fleet: &mut Fleet, folder: &Path, seed: u64) -> Result<(), BoxError> {
+async fn drain<B: Base>(
+    fleet: &mut Fleet,
+    operator: &Operator,
+    folder: &Path,
+    seed: u64,
+) -> Result<(), BoxError> {
     let (mut deadline, mut least) = (Instant::now() + DRAIN, u64::MAX);
     fleet.let_go_on(true);
     for index in fleet.running(Role::Publisher) {
@@ -204,9 +219,11 @@ async fn drain<B: Base>(fleet: &mut Fleet, folder: &Path, seed: u64) -> Result<(
         tokio::time::sleep(B::POLL / 2).await;
         fleet.look(Duration::ZERO)?;
         fleet.replace(Role::Worker)?;
+        let is_mended: bool = operator.finish();
         let (pending, processing, sessions) = unfinished(&bus, folder).await?;
         let workers = fleet.running(Role::Worker).len();
-        if fleet.all_gone(Role::Publisher)
+        if is_mended
+            && fleet.all_gone(Role::Publisher)
             && pending + processing == 0
             && sessions <= fleet.sessions()
         {
@@ -234,18 +251,23 @@ async fn drain<B: Base>(fleet: &mut Fleet, folder: &Path, seed: u64) -> Result<(
     Ok(())
 }
 
-/// A bus that only looks.
-pub(super) async fn observer<B: Base>(folder: &Path, seed: u64) -> Result<RelayBus<B>, BoxError> {
+pub(super) async fn builder_with_world<B: Base>(
+    folder: &Path,
+    seed: u64,
+) -> Result<RelayBusBuilder<B>, BoxError> {
     let journal = super::journal::Journal::open(&folder.join("journal"))?;
     let chance = std::sync::Mutex::new(fastrand::Rng::with_seed(seed));
-    let bus = bus::<B>(folder, seed)
-        .await?
-        .provide(super::handlers::World {
-            journal,
-            process: 0,
-            chance,
-        })
-        .build()?;
+    let world = super::handlers::World {
+        journal,
+        process: 0,
+        chance,
+    };
+    Ok(bus::<B>(folder, seed).await?.provide(world))
+}
+
+/// A bus that runs no handlers.
+pub(super) async fn observer<B: Base>(folder: &Path, seed: u64) -> Result<RelayBus<B>, BoxError> {
+    let bus: RelayBus<B> = builder_with_world::<B>(folder, seed).await?.build()?;
     // The first harm may have come before any process set the store up.
     bus.store().setup().await?;
     Ok(bus)

@@ -36,3 +36,18 @@ pub(super) struct Poison {
     pub(super) key: Option<String>,
     pub(super) deadly: bool,
 }
+
+/// What the operator publishes. Its handler often fails for good, so that there is something to requeue.
+#[derive(Event, Clone, Debug, Serialize, Deserialize)]
+#[event("crash.chore.v1", key = key)]
+pub(super) struct Chore {
+    pub(super) name: String,
+    pub(super) key: Option<String>,
+}
+
+/// An event without handlers, which the operator's purge must delete.
+#[derive(Event, Clone, Debug, Serialize, Deserialize)]
+#[event("crash.litter.v1")]
+pub(super) struct Litter {
+    pub(super) name: String,
+}

@@ -9,6 +9,7 @@ use relaybus::{BoxError, observe::ErrorInfo};
 
 use super::base::Tables;
 use super::journal::{Line, Start, What, lines};
+use super::operator::{CHORE, EFFECT, LITTER};
 use super::plan::Plan;
 use super::publisher::{Answer, answers, read_answers};
 use super::verdict::{BOOKED, TALLIED};
@@ -43,6 +44,10 @@ pub(super) struct Evidence {
     pub(super) stored: Vec<(String, String)>,
     /// The names of the events that the handlers with `batch` have published. They are not in `stored`.
     pub(super) tallied: Vec<String>,
+    /// The effects of the operator's chores, and how many of its events without handlers are left. Neither they nor the
+    /// chores are in `stored`.
+    pub(super) chore_effects: Vec<String>,
+    pub(super) litter: usize,
     /// Dead letters by handler and event.
     pub(super) dead: HashMap<(String, String), Dead>,
     /// Names by event.
@@ -97,10 +102,19 @@ impl Evidence {
                     .insert(start.event.clone(), start.name.clone());
             }
         }
-        let (tallied, stored): (Vec<_>, Vec<_>) =
-            stored.into_iter().partition(|(kind, _)| kind == TALLIED);
+        let litter: usize = stored.iter().filter(|(kind, _)| kind == LITTER).count();
+        let stored = stored
+            .into_iter()
+            .filter(|(kind, _)| kind != LITTER && kind != CHORE);
+        let (tallied, stored): (Vec<_>, Vec<_>) = stored.partition(|(kind, _)| kind == TALLIED);
+        let (chore_effects, tallied) = tallied
+            .into_iter()
+            .map(|(_, name)| name)
+            .partition(|name| name.starts_with(EFFECT));
         evidence = Self {
-            tallied: tallied.into_iter().map(|(_, name)| name).collect(),
+            tallied,
+            chore_effects,
+            litter,
             rows,
             effects,
             stored,

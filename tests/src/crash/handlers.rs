@@ -10,7 +10,7 @@ use relaybus_stores::SqliteStore;
 use sqlx::SqliteConnection;
 
 use super::base::{Base, Connection};
-use super::events::{Booked, Moved, Poison, Tallied};
+use super::events::{Booked, Chore, Moved, Poison, Tallied};
 use super::journal::{DEADLOCK, Journal, Start, What};
 
 /// What the handlers of a process share.
@@ -184,6 +184,28 @@ pub(super) async fn bulk(
     world: State<World>,
 ) -> Result {
     tally("bulk", events, tx, &bus, &world).await
+}
+
+/// Fails after writing, and leaves it to the operator to run it again.
+#[consumer(
+    Chore,
+    id = "chore",
+    transactional,
+    retry(initial_delay = "1h", max_delay = "1h")
+)]
+pub(super) async fn chore(
+    event: &Chore,
+    tx: &mut AnyTransaction,
+    bus: State<RelayBus>,
+    world: State<World>,
+) -> Result {
+    let name: String = format!("chore/{}", event.name);
+    bus.publish(&mut *tx, Tallied { name }).await?;
+    match (world.one_in(3), world.one_in(2)) {
+        (true, true) => Err(Error::non_retryable("needs an operator")),
+        (true, false) => Err(Error::store_retryable("failed by chance", "after writing")),
+        (false, _) => Ok(()),
+    }
 }
 
 /// Sees what the transactional handler published.

@@ -30,6 +30,7 @@ mod fleet;
 mod handlers;
 mod harm;
 mod journal;
+mod operator;
 mod plan;
 mod publisher;
 mod verdict;
@@ -121,6 +122,7 @@ async fn bus<B: Base>(folder: &Path, seed: u64) -> Result<RelayBusBuilder<B>, Bo
         handlers::audit,
         handlers::shared,
         handlers::bulk,
+        handlers::chore,
         handlers::note,
         handlers::flaky,
         handlers::refuse,

@@ -134,7 +134,9 @@ fn committed(catalog: &Described) -> Result<Option<String>, Failure> {
 
 /// Whether a file has the snapshot, whatever line breaks a checkout has made of its own.
 fn is_same(text: Option<&str>, catalog: &Described) -> bool {
-    text.is_some_and(|text| text.replace("\r\n", "\n") == catalog.snapshot)
+    text.is_some_and(|text| {
+        text.trim_start_matches('\u{feff}').replace("\r\n", "\n") == catalog.snapshot
+    })
 }
 
 fn compared(catalog: &Described, text: &str) -> Result<Comparison, Failure> {

@@ -25,6 +25,7 @@ use state::{Mode, Request, State};
 
 const KEYS_EVERY: Duration = Duration::from_millis(50);
 const READ_EVERY: Duration = Duration::from_secs(1);
+const SEARCH_FOR: Duration = Duration::from_secs(5);
 /// After a reading the store is left alone for so many times as long as that took.
 const REST: u32 = 5;
 
@@ -104,7 +105,11 @@ async fn answer(admin: &Admin, request: Request, width: usize) -> Result<Mode> {
                 now: admin.now().await?,
                 width,
             };
-            Mode::reading(views::found(&admin.find(&text, None).await?, tables))
+            Mode::reading(views::found(
+                &admin.find_within(&text, None, SEARCH_FOR).await?,
+                &text,
+                tables,
+            ))
         }
         Request::Plan(action) => match admin.plan(action).await? {
             plan if plan.count.is_some_and(|count| count.is_zero()) => {

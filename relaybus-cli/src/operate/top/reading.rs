@@ -3,7 +3,7 @@
 use relaybus::Result;
 use relaybus::admin::{
     Action, Admin, DeadLetters, Deliveries, Delivery, DeliveryId, ErrorKind, HeldKey, Overview,
-    PauseTarget,
+    PauseTarget, Retries,
 };
 
 use crate::operate::tables::Tables;
@@ -102,6 +102,8 @@ impl Reading {
                         key: None,
                     }),
                     Action::requeue(DeadLetters::of(view.queue.handler.clone()).until(now)),
+                    Action::run_retries(Retries::of(view.queue.handler.clone())),
+                    Action::give_up_retries(Retries::of(view.queue.handler.clone())),
                 ],
             })),
             List::Deliveries(deliveries) => {

@@ -105,7 +105,7 @@ impl State {
         };
         let allowed = actions.filter(|_| self.may_act).into_iter().flatten();
         allowed.filter_map(|action| match action {
-            Action::RunNow { .. } => Some(('N', action)),
+            Action::RunNow { .. } | Action::RunRetries { .. } => Some(('N', action)),
             Action::Resume(_) => Some(('P', action)),
             _ => Some((action.verb().chars().next()?, action)),
         })

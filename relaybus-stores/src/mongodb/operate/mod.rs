@@ -42,14 +42,15 @@ use futures_util::FutureExt;
 use relaybus::event::EventId;
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::{
-    AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, EventSearch,
-    Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind, Session, Step,
-    StoredEvent,
+    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery,
+    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
+    Session, Step, StoredEvent,
 };
 use relaybus::{Result, clock::Timestamp};
 
 use super::connection::commands::Commands;
 use super::inner::Inner;
+use crate::step_work::Work;
 
 /// How long a command may take that counts everything.
 const EXACT_LIMIT: Duration = Duration::from_secs(3_600);
@@ -61,6 +62,15 @@ impl AdminStore for Inner {
 
     fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
         self.in_turn(self.read_queues(counting, now))
+    }
+
+    fn count_retries<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Timestamp,
+        counting: Counting,
+    ) -> Answer<'a, Count> {
+        self.in_turn(self.read_retries(handler, after, counting))
     }
 
     fn page<'a>(
@@ -127,7 +137,19 @@ impl AdminStore for Inner {
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        self.make_step(step, None).boxed()
+        self.make_step(step, Work::Own).boxed()
+    }
+
+    fn step_each<'a>(
+        &'a self,
+        step: &'a Step,
+        changes: &'a [(Change, Timestamp)],
+    ) -> Answer<'a, Record> {
+        self.make_step(step, Work::Each(changes)).boxed()
+    }
+
+    fn purge_slack(&self) -> Duration {
+        super::settle::SOON
     }
 
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {

@@ -9,7 +9,7 @@ use relaybus::{Result, clock::Timestamp};
 
 use crate::mongodb::admin::having;
 use crate::mongodb::connection::commands::rows;
-use crate::mongodb::documents::PARKED;
+use crate::mongodb::documents::{PARKED, number_at};
 use crate::mongodb::inner::Inner;
 
 impl Inner {
@@ -76,6 +76,40 @@ impl Inner {
         queue.dead = Count::up_to(dead, most);
         queue.oldest_due_at = least_but(oldest.iter().map(|row| row.due), held);
         Ok(queue)
+    }
+
+    /// Only retries with a key have an index of their own. The others are found by reading the documents.
+    pub(super) async fn read_retries(
+        &self,
+        handler: &HandlerId,
+        after: Timestamp,
+        counting: Counting,
+    ) -> Result<Count> {
+        let (mut commands, most) = self.counting(counting);
+        let (handler, after) = (handler.as_str(), after.as_micros());
+        let keyed = doc! { "h": handler, "d": { "$gt": after, "$ne": PARKED }, "a": { "$gt": 0 } };
+        let keyed = Count::up_to(commands.count("failing", keyed, most).await?, most);
+        let mut later = self
+            .server
+            .query(doc! { "h": handler, "u": { "$gt": after } });
+        if let Ok(most) = i64::try_from(most) {
+            later = later.then(doc! { "$limit": most });
+        }
+        let sums = doc! { "_id": null, "read": { "$sum": 1 }, "retries": { "$sum": { "$cond": [{ "$gt": ["$a", 0] }, 1, 0] } } };
+        let sums = commands
+            .ask_by("next", later.then(doc! { "$group": sums }))
+            .await?;
+        let sum = |name: &str| {
+            sums.first()
+                .and_then(|sums| number_at(sums, name))
+                .map_or(0, i64::unsigned_abs)
+        };
+        Ok(keyed
+            + if sum("read") < most {
+                Count::Exact(sum("retries"))
+            } else {
+                Count::AtLeast(sum("retries"))
+            })
     }
 
     /// The handlers that have deliveries with some of these fields, and with which.

@@ -21,6 +21,7 @@ use crate::mongodb::lease::takeover::Takeover;
 use crate::mongodb::purge::Place;
 use crate::mongodb::wakeups::{ANYTHING, bell};
 use crate::rejections::unknown_change;
+use crate::step_work::Work;
 
 /// What a change has done.
 struct Done {
@@ -30,19 +31,14 @@ struct Done {
 }
 
 impl Inner {
-    /// Applies `instead` if it is given, and otherwise the step's own change.
-    pub(super) async fn make_step(
-        &self,
-        step: &Step,
-        instead: Option<&SubscriptionChange>,
-    ) -> Result<Record> {
+    pub(super) async fn make_step(&self, step: &Step, work: Work<'_>) -> Result<Record> {
         if step.steps_before == 0 {
             // An insert would create a collection, without the index that lets a step happen once.
             self.verify().await?;
         }
         let mut tries = Tries::within(PATIENCE);
         loop {
-            match self.try_step(step, instead).await {
+            match self.try_step(step, work).await {
                 Err(error)
                     if (may_run_again(&error) || code_in(&error) == Some(DUPLICATE))
                         && tries.again().await => {}
@@ -51,7 +47,7 @@ impl Inner {
         }
     }
 
-    async fn try_step(&self, step: &Step, instead: Option<&SubscriptionChange>) -> Result<Record> {
+    async fn try_step(&self, step: &Step, work: Work<'_>) -> Result<Record> {
         let mut transaction = self.begin_own(None).await?;
         let mut commands = self
             .server
@@ -61,7 +57,7 @@ impl Inner {
         let mut record = record_in(&commands.ask(vec![own]).await?.pop().unwrap_or_default());
         let mut done = None;
         if !record.is_finished && record.steps == step.steps_before {
-            let done = done.insert(self.change(&mut commands, step, instead).boxed().await?);
+            let done = done.insert(self.change(&mut commands, step, work).boxed().await?);
             record.body.clone_from(&step.body);
             record.steps = record.steps.saturating_add(1);
             record.count = record.count.saturating_add(done.hits);
@@ -72,9 +68,11 @@ impl Inner {
                 .await?;
         }
         let wakes = done.as_ref().is_some_and(|done| done.hits > 0)
-            && match &step.change {
-                Change::Discard(letters) => letters.iter().any(|letter| letter.is_parked),
-                change => !matches!(change, Change::Purge(_)),
+            && match (work, &step.change) {
+                (Work::Own, Change::Discard(letters)) => {
+                    letters.iter().any(|letter| letter.is_parked)
+                }
+                (_, change) => !matches!(change, Change::Purge(_)),
             };
         if wakes {
             let id = ObjectId::new();
@@ -96,10 +94,27 @@ impl Inner {
         &self,
         commands: &mut Commands<'_>,
         step: &Step,
-        instead: Option<&SubscriptionChange>,
+        work: Work<'_>,
     ) -> Result<Done> {
         let now = step.now;
-        if let Some(change) = instead {
+        if let Work::Each(changes) = work {
+            let mut hits: usize = 0;
+            for (change, at) in changes {
+                hits += match change {
+                    Change::RunNow(delivery) => self.run_now(commands, delivery, *at).await?,
+                    Change::GiveUp(delivery, error) => {
+                        self.give_up(commands, delivery, error, *at).await?
+                    }
+                    _ => return Err(unknown_change()),
+                };
+            }
+            return Ok(Done {
+                hits: hits as u64,
+                has_more: false,
+                purged_to: None,
+            });
+        }
+        if let Work::Subscription(change) = work {
             let hits = match change {
                 SubscriptionChange::Deliver(handler, events) => {
                     self.deliver(commands, handler, events, now).await?

@@ -18,6 +18,7 @@ use crate::mongodb::connection::server::PATIENCE;
 use crate::mongodb::documents::{Row, number_at};
 use crate::mongodb::error::{UNAUTHORIZED, code_in};
 use crate::mongodb::inner::Inner;
+use crate::step_work::Work;
 
 impl SubscriptionStore for Inner {
     fn version(&self) -> Answer<'_, i64> {
@@ -95,7 +96,7 @@ impl SubscriptionStore for Inner {
         step: &'a Step,
         change: &'a SubscriptionChange,
     ) -> Answer<'a, Record> {
-        self.make_step(step, Some(change)).boxed()
+        self.make_step(step, Work::Subscription(change)).boxed()
     }
 }
 

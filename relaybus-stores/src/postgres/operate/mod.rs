@@ -46,17 +46,19 @@ mod step;
 mod subscriptions;
 
 use std::ops::Range;
+use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use relaybus::store::operate::{
-    AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, EventSearch,
-    Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind, Session, Step,
-    StoredEvent,
+    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery,
+    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
+    Session, Step, StoredEvent,
 };
 use relaybus::{Result, clock::Timestamp, event::EventId, registry::HandlerId};
 
 use super::error::located;
 use super::inner::Inner;
+use crate::step_work::Work;
 
 impl AdminStore for Inner {
     fn description(&self) -> String {
@@ -65,6 +67,15 @@ impl AdminStore for Inner {
 
     fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
         self.answer(queues::count(self, counting, now))
+    }
+
+    fn count_retries<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Timestamp,
+        counting: Counting,
+    ) -> Answer<'a, Count> {
+        self.answer(queues::retries(self, handler, after, counting))
     }
 
     fn page<'a>(
@@ -131,7 +142,19 @@ impl AdminStore for Inner {
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        self.answer(step::make(self, step, None))
+        self.answer(step::make(self, step, Work::Own))
+    }
+
+    fn step_each<'a>(
+        &'a self,
+        step: &'a Step,
+        changes: &'a [(Change, Timestamp)],
+    ) -> Answer<'a, Record> {
+        self.answer(step::make(self, step, Work::Each(changes)))
+    }
+
+    fn purge_slack(&self) -> Duration {
+        Duration::from_secs(super::settle::SLACK_SECONDS)
     }
 
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {

@@ -1,7 +1,7 @@
 //! Counts each handler's deliveries, using the same indexes as a claim.
 
-use relaybus::store::operate::{Counting, Queue};
-use relaybus::{Result, clock::Timestamp};
+use relaybus::store::operate::{Count, Counting, Queue};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 
 use super::admin_query::AdminQuery;
@@ -27,6 +27,31 @@ pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> 
         Ok((row.try_get("unfinished")? || !queue.dead.is_zero()).then_some(queue))
     });
     Ok(queues.await?.into_iter().flatten().collect())
+}
+
+pub(super) async fn retries(
+    store: &Inner,
+    handler: &HandlerId,
+    after: Timestamp,
+    counting: Counting,
+) -> Result<Count> {
+    let counted: u64 = counting.limit();
+    let binds = Binds::default()
+        .bind("handler", handler.as_str())
+        .bind("after", Time::from(after))
+        .bind("counted", rows::bigint(counted));
+    let query = AdminQuery::new("count deliveries", &store.sql.count_retries, binds);
+    let counts = query.reading(counting).ask(store, |row| {
+        let unkeyed: u64 = rows::number(row, "unkeyed")?;
+        let is_all: bool = rows::number(row, "read")? < counted;
+        Ok(rows::count(row, "keyed", counted)?
+            + if is_all {
+                Count::Exact(unkeyed)
+            } else {
+                Count::AtLeast(unkeyed)
+            })
+    });
+    Ok(counts.await?.pop().unwrap_or_default())
 }
 
 pub(super) async fn completed(store: &Inner) -> Result<u64> {

@@ -23,6 +23,7 @@ use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::error::{sqlstate, store_error};
 use crate::postgres::inner::Inner;
 use crate::rejections::unknown_change;
+use crate::step_work::Work;
 
 const ACTING: &str = "apply an admin action";
 /// An operator's process that is stopped in the middle of a step must not keep its locks.
@@ -57,18 +58,13 @@ fn record(row: &PgRow) -> sqlx::Result<Record> {
     })
 }
 
-/// Applies `instead` if it is given, and otherwise the step's own change.
-pub(super) async fn make(
-    store: &Inner,
-    step: &Step,
-    instead: Option<&SubscriptionChange>,
-) -> Result<Record> {
+pub(super) async fn make(store: &Inner, step: &Step, work: Work<'_>) -> Result<Record> {
     let failed = |error| store_error(ACTING, error);
     if store.work().await?.is_closed() {
         return Err(failed(sqlx::Error::PoolClosed));
     }
     let _seat = seat(&store.steps, ACTING).await?;
-    let mut making = Making::new(store, step, instead).await?;
+    let mut making = Making::new(store, step, work).await?;
     let began = instant();
     while passed_since(began) < SHORT {
         match making.attempt().await {
@@ -96,7 +92,7 @@ pub(super) async fn make(
 struct Making<'a> {
     store: &'a Inner,
     step: &'a Step,
-    instead: Option<&'a SubscriptionChange>,
+    work: Work<'a>,
     connection: SessionConnection,
     numbers: HashMap<HandlerId, i16>,
     /// Of a purge, in seconds.
@@ -104,11 +100,7 @@ struct Making<'a> {
 }
 
 impl<'a> Making<'a> {
-    async fn new(
-        store: &'a Inner,
-        step: &'a Step,
-        instead: Option<&'a SubscriptionChange>,
-    ) -> Result<Self> {
+    async fn new(store: &'a Inner, step: &'a Step, work: Work<'a>) -> Result<Self> {
         let mut named = match &step.change {
             Change::Deliver(id) => vec![id.handler().clone()],
             Change::Pause(pause) => vec![pause.target.handler.clone()],
@@ -117,10 +109,14 @@ impl<'a> Making<'a> {
             }
             _ => Vec::new(),
         };
-        match instead {
-            Some(SubscriptionChange::Deliver(handler, _)) => named.push(handler.clone()),
-            Some(SubscriptionChange::DiscardPending(_)) | None => {}
-            Some(_) => return Err(unknown_change()),
+        match work {
+            Work::Subscription(SubscriptionChange::Deliver(handler, _)) => {
+                named.push(handler.clone())
+            }
+            Work::Subscription(SubscriptionChange::DiscardPending(_))
+            | Work::Own
+            | Work::Each(_) => {}
+            Work::Subscription(_) => return Err(unknown_change()),
         }
         let (limit, slack) = match step.change {
             Change::Purge(_) => (LONG, store.slack_seconds().await?),
@@ -137,7 +133,7 @@ impl<'a> Making<'a> {
         Ok(Self {
             store,
             step,
-            instead,
+            work,
             numbers: store.handler_numbers(named.iter()).await?,
             connection: SessionConnection::new(store.login.clone(), limit, Arc::clone(&store.way)),
             slack,
@@ -161,7 +157,7 @@ impl<'a> Making<'a> {
             self.connection.run("ROLLBACK").await?;
             return Ok(Some(before));
         }
-        let Some((hits, has_more)) = self.change().await? else {
+        let Some((hits, has_more)) = self.apply().await? else {
             return Ok(None);
         };
         let binds = plan()
@@ -174,23 +170,38 @@ impl<'a> Making<'a> {
     }
 
     /// The rows that it hit, and whether it has more to do.
-    async fn change(&mut self) -> sqlx::Result<Option<(usize, bool)>> {
-        let (store, connection, now) = (self.store, &mut self.connection, self.step.now);
+    async fn apply(&mut self) -> sqlx::Result<Option<(usize, bool)>> {
+        let Work::Each(changes) = self.work else {
+            return self.change(&self.step.change, self.step.now).await;
+        };
+        let mut hits: usize = 0;
+        for (change, at) in changes {
+            hits += self.change(change, *at).await?.map_or(0, |(own, _)| own);
+        }
+        Ok(Some((hits, false)))
+    }
+
+    async fn change(
+        &mut self,
+        change: &Change,
+        now: Timestamp,
+    ) -> sqlx::Result<Option<(usize, bool)>> {
+        let (store, connection) = (self.store, &mut self.connection);
         let sql = &store.sql;
         // No handler has the number 0.
         let number = |handler: &HandlerId| self.numbers.get(handler).copied().unwrap_or(0);
-        match self.instead {
-            Some(SubscriptionChange::Deliver(handler, events)) => {
+        match self.work {
+            Work::Subscription(SubscriptionChange::Deliver(handler, events)) => {
                 let hits = deliver(sql, connection, events, number(handler), now);
                 return Ok(Some((hits.await?, false)));
             }
-            Some(SubscriptionChange::DiscardPending(deliveries)) => {
+            Work::Subscription(SubscriptionChange::DiscardPending(deliveries)) => {
                 let hits = connection.rows(&sql.discard_pending, discard_binds(deliveries));
                 return Ok(Some((hits.await?.len(), false)));
             }
             _ => {}
         }
-        let (statement, binds) = match &self.step.change {
+        let (statement, binds) = match change {
             Change::Requeue(letters) => {
                 let due: Vec<Time> = letters.iter().map(|(_, at)| Time::from(*at)).collect();
                 let binds = dead_binds(letters.iter().map(|(letter, _)| letter));

@@ -19,6 +19,7 @@ use crate::postgres::args::{Binds, Time, decode_id};
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::statements::Statement;
+use crate::step_work::Work;
 
 const READING: &str = "read the subscriptions";
 const CHANGING: &str = "change the subscriptions";
@@ -136,7 +137,7 @@ impl SubscriptionStore for Inner {
         step: &'a Step,
         change: &'a SubscriptionChange,
     ) -> Answer<'a, Record> {
-        self.answer(step::make(self, step, Some(change)))
+        self.answer(step::make(self, step, Work::Subscription(change)))
     }
 }
 

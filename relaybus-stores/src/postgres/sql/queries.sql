@@ -45,6 +45,16 @@ FROM {handlers} h CROSS JOIN LATERAL (
     ({>pending_times} AND d.key IS NULL AND d.available_at <= :now ORDER BY 1) UNION ALL
     ({>pending_times} AND d.key IS NOT NULL AND d.available_at <= :now ORDER BY 1) ORDER BY 1 LIMIT :counted) x) w
 
+-- name: due_after
+d.handler = {>handler_number} AND d.available_at > :after::timestamptz ORDER BY d.available_at LIMIT :counted::bigint
+
+-- name: count_retries
+-- Only retries with a key have an index of their own.
+-- binds: handler after counted
+SELECT count(*) AS read, count(*) FILTER (WHERE x.attempts > 0) AS unkeyed, (
+  SELECT count(*) FROM (SELECT 1 FROM {deliveries} d WHERE d.attempts > 0 AND d.dead < true AND d.key IS NOT NULL AND {>due_after}) y) AS keyed
+FROM (SELECT d.attempts FROM {deliveries} d WHERE NOT d.dead AND d.key IS NULL AND {>due_after}) x
+
 -- name: next_due
 d.handler = {>handler_number} AND (d.available_at, d.id) > (:at::timestamptz, :id::bigint) ORDER BY d.available_at, d.id LIMIT :limit
 

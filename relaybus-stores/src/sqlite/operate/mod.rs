@@ -42,16 +42,18 @@ mod subscriptions;
 pub(super) use cursor::hex;
 
 use std::ops::Range;
+use std::time::Duration;
 
 use relaybus::store::operate::{
-    AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, EventSearch,
-    Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind, Session, Step,
-    StoredEvent,
+    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery,
+    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
+    Session, Step, StoredEvent,
 };
 use relaybus::{clock::Timestamp, event::EventId, registry::HandlerId};
 
 use super::inner::Inner;
 use super::options::DEFAULT_TABLE_PREFIX;
+use crate::step_work::Work;
 
 impl AdminStore for Inner {
     fn description(&self) -> String {
@@ -64,6 +66,15 @@ impl AdminStore for Inner {
 
     fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
         Box::pin(queues::queues(self, counting, now))
+    }
+
+    fn count_retries<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Timestamp,
+        counting: Counting,
+    ) -> Answer<'a, Count> {
+        Box::pin(queues::retries(self, handler, after, counting))
     }
 
     fn page<'a>(
@@ -130,7 +141,19 @@ impl AdminStore for Inner {
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        Box::pin(step::step(self, step, None))
+        Box::pin(step::step(self, step, Work::Own))
+    }
+
+    fn step_each<'a>(
+        &'a self,
+        step: &'a Step,
+        changes: &'a [(Change, Timestamp)],
+    ) -> Answer<'a, Record> {
+        Box::pin(step::step(self, step, Work::Each(changes)))
+    }
+
+    fn purge_slack(&self) -> Duration {
+        super::purge::SLACK
     }
 
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {

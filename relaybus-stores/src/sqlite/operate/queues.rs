@@ -22,6 +22,29 @@ pub(super) async fn queues(
     store.ask(&store.sql.operate.queues, binds, read).await
 }
 
+pub(super) async fn retries(
+    store: &Inner,
+    handler: &HandlerId,
+    after: Timestamp,
+    counting: Counting,
+) -> Result<Count> {
+    let most: u64 = counting.limit();
+    let binds = Binds::default()
+        .with("handler", handler.as_str())
+        .with("after", after.as_micros())
+        .with("most", integer(most));
+    let read = |row: &SqliteRow| {
+        let (retries, read): (u64, u64) = (row.try_get(0)?, row.try_get(1)?);
+        Ok(if read < most {
+            Count::Exact(retries)
+        } else {
+            Count::AtLeast(retries)
+        })
+    };
+    let counts = store.ask(&store.sql.operate.count_retries, binds, read);
+    Ok(counts.await?.pop().unwrap_or_default())
+}
+
 pub(super) async fn completed(store: &Inner) -> Result<u64> {
     let statement = &store.sql.operate.count_completed;
     let counts = store.ask(statement, Binds::default(), |row| row.try_get(0));

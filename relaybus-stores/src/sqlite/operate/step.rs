@@ -17,6 +17,7 @@ use crate::sqlite::args::{Binds, encode_id, integer, json_array};
 use crate::sqlite::connection::call::{Call, changes, first_row, run};
 use crate::sqlite::inner::Inner;
 use crate::sqlite::purge::Deletes;
+use crate::step_work::Work;
 
 /// What a change did.
 struct Changed {
@@ -24,12 +25,7 @@ struct Changed {
     has_more: bool,
 }
 
-/// Applies `instead` if it is given, and otherwise the step's own change.
-pub(super) async fn step(
-    store: &Inner,
-    step: &Step,
-    instead: Option<&SubscriptionChange>,
-) -> Result<Record> {
+pub(super) async fn step(store: &Inner, step: &Step, work: Work<'_>) -> Result<Record> {
     store.recheck_file()?;
     let sql = &store.sql.operate;
     let failed = |error| store.error("apply an admin action", error);
@@ -49,15 +45,25 @@ pub(super) async fn step(
         transaction.rollback().await?;
         return Ok(before);
     }
-    let changed = match instead {
-        None => change(store, &mut transaction, step, &mut deletes).await,
-        Some(SubscriptionChange::Deliver(handler, events)) => {
+    let changed = match work {
+        Work::Own => {
+            change(
+                store,
+                &mut transaction,
+                &step.change,
+                step.now,
+                &mut deletes,
+            )
+            .await
+        }
+        Work::Each(changes) => change_each(store, &mut transaction, changes).await,
+        Work::Subscription(SubscriptionChange::Deliver(handler, events)) => {
             deliver(store, &mut transaction, handler, events, step.now).await
         }
-        Some(SubscriptionChange::DiscardPending(deliveries)) => {
+        Work::Subscription(SubscriptionChange::DiscardPending(deliveries)) => {
             discard_pending(store, &mut transaction, deliveries).await
         }
-        Some(_) => return Err(unknown_change()),
+        Work::Subscription(_) => return Err(unknown_change()),
     };
     let changed = changed.map_err(failed)?;
     let binds = Binds::default()
@@ -73,16 +79,34 @@ pub(super) async fn step(
     Ok(after)
 }
 
+async fn change_each(
+    store: &Inner,
+    connection: &mut SqliteConnection,
+    changes: &[(Change, Timestamp)],
+) -> sqlx::Result<Changed> {
+    let mut hits: u64 = 0;
+    for (one, at) in changes {
+        hits += change(store, connection, one, *at, &mut Deletes::default())
+            .await?
+            .hits;
+    }
+    Ok(Changed {
+        hits,
+        has_more: false,
+    })
+}
+
 async fn change(
     store: &Inner,
     connection: &mut SqliteConnection,
-    step: &Step,
+    change: &Change,
+    now: Timestamp,
     deletes: &mut Deletes,
 ) -> sqlx::Result<Changed> {
-    let (sql, now) = (&store.sql.operate, step.now);
-    parked::release(store, connection, &step.change).await?;
+    let sql = &store.sql.operate;
+    parked::release(store, connection, change).await?;
     // A text, and the places of those of its statements whose rows are the hits.
-    let (statement, binds, telling) = match &step.change {
+    let (statement, binds, telling) = match change {
         Change::Requeue(dead) => {
             let rows = dead.iter().map(|(dead, due_at)| (dead, *due_at));
             (&sql.requeue_dead, dead_binds(rows), 1..2)

@@ -20,6 +20,7 @@ use crate::sqlite::args::{Binds, JsonText, integer, json_array};
 use crate::sqlite::connection::call::{first_row, rows};
 use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
+use crate::step_work::Work;
 
 const CHANGING: &str = "change the subscriptions";
 /// The beginning of a subscription's name in `meta`. An event type has no spaces.
@@ -112,7 +113,7 @@ impl SubscriptionStore for Inner {
         own: &'a Step,
         change: &'a SubscriptionChange,
     ) -> Answer<'a, Record> {
-        Box::pin(step(self, own, Some(change)))
+        Box::pin(step(self, own, Work::Subscription(change)))
     }
 }
 

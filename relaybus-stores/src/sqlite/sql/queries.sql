@@ -124,6 +124,12 @@ counted AS MATERIALIZED (SELECT handler,
 SELECT handler, due, later, processing, dead, oldest, behind ->> 0 AS followers, behind ->> 1 AS later_followers, behind ->> 2 AS oldest_follower
 FROM counted;
 
+-- name: count_retries
+-- The retries, and the deliveries that were read to find them.
+-- binds: handler after most
+SELECT count(*) FILTER (WHERE attempts > 0), count(*) FROM (SELECT attempts FROM {ready} d
+  WHERE handler = :handler AND due_at > :after AND session IS NULL AND {>is_no_marker} LIMIT :most + 0);
+
 -- name: count_completed
 SELECT count(*) FROM {completed_deliveries};
 

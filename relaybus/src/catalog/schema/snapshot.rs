@@ -71,6 +71,7 @@ impl CatalogSnapshot {
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if the text is not a valid catalog snapshot.
     pub fn parse(text: &str) -> Result<Self> {
+        let text: &str = text.trim_start_matches('\u{feff}');
         if text.lines().any(|line| line.starts_with("<<<<<<<")) {
             return Err(not_a_snapshot("it contains merge conflict markers"));
         }

@@ -120,6 +120,10 @@ fn a_snapshot_says_both_sides_once_and_comes_back_from_its_text() {
     let again = CatalogSnapshot::parse(&text).unwrap();
     assert_eq!(again, snapshot);
     assert_eq!(again.to_text(), text);
+    assert_eq!(
+        CatalogSnapshot::parse(&format!("\u{feff}{text}")).unwrap(),
+        snapshot
+    );
     assert!(again.compare(&snapshot).changes.is_empty());
 }
 

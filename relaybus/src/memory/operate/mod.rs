@@ -19,9 +19,9 @@ use crate::error::Result;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::store::operate::{
-    AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, EventSearch,
-    Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind, Session, Step,
-    StoredEvent,
+    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery,
+    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
+    Session, Step, StoredEvent,
 };
 
 impl AdminStore for MemoryStore {
@@ -106,11 +106,15 @@ impl AdminStore for MemoryStore {
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        Box::pin(async move {
-            let record = self.shared.lock().step(step, None);
-            self.shared.watchers.wake();
-            Ok(record)
-        })
+        self.make_step(step, None)
+    }
+
+    fn step_each<'a>(
+        &'a self,
+        step: &'a Step,
+        changes: &'a [(Change, Timestamp)],
+    ) -> Answer<'a, Record> {
+        self.make_step(step, Some(changes))
     }
 
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
@@ -171,6 +175,27 @@ impl AdminStore for MemoryStore {
 }
 
 impl MemoryStore {
+    fn make_step<'a>(
+        &'a self,
+        step: &'a Step,
+        each: Option<&'a [(Change, Timestamp)]>,
+    ) -> Answer<'a, Record> {
+        Box::pin(async move {
+            let record: Record = self.shared.lock().step(step, |state| match each {
+                Some(changes) => (
+                    changes
+                        .iter()
+                        .map(|(change, at)| state.change(change, *at).0)
+                        .sum(),
+                    false,
+                ),
+                None => state.change(&step.change, step.now),
+            });
+            self.shared.watchers.wake();
+            Ok(record)
+        })
+    }
+
     pub(super) fn answer<'a, T>(
         &'a self,
         ask: impl FnOnce(&mut State) -> Result<T> + Send + 'a,

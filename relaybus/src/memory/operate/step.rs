@@ -12,11 +12,11 @@ use crate::store::{DeliveryId, DeliveryStatus};
 type Hit = Option<()>;
 
 impl State {
-    /// Applies `instead` if it is given, and otherwise the step's own change.
+    /// Unless the step must be skipped, calls `apply`, which returns the hits and whether there is more to do.
     pub(in crate::memory) fn step(
         &mut self,
         step: &Step,
-        instead: Option<&SubscriptionChange>,
+        apply: impl FnOnce(&mut Self) -> (u64, bool),
     ) -> Record {
         let mut record = self.records.remove(&step.plan).unwrap_or_else(|| Record {
             number: self.records.len() as u64 + 1,
@@ -26,10 +26,7 @@ impl State {
             is_finished: false,
         });
         if !record.is_finished && record.steps == step.steps_before {
-            let (hits, has_more) = match instead {
-                Some(change) => (self.change_for_subscription(change, step.now), false),
-                None => self.change(&step.change, step.now),
-            };
+            let (hits, has_more) = apply(self);
             record.count += hits;
             record.steps = record.steps.saturating_add(1);
             record.body.clone_from(&step.body);
@@ -40,7 +37,7 @@ impl State {
     }
 
     /// Returns the hits, and whether there is more to do.
-    fn change(&mut self, change: &Change, now: Timestamp) -> (u64, bool) {
+    pub(super) fn change(&mut self, change: &Change, now: Timestamp) -> (u64, bool) {
         let hit = match change {
             Change::Requeue(dead) => {
                 let hits = dead.iter().filter_map(|(seen, at)| self.revive(seen, *at));
@@ -75,7 +72,11 @@ impl State {
         (u64::from(hit.is_some()), false)
     }
 
-    fn change_for_subscription(&mut self, change: &SubscriptionChange, now: Timestamp) -> u64 {
+    pub(in crate::memory) fn change_for_subscription(
+        &mut self,
+        change: &SubscriptionChange,
+        now: Timestamp,
+    ) -> u64 {
         let hits = match change {
             SubscriptionChange::Deliver(handler, events) => events
                 .iter()

@@ -36,10 +36,12 @@ pub use reports::{Existing, Report, ReportKind};
 pub use step::{Change, Record, Step};
 
 use std::ops::Range;
+use std::time::Duration;
 
 pub use futures_util::future::BoxFuture;
 
 use super::pauses::RateLimit;
+use super::{DeliveryStatus, MAX_PAGE};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::EventId;
@@ -60,6 +62,35 @@ pub trait AdminStore: Send + Sync {
 
     /// Returns the delivery counts of every handler that has unfinished or dead-lettered deliveries, in any order.
     fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>>;
+
+    /// Counts the pending deliveries of `handler` that have at least one counted attempt and are due after `after`.
+    /// A store need not have an index for this. It may stop after reading [`Counting::limit`] deliveries, and then
+    /// returns a lower bound. It may omit deliveries that wait for an earlier one with the same key.
+    ///
+    /// The default reads [`Listing::Unfinished`].
+    fn count_retries<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Timestamp,
+        counting: Counting,
+    ) -> Answer<'a, Count> {
+        Box::pin(async move {
+            let listing = Listing::Unfinished(handler.clone());
+            let is_retry = |one: &&Delivery| {
+                one.status == DeliveryStatus::Pending && one.attempts > 0 && one.due_at > after
+            };
+            let (mut read, mut retries, mut cursor): (u64, u64, Option<String>) = (0, 0, None);
+            while read < counting.limit() {
+                let page: Page<Delivery> = self.page(&listing, cursor.as_deref(), MAX_PAGE).await?;
+                retries += page.items.iter().filter(is_retry).count() as u64;
+                if page.next.is_none() {
+                    return Ok(Count::Exact(retries));
+                }
+                (read, cursor) = (read + MAX_PAGE as u64, page.next);
+            }
+            Ok(Count::AtLeast(retries))
+        })
+    }
 
     /// Returns a page of up to `limit` deliveries. `after` is `None` for the first page, or the [`Page::next`] cursor
     /// of the previous page. An invalid cursor fails with `RELAYBUS_CONFIGURATION`.
@@ -141,6 +172,29 @@ pub trait AdminStore: Send + Sync {
     /// Applies one step of an admin action, such as a requeue, and updates the action's audit log entry in the same
     /// transaction. Then wakes the workers, as publishing an event does. Returns the updated entry.
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record>;
+
+    /// Does the same as [`step`](Self::step), but applies `changes` instead of the step's own change. Each is a
+    /// [`Change::RunNow`] or a [`Change::GiveUp`], with the time to use instead of [`Step::now`]. A time in the future
+    /// makes a delivery due then, unless it is due earlier.
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
+    fn step_each<'a>(
+        &'a self,
+        step: &'a Step,
+        changes: &'a [(Change, Timestamp)],
+    ) -> Answer<'a, Record> {
+        let _ = (step, changes);
+        Box::pin(std::future::ready(Err(Error::configuration(
+            "the store cannot change many retries at once: implement `AdminStore::step_each` for it",
+        ))))
+    }
+
+    /// Returns how long after it was stored a completed event may be kept by a purge, because the store has not
+    /// recorded when the event was completed. The default is zero.
+    fn purge_slack(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// Returns up to `limit` audit log entries whose number is below `before`, newest first.
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>>;

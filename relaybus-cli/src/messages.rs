@@ -1,0 +1,57 @@
+//! Prints usage errors and failures, without the passwords that the arguments contain.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ContextValue};
+use relaybus::admin::HIDDEN;
+use relaybus::admin::words::without_passwords;
+
+/// Names that people try, and the commands that they mean. clap suggests only similar names of the same level.
+const OTHER_NAMES: [(&[&str], &str); 6] = [
+    (&["requeue", "replay", "redrive"], "dead requeue"),
+    (&["discard", "delete"], "dead discard"),
+    (&["save", "export"], "dead save"),
+    (&["retry"], "run-now"),
+    (&["dlq", "errors"], "dead"),
+    (&["search"], "find"),
+];
+
+pub(crate) fn print_usage(mut usage: clap::Error, arguments: &[OsString]) {
+    if let Some(ContextValue::String(typed)) = usage.get(ContextKind::InvalidSubcommand)
+        && let Some((_, meant)) = OTHER_NAMES
+            .iter()
+            .find(|(names, _)| names.contains(&typed.as_str()))
+    {
+        usage.insert(
+            ContextKind::SuggestedSubcommand,
+            ContextValue::Strings(vec![(*meant).to_owned()]),
+        );
+    }
+    let text: String = usage.to_string();
+    match masked(&text, arguments) {
+        masked if usage.use_stderr() && masked != text => eprint!("{masked}"),
+        _ => drop(usage.print()),
+    }
+}
+
+/// Hides the passwords in `text`. Those of the arguments are found even if they contain characters that end a URL.
+pub(crate) fn masked(text: &str, arguments: &[OsString]) -> String {
+    let mut text: String = text.to_owned();
+    for argument in arguments.iter().filter_map(|argument| argument.to_str()) {
+        let login: Option<&str> = argument
+            .split_once("://")
+            .and_then(|(_, rest)| Some(rest.rsplit_once('@')?.0));
+        if let Some((user, _)) = login.and_then(|login| login.split_once(':')) {
+            text = text.replace(login.unwrap_or_default(), &format!("{user}:{HIDDEN}"));
+        }
+        for pair in argument.split([' ', '&', '?', ';']) {
+            if let Some((name, _)) = pair
+                .split_once('=')
+                .filter(|(name, _)| name.to_lowercase().ends_with("password"))
+            {
+                text = text.replace(pair, &format!("{name}={HIDDEN}"));
+            }
+        }
+    }
+    without_passwords(&text)
+}

@@ -1,0 +1,111 @@
+//! The lists and searches that may have to read far. They report their progress on standard error.
+
+use std::io::{Write, stderr};
+use std::time::Duration;
+
+use relaybus::admin::words::{number, time};
+use relaybus::admin::{Admin, Deliveries, Delivery, Found, Page};
+use relaybus::clock::{Clock, SystemClock};
+
+use super::output::Output;
+use super::tables::Tables;
+use super::views;
+use crate::outcome::Failure;
+
+/// The page size for commands that read all pages.
+const PAGE: usize = 500;
+/// The time between two lines of progress.
+const REPORT_EVERY: Duration = Duration::from_secs(2);
+/// A search without `--all` stops after this many events.
+const ENOUGH: usize = 20;
+
+/// Prints a full page, or all pages if there is no `limit`.
+pub(super) async fn list(
+    admin: &Admin,
+    mut query: Deliveries,
+    limit: Option<usize>,
+    tables: Tables,
+    out: &Output,
+) -> Result<(), Failure> {
+    let mut found: usize = 0;
+    let mut items: Vec<Delivery> = Vec::new();
+    loop {
+        let wanted: usize = limit.map_or(PAGE, |limit| limit.clamp(1, 2 * PAGE) - found);
+        let page: Page<Delivery> = admin
+            .deliveries_within(&query, wanted, REPORT_EVERY)
+            .await?;
+        let is_full: bool = page.items.len() >= wanted;
+        (found, query.after) = (found + page.items.len(), page.next);
+        match limit {
+            Some(_) => items.extend(page.items),
+            None if out.is_json => page
+                .items
+                .iter()
+                .try_for_each(|delivery| out.json(delivery))?,
+            None if !page.items.is_empty() || found == 0 && query.after.is_none() => {
+                out.text(&tables.deliveries(&page.items))?
+            }
+            None => {}
+        }
+        if query.after.is_none() || is_full && limit.is_some() || out.is_closed.get() {
+            break;
+        }
+        if !is_full {
+            drop(writeln!(
+                stderr(),
+                "Still searching: {} found so far",
+                number(found as u64)
+            ));
+        }
+    }
+    if limit.is_none() {
+        return Ok(());
+    }
+    let text = views::with_more(tables.deliveries(&items), query.after.as_deref());
+    out.show(
+        &Page {
+            items,
+            next: query.after,
+        },
+        text,
+    )
+}
+
+pub(super) async fn find(
+    admin: &Admin,
+    text: &str,
+    after: Option<&str>,
+    all: bool,
+    tables: Tables,
+    out: &Output,
+) -> Result<(), Failure> {
+    let (clock, mut found): (SystemClock, Found) =
+        (SystemClock::default(), admin.find(text, after).await?);
+    let mut report_at: Duration = clock.monotonic() + REPORT_EVERY;
+    let id: String = text
+        .rsplit('#')
+        .next()
+        .unwrap_or(text)
+        .trim()
+        .to_lowercase();
+    let has_id: bool = found
+        .events
+        .iter()
+        .any(|event| event.id.as_str().to_lowercase().starts_with(&id));
+    while found.next.is_some() && (all || !has_id && found.events.len() < ENOUGH) {
+        found.append(admin.find(text, found.next.as_deref()).await?);
+        if let Some(at) = found
+            .searched_back_to
+            .filter(|_| clock.monotonic() >= report_at)
+        {
+            let (searched, matches) = (number(found.searched), found.events.len());
+            drop(writeln!(
+                stderr(),
+                "Searched {searched} events, back to {}: {matches} found so far",
+                time(at, tables.now)
+            ));
+            report_at = clock.monotonic() + REPORT_EVERY;
+        }
+    }
+    out.show(&found, views::found(&found, text, tables))
+}

@@ -1,0 +1,88 @@
+//! The forms that act on many dead letters or retries of one handler at once.
+
+use maud::{Markup, html};
+use relaybus::admin::{Action, DeadLetters, Deliveries, DeliveryStatus, Retries};
+use relaybus::clock::Timestamp;
+use relaybus::{Error, Result};
+
+use crate::request::{AuthorizedRequest, packed};
+use crate::view::parts::card;
+
+/// The card for the dead letters or retries that `query` lists. It is empty for other lists. Dead letters after `now`
+/// are left out, because nobody has seen them.
+pub(super) fn card_for(request: &AuthorizedRequest, query: &Deliveries, now: Timestamp) -> Markup {
+    let (Some(handler), true) = (query.handler.clone(), request.may_act()) else {
+        return html! {};
+    };
+    let own: Deliveries = query.clone();
+    let is_filtered: bool = own.error.is_some()
+        || own.message.is_some()
+        || own.key.is_some()
+        || own.event_type.is_some()
+        || own.since.is_some()
+        || own.until.is_some();
+    let which: &str = if is_filtered { "matching " } else { "" };
+    let (title, gentle, drastic) = if query.retrying {
+        let title: String = format!("All {which}retries of {handler}");
+        let mut all = Retries::of(handler);
+        (all.error, all.message, all.key, all.event_type) =
+            (own.error, own.message, own.key, own.event_type);
+        (all.since, all.until) = (own.since, own.until);
+        (
+            title,
+            Action::run_retries(all.clone()),
+            Action::give_up_retries(all),
+        )
+    } else if query.status == Some(DeliveryStatus::Dead) {
+        let title: String = format!("All {which}dead letters of {handler}");
+        let mut all = DeadLetters::of(handler);
+        (all.error, all.message, all.key, all.event_type) =
+            (own.error, own.message, own.key, own.event_type);
+        (all.since, all.until) = (own.since, own.until);
+        let selection: DeadLetters = all.until(now);
+        (
+            title,
+            Action::requeue(selection.clone()),
+            Action::Discard { selection },
+        )
+    } else {
+        return html! {};
+    };
+    let form = html! {
+        form.body.row.bulk id="bulk" action=(request.to("/plan")) {
+            @if query.message.is_none() { label.field { "Only errors that contain" input name="message" size="16"; } }
+            label.field { "Only the first" input name="first" size="4" inputmode="numeric" placeholder="all"; }
+            label.field { "Spread over" input name="spread" size="6" placeholder="10 min"; }
+            button.btn.main name="action" value=(packed(&gentle)) { (gentle.verb()) " all…" }
+            button.btn.danger name="action" value=(packed(&drastic)) { (drastic.verb()) " all…" }
+        }
+    };
+    card(&title, html! {}, form)
+}
+
+/// Applies the fields of these forms to an action.
+pub(super) fn narrow(request: &AuthorizedRequest, mut action: Action) -> Result<Action> {
+    if let Some(text) = request.text("message") {
+        match &mut action {
+            Action::Requeue { selection, .. } | Action::Discard { selection } => {
+                selection.message = Some(text.to_owned())
+            }
+            Action::RunRetries { selection, .. } | Action::GiveUpRetries { selection, .. } => {
+                selection.message = Some(text.to_owned())
+            }
+            _ => {}
+        }
+    }
+    let (first, spread) = (request.value::<u64>("first")?, request.duration("spread")?);
+    // An ignored limit would widen the action.
+    if (first.is_some() || spread.is_some())
+        && !matches!(action, Action::Requeue { .. } | Action::RunRetries { .. })
+    {
+        return Err(Error::configuration(format!(
+            "“{}” cannot be limited to the first deliveries or spread over time: go back and clear these fields",
+            action.verb()
+        )));
+    }
+    let action: Action = first.into_iter().fold(action, Action::first);
+    Ok(spread.into_iter().fold(action, Action::spread))
+}

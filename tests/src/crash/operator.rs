@@ -1,0 +1,241 @@
+//! An operator who requeues, pauses, runs and gives up retries, and purges while processes are harmed.
+//!
+//! The operator works on events of its own, so that the verdict on all others stays strict. It stores them with a
+//! date 40 days ago, and purges what is older than 30 days. A purge that overlooks a pending or dead delivery thus
+//! loses an event. Some of its actions are cut off and continued later. **Each chore has its effect exactly once.**
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use relaybus::admin::{Action, Actor, Admin, DeadLetters, HandlerId, PauseTarget, Retries};
+use relaybus::clock::{Clock, SystemClock, Timestamp};
+use relaybus::{BoxError, RelayBus, Result};
+
+use super::Base;
+use super::chaos::{builder_with_world, observer};
+use super::events::{Chore, Litter};
+use super::evidence::Evidence;
+
+pub(super) const CHORE: &str = "crash.chore.v1";
+pub(super) const LITTER: &str = "crash.litter.v1";
+/// The beginning of the name of a chore's effect.
+pub(super) const EFFECT: &str = "chore/";
+const HANDLER: HandlerId = HandlerId::from_static("chore");
+const DAY: Duration = Duration::from_secs(86_400);
+const BETWEEN_ACTIONS: Duration = Duration::from_millis(100);
+
+/// What the operator has done.
+#[derive(Debug, Default)]
+pub(super) struct Deeds {
+    /// The chores whose publishing was answered.
+    answered: Vec<String>,
+    /// The changed rows of each kind of action, from the audit log.
+    pub(super) changed: BTreeMap<&'static str, u64>,
+}
+
+pub(super) struct Operator {
+    must_finish: Arc<AtomicBool>,
+    thread: JoinHandle<Result<Deeds, BoxError>>,
+}
+
+impl Operator {
+    pub(super) fn start<B: Base>(folder: &Path, seed: u64) -> Self {
+        let (folder, must_finish): (PathBuf, Arc<AtomicBool>) = (folder.into(), Arc::default());
+        let flag: Arc<AtomicBool> = must_finish.clone();
+        let thread = std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
+            runtime.block_on(Box::pin(work::<B>(&folder, seed, &flag)))
+        });
+        Self {
+            must_finish,
+            thread,
+        }
+    }
+
+    /// Makes it stop publishing and mend what is left. Returns whether it has done so.
+    pub(super) fn finish(&self) -> bool {
+        self.must_finish.store(true, Ordering::SeqCst);
+        self.thread.is_finished()
+    }
+
+    pub(super) fn deeds(self) -> Result<Deeds, BoxError> {
+        if !self.thread.is_finished() {
+            return Err("the operator could not finish its chores".into());
+        }
+        self.thread.join().map_err(|_| "the operator panicked")?
+    }
+}
+
+struct LongAgo(SystemClock);
+
+impl Clock for LongAgo {
+    fn now(&self) -> Timestamp {
+        self.0.now().before(40 * DAY)
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.monotonic()
+    }
+}
+
+async fn work<B: Base>(
+    folder: &Path,
+    seed: u64,
+    must_finish: &AtomicBool,
+) -> Result<Deeds, BoxError> {
+    let open = async || -> Result<[RelayBus<B>; 2], BoxError> {
+        let past = builder_with_world::<B>(folder, seed)
+            .await?
+            .clock(LongAgo(SystemClock::default()));
+        Ok([observer::<B>(folder, seed).await?, past.build()?])
+    };
+    let [present, past] = loop {
+        match open().await {
+            Err(_) if !must_finish.load(Ordering::SeqCst) => {
+                tokio::time::sleep(BETWEEN_ACTIONS).await
+            }
+            Err(_) => break open().await?,
+            Ok(buses) => break buses,
+        }
+    };
+    let (admin, mut rng, mut deeds) = (
+        present.admin(),
+        fastrand::Rng::with_seed(!seed),
+        Deeds::default(),
+    );
+    // The server restarts and stopped processes hold locks, so errors are expected until the end.
+    for number in (0_u32..).take_while(|_| !must_finish.load(Ordering::SeqCst)) {
+        let (name, key) = (
+            number.to_string(),
+            rng.bool().then(|| format!("chore-{}", rng.u32(..4))),
+        );
+        if past
+            .publish_detached(Chore {
+                name: name.clone(),
+                key,
+            })
+            .await
+            .is_ok()
+        {
+            deeds.answered.push(name.clone());
+        }
+        drop(past.publish_detached(Litter { name }).await);
+        let patience = Duration::from_millis(if rng.u32(..4) == 0 {
+            rng.u64(..30)
+        } else {
+            60_000
+        });
+        drop(tokio::time::timeout(patience, act(&admin, any_action(&mut rng))).await);
+        tokio::time::sleep(BETWEEN_ACTIONS).await;
+    }
+    while !mend(&admin).await.unwrap_or(false) {
+        tokio::time::sleep(BETWEEN_ACTIONS).await;
+    }
+    for record in admin.actions(None, 1_000).await? {
+        *deeds.changed.entry(record.action.verb()).or_default() += record.count;
+    }
+    past.store().close().await?;
+    present.store().close().await?;
+    Ok(deeds)
+}
+
+fn whole_handler() -> PauseTarget {
+    PauseTarget {
+        handler: HANDLER,
+        key: None,
+    }
+}
+
+fn purge() -> Action {
+    Action::Purge {
+        completed: Some(30 * DAY),
+        dead: None,
+    }
+}
+
+fn any_action(rng: &mut fastrand::Rng) -> Action {
+    let spread = Duration::from_millis(rng.u64(..200));
+    match rng.u32(..10) {
+        0 => Action::Pause(whole_handler()),
+        1..3 => Action::Resume(whole_handler()),
+        3..5 => Action::requeue(DeadLetters::of(HANDLER)).spread(spread),
+        5..7 => Action::run_retries(Retries::of(HANDLER)).spread(spread),
+        7 => Action::give_up_retries(Retries::of(HANDLER)),
+        _ => purge(),
+    }
+}
+
+async fn act(admin: &Admin, action: Action) -> Result {
+    let plan = admin.plan(action).await?;
+    if !plan.count.is_some_and(|count| count.is_zero()) {
+        admin
+            .act(plan, &Actor::new("operator"), "crash test")
+            .await?;
+    }
+    Ok(())
+}
+
+/// One round of repairs. Returns whether nothing is left.
+async fn mend(admin: &Admin) -> Result<bool> {
+    for record in admin
+        .actions(None, 1_000)
+        .await?
+        .iter()
+        .filter(|record| !record.is_finished)
+    {
+        admin
+            .continue_action(record.number, &Actor::new("colleague"))
+            .await?;
+    }
+    act(admin, Action::Resume(whole_handler())).await?;
+    act(admin, Action::requeue(DeadLetters::of(HANDLER))).await?;
+    act(admin, Action::run_retries(Retries::of(HANDLER))).await?;
+    // A delivery that failed by a clock that has since been set back looks as if it had failed after the plan.
+    let mut query = relaybus::admin::Deliveries::default();
+    query.handler = Some(HANDLER);
+    let unfinished = admin.deliveries(&query, 20).await?.items;
+    for delivery in &unfinished {
+        act(
+            admin,
+            Action::RunNow {
+                delivery: delivery.id.clone(),
+            },
+        )
+        .await?;
+    }
+    let is_done: bool =
+        unfinished.is_empty() && admin.errors(Some(&HANDLER), 0..1).await?.kinds.is_empty();
+    if is_done {
+        act(admin, purge()).await?;
+    }
+    Ok(is_done && admin.deliveries(&query, 1).await?.items.is_empty())
+}
+
+/// The faults that concern the operator's events.
+pub(super) fn judge(deeds: &Deeds, evidence: &Evidence) -> Vec<String> {
+    let mut effects: BTreeMap<&str, usize> = deeds
+        .answered
+        .iter()
+        .map(|name| (name.as_str(), 0))
+        .collect();
+    for name in &evidence.chore_effects {
+        *effects.entry(name.trim_start_matches(EFFECT)).or_default() += 1;
+    }
+    let wrong = effects.into_iter().filter(|(_, count)| *count != 1);
+    let mut faults: Vec<String> = wrong
+        .map(|(name, count)| format!("chore {name} had {count} effects, expected one"))
+        .collect();
+    if evidence.litter > 0 {
+        faults.push(format!(
+            "the last purge left {} old events without handlers",
+            evidence.litter
+        ));
+    }
+    faults
+}
