@@ -128,7 +128,13 @@ async fn act(
     out: &Output,
 ) -> Result<Outcome, Failure> {
     for handler in action.handlers() {
-        admin.require_known(handler).await?;
+        if let Err(unknown) = admin.require_known(handler).await {
+            // Scripts read the plan of a dry run, so it is printed before the error.
+            if consent.dry_run && out.is_json {
+                out.json(&admin.plan(action).await?)?;
+            }
+            return Err(unknown.into());
+        }
     }
     let plan = admin.plan(action).await?;
     let mut text = views::plan(&plan);

@@ -6,9 +6,9 @@ use relaybus::admin::words::printable;
 use relaybus::admin::{
     Action, Admin, DeadLetters, Deliveries, DeliveryStatus, HandlerId, Overview, Why,
 };
-use relaybus::clock::{Clock, SystemClock};
+use relaybus::clock::{Clock, SystemClock, Timestamp};
 
-use super::arguments::{DeadListing, Paging, Question, Status};
+use super::arguments::{DeadListing, Filter, Paging, Question, Status};
 use super::output::Output;
 use super::subscriptions::{self, SubscriptionView};
 use super::tables::Tables;
@@ -22,22 +22,7 @@ pub(super) async fn ask(
     out: &Output,
 ) -> Result<Outcome, Failure> {
     let tables = tables(admin, out).await?;
-    if let Question::Handlers { id: Some(handler) }
-    | Question::Subscriptions {
-        handler: Some(handler),
-    }
-    | Question::Keys(Paging {
-        handler: Some(handler),
-        ..
-    })
-    | Question::List {
-        paging: Paging {
-            handler: Some(handler),
-            ..
-        },
-        ..
-    } = &question
-    {
+    if let Some(handler) = handler_of(&question) {
         admin.require_known(handler).await?;
     }
     match question {
@@ -83,14 +68,7 @@ pub(super) async fn ask(
             status,
             all,
         } => {
-            let mut query: Deliveries = selection::query(filter, tables.now)?;
-            (query.handler, query.after) = (paging.handler, paging.after);
-            query.retrying = matches!(status, Some(Status::Retrying));
-            query.status = status.map(|status| match status {
-                Status::Pending | Status::Retrying => DeliveryStatus::Pending,
-                Status::Processing => DeliveryStatus::Processing,
-                Status::Dead => DeliveryStatus::Dead,
-            });
+            let query: Deliveries = query(&paging, filter, status, tables.now)?;
             scans::list(admin, query, (!all).then_some(paging.limit), tables, out).await?;
         }
         Question::Show(named) => {
@@ -115,6 +93,33 @@ pub(super) async fn ask(
         }
     }
     Ok(Outcome::Clean)
+}
+
+fn handler_of(question: &Question) -> Option<&HandlerId> {
+    match question {
+        Question::Handlers { id: handler } | Question::Subscriptions { handler } => {
+            handler.as_ref()
+        }
+        Question::Keys(paging) | Question::List { paging, .. } => paging.handler.as_ref(),
+        _ => None,
+    }
+}
+
+fn query(
+    paging: &Paging,
+    filter: Filter,
+    status: Option<Status>,
+    now: Timestamp,
+) -> relaybus::Result<Deliveries> {
+    let mut query: Deliveries = selection::query(filter, now)?;
+    (query.handler, query.after) = (paging.handler.clone(), paging.after.clone());
+    query.retrying = matches!(status, Some(Status::Retrying));
+    query.status = status.map(|status| match status {
+        Status::Pending | Status::Retrying => DeliveryStatus::Pending,
+        Status::Processing => DeliveryStatus::Processing,
+        Status::Dead => DeliveryStatus::Dead,
+    });
+    Ok(query)
 }
 
 async fn tables(admin: &Admin, out: &Output) -> Result<Tables, Failure> {

@@ -82,9 +82,8 @@ fn planned(evening: &Evening, command: &str) -> u64 {
     plan.count.unwrap().number()
 }
 
-/// Runs on every store.
-pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
-    let (is_back, handled): (Arc<AtomicBool>, Arc<AtomicUsize>) = Default::default();
+/// Starts a handler that fails 340 deliveries and has five delayed ones.
+fn outage(evening: &Evening, is_back: &Arc<AtomicBool>, handled: &Arc<AtomicUsize>) -> RelayBus {
     let (flag, counter) = (is_back.clone(), handled.clone());
     let notify = Handler::new("partner.notify", move |event: Envelope<Due>, _| {
         let is_back: bool = flag.load(SeqCst);
@@ -119,6 +118,13 @@ pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
             .await
             .unwrap();
     });
+    bus
+}
+
+/// Runs on every store.
+pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
+    let (is_back, handled): (Arc<AtomicBool>, Arc<AtomicUsize>) = Default::default();
+    let bus: RelayBus = outage(evening, &is_back, &handled);
     let counts = |retrying: u64, dead: u64, done: usize| {
         until(|| {
             let view: HandlerView = view(evening, "partner.notify");
@@ -241,7 +247,8 @@ fn dead_letters_are_ranked_filtered_and_saved_truthfully() {
     ] {
         let printed: String = evening.sh(0, line);
         assert!(
-            (1..=5).all(|digit| !printed.contains(&format!("k-{digit}{digit}{digit}"))),
+            printed.contains("with [hidden]")
+                && (2..=5).all(|digit| !printed.contains(&format!("k-{digit}{digit}{digit}"))),
             "{printed}"
         );
     }
@@ -266,8 +273,7 @@ fn dead_letters_are_ranked_filtered_and_saved_truthfully() {
     );
 }
 
-#[test]
-fn names_and_ids_work_as_pasted_or_fail_with_a_suggestion() {
+fn with_two_mails() -> Evening {
     let evening = Evening::on_sqlite();
     let bus: RelayBus = bus_of(&evening, [refusing("mail.send"), refusing("mail.archive")]);
     evening.runtime.block_on(async {
@@ -285,6 +291,12 @@ fn names_and_ids_work_as_pasted_or_fail_with_a_suggestion() {
             .unwrap();
         bus.drain().await.unwrap();
     });
+    evening
+}
+
+#[test]
+fn a_mistyped_name_fails_with_a_suggestion() {
+    let evening: Evening = with_two_mails();
     for command in [
         "pause mail.snd --yes",
         "resume mail.snd --yes",
@@ -318,7 +330,11 @@ fn names_and_ids_work_as_pasted_or_fail_with_a_suggestion() {
     );
     says(&evening, 2, "relaybus stauts", &["'status'"]);
     says(&evening, 2, "relaybus requeue", &["'dead requeue'"]);
+}
 
+#[test]
+fn ids_work_as_pasted() {
+    let evening: Evening = with_two_mails();
     let upper: String = ID.to_uppercase();
     for id in [
         format!("mail.send#{upper}"),

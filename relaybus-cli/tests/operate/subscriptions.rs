@@ -104,7 +104,10 @@ fn a_handler_with_only_a_subscription_is_shown_and_handed_over_like_any_other() 
         names
     };
     assert_eq!(fields("legacy.export"), fields("crm.sync"));
-    let printed: String = evening.sh(0, "relaybus hand-over legacy.export new.export --yes");
+    let printed: String = evening.sh(
+        0,
+        "relaybus hand-over legacy.export new.export --allow-unknown-handler --yes",
+    );
     assert!(printed.contains("1 subscription removed"), "{printed}");
     evening.sh(2, "relaybus handlers legacy.export");
 }

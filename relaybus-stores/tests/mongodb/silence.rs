@@ -255,18 +255,7 @@ async fn after_a_kill_the_open_transaction_is_aborted_for_a_user_with_read_write
         "--setParameter=transactionLifetimeLimitSeconds=600",
     ];
     let server = Mongodb::replica_set_with(1, &arguments).unwrap();
-    let admin = mongodb::Client::with_uri_str(server.url())
-        .await
-        .unwrap()
-        .database("admin");
-    // Without a login, the server lets only an administrator be created.
-    admin
-        .run_command(doc! { "createUser": "root", "pwd": "secret", "roles": ["root"] })
-        .await
-        .unwrap();
-    let root = mongodb::Client::with_uri_str(server.url().replace("://", "://root:secret@"));
-    let admin = root.await.unwrap().database("admin");
-    admin.run_command(doc! { "createUser": "shop", "pwd": "secret", "roles": [{ "role": "readWrite", "db": "shop" }] }).await.unwrap();
+    create_user(&server).await;
     let url: String = format!(
         "{}&tls=true&tlsCAFile={authority}",
         server.url().replace("://", "://shop:secret@")
@@ -385,4 +374,20 @@ async fn neither_an_election_nor_a_slow_shutdown_causes_a_takeover() {
     stopped.unwrap();
     assert_eq!((after, *starts.borrow()), (before, 2));
     other.stop().await.unwrap();
+}
+
+/// Creates the user `shop`, who may only read and write the database `shop`.
+async fn create_user(server: &Mongodb) {
+    let admin = mongodb::Client::with_uri_str(server.url())
+        .await
+        .unwrap()
+        .database("admin");
+    // Without a login, the server lets only an administrator be created.
+    admin
+        .run_command(doc! { "createUser": "root", "pwd": "secret", "roles": ["root"] })
+        .await
+        .unwrap();
+    let root = mongodb::Client::with_uri_str(server.url().replace("://", "://root:secret@"));
+    let admin = root.await.unwrap().database("admin");
+    admin.run_command(doc! { "createUser": "shop", "pwd": "secret", "roles": [{ "role": "readWrite", "db": "shop" }] }).await.unwrap();
 }

@@ -131,7 +131,6 @@ async fn a_limit_is_never_dropped_from_a_discard() {
             .await
             .contains("0 dead letters of mail")
     );
-    assert!(page(router, "/handlers").await.contains("has dead letters"));
 }
 
 #[tokio::test]
@@ -195,5 +194,6 @@ async fn retries_are_a_problem_until_they_are_given_up() {
         ],
         [0, 7]
     );
+    assert!(page(router, "/handlers").await.contains("has dead letters"));
     bus.stop().await.unwrap();
 }

@@ -106,15 +106,9 @@ impl Admin {
         if event.is_some() && (delivery.is_none() || !gone.is_empty()) {
             actions = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
         }
-        let was_touched = |handler: &&HandlerId| {
-            event.iter().any(|event| {
-                actions
-                    .iter()
-                    .any(|record| may_have_removed(record, handler, event))
-            })
-        };
-        let possibly_removed: Vec<HandlerId> =
-            gone.into_iter().filter(was_touched).cloned().collect();
+        let possibly_removed: Vec<HandlerId> = event
+            .as_ref()
+            .map_or_else(Vec::new, |event| removed(&gone, event, &actions));
         let (why, behind) = match (&event, &delivery) {
             (None, _) => (Why::Unknown, Count::default()),
             (Some(event), None) => (why_absent(id.handler(), event, actions), Count::default()),
@@ -223,6 +217,15 @@ fn why_absent(handler: &HandlerId, event: &StoredEvent, mut actions: Vec<ActionR
         return Why::NotAddressed;
     }
     Why::Done { actions }
+}
+
+fn removed(gone: &[&HandlerId], event: &StoredEvent, actions: &[ActionRecord]) -> Vec<HandlerId> {
+    let was_touched = |handler: &&HandlerId| {
+        actions
+            .iter()
+            .any(|record| may_have_removed(record, handler, event))
+    };
+    gone.iter().copied().filter(was_touched).cloned().collect()
 }
 
 fn may_have_removed(record: &ActionRecord, handler: &HandlerId, event: &StoredEvent) -> bool {

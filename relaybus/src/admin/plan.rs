@@ -112,13 +112,7 @@ impl Admin {
                 self.warn_of_standstill(&mut plan, &selection.handler)
                     .await?;
             }
-            Action::Discard { selection } => {
-                plan.deletes = self.plan_selection(&mut plan, selection, None).await?;
-                plan.warnings.push(
-                    "These dead letters will be deleted permanently and never handled".into(),
-                );
-                self.warn_of_released_keys(&mut plan, selection).await?;
-            }
+            Action::Discard { selection } => self.plan_discard(&mut plan, selection).await?,
             Action::RunRetries {
                 selection,
                 first,
@@ -162,6 +156,13 @@ impl Admin {
             }
         }
         Ok(plan)
+    }
+
+    async fn plan_discard(&self, plan: &mut Plan, selection: &DeadLetters) -> Result {
+        plan.deletes = self.plan_selection(plan, selection, None).await?;
+        plan.warnings
+            .push("These dead letters will be deleted permanently and never handled".into());
+        self.warn_of_released_keys(plan, selection).await
     }
 
     async fn plan_selection(

@@ -6,6 +6,7 @@
 use futures_util::FutureExt;
 use mongodb::bson::{RawDocument, doc, oid::ObjectId};
 use relaybus::Result;
+use relaybus::clock::Timestamp;
 use relaybus::store::operate::{Change, Record, Step};
 use relaybus::store::subscriptions::SubscriptionChange;
 use relaybus::store::{AfterCrash, StoreTransaction};
@@ -97,38 +98,21 @@ impl Inner {
         work: Work<'_>,
     ) -> Result<Done> {
         let now = step.now;
-        if let Work::Each(changes) = work {
-            let mut hits: usize = 0;
-            for (change, at) in changes {
-                hits += match change {
-                    Change::RunNow(delivery) => self.run_now(commands, delivery, *at).await?,
-                    Change::GiveUp(delivery, error) => {
-                        self.give_up(commands, delivery, error, *at).await?
-                    }
-                    _ => return Err(unknown_change()),
-                };
+        let only = |hits: usize| Done {
+            hits: hits as u64,
+            has_more: false,
+            purged_to: None,
+        };
+        match work {
+            Work::Own => {}
+            Work::Each(changes) => return self.change_each(commands, changes).await.map(only),
+            Work::Subscription(SubscriptionChange::Deliver(handler, events)) => {
+                return self.deliver(commands, handler, events, now).await.map(only);
             }
-            return Ok(Done {
-                hits: hits as u64,
-                has_more: false,
-                purged_to: None,
-            });
-        }
-        if let Work::Subscription(change) = work {
-            let hits = match change {
-                SubscriptionChange::Deliver(handler, events) => {
-                    self.deliver(commands, handler, events, now).await?
-                }
-                SubscriptionChange::DiscardPending(deliveries) => {
-                    self.discard_pending(commands, deliveries).await?
-                }
-                _ => return Err(unknown_change()),
-            };
-            return Ok(Done {
-                hits: hits as u64,
-                has_more: false,
-                purged_to: None,
-            });
+            Work::Subscription(SubscriptionChange::DiscardPending(deliveries)) => {
+                return self.discard_pending(commands, deliveries).await.map(only);
+            }
+            Work::Subscription(_) => return Err(unknown_change()),
         }
         let hits = match &step.change {
             Change::Requeue(letters) => self.revive(commands, letters, now).await?,
@@ -175,11 +159,25 @@ impl Inner {
                 });
             }
         };
-        Ok(Done {
-            hits: hits as u64,
-            has_more: false,
-            purged_to: None,
-        })
+        Ok(only(hits))
+    }
+
+    async fn change_each(
+        &self,
+        commands: &mut Commands<'_>,
+        changes: &[(Change, Timestamp)],
+    ) -> Result<usize> {
+        let mut hits: usize = 0;
+        for (change, at) in changes {
+            hits += match change {
+                Change::RunNow(delivery) => self.run_now(commands, delivery, *at).await?,
+                Change::GiveUp(delivery, error) => {
+                    self.give_up(commands, delivery, error, *at).await?
+                }
+                _ => return Err(unknown_change()),
+            };
+        }
+        Ok(hits)
     }
 
     /// A new one gets its number here.
