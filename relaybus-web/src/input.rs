@@ -97,7 +97,12 @@ impl Moment {
                 text.escape_debug()
             )));
         } else {
-            Base::Ago(duration(text.trim_end_matches("ago"))?)
+            let age = duration(text.trim_end_matches("ago"));
+            Base::Ago(age.map_err(|error| {
+                Error::configuration(format!(
+                    "{error}; or give a time, such as `14:00` or `2026-01-31 14:00`"
+                ))
+            })?)
         };
         Ok(Self { base, is_truncated })
     }

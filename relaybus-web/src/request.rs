@@ -168,7 +168,7 @@ impl AuthorizedRequest {
         query.status = if query.retrying {
             Some(DeliveryStatus::Pending)
         } else {
-            self.value("status")?
+            self.value("status").map_err(|_| Error::configuration("the parameter `status` is invalid: use `pending`, `retrying`, `processing` or `dead`"))?
         };
         query.error = self.value("error")?;
         query.message = self.text("message").map(str::to_owned);
@@ -177,6 +177,15 @@ impl AuthorizedRequest {
             .text("until")
             .map(|text| Moment::parse(text)?.end(now))
             .transpose()?;
+        if query
+            .since
+            .zip(query.until)
+            .is_some_and(|(since, until)| since > until)
+        {
+            return Err(Error::configuration(
+                "`since` is later than `until`, so nothing can match: swap them",
+            ));
+        }
         query.after = self.value("after")?;
         Ok(query)
     }

@@ -28,7 +28,7 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(site: Site) -> Router<S> 
         .route("/api/v1/plan", post(api::plan))
         .route("/api/v1/act", post(api::act))
         .route("/api/v1/{question}", get(api::question))
-        .route("/api/{*unknown}", any(StatusCode::NOT_FOUND));
+        .route("/api/v1/{question}/{*unknown}", any(StatusCode::NOT_FOUND));
     let mut router = api
         .route_layer(from_fn(api_errors::as_json))
         .route("/act", post(act))

@@ -150,7 +150,7 @@ pub(crate) enum Question {
         /// Continue from the cursor `next` in the JSON output of the previous search.
         #[arg(long)]
         after: Option<String>,
-        /// Search all events. By default, the search stops after 20 matches, or soon after it has found an event by id.
+        /// Search all events. By default, the search stops after 20 matches, or at the event whose id the text is.
         #[arg(long)]
         all: bool,
     },
@@ -225,7 +225,7 @@ pub(crate) struct DeadListing {
     #[arg(long)]
     pub(super) limit: Option<usize>,
     /// List the dead letters whose error contains this text, instead of the error groups.
-    #[arg(long, value_parser = message)]
+    #[arg(long, value_parser = message, conflicts_with = "limit")]
     pub(super) message: Option<String>,
 }
 

@@ -224,8 +224,7 @@ pub(super) async fn dead(admin: &Admin, listing: DeadListing, out: &Output) -> R
         let mut query = Deliveries::default();
         (query.handler, query.message, query.status) =
             (listing.handler, listing.message, Some(DeliveryStatus::Dead));
-        // This command has no `--after`, so it lists them all unless it has a limit.
-        return scans::list(admin, query, listing.limit, tables, out).await;
+        return scans::list(admin, query, None, tables, out).await;
     }
     let errors = admin.errors(listing.handler.as_ref(), 0..limit).await?;
     let mut text = tables.kinds(&errors.kinds);
@@ -248,22 +247,18 @@ pub(super) async fn dead(admin: &Admin, listing: DeadListing, out: &Output) -> R
             .as_ref()
             .map_or("", |error| &error.message);
         text.line("")
-            .line(format!("Latest error in group {}: {message}", kind.id))
-            .line("Requeue a few as a test, then the rest:")
+            .line(format!("Latest error in group {}: {message}", kind.id));
+        let mut others = kind.earlier.iter().filter_map(|one| one.error.as_ref());
+        if let Some(other) = others.find(|other| other.message != message) {
+            text.line(format!("Another one: {}", other.message))
+                .line("If their causes differ, select by text with `--message`.");
+        }
+        text.line("Requeue a few as a test, then the rest:")
             .toned(
                 Tone::Command,
                 format!("  {}", requeue.clone().first(10).command()),
             )
             .toned(Tone::Command, format!("  {}", requeue.command()));
-        if kind
-            .earlier
-            .iter()
-            .any(|one| one.error != kind.newest.error)
-        {
-            text.line(
-                "The errors in this group differ in their details: `--message` selects by text.",
-            );
-        }
         if errors
             .kinds
             .iter()

@@ -9,6 +9,7 @@ use relaybus::clock::{Clock, SystemClock};
 
 use super::output::Output;
 use super::tables::Tables;
+use super::text::Text;
 use super::views;
 use crate::outcome::Failure;
 
@@ -16,8 +17,6 @@ use crate::outcome::Failure;
 const PAGE: usize = 500;
 /// The time between two lines of progress.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
-/// A search without `--all` stops after this many events.
-const ENOUGH: usize = 20;
 
 /// Prints a full page, or all pages if there is no `limit`.
 pub(super) async fn list(
@@ -43,7 +42,7 @@ pub(super) async fn list(
                 .iter()
                 .try_for_each(|delivery| out.json(delivery))?,
             None if !page.items.is_empty() || found == 0 && query.after.is_none() => {
-                out.text(&tables.deliveries(&page.items))?
+                out.text(&table(&page.items, &query, tables))?
             }
             None => {}
         }
@@ -61,7 +60,7 @@ pub(super) async fn list(
     if limit.is_none() {
         return Ok(());
     }
-    let text = views::with_more(tables.deliveries(&items), query.after.as_deref());
+    let text: Text = views::with_more(table(&items, &query, tables), query.after.as_deref());
     out.show(
         &Page {
             items,
@@ -69,6 +68,15 @@ pub(super) async fn list(
         },
         text,
     )
+}
+
+fn table(deliveries: &[Delivery], query: &Deliveries, tables: Tables) -> Text {
+    if deliveries.is_empty() && query.status.is_none() && query.error.is_none() {
+        return Text::of(
+            "No unfinished deliveries match. To list dead letters, add `--status dead`.",
+        );
+    }
+    tables.deliveries(deliveries)
 }
 
 pub(super) async fn find(
@@ -82,30 +90,30 @@ pub(super) async fn find(
     let (clock, mut found): (SystemClock, Found) =
         (SystemClock::default(), admin.find(text, after).await?);
     let mut report_at: Duration = clock.monotonic() + REPORT_EVERY;
-    let id: String = text
-        .rsplit('#')
-        .next()
-        .unwrap_or(text)
-        .trim()
-        .to_lowercase();
-    let has_id: bool = found
-        .events
-        .iter()
-        .any(|event| event.id.as_str().to_lowercase().starts_with(&id));
-    while found.next.is_some() && (all || !has_id && found.events.len() < ENOUGH) {
-        found.append(admin.find(text, found.next.as_deref()).await?);
+    let print = |part: &Found| {
+        if out.is_json {
+            Ok(())
+        } else {
+            out.text(&views::matches(part, tables))
+        }
+    };
+    print(&found)?;
+    while (found.should_continue() || all && found.next.is_some()) && !out.is_closed.get() {
+        let later: Found = admin.find(text, found.next.as_deref()).await?;
+        print(&later)?;
+        found.append(later);
         if let Some(at) = found
             .searched_back_to
             .filter(|_| clock.monotonic() >= report_at)
         {
-            let (searched, matches) = (number(found.searched), found.events.len());
             drop(writeln!(
                 stderr(),
-                "Searched {searched} events, back to {}: {matches} found so far",
+                "Still searching: {} events read, back to {}",
+                number(found.searched),
                 time(at, tables.now)
             ));
             report_at = clock.monotonic() + REPORT_EVERY;
         }
     }
-    out.show(&found, views::found(&found, text, tables))
+    out.show(&found, views::end_of_search(&found, text, tables))
 }

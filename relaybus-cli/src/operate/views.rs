@@ -62,11 +62,11 @@ fn rate_limit(limit: &RateLimit, now: Timestamp) -> String {
 
 pub(super) fn status(overview: &Overview, width: usize) -> Text {
     let mut text = Text::of(title(overview));
-    text.heading(if overview.needs.is_empty() {
-        "Nothing needs attention."
+    if overview.needs.is_empty() {
+        text.heading(&format!("{}.", overview.all_clear()));
     } else {
-        "NEEDS ATTENTION"
-    });
+        text.heading("NEEDS ATTENTION");
+    }
     let indent = overview
         .needs
         .iter()
@@ -291,7 +291,7 @@ pub(super) fn delivery(found: &Explanation) -> Text {
     text
 }
 
-pub(super) fn found(found: &Found, wanted: &str, tables: Tables) -> Text {
+pub(super) fn matches(found: &Found, tables: Tables) -> Text {
     let mut text = Text::default();
     for handler in &found.handlers {
         text.toned(
@@ -321,11 +321,16 @@ pub(super) fn found(found: &Found, wanted: &str, tables: Tables) -> Text {
             );
         }
     }
-    if text.lines().is_empty() {
+    text
+}
+
+pub(super) fn end_of_search(found: &Found, wanted: &str, tables: Tables) -> Text {
+    let mut text = Text::default();
+    if found.events.is_empty() && found.deliveries.is_empty() {
         text.line(if found.next.is_some() {
-            "Nothing was found so far."
+            "No event was found so far."
         } else {
-            "Nothing was found."
+            "No event was found."
         });
     }
     if let Some(at) = found.searched_back_to {

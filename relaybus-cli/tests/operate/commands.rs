@@ -283,7 +283,7 @@ fn hostile_data_is_only_shown_and_a_hidden_field_nowhere() {
     assert!(
         evening
             .sh(0, &format!("relaybus find {SECRET}"))
-            .starts_with("Nothing was found")
+            .starts_with("No event was found")
     );
     assert!(
         evening

@@ -196,8 +196,7 @@ pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
     evening.runtime.block_on(bus.stop()).unwrap();
 }
 
-#[test]
-fn dead_letters_are_ranked_filtered_and_saved_truthfully() {
+fn with_refused_payments() -> Evening {
     let evening = Evening::on_sqlite();
     let bus: RelayBus = bus_of(&evening, [refusing("pay.charge")]);
     let gateway = |error: &str| due(&format!("gateway said {{\"error\":\"{error}\"}}"));
@@ -207,10 +206,16 @@ fn dead_letters_are_ranked_filtered_and_saved_truthfully() {
             bus.publish_all_detached(batch).await.unwrap();
             bus.drain().await.unwrap();
         }
-        let more: Value = json!({ "apiKey": "k-111", "X-API-KEY": "k-222", "Set-Cookie": "k-333", "db": "postgres://u:k-444@db/x" });
+        let more: Value = json!({ "apiKey": "k-111", "X-API-KEY": "k-222", "Set-Cookie": "k-333", "db": "postgres://u:k-444@db/x", "text": "{x}\n postgres://u:k-444@db" });
         bus.publish_detached(Due { more, ..due("cannot reach amqp://u:k-555@broker with k-111") }).id("secretive").await.unwrap();
         bus.drain().await.unwrap();
     });
+    evening
+}
+
+#[test]
+fn dead_letters_are_ranked_filtered_and_saved_truthfully() {
+    let evening: Evening = with_refused_payments();
     says(
         &evening,
         1,
@@ -257,6 +262,18 @@ fn dead_letters_are_ranked_filtered_and_saved_truthfully() {
         1,
         "relaybus dead requeue pay.charge --message k-111 --dry-run",
         &["Nothing to do"],
+    );
+    says(
+        &evening,
+        1,
+        "relaybus dead discard pay.charge --message hidden --dry-run",
+        &["Nothing to do"],
+    );
+    says(
+        &evening,
+        0,
+        "relaybus list --message rule",
+        &["--status dead"],
     );
     let hint: String = says(
         &evening,

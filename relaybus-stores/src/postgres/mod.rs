@@ -287,7 +287,7 @@ impl EventStore for PostgresStore {
     }
 
     async fn verify(&self) -> Result<()> {
-        self.located(Box::pin(self.inner.verify()).await)
+        self.located(self.inner.verify().await)
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<PgTransaction> {

@@ -32,7 +32,7 @@ impl Inner {
             }
             inner.upgrade(goal).await?;
             inner.add_scheduling().await?;
-            Box::pin(inner.advance_sequences()).await?;
+            inner.advance_sequences().await?;
             inner.look_for_additions().await.map(drop)
         });
         let ended = ended.await;
@@ -84,7 +84,7 @@ impl Inner {
         }
         self.look_for_additions().await?;
         self.require_queues()?;
-        Box::pin(self.advance_sequences()).await?;
+        self.advance_sequences().await?;
         if self.has_history().await? {
             return Ok(());
         }
@@ -142,7 +142,7 @@ impl Inner {
         if !self.has_table("meta").await? {
             return Ok(None);
         }
-        let has_row_security: bool = Box::pin(self.check_row_security()).await?;
+        let has_row_security: bool = self.check_row_security().await?;
         let settings = self.settings().await?;
         let Some(version) = setting(&settings, "version") else {
             if has_row_security {

@@ -28,6 +28,10 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
     let form = html! {
         form.body method="post" action=(request.to("/act")) {
             @for warning in &plan.warnings { p.warning { (warning) "." } }
+            @if let Action::Discard { .. } = &plan.action {
+                p { "Downloads from the dashboard are redacted. For a complete copy, first run:" }
+                p.quote { (plan.action.command().replacen("dead discard", "dead save", 1)) " --unhidden > dead.jsonl" }
+            }
             @if plan.count.is_some_and(Count::is_zero) {
                 p { "There is nothing to do." }
             } @else {

@@ -50,14 +50,35 @@ pub(super) fn card_for(request: &AuthorizedRequest, query: &Deliveries, now: Tim
     };
     let form = html! {
         form.body.row.bulk id="bulk" action=(request.to("/plan")) {
-            @if query.message.is_none() { label.field { "Only errors that contain" input name="message" size="16"; } }
+            @for (name, value) in filters(query) { input type="hidden" name=(name) value=(value); }
+            label.field { "Error contains" input name="message" size="16" value=[&query.message]; }
+            button.btn formaction=(request.to("/deliveries")) { "Filter" }
             label.field { "Only the first" input name="first" size="4" inputmode="numeric" placeholder="all"; }
             label.field { "Spread over" input name="spread" size="6" placeholder="10 min"; }
             button.btn.main name="action" value=(packed(&gentle)) { (gentle.verb()) " all…" }
             button.btn.danger name="action" value=(packed(&drastic)) { (drastic.verb()) " all…" }
+            @if !query.retrying { button.btn.plain formaction=(request.to("/save")) { "Save as JSON lines, redacted" } }
         }
     };
     card(&title, html! {}, form)
+}
+
+/// The parameters that make the list and the download select what the actions select, apart from the message.
+fn filters(query: &Deliveries) -> impl Iterator<Item = (&'static str, String)> {
+    let all: [(&str, Option<String>); 7] = [
+        (
+            "status",
+            Some(if query.retrying { "retrying" } else { "dead" }.to_owned()),
+        ),
+        ("handler", query.handler.as_ref().map(ToString::to_string)),
+        ("error", query.error.as_ref().map(ToString::to_string)),
+        ("key", query.key.as_ref().map(ToString::to_string)),
+        ("type", query.event_type.as_ref().map(ToString::to_string)),
+        ("since", query.since.as_ref().map(ToString::to_string)),
+        ("until", query.until.as_ref().map(ToString::to_string)),
+    ];
+    all.into_iter()
+        .filter_map(|(name, value)| Some((name, value?)))
 }
 
 /// Applies the fields of these forms to an action.

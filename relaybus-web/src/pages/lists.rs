@@ -24,6 +24,18 @@ const FILTERS: [&str; 8] = [
     "status", "since", "until", "handler", "key", "type", "error", "message",
 ];
 
+fn filter_form(request: &AuthorizedRequest) -> Markup {
+    html! {
+        form.filters.row id="filter" action=(request.to("/deliveries")) {
+            @for name in FILTERS.into_iter().filter(|name| *name != "message") {
+                @if let Some(value) = request.text(name) { input type="hidden" name=(name) value=(value); }
+            }
+            label.field { "Error contains" input name="message" value=[request.text("message")]; }
+            button.btn { "Filter" }
+        }
+    }
+}
+
 fn unfinished_scan() -> Markup {
     html! { p.body.soft { "Nothing has matched so far, but the search is not finished. Continue on the next page." } }
 }
@@ -46,6 +58,8 @@ pub(super) async fn deliveries(request: &AuthorizedRequest, overview: &Overview)
     ];
     let handlers: BTreeSet<&HandlerId> = page.items.iter().map(|one| one.id.handler()).collect();
     let has_actions: bool = query.retrying || query.status == Some(DeliveryStatus::Dead);
+    let actions: Markup =
+        html! { @if !page.items.is_empty() { (super::bulk::card_for(request, &query, now)) } };
     let body = html! {
         div.filters {
             (choice(request, "status", &statuses))
@@ -55,17 +69,18 @@ pub(super) async fn deliveries(request: &AuthorizedRequest, overview: &Overview)
                 @for id in handlers { a.pill href=(request.but("handler", id)) { "only " b { (id) } } }
             }
         }
-        form.filters.row id="filter" action=(request.to("/deliveries")) {
-            @for name in FILTERS.into_iter().filter(|name| *name != "message") {
-                @if let Some(value) = request.text(name) { input type="hidden" name=(name) value=(value); }
-            }
-            label.field { "Error contains" input name="message" value=[request.text("message")]; }
-            button.btn { "Filter" }
-        }
+        // The card of the actions has its own filter field. A second one could be mistaken for it.
+        @if actions.0.is_empty() { (filter_form(request)) }
         div.stack {
-            @if !page.items.is_empty() { (super::bulk::card_for(request, &query, now)) }
+            (actions)
             div.card {
-                @if page.items.is_empty() && page.next.is_some() { (unfinished_scan()) } @else { (tables::deliveries(request, &page.items, now)) }
+                @if page.items.is_empty() && page.next.is_some() {
+                    (unfinished_scan())
+                } @else if page.items.is_empty() && query.status.is_none() && query.error.is_none() {
+                    p.body.soft { "No unfinished deliveries match. " a.btn.small href=(request.but("status", "dead")) { "Look among the dead letters" } }
+                } @else {
+                    (tables::deliveries(request, &page.items, now))
+                }
             }
         }
         (more(request, "after", page.next))

@@ -36,7 +36,7 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
         "problems need",
     );
     let title = match (overview.needs.len(), totals.per_minute) {
-        (0, _) => "Nothing needs attention".to_owned(),
+        (0, _) => overview.all_clear(),
         (_, 0) => format!("{problems} attention"),
         _ => format!("Deliveries are running, but {problems} attention"),
     };

@@ -58,7 +58,7 @@ async fn every_error_of_the_api_is_json() {
         ("/api/v1/overview", &[], "", 401),
         ("/api/v1/overview", &[TOKEN, "host: a.test"], "", 421),
         ("/api/v1/nothing", &[TOKEN], "", 404),
-        ("/api/v2/overview", &[TOKEN], "", 404),
+        ("/api/v1/overview/more", &[TOKEN], "", 404),
         ("/api/v1/deliveries?since=30", &[TOKEN], "", 400),
     ] {
         let (status, text, _) = ask(router, path, headers, body).await;
@@ -186,6 +186,12 @@ async fn retries_are_a_problem_until_they_are_given_up() {
     .await
     .1;
     assert!(record.contains("7 dead-lettered"), "{record}");
+    assert!(
+        !ask(router, "/api/v1/actions", &[LOOK], "")
+            .await
+            .1
+            .contains("partner")
+    );
     let after: Value = overview().await;
     assert_eq!(
         [

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::access::Level;
 use super::action::DeadLetters;
 use super::handle::Admin;
-use super::redaction::Secrets;
+use super::redaction::{HIDDEN, Secrets};
 use super::retries::is_retry;
 use super::words::without_passwords;
 use crate::clock::Timestamp;
@@ -422,13 +422,20 @@ pub(super) enum Source {
 
 /// Whether the last error message contains `text`, in any case. Every delivery matches `None`.
 pub(super) fn has_message(delivery: &Delivery, text: Option<&str>) -> bool {
-    text.is_none_or(|text| {
-        let message: Option<String> = delivery
-            .error
-            .as_ref()
-            .map(|error| error.message.to_lowercase());
-        message.is_some_and(|message| message.contains(&text.to_lowercase()))
-    })
+    let Some(text) = text.map(str::to_lowercase) else {
+        return true;
+    };
+    let message: String = delivery
+        .error
+        .iter()
+        .map(|error| error.message.to_lowercase())
+        .collect();
+    // `id` must not match the placeholder of a redacted value, but a whole message as it was shown must match.
+    if text.contains(HIDDEN) {
+        message.contains(&text)
+    } else {
+        message.split(HIDDEN).any(|part| part.contains(&text))
+    }
 }
 
 /// How long a delivery has been due.

@@ -18,6 +18,8 @@ use crate::store::operate::{Count, DeadGroup, Delivery, ErrorId, Listing, patter
 const KINDS: usize = 1_000;
 /// Each group is first counted up to this limit, which is enough to rank them unless several are larger.
 const GLANCE: u64 = 20;
+/// The next such limit.
+const CLOSER_LOOK: u64 = 500;
 /// How many dead letters are read for each returned group.
 const LATEST: usize = 4;
 /// An error group that first appears this soon after a deployment may have been caused by it.
@@ -88,23 +90,24 @@ impl Admin {
 
     pub(super) async fn glance(&self, handler: Option<&HandlerId>) -> Result<Vec<DeadGroup>> {
         let store = self.store()?;
-        let groups: Vec<DeadGroup> = store.dead_groups(handler, GLANCE, KINDS).await?;
-        if groups
-            .iter()
-            .filter(|group| group.count == Count::AtLeast(GLANCE))
-            .count()
-            > 1
-        {
-            return store
-                .dead_groups(handler, self.counting.limit(), KINDS)
-                .await;
+        let mut groups: Vec<DeadGroup> = Vec::new();
+        for counted in [GLANCE, CLOSER_LOOK, self.counting.limit()] {
+            groups = store.dead_groups(handler, counted, KINDS).await?;
+            if groups
+                .iter()
+                .filter(|group| group.count == Count::AtLeast(counted))
+                .count()
+                <= 1
+            {
+                break;
+            }
         }
         Ok(groups)
     }
 
     /// Completes the count of a group that [`Admin::glance`] has cut short.
     async fn fully_counted(&self, mut group: DeadGroup) -> Result<DeadGroup> {
-        if group.count == Count::AtLeast(GLANCE) {
+        if matches!(group.count, Count::AtLeast(GLANCE | CLOSER_LOOK)) {
             let range = DeadLetters::of(group.handler.clone())
                 .error(group.error_id)
                 .range();

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::deliveries::{Deliveries, EVENTS_AT_ONCE, EventView};
 use super::handle::Admin;
-use super::names::{pasted, spellings};
+use super::names::{is_uuid, nearest, pasted, spellings};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::{EventId, OrderingKey};
@@ -19,13 +19,15 @@ const BUDGET: Duration = Duration::from_millis(500);
 pub(super) const ENOUGH: usize = 20;
 /// The minimum length of an id prefix. Shorter prefixes match too many ids.
 const SHORTEST_PREFIX: usize = 8;
+/// A handler id that is at least this similar to the text is taken for a mistyped one.
+const VERY_SIMILAR: f64 = 0.7;
 
 /// The results of [`Admin::find`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Found {
-    /// The handlers whose id contains the search text.
+    /// The handlers whose id contains the search text, or else one whose id is very similar to it.
     pub handlers: Vec<HandlerId>,
     /// The unfinished deliveries whose ordering key equals the search text. If there are many, only the first few are
     /// included.
@@ -40,9 +42,23 @@ pub struct Found {
     pub searched_back_to: Option<Timestamp>,
     /// The cursor for continuing the search, or `None` if there is nothing left to scan.
     pub next: Option<String>,
+    /// When the event was stored whose id the text is. No event that refers to it is older.
+    #[serde(skip)]
+    named_at: Option<Timestamp>,
 }
 
 impl Found {
+    /// Returns whether it is worth continuing the search without being asked. That is so until it has 20 events, has
+    /// scanned all events, or has gone back past the event whose id the text is.
+    #[must_use]
+    pub fn should_continue(&self) -> bool {
+        self.next.is_some()
+            && self.events.len() < ENOUGH
+            && self
+                .searched_back_to
+                .is_none_or(|at| Some(at) >= self.named_at)
+    }
+
     /// Adds the results of the call that continued this search.
     pub fn append(&mut self, later: Self) {
         self.handlers.extend(later.handlers);
@@ -55,7 +71,7 @@ impl Found {
 }
 
 impl Admin {
-    /// Calls [`Admin::find`] until it has found an event, all events have been scanned, or `patience` has passed.
+    /// Calls [`Admin::find`] for as long as [`Found::should_continue`] says, or until `patience` has passed.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.
@@ -70,10 +86,7 @@ impl Admin {
     ) -> Result<Found> {
         let began: Duration = self.clock.monotonic();
         let mut found: Found = self.find(text, after).await?;
-        while found.events.is_empty()
-            && found.next.is_some()
-            && self.clock.monotonic() - began < patience
-        {
+        while found.should_continue() && self.clock.monotonic() - began < patience {
             found.append(self.find(text, found.next.as_deref()).await?);
         }
         Ok(found)
@@ -105,12 +118,16 @@ impl Admin {
             found.events = by_id.iter().map(|event| self.view_of(event)).collect();
         }
         // Other events refer to this one by its whole id, however the search spelled it.
-        let wanted: String = match by_id.as_slice() {
-            [only] if only.envelope.id.as_str().len() >= text.len() || text.contains('#') => {
-                only.envelope.id.as_str().to_lowercase()
+        let named: Option<&StoredEvent> = match by_id.as_slice() {
+            [only] if is_uuid(&only.envelope.id) || text.contains(only.envelope.id.as_str()) => {
+                Some(only)
             }
-            _ => pasted(text).to_lowercase(),
+            _ => None,
         };
+        let wanted: String = named
+            .map_or(pasted(text), |event| event.envelope.id.as_str())
+            .to_lowercase();
+        found.named_at = named.map(|event| event.stored_at);
         let is_new =
             |event: &&StoredEvent| by_id.iter().all(|own| own.envelope.id != event.envelope.id);
         let deadline = self.clock.monotonic() + BUDGET;
@@ -142,10 +159,16 @@ impl Admin {
 
     async fn look_up(&self, text: &str, found: &mut Found) -> Result {
         let part: String = pasted(text).to_lowercase();
-        let known = self.current_handlers().await?.into_iter();
-        found.handlers = known
-            .filter(|handler| handler.as_str().to_lowercase().contains(&part))
-            .collect();
+        let known = self.current_handlers().await?;
+        let matching = known
+            .iter()
+            .filter(|handler| handler.as_str().to_lowercase().contains(&part));
+        found.handlers = matching.cloned().collect();
+        if found.handlers.is_empty() {
+            found
+                .handlers
+                .extend(nearest(&known, &part, VERY_SIMILAR).cloned());
+        }
         if let Ok(key) = OrderingKey::new(text) {
             let query = Deliveries {
                 key: Some(key),

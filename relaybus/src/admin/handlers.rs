@@ -187,11 +187,13 @@ impl Scene {
             .iter()
             .filter(|held| !held.first.is_parked)
             .count() as u64;
-        let stays_failing: bool = retries.all.number() > blocking
-            && match self.figures.latest_attempts(&queue.handler) {
-                Some(latest) => latest.failed + latest.dead > latest.handled,
-                None => retries.distant > 0 && view.policy.is_some(),
-            };
+        let has_retries: bool = retries.all.number() > blocking;
+        let stays_failing: bool = match self.figures.latest_attempts(&queue.handler) {
+            Some(latest) if has_retries => latest.failed + latest.dead > latest.handled,
+            // Many delayed deliveries can hide the retries from the count.
+            Some(latest) => retries.all == Count::AtLeast(0) && latest.failed > latest.handled,
+            None => has_retries && retries.distant > 0 && view.policy.is_some(),
+        };
         if view.pauses.iter().any(|pause| pause.target.key.is_none()) {
             HandlerState::Paused
         } else if view.workers.is_empty() {

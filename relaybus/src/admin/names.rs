@@ -38,6 +38,22 @@ pub(super) fn spellings(text: &str) -> Vec<String> {
     all
 }
 
+/// The handler whose id is most similar to `typed`, if its similarity is at least `least`.
+pub(super) fn nearest<'a>(
+    known: &'a BTreeSet<HandlerId>,
+    typed: &str,
+    least: f64,
+) -> Option<&'a HandlerId> {
+    let typed: String = typed.to_lowercase();
+    let scores = known
+        .iter()
+        .map(|id| (similarity(&typed, &id.as_str().to_lowercase()), id));
+    let best = scores
+        .filter(|(score, _)| *score >= least)
+        .max_by(|one, other| one.0.total_cmp(&other.0));
+    best.map(|(_, id)| id)
+}
+
 impl Admin {
     /// The handlers that have deliveries, a worker, a subscription or a pause.
     pub(super) async fn current_handlers(&self) -> Result<BTreeSet<HandlerId>> {
@@ -95,12 +111,8 @@ impl Admin {
         if known.contains(handler) {
             return Ok(());
         }
-        let typed: String = handler.as_str().to_lowercase();
-        let scores = known
-            .iter()
-            .map(|id| (similarity(&typed, &id.as_str().to_lowercase()), id));
-        let advice: String = match scores.max_by(|one, other| one.0.total_cmp(&other.0)) {
-            Some((score, nearest)) if score >= SIMILAR => format!("did you mean `{nearest}`?"),
+        let advice: String = match nearest(&known, handler.as_str(), SIMILAR) {
+            Some(nearest) => format!("did you mean `{nearest}`?"),
             _ => "`relaybus handlers` lists the known ones".to_owned(),
         };
         Err(Error::configuration(format!(
@@ -246,6 +258,6 @@ fn quoted(names: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
     names.join(", ")
 }
 
-fn is_uuid(id: &EventId) -> bool {
+pub(super) fn is_uuid(id: &EventId) -> bool {
     id.as_str().split('-').map(str::len).eq([8, 4, 4, 4, 12])
 }

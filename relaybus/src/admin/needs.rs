@@ -27,6 +27,8 @@ use crate::store::operate::{Count, DeadGroup, Delivery, EventSearch, Listing, Pa
 const MAX_ACTIONS_SEARCHED: usize = 50;
 /// The number of minutes after which an error counts as no longer occurring, or an attempt as overdue.
 const LONG: u32 = 5;
+/// Fewer retries than this are normal for a handler whose attempts mostly succeed.
+const MANY_RETRIES: u64 = 100;
 /// How many of a handler's next deliveries are searched for an example of an error.
 const SAMPLE: usize = 50;
 
@@ -80,7 +82,7 @@ pub enum NeedKind {
     /// A worker reports that it cannot claim deliveries, or that one of its transports does not work. This is the most
     /// severe problem.
     Impaired,
-    /// Some deliveries have failed, and their retry is more than a minute away.
+    /// At least 100 deliveries of a handler wait for a retry, and some of those retries are more than a minute away.
     Retrying,
 }
 
@@ -204,6 +206,7 @@ impl Admin {
             HandlerState::Failing if scene.is_failing_now(&view.queue.handler) => {
                 needs.push(failing(view, now))
             }
+            HandlerState::Retrying if view.retrying.number() < MANY_RETRIES => {}
             HandlerState::Failing | HandlerState::Retrying => {
                 needs.push(self.retrying(view).await?)
             }

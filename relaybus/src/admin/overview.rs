@@ -12,6 +12,7 @@ use super::figures::Figures;
 use super::handle::{Admin, answers};
 use super::handlers::{HandlerState, HandlerView, RetryCounts, Scene};
 use super::needs::Need;
+use super::words::counted;
 use super::workers::{Worker, WorkerState};
 use crate::clock::Timestamp;
 use crate::error::Result;
@@ -47,6 +48,18 @@ pub struct Overview {
     pub figures: Figures,
     #[serde(skip)]
     dead_groups: Vec<DeadGroup>,
+}
+
+impl Overview {
+    /// Returns the sentence to show when there are no problems, without a final full stop. It mentions any retries.
+    #[must_use]
+    pub fn all_clear(&self) -> String {
+        if self.totals.retrying.is_zero() {
+            return "Nothing needs attention".to_owned();
+        }
+        let retries: String = counted(self.totals.retrying, "delivery is", "deliveries are");
+        format!("Nothing needs attention yet, but {retries} waiting for a retry")
+    }
 }
 
 /// The backlog, throughput and capacity of all handlers combined.
@@ -171,7 +184,7 @@ impl Admin {
 
     async fn scene(&self) -> Result<(Scene, Vec<HandlerView>)> {
         let now = self.now().await?;
-        let (counted, workers, pauses, rate_limits, figures) = try_join5(
+        let (queues, workers, pauses, rate_limits, figures) = try_join5(
             self.store()?.queues(self.counting, now),
             self.workers_at(now),
             self.pauses(),
@@ -186,7 +199,7 @@ impl Admin {
             rate_limits,
             figures,
         };
-        let handlers = self.handlers_in(&scene, counted).await?;
+        let handlers = self.handlers_in(&scene, queues).await?;
         Ok((scene, handlers))
     }
 

@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::access::Level;
 use super::action::{Action, to_type};
 use super::handle::Admin;
+use super::redaction::HIDDEN;
 use super::words::{counted, number, time};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
@@ -97,7 +99,7 @@ impl std::fmt::Display for Trial {
 }
 
 /// The body of an audit log entry, with everything needed to continue the action. It contains no error messages
-/// or payloads, because its readers may have a lower access level than its writer.
+/// or payloads, because its readers may have a lower access level than its writer. A message filter is hidden from them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Progress {
@@ -279,7 +281,7 @@ impl Admin {
             .await?;
         Ok(records
             .iter()
-            .filter_map(|record| Some(Progress::of(record).ok()?.shown(record)))
+            .filter_map(|record| Some(self.for_level(Progress::of(record).ok()?.shown(record))))
             .collect())
     }
 
@@ -292,7 +294,24 @@ impl Admin {
     /// This method only reads from the store, so it is safe to cancel.
     pub async fn action(&self, number: u64) -> Result<ActionRecord> {
         let record = self.record(number).await?;
-        Ok(Progress::of(&record)?.shown(&record))
+        Ok(self.for_level(Progress::of(&record)?.shown(&record)))
+    }
+
+    /// A message filter is usually a part of an error message, which the lowest level may not read.
+    fn for_level(&self, mut record: ActionRecord) -> ActionRecord {
+        let message: &mut Option<String> = match &mut record.action {
+            Action::Requeue { selection, .. } | Action::Discard { selection } => {
+                &mut selection.message
+            }
+            Action::RunRetries { selection, .. } | Action::GiveUpRetries { selection } => {
+                &mut selection.message
+            }
+            _ => return record,
+        };
+        if self.level < Level::Read && message.is_some() {
+            *message = Some(HIDDEN.to_owned());
+        }
+        record
     }
 
     pub(super) async fn record(&self, number: u64) -> Result<Record> {

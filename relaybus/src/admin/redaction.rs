@@ -116,16 +116,8 @@ impl Redaction {
                     shown.extend([token, ":\"", HIDDEN, "\""]);
                     Some(0)
                 }
-                (None, _) if wrappings > 0 && token.contains('{') && token.contains('\\') => {
-                    let text = text_of(token);
-                    match self.split(&text, wrappings - 1, hidden) {
-                        same if same == text => shown.push_str(token),
-                        less => shown.push_str(&serde_json::Value::from(less).to_string()),
-                    }
-                    None
-                }
-                (None, _) if !self.is_off() && token.contains('@') => {
-                    shown.push_str(&without_passwords(token));
+                (None, _) if token.contains('\\') || token.contains('@') => {
+                    shown.push_str(&self.inside_string(token, wrappings, hidden));
                     None
                 }
                 (None, _) => {
@@ -144,6 +136,23 @@ impl Redaction {
             };
         }
         shown
+    }
+
+    /// Redacts the passwords of URLs and the fields of encoded JSON within a JSON string.
+    fn inside_string(&self, token: &str, wrappings: u8, hidden: &mut dyn FnMut(&str)) -> String {
+        if self.is_off() {
+            return token.to_owned();
+        }
+        let text: String = text_of(token);
+        let mut shown: String = without_passwords(&text);
+        if wrappings > 0 && token.contains('{') && token.contains('\\') {
+            shown = self.split(&shown, wrappings - 1, hidden);
+        }
+        if shown == text {
+            token.to_owned()
+        } else {
+            serde_json::Value::from(shown).to_string()
+        }
     }
 
     fn hides(&self, field: &str) -> bool {

@@ -16,8 +16,8 @@ use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::{EventType, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::DeliveryStatus;
 use crate::store::operate::{Change, Count, Delivery, ErrorId, Page};
+use crate::store::{DeliveryStatus, MAX_PAGE};
 
 /// How many retries one transaction changes. Each takes a statement of its own.
 const BATCH: usize = 100;
@@ -105,11 +105,13 @@ pub(super) fn is_retry(delivery: &Delivery, error: Option<ErrorId>) -> bool {
 }
 
 impl Admin {
-    /// The next selected retries that have not failed again since `planned_at` and are due after `due_after`.
+    /// The next selected retries that have not failed again since `planned_at`. With `due_after`, which only an action
+    /// that runs retries has, they must also be due after that time.
     async fn retries(
         &self,
         selection: &Retries,
         after: Option<String>,
+        limit: usize,
         planned_at: Timestamp,
         due_after: Option<Timestamp>,
     ) -> Result<Page<Delivery>> {
@@ -124,14 +126,14 @@ impl Admin {
             after,
             ..Deliveries::default()
         };
-        let mut page: Page<Delivery> = self.unredacted(&query, BATCH).await?;
-        page.items.retain(|one| {
-            Some(one.due_at) > due_after
-                && one
-                    .failures
-                    .last()
-                    .is_none_or(|failure| failure.at <= planned_at)
-        });
+        let mut page: Page<Delivery> = self.unredacted(&query, limit).await?;
+        page.items
+            .retain(|one| match (one.failures.last(), due_after) {
+                (Some(failure), _) if failure.at > planned_at => false,
+                (_, Some(due_after)) => one.due_at > due_after,
+                // A worker's crash counts an attempt without a failure, and may have come after the plan.
+                (failure, None) => failure.is_some(),
+            });
         self.keep_with_message(&mut page.items, selection.message.as_deref())
             .await?;
         Ok(page)
@@ -147,11 +149,13 @@ impl Admin {
     ) -> Result<u64> {
         let (mut all, mut keyed, mut after): (u64, u64, Option<String>) = (0, 0, None);
         loop {
-            let page: Page<Delivery> = self.retries(selection, after, plan.at, due_after).await?;
+            let page: Page<Delivery> = self
+                .retries(selection, after.take(), MAX_PAGE, plan.at, due_after)
+                .await?;
             all += page.items.len() as u64;
             keyed += page.items.iter().filter(|one| one.key.is_some()).count() as u64;
             after = page.next;
-            if after.is_none() {
+            if after.is_none() || first.is_some_and(|first| all > first) {
                 break;
             }
         }
@@ -162,7 +166,15 @@ impl Admin {
         }
         plan.summary += &format!(
             "{} of {}",
-            counted(Count::Exact(all), "retry", "retries"),
+            counted(
+                if after.is_some() {
+                    Count::AtLeast(all)
+                } else {
+                    Count::Exact(all)
+                },
+                "retry",
+                "retries"
+            ),
             selection.handler
         );
         plan.notes.extend(selection.notes(plan.at));
@@ -219,6 +231,7 @@ impl Admin {
             .retries(
                 selection,
                 progress.place.take(),
+                BATCH,
                 progress.planned_at,
                 due_after,
             )
@@ -237,23 +250,22 @@ impl Admin {
         selection: &Retries,
         spread: Duration,
     ) -> Result<NextChange> {
-        // The list is sorted by due time, so it can show a retry again that an earlier step has moved.
-        let moved_until: Timestamp = progress
-            .last_due_at
-            .map_or(progress.updated_at, |last| last.max(progress.updated_at));
-        let retries: Vec<Delivery> = self
-            .next_retries(progress, selection, Some(moved_until))
-            .await?;
-        let changes = retries.into_iter().map(|retry| {
+        let now: Timestamp = progress.updated_at;
+        let mut changes: Vec<(Change, Timestamp)> = Vec::new();
+        for retry in self.next_retries(progress, selection, Some(now)).await? {
+            let last_due_at: Option<Timestamp> = progress.last_due_at;
+            let due_at: Timestamp = progress.next_due_time(spread);
+            if retry.due_at <= due_at {
+                // It is due sooner anyway, so the next retry gets this time.
+                progress.last_due_at = last_due_at;
+                continue;
+            }
             if progress.tried.len() < TRIED {
                 progress.tried.push(retry.id.clone());
             }
-            (
-                Change::RunNow(Box::new(retry)),
-                progress.next_due_time(spread),
-            )
-        });
-        Ok(NextChange::Each(changes.collect()))
+            changes.push((Change::RunNow(Box::new(retry)), due_at));
+        }
+        Ok(NextChange::Each(changes))
     }
 
     pub(super) async fn next_give_up_retries(

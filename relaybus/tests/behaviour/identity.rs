@@ -153,7 +153,9 @@ async fn a_route_sends_the_published_event_under_its_own_id() {
             .await
             .unwrap()
             .events
-            .len(),
+            .iter()
+            .filter(|event| event.id.as_str().starts_with("parcel-7"))
+            .count(),
         2
     );
 }

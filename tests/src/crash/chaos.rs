@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use relaybus::{BoxError, RelayBus, bus::RelayBusBuilder};
+use relaybus::{BoxError, RelayBus};
 
 use super::clock::Hand;
 use super::evidence::Evidence;
@@ -251,23 +251,18 @@ async fn drain<B: Base>(
     Ok(())
 }
 
-pub(super) async fn builder_with_world<B: Base>(
-    folder: &Path,
-    seed: u64,
-) -> Result<RelayBusBuilder<B>, BoxError> {
-    let journal = super::journal::Journal::open(&folder.join("journal"))?;
-    let chance = std::sync::Mutex::new(fastrand::Rng::with_seed(seed));
-    let world = super::handlers::World {
-        journal,
-        process: 0,
-        chance,
-    };
-    Ok(bus::<B>(folder, seed).await?.provide(world))
-}
-
 /// A bus that runs no handlers.
 pub(super) async fn observer<B: Base>(folder: &Path, seed: u64) -> Result<RelayBus<B>, BoxError> {
-    let bus: RelayBus<B> = builder_with_world::<B>(folder, seed).await?.build()?;
+    let journal = super::journal::Journal::open(&folder.join("journal"))?;
+    let chance = std::sync::Mutex::new(fastrand::Rng::with_seed(seed));
+    let bus = bus::<B>(folder, seed)
+        .await?
+        .provide(super::handlers::World {
+            journal,
+            process: 0,
+            chance,
+        })
+        .build()?;
     // The first harm may have come before any process set the store up.
     bus.store().setup().await?;
     Ok(bus)

@@ -44,10 +44,3 @@ pub(super) struct Chore {
     pub(super) name: String,
     pub(super) key: Option<String>,
 }
-
-/// An event without handlers, which the operator's purge must delete.
-#[derive(Event, Clone, Debug, Serialize, Deserialize)]
-#[event("crash.litter.v1")]
-pub(super) struct Litter {
-    pub(super) name: String,
-}

@@ -13,14 +13,16 @@ use std::time::Duration;
 
 use relaybus::admin::{Action, Actor, Admin, DeadLetters, HandlerId, PauseTarget, Retries};
 use relaybus::clock::{Clock, SystemClock, Timestamp};
-use relaybus::{BoxError, RelayBus, Result};
+use relaybus::event::{EventId, EventType, OrderingKey};
+use relaybus::store::{AppendBatch, NewEvent};
+use relaybus::{BoxError, Envelope, RawPayload, RelayBus, Result};
 
 use super::Base;
-use super::chaos::{builder_with_world, observer};
-use super::events::{Chore, Litter};
+use super::chaos::observer;
 use super::evidence::Evidence;
 
 pub(super) const CHORE: &str = "crash.chore.v1";
+/// The type of events without handlers, which the purge must delete.
 pub(super) const LITTER: &str = "crash.litter.v1";
 /// The beginning of the name of a chore's effect.
 pub(super) const EFFECT: &str = "chore/";
@@ -72,16 +74,21 @@ impl Operator {
     }
 }
 
-struct LongAgo(SystemClock);
-
-impl Clock for LongAgo {
-    fn now(&self) -> Timestamp {
-        self.0.now().before(40 * DAY)
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.0.monotonic()
-    }
+/// Stores an event with a date 40 days ago. A bus would take the date from the server.
+async fn store_long_ago<B: Base>(
+    store: &B,
+    event_type: &str,
+    name: &str,
+    key: Option<String>,
+    handlers: &[HandlerId],
+) -> Result {
+    let then: Timestamp = SystemClock::default().now().before(40 * DAY);
+    let payload = RawPayload::new(serde_json::json!({ "name": name, "key": key }).to_string())?;
+    let id = EventId::new(format!("{event_type}-{name}"))?;
+    let mut envelope = Envelope::new(id, EventType::new(event_type)?, "crash", payload, then);
+    envelope.key = key.map(OrderingKey::new).transpose()?;
+    let batch = AppendBatch::new(vec![NewEvent::new(envelope, handlers.into(), then)], then);
+    store.append_alone(&batch).await.map(drop)
 }
 
 async fn work<B: Base>(
@@ -89,23 +96,15 @@ async fn work<B: Base>(
     seed: u64,
     must_finish: &AtomicBool,
 ) -> Result<Deeds, BoxError> {
-    let open = async || -> Result<[RelayBus<B>; 2], BoxError> {
-        let past = builder_with_world::<B>(folder, seed)
-            .await?
-            .clock(LongAgo(SystemClock::default()));
-        Ok([observer::<B>(folder, seed).await?, past.build()?])
-    };
-    let [present, past] = loop {
-        match open().await {
-            Err(_) if !must_finish.load(Ordering::SeqCst) => {
-                tokio::time::sleep(BETWEEN_ACTIONS).await
-            }
-            Err(_) => break open().await?,
-            Ok(buses) => break buses,
+    let bus: RelayBus<B> = loop {
+        let is_last_try: bool = must_finish.load(Ordering::SeqCst);
+        match observer::<B>(folder, seed).await {
+            Err(_) if !is_last_try => tokio::time::sleep(BETWEEN_ACTIONS).await,
+            opened => break opened?,
         }
     };
     let (admin, mut rng, mut deeds) = (
-        present.admin(),
+        bus.admin(),
         fastrand::Rng::with_seed(!seed),
         Deeds::default(),
     );
@@ -115,17 +114,13 @@ async fn work<B: Base>(
             number.to_string(),
             rng.bool().then(|| format!("chore-{}", rng.u32(..4))),
         );
-        if past
-            .publish_detached(Chore {
-                name: name.clone(),
-                key,
-            })
+        if store_long_ago(bus.store(), CHORE, &name, key, &[HANDLER])
             .await
             .is_ok()
         {
             deeds.answered.push(name.clone());
         }
-        drop(past.publish_detached(Litter { name }).await);
+        drop(store_long_ago(bus.store(), LITTER, &name, None, &[]).await);
         let patience = Duration::from_millis(if rng.u32(..4) == 0 {
             rng.u64(..30)
         } else {
@@ -140,8 +135,7 @@ async fn work<B: Base>(
     for record in admin.actions(None, 1_000).await? {
         *deeds.changed.entry(record.action.verb()).or_default() += record.count;
     }
-    past.store().close().await?;
-    present.store().close().await?;
+    bus.store().close().await?;
     Ok(deeds)
 }
 

@@ -88,7 +88,7 @@ fn rows(frame: &mut Frame<'_>, reading: &Reading, chosen: usize, area: Rect) {
     let needs = &reading.overview.needs;
     let mut text = Text::default();
     match needs.len() {
-        0 => text.line("Nothing needs attention."),
+        0 => text.line(format!("{}.", reading.overview.all_clear())),
         count => text.toned(Tone::Heading, format!("NEEDS ATTENTION  {count}")),
     };
     let width: usize = needs

@@ -105,11 +105,10 @@ async fn answer(admin: &Admin, request: Request, width: usize) -> Result<Mode> {
                 now: admin.now().await?,
                 width,
             };
-            Mode::reading(views::found(
-                &admin.find_within(&text, None, SEARCH_FOR).await?,
-                &text,
-                tables,
-            ))
+            let found = admin.find_within(&text, None, SEARCH_FOR).await?;
+            let mut shown: Text = views::matches(&found, tables);
+            shown.append(views::end_of_search(&found, &text, tables));
+            Mode::reading(shown)
         }
         Request::Plan(action) => match admin.plan(action).await? {
             plan if plan.count.is_some_and(|count| count.is_zero()) => {

@@ -47,7 +47,8 @@ impl Inner {
                     .set_connect_options(reached(plain.clone(), reach, &[]));
             }
         };
-        let looked = self.way.look(&plain, found).await;
+        // Boxed, because a future that opens a connection is large, and nearly every call would contain it.
+        let looked = Box::pin(self.way.look(&plain, found)).await;
         looked.map_err(|error| store_error("reach the server", error))
     }
 
@@ -64,7 +65,7 @@ impl Inner {
         binds: Binds,
     ) -> Result<Vec<PgRow>> {
         self.work().await?;
-        self.try_ask(statement, binds)
+        Box::pin(self.try_ask(statement, binds))
             .await
             .map_err(|error| self.failed(what, error))
     }

@@ -36,7 +36,7 @@ const LOOKING: &str = "look up a delivery";
 const NUMBER_ATTEMPTS: usize = 300;
 impl Inner {
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
-        Box::pin(self.check_row_security()).await?;
+        self.check_row_security().await?;
         if !request.parking.is_empty() {
             self.require_additions("`on_dead = \"park\"`").await?;
         } else if !self.sql.has_looked() {

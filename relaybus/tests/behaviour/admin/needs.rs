@@ -24,6 +24,29 @@ async fn delays_and_a_few_retries_need_nobody() {
         pass(secs(20)).await;
         assert_eq!(shop.needs().await, []);
     }
+    says(
+        &shop.admin.overview().await.unwrap().all_clear(),
+        "13 deliveries are waiting for a retry",
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn retries_stay_a_problem_long_after_their_attempts_failed() {
+    let shop = Shop::new();
+    let _worker = shop.worker("h").await;
+    shop.publish_many("h#e", 7, "fails down").await;
+    pass(secs(400)).await;
+    assert_eq!(kinds(&shop).await, [NeedKind::Failing]);
+    shop.publish_many("h#more", 100, "fails down").await;
+    pass(secs(200)).await;
+    shop.publish_many("h#fine", 1, "").await;
+    pass(secs(15)).await;
+    assert_eq!(kinds(&shop).await, [NeedKind::Retrying]);
+    shop.mend();
+    shop.act(shop.needs().await.remove(0).remedy.unwrap()).await;
+    shop.handled.until(108).await;
+    pass(secs(15)).await;
+    assert_eq!(kinds(&shop).await, []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,9 +173,9 @@ async fn a_held_key_is_found_among_failures_that_hold_nobody_up() {
     shop.publish(&format!("h#{last}1"), "").await;
     let _worker = shop.worker("h").await;
     pass(secs(310)).await;
-    assert_eq!(kinds(&shop).await, [NeedKind::HeldUp]);
+    assert_eq!(kinds(&shop).await, [NeedKind::Failing, NeedKind::HeldUp]);
     assert_eq!(
-        shop.needs().await[0].delivery,
+        shop.needs().await[1].delivery,
         Some(id(&format!("h#{last}")))
     );
 }
