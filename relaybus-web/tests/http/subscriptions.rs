@@ -64,7 +64,11 @@ async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_acc
     assert_eq!(listed[0]["isReady"], true);
     assert_eq!(listed[0]["workers"], serde_json::json!([]));
     assert_eq!(
-        page(router, "/api/v1/subscriptions?handler=mail").await,
+        page(
+            router,
+            "/api/v1/subscriptions?handler=other&allowUnknownHandler=true"
+        )
+        .await,
         "[]"
     );
     for path in ["/subscriptions", "/handlers?id=%3Ci%3Eold"] {

@@ -126,7 +126,7 @@ async fn work<B: Base>(
         } else {
             60_000
         });
-        drop(tokio::time::timeout(patience, act(&admin, any_action(&mut rng))).await);
+        drop(tokio::time::timeout(patience, act(&admin, next_action(number, &mut rng))).await);
         tokio::time::sleep(BETWEEN_ACTIONS).await;
     }
     while !mend(&admin).await.unwrap_or(false) {
@@ -153,14 +153,15 @@ fn purge() -> Action {
     }
 }
 
-fn any_action(rng: &mut fastrand::Rng) -> Action {
+/// Takes the kinds of action in turn, so that a short run has all of them.
+fn next_action(number: u32, rng: &mut fastrand::Rng) -> Action {
     let spread = Duration::from_millis(rng.u64(..200));
-    match rng.u32(..10) {
-        0 => Action::Pause(whole_handler()),
-        1..3 => Action::Resume(whole_handler()),
-        3..5 => Action::requeue(DeadLetters::of(HANDLER)).spread(spread),
-        5..7 => Action::run_retries(Retries::of(HANDLER)).spread(spread),
-        7 => Action::give_up_retries(Retries::of(HANDLER)),
+    match number % 10 {
+        1 => Action::Pause(whole_handler()),
+        3 | 4 => Action::Resume(whole_handler()),
+        0 | 7 => Action::requeue(DeadLetters::of(HANDLER)).spread(spread),
+        2 | 8 => Action::run_retries(Retries::of(HANDLER)).spread(spread),
+        6 => Action::give_up_retries(Retries::of(HANDLER)),
         _ => purge(),
     }
 }
