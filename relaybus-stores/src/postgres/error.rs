@@ -191,7 +191,7 @@ fn missing_privilege(message: &str) -> &'static str {
     let known: [(&str, &str); 6] = [
         (
             "row-level security",
-            "because row-level security applies to the store's tables: disable it on them, or give the role a policy `USING (true)` on each and restart the service",
+            "because row-level security applies to the store's tables: disable it on them, or give the role a policy `USING (true)` on each",
         ),
         (
             "for database",

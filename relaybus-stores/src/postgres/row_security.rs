@@ -2,7 +2,8 @@
 //!
 //! A hidden delivery would never run, and retention would delete its event. The store therefore works under row-level
 //! security only if policies give its role access to the tables. While no table has it, sessions set
-//! `row_security = off`, so that enabling it later causes an error instead of empty results.
+//! `row_security = off`, so that enabling it later causes an error instead of empty results. While a table has it, each
+//! sweep checks the policies again.
 
 use relaybus::{Error, Result};
 use sqlx::Row;
@@ -15,7 +16,7 @@ const CHECKING: &str = "check the tables for row-level security";
 
 impl Inner {
     /// Fails if row-level security hides a table's rows from this role. Returns whether any table has it.
-    pub(super) async fn check_row_security(&self) -> Result<bool> {
+    pub(crate) async fn check_row_security(&self) -> Result<bool> {
         let binds = Binds::default().bind("tables", self.names.all_objects().join(" "));
         let rows = self.ask(CHECKING, &self.sql.row_security, binds).await?;
         for row in &rows {
@@ -25,7 +26,7 @@ impl Inner {
             if !shows_some {
                 return Err(hidden(&table));
             }
-            if !shows_all {
+            if !shows_all && !self.way.has_row_security() {
                 tracing::warn!(
                     table,
                     "a row-level security policy with a condition applies to this table, and events are lost if it ever hides a row: give the role a policy `USING (true)`, and exempt it from restrictive policies"

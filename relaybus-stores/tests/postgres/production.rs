@@ -265,6 +265,15 @@ async fn restricted_roles_work_or_are_told_what_they_lack() {
         seen.numbers() == [1]
     })
     .await;
+    server
+        .run("DROP POLICY all_rows ON shop.relaybus_deliveries")
+        .await;
+    until("the idle worker notices", async || {
+        seen.failures()
+            .iter()
+            .any(|error| error.contains("row-level security"))
+    })
+    .await;
 }
 
 #[tokio::test]

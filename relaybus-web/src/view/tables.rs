@@ -1,4 +1,4 @@
-//! Tables. A narrow screen leaves out the columns of the class `wide`; the first link of a row opens all of it.
+//! Tables. A narrow screen leaves out the columns of the classes `wide`, `wider` and `widest`; the first link of a row opens all of it.
 
 use maud::{Markup, html};
 use relaybus::admin::words::{number, rough_span, span, time};
@@ -43,11 +43,11 @@ pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: u
         ("Retrying", "num"),
         ("Dead", "num"),
         ("Oldest", "num wide"),
-        ("Last hour", "wide"),
-        ("Per minute", "num wide"),
-        ("Run time p95", "num wide"),
+        ("Last hour", "widest"),
+        ("Per minute", "num wider"),
+        ("Run time p95", "num widest"),
         ("Failed", "num wide"),
-        ("Running", "num wide"),
+        ("Running", "num wider"),
     ];
     let rows = overview.handlers.iter().take(most).map(|view| {
         let (queue, id) = (&view.queue, &view.queue.handler);

@@ -64,7 +64,6 @@ impl Cluster {
             "UTF8",
             "--locale=C",
             "-N",
-            "--no-instructions",
         ];
         run(as_server(&cluster.programs.join("initdb"))
             .arg("-D")

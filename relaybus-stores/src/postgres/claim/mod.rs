@@ -68,6 +68,9 @@ impl Inner {
         request: &TurnRequest<'_>,
     ) -> Result<Turn> {
         session.has_turned = true;
+        if request.sweep && self.way.has_row_security() {
+            self.check_row_security().await?;
+        }
         if request.sweep || request.renew.is_some() || session.unsure || self.must_sign(session) {
             self.look_around(session, request).await?;
         }

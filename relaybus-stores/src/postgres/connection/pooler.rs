@@ -114,13 +114,13 @@ impl Way {
         self.has_row_security.store(applies, Ordering::Relaxed);
     }
 
+    pub(crate) fn has_row_security(&self) -> bool {
+        self.has_row_security.load(Ordering::Relaxed)
+    }
+
     /// The value of the setting `row_security` for sessions: see the module `row_security`.
     pub(crate) fn row_security(&self) -> &'static str {
-        if self.has_row_security.load(Ordering::Relaxed) {
-            "on"
-        } else {
-            "off"
-        }
+        if self.has_row_security() { "on" } else { "off" }
     }
 
     pub(crate) fn is_known(&self) -> bool {

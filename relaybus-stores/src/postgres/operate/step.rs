@@ -119,7 +119,10 @@ impl<'a> Making<'a> {
             Work::Subscription(_) => return Err(unknown_change()),
         }
         let (limit, slack) = match step.change {
-            Change::Purge(_) => (LONG, store.slack_seconds().await?),
+            Change::Purge(_) => {
+                store.check_row_security().await?;
+                (LONG, store.slack_seconds().await?)
+            }
             _ => (SHORT, 0.0),
         };
         if !named.is_empty() || matches!(step.change, Change::Resume(_)) {
