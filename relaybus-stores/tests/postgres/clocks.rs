@@ -190,7 +190,7 @@ impl ServerClock {
 
     async fn step(&mut self, micros: i64) {
         let text = format!(
-            "UPDATE {}.ahead SET by = by + interval '{micros} microseconds'",
+            "UPDATE {}.ahead SET by = by + interval '1 microsecond' * {micros}::float8",
             self.schema
         );
         sqlx::raw_sql(sqlx::AssertSqlSafe(text))

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::deliveries::has_message;
-use super::retries::Retries;
+use super::filters::{Retries, has_message};
 use super::words::shell_word;
 use crate::clock::Timestamp;
 use crate::duration::seconds;
@@ -293,7 +292,7 @@ impl Command {
         Self(format!("{} {}", self.0, shell_word(&value.to_string())))
     }
 
-    pub(super) fn flag(self, name: &str, is_set: bool) -> Self {
+    fn flag(self, name: &str, is_set: bool) -> Self {
         if is_set {
             Self(format!("{} --{name}", self.0))
         } else {
@@ -301,7 +300,7 @@ impl Command {
         }
     }
 
-    pub(super) fn option(self, name: &str, value: Option<impl ToString>) -> Self {
+    fn option(self, name: &str, value: Option<impl ToString>) -> Self {
         let Some(value) = value.map(|value| value.to_string()) else {
             return self;
         };
@@ -438,6 +437,19 @@ impl DeadLetters {
             None => command.argument(&self.handler),
         };
         command
+            .option("error", self.error)
+            .option("message", self.message.as_ref())
+            .option("type", self.event_type.as_ref())
+            .option("key", self.key.as_ref())
+            .option("since", self.since)
+            .option("until", self.until)
+    }
+}
+
+impl Retries {
+    fn command(&self, name: &str) -> Command {
+        Command::new(name)
+            .argument(&self.handler)
             .option("error", self.error)
             .option("message", self.message.as_ref())
             .option("type", self.event_type.as_ref())

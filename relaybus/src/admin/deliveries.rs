@@ -8,9 +8,9 @@ use serde::Serialize;
 
 use super::access::Level;
 use super::action::DeadLetters;
+use super::filters::{has_message, is_retry};
 use super::handle::Admin;
-use super::redaction::{HIDDEN, Secrets};
-use super::retries::is_retry;
+use super::redaction::Secrets;
 use super::words::without_passwords;
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
@@ -418,24 +418,6 @@ pub(super) enum Source {
     Listing(Listing),
     /// The dead letters that park their keys.
     Parked(HandlerId),
-}
-
-/// Whether the last error message contains `text`, in any case. Every delivery matches `None`.
-pub(super) fn has_message(delivery: &Delivery, text: Option<&str>) -> bool {
-    let Some(text) = text.map(str::to_lowercase) else {
-        return true;
-    };
-    let message: String = delivery
-        .error
-        .iter()
-        .map(|error| error.message.to_lowercase())
-        .collect();
-    // `id` must not match the placeholder of a redacted value, but a whole message as it was shown must match.
-    if text.contains(HIDDEN) {
-        message.contains(&text)
-    } else {
-        message.split(HIDDEN).any(|part| part.contains(&text))
-    }
 }
 
 /// How long a delivery has been due.

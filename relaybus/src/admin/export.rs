@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use super::deliveries::{Deliveries, WithEvent, has_message};
+use super::deliveries::{Deliveries, WithEvent};
+use super::filters::has_message;
 use super::handle::Admin;
 use crate::error::Result;
 use crate::event::EventId;

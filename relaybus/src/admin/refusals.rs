@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::action::{Action, DeadLetters};
+use super::filters::Retries;
 use super::handle::Admin;
-use super::retries::Retries;
 use super::subscriptions::Retired;
 use super::words::span;
 use crate::error::{Error, Result};
