@@ -70,7 +70,9 @@ async fn a_group_that_skips_the_history_skips_nothing_later() {
         .await;
     added.unwrap().remove(0).unwrap();
     until("the partition has a leader", || {
-        admin
+        // A new client each time, because a client keeps the number of partitions that it saw first.
+        let client: AdminClient<DefaultClientContext> = cluster.client().create().unwrap();
+        client
             .inner()
             .fetch_watermarks(&topic, 1, MOMENT * 25)
             .is_ok()

@@ -49,7 +49,7 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
             }
         }
         div.stack {
-            @if errors.total.number() > 1 { (super::bulk::card_for(request, &all, overview.read_at)) }
+            @if handler.is_some() || errors.total.number() > 1 { (super::bulk::card_for(request, &all, overview.read_at)) }
             section.card aria-label="Error groups" { (groups) }
         }
         (more(request, "after", Some(first + KINDS).filter(|next| (*next as u64) < errors.total.number())))
@@ -117,7 +117,7 @@ fn summary(overview: &Overview, kind: &ErrorKind, now: Timestamp) -> Markup {
                 div.meta {
                     b { (kind.handler) } span { (kind.newest.event_type) } span.mono { (kind.id) }
                     @if let Some(mark) = &kind.after_version {
-                        span.cause { "first seen " (rough_span(kind.first_at.since(mark.at))) " after version " (mark.version) " started" }
+                        span.cause { "first dead-lettered " (rough_span(kind.first_at.since(mark.at))) " after version " (mark.version) " started" }
                     }
                 }
             }

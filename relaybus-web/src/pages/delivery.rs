@@ -87,7 +87,7 @@ fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
                 }
             } @else if found.delivery.is_some() || !remedies.0.is_empty() {
                 div.body {
-                    @if let Some(delivery) = &found.delivery { (error(delivery)) (behind) }
+                    @if let Some(delivery) = &found.delivery { (error(delivery)) @if !found.behind.is_zero() { (behind) } }
                     div.row.after {
                         (remedies)
                         @if matches!(found.why, Why::NoWorker { .. } | Why::Paused(_) | Why::RateLimited(_)) {
