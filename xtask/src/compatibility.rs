@@ -10,14 +10,11 @@ use crate::test_command::{counted, of_everything};
 /// The oldest PostgreSQL that the store supports.
 const OLDEST_POSTGRES: &str = "13";
 /// Tests that need a newer server.
-const NEED_NEWER_POSTGRES: [&str; 4] = [
+const NEED_NEWER_POSTGRES: [&str; 2] = [
     // It waits with `pg_terminate_backend`, which takes a timeout since version 14.
     "numbers_that_changed_places_are_read_again",
     // The server checks for a lost client during a statement since version 14.
     "a_transaction_whose_process_is_gone_ends_in_the_middle_of_a_statement",
-    // These read the statistics of other sessions at once, which is possible since version 15.
-    "claims_and_searches_do_not_read_the_backlog_of_another_tenant",
-    "no_question_reads_more_beside_a_crowd",
 ];
 /// On a sharded cluster, a commit wakes its own process at once, and again through the delayed change stream.
 const WAKES_TWICE: &str = "a_commit_wakes_once_or_not_at_all";

@@ -17,6 +17,7 @@ mod tables;
 mod text;
 mod top;
 mod views;
+mod warnings;
 mod web;
 
 pub(crate) use arguments::{Command, Options};
@@ -29,6 +30,10 @@ const MISPLACED_SELECTION: &str =
     "a handler or an option before the subcommand would be ignored: put it after the subcommand";
 
 pub(crate) fn run(command: Command, options: &Options) -> Result<Outcome, Failure> {
+    // A warning would overwrite the screen of `top`.
+    if !matches!(command, Command::Top { .. }) {
+        warnings::print();
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use relaybus_servers::{Certificates, Folder, cluster, postgres};
+use sqlx::{Connection, PgConnection};
 
 fn relaybus(command: &str, store: &str) -> (bool, String) {
     let output: Output = Command::new(env!("CARGO_BIN_EXE_relaybus"))
@@ -53,6 +54,24 @@ fn postgres_over_tls() {
         let (is_ok, error) = relaybus("status", &url(options));
         assert!(!is_ok && error.contains(words), "{error}");
     }
+}
+
+#[tokio::test]
+async fn setup_warns_once_about_a_sequence_that_it_advances() {
+    let server = postgres::with_settings("fsync = off\n").unwrap();
+    assert_eq!(relaybus("setup", server.address()), (true, String::new()));
+    let mut connection: PgConnection = PgConnection::connect(server.address()).await.unwrap();
+    sqlx::raw_sql("ALTER SEQUENCE relaybus_subscriptions_version RESTART")
+        .execute(&mut connection)
+        .await
+        .unwrap();
+    let (is_ok, warning) = relaybus("setup", server.address());
+    assert!(
+        is_ok && warning.starts_with("warning: advanced a sequence"),
+        "{warning}"
+    );
+    assert_eq!(warning.lines().count(), 1, "{warning}");
+    assert_eq!(relaybus("setup", server.address()), (true, String::new()));
 }
 
 /// The driver rejects this host, which has a port, only if it knows the scheme. It makes no DNS query.

@@ -114,6 +114,27 @@ async fn a_silent_session_ends_early_but_its_plain_deliveries_wait_for_its_lease
 }
 
 #[tokio::test]
+async fn a_takeover_spares_the_transactions_of_a_process_that_has_another_session() {
+    let place = Place::new();
+    let store = place.store().await;
+    let _silent = Sweeper::open(&store, Some(1)).await;
+    // Without heartbeats, it lives until its lease ends.
+    let _living = Sweeper::open(&store, None).await;
+    let orders = collection(&store, "orders");
+    orders.insert_one(doc! { "_id": 1 }).await.unwrap();
+    let mut options = TransactionOptions::default();
+    options.completes = true;
+    let mut of_handler = store.begin(&options).await.unwrap();
+    let deleted = orders.delete_one(doc! { "_id": 1 });
+    deleted.session(&mut *of_handler).await.unwrap();
+
+    let mut peer = Sweeper::open(&place.store().await, Some(1)).await;
+    assert_eq!(peer.sweep_all(1..=5).await, said(&[(4, "takeover")]));
+    of_handler.commit().await.unwrap();
+    assert_eq!(count(&store, "orders").await, 0);
+}
+
+#[tokio::test]
 async fn sweeps_are_heartbeats_only_beside_other_sessions() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;

@@ -61,6 +61,16 @@ impl Desk {
         panic!("never {wanted} connections with {condition}");
     }
 
+    /// Closes the store, and waits until the server's statistics include what its connections have read.
+    pub async fn close_and_await_statistics(&self) {
+        self.store.close().await.unwrap();
+        self.until(0, "true").await;
+        if connect().await.server_version_num() < Some(150_000) {
+            // sleep: before version 15, a session may read statistics that are up to 500 ms old.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
     pub async fn blocked(&self, wanted: i64) {
         self.until(wanted, "wait_event_type = 'Lock'").await;
     }

@@ -17,8 +17,7 @@ pub async fn rows_read(desk: &mut Desk) -> i64 {
     const READ: &str = "SELECT sum(pg_stat_get_tuples_fetched(oid)
             + CASE relkind WHEN 'r' THEN pg_stat_get_tuples_returned(oid) ELSE 0 END)::bigint FROM pg_class
         WHERE relnamespace = $1::regnamespace AND relname ~ 'deliveries'";
-    desk.store.close().await.unwrap();
-    desk.until(0, "true").await;
+    desk.close_and_await_statistics().await;
     desk.store = open(&desk.schema);
     desk.store.verify().await.unwrap();
     let read = sqlx::query_scalar(READ).bind(&desk.schema.name);

@@ -19,7 +19,7 @@ struct Note {
     number: u32,
 }
 
-/// The number of the note on which the handler fails for good.
+/// The number of the note on which the handler fails permanently.
 const BAD: u32 = 666;
 
 fn note(number: u32) -> Note {
@@ -209,6 +209,34 @@ async fn a_worker_whose_statements_are_rejected_says_so_until_an_upgrade_adds_th
         worker.is_ready() && !seen.numbers().is_empty()
     })
     .await;
+}
+
+#[tokio::test]
+async fn an_upgrade_that_finds_two_deliveries_with_one_id_says_how_to_go_on() {
+    let server = Server::start();
+    let options: DispatcherOptions = DispatcherOptions::default().enabled(false);
+    let (publisher, _) = started(server.store("postgres"), options).await;
+    publisher
+        .publish_all_detached(vec![note(0), note(1)])
+        .await
+        .unwrap();
+    server.run("ALTER TABLE shop.relaybus_deliveries DROP CONSTRAINT relaybus_deliveries_pkey; UPDATE shop.relaybus_meta SET value = 3 WHERE name = 'revision'; UPDATE shop.relaybus_deliveries SET id = 1").await;
+    assert_says(
+        server.store("postgres").complete_setup().await,
+        "two deliveries have the same id",
+    );
+
+    let (_worker, seen) = started(server.store("postgres"), DispatcherOptions::default()).await;
+    let left: &str = "SELECT count(*) FROM shop.relaybus_deliveries";
+    until("the backlog is handled", async || {
+        server.number(left).await == 0
+    })
+    .await;
+    assert_eq!(seen.numbers().len(), 2);
+    server.store("postgres").complete_setup().await.unwrap();
+    let keys: &str =
+        "SELECT count(*) FROM pg_constraint WHERE conname = 'relaybus_deliveries_pkey'";
+    assert_eq!(server.number(keys).await, 1);
 }
 
 #[tokio::test]

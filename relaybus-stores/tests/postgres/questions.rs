@@ -83,8 +83,7 @@ impl Crowd {
     async fn reading(&mut self) -> (i64, i64) {
         const READ: &str = "SELECT sum(pg_stat_get_tuples_returned(oid))::bigint, sum(pg_stat_get_blocks_fetched(oid))::bigint
             FROM pg_class WHERE relnamespace = $1::regnamespace AND relname !~ 'handlers'";
-        self.desk.store.close().await.unwrap();
-        self.desk.until(0, "true").await;
+        self.desk.close_and_await_statistics().await;
         let read = sqlx::query_as(READ).bind(&self.desk.schema.name);
         let read = read.fetch_one(&mut connect().await).await.unwrap();
         let before = std::mem::replace(&mut self.read, read);

@@ -535,3 +535,21 @@ pub async fn a_turn_without_a_sweep_claims<F: StoreFactory>(f: &F) {
     assert_eq!(found, 5);
     rig.close().await;
 }
+
+/// Checks that a worker that is shutting down does not keep other workers from deliveries that it has not claimed.
+pub async fn a_draining_worker_leaves_new_deliveries_to_others<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    let mut first = rig.worker(&["h"], at(1)).await;
+    first.expect_nothing(at(1)).await;
+    let mut draining = rig.worker(&["h"], at(1)).await;
+    first.close(at(2)).await;
+    let mut request: TurnRequest<'_> = TurnRequest::new(at(2));
+    (request.sweep, request.draining) = (true, true);
+    for _ in 0..LOOKS {
+        draining.send(&request).await.expect("a turn");
+    }
+    let events = (0..20).map(|number| event(&format!("e{number}")).key(&format!("k{number}")));
+    rig.append(events, at(3)).await;
+    let mut successor = rig.worker(&["h"], at(3)).await;
+    successor.claim_all(20, at(3)).await;
+}

@@ -132,6 +132,7 @@ macro_rules! store_cases {
                 closing_a_session_hands_back_uncharged
                 leases_of_a_closed_session_are_fenced
                 an_idle_session_closes
+                a_draining_worker_leaves_new_deliveries_to_others
                 a_dead_session_without_work_is_forgotten
                 a_turn_without_a_sweep_claims
             }

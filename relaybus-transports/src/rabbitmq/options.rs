@@ -83,7 +83,7 @@ impl RabbitMqOptions {
         self
     }
 
-    /// Consumes a queue that somebody else has declared, whatever its type and arguments are.
+    /// Consumes a queue that was declared outside relaybus, whatever its type and arguments are.
     ///
     /// The transport neither declares nor binds this queue, so the destinations in `receive_from` have no effect. It
     /// uses no retry queues: a message that cannot be stored waits in memory. The queue's own arguments decide what

@@ -22,7 +22,7 @@ const BATCHES_MARKER: (&str, i64) = ("x-max-length-bytes", (1 << 53) - 1);
 pub(super) struct Topology {
     exchange: ShortString,
     pub(super) queue: ShortString,
-    /// `None` for a queue that somebody else declares and binds.
+    /// `None` for a queue that is declared and bound outside relaybus.
     arguments: Option<FieldTable>,
     /// Whether the broker has confirmed that the queue has these arguments. Clones share it.
     is_verified: Arc<AtomicBool>,

@@ -166,7 +166,7 @@ async fn rights_come_and_go(kafka: &Kafka, options: KafkaOptions) {
     })
     .await;
     assert!(!guest.is_ready());
-    let newcomer = connected(options).await;
+    let newcomer = connected(options.clone()).await;
     let error = subscribe(&newcomer, &[&topic], Listener::new(PATIENCE))
         .await
         .unwrap_err();
@@ -174,4 +174,30 @@ async fn rights_come_and_go(kafka: &Kafka, options: KafkaOptions) {
     read("--add");
     until("it is ready without a new record", || guest.is_ready()).await;
     tokio::try_join!(guest.close(), newcomer.close()).unwrap();
+    a_forbidden_topic_does_not_block_the_others(kafka, options, &topic).await;
+}
+
+/// The user may read and write `readable`. Without the history, the start commits an offset for each topic.
+async fn a_forbidden_topic_does_not_block_the_others(
+    kafka: &Kafka,
+    options: KafkaOptions,
+    readable: &str,
+) {
+    let forbidden: String = Cluster(kafka.brokers()).topic(1, &[]).await;
+    kafka
+        .acl(&format!("--add --operation Write --topic {forbidden}"))
+        .unwrap();
+    let (guest, heard) = (
+        connected(options.from_beginning(false)).await,
+        Listener::new(PATIENCE),
+    );
+    subscribe(&guest, &[readable, &forbidden], heard.clone())
+        .await
+        .unwrap();
+    send_all(&guest, readable, &[event("last", None)]).await;
+    until("it receives from the other topic", || {
+        heard.ids().iter().any(|id| id == "last")
+    })
+    .await;
+    guest.close().await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! Exchanges and queues that somebody else has declared.
+//! Exchanges and queues that were declared outside relaybus.
 
 use lapin::options::ExchangeDeclareOptions;
 use lapin::{BasicProperties, ExchangeKind};

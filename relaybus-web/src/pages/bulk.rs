@@ -9,7 +9,7 @@ use crate::request::{AuthorizedRequest, packed};
 use crate::view::parts::card;
 
 /// The card for the dead letters or retries that `query` lists. It is empty for other lists. Dead letters after `now`
-/// are left out, because nobody has seen them.
+/// are left out, because the operator has not seen them.
 pub(super) fn card_for(request: &AuthorizedRequest, query: &Deliveries, now: Timestamp) -> Markup {
     let (Some(handler), true) = (query.handler.clone(), request.may_act()) else {
         return html! {};

@@ -288,14 +288,14 @@ impl Admin {
         if let Some(mark) = &kind.after_version {
             let after = rough_span(kind.first_at.since(mark.at));
             detail += &format!(
-                " The error first occurred {after} after version {} started.",
+                " The first was dead-lettered {after} after version {} started.",
                 mark.version
             );
         }
         let quiet = now.since(kind.last_at);
         if quiet >= LONG * MINUTE {
             detail += &format!(
-                " It last occurred {} ago, so the cause may be fixed.",
+                " The last was dead-lettered {} ago, so the cause may be fixed.",
                 rough_span(quiet)
             );
         }

@@ -37,7 +37,7 @@ pub(super) struct Poison {
     pub(super) deadly: bool,
 }
 
-/// What the operator publishes. Its handler often fails for good, so that there is something to requeue.
+/// What the operator publishes. Its handler often fails permanently, so that there is something to requeue.
 #[derive(Event, Clone, Debug, Serialize, Deserialize)]
 #[event("crash.chore.v1", key = key)]
 pub(super) struct Chore {

@@ -22,7 +22,7 @@ const HEARTBEATS: u32 = 3;
 pub(crate) struct Heartbeat {
     /// How long this session may be silent.
     pub(crate) limit: Duration,
-    /// How long it judges nobody after trouble of its own.
+    /// How long it makes no early takeover after a failed or late sweep of its own.
     patience: Duration,
     judges_from: Timestamp,
     swept_at: Timestamp,

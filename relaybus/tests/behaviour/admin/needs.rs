@@ -91,7 +91,7 @@ async fn needs_come_worst_first_and_their_remedies_end_them() {
     let right = [
         (
             "relaybus dead billing",
-            "answered 503”. The error first occurred 2 min after version 2.14.0 started. It last occurred 7 min",
+            "answered 503”. The first was dead-lettered 2 min after version 2.14.0 started. The last was dead-lettered 7 min",
         ),
         (
             "relaybus hand-over search.reindex search.index",
