@@ -32,6 +32,7 @@ use crate::background::{instant, passed_since, pause};
 use crate::revision::{REVISION, of_sessions};
 
 const UPGRADING: &str = "upgrade the tables";
+const DUPLICATE_IDS: &str = "two deliveries have the same id";
 /// The first key of the upgrade lock. It differs from that of `setup`, for which older releases block.
 const UPGRADE_LOCK: i32 = 0x7262_7570;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -53,6 +54,8 @@ pub(super) enum Goal {
 impl Inner {
     pub(super) async fn upgrade(&self, goal: Goal) -> Result<()> {
         match self.try_upgrade(goal).await {
+            // A worker tells its deliveries apart by their ids, so it could complete the wrong one.
+            Err(error) if error.to_string().contains(DUPLICATE_IDS) => Err(error),
             Err(error) if goal == Goal::Usable && self.verify().await.is_ok() => {
                 tracing::warn!(
                     error = %relaybus::observe::ErrorInfo::of(&error).message,
@@ -167,9 +170,7 @@ impl Inner {
 
     async fn apply_revisions(&self, from: i64) -> Result<()> {
         let failed = |error: sqlx::Error| match has_duplicate_ids(&error) {
-            true => relaybus::Error::configuration(format!(
-                "two deliveries have the same id, as after a restore without the sequences ({error}): let the workers handle the backlog, requeue or discard the dead letters, and run `relaybus setup` again"
-            )),
+            true => self.duplicate_ids(),
             false => store_error(UPGRADING, error),
         };
         let revisions = &self.builder.revisions;
@@ -181,6 +182,18 @@ impl Inner {
         }
         let _ = connection.close().await;
         self.name_errors().await
+    }
+
+    /// The next `setup` advances the sequence past the ids that the repair assigns.
+    fn duplicate_ids(&self) -> Error {
+        let repair: String = self.names.fill(
+            "UPDATE {deliveries} d SET id = n.id FROM (SELECT ctid AS address, \
+             (SELECT max(id) FROM {deliveries}) + row_number() OVER (ORDER BY id) AS id FROM {deliveries} \
+             WHERE id IN (SELECT id FROM {deliveries} GROUP BY id HAVING count(*) > 1)) n WHERE d.ctid = n.address",
+        );
+        Error::configuration(format!(
+            "{DUPLICATE_IDS}, as after a restore without the sequences: stop the services, run `{repair}`, and run `relaybus setup` again"
+        ))
     }
 
     async fn apply_revision(

@@ -212,19 +212,26 @@ async fn a_worker_whose_statements_are_rejected_says_so_until_an_upgrade_adds_th
 }
 
 #[tokio::test]
-async fn an_upgrade_that_finds_two_deliveries_with_one_id_says_how_to_go_on() {
+async fn an_upgrade_that_finds_two_deliveries_with_one_id_fails_and_gives_the_repair() {
     let server = Server::start();
     let options: DispatcherOptions = DispatcherOptions::default().enabled(false);
     let (publisher, _) = started(server.store("postgres"), options).await;
-    publisher
-        .publish_all_detached(vec![note(0), note(1)])
-        .await
-        .unwrap();
-    server.run("ALTER TABLE shop.relaybus_deliveries DROP CONSTRAINT relaybus_deliveries_pkey; UPDATE shop.relaybus_meta SET value = 3 WHERE name = 'revision'; UPDATE shop.relaybus_deliveries SET id = 1").await;
-    assert_says(
-        server.store("postgres").complete_setup().await,
-        "two deliveries have the same id",
-    );
+    for number in 0..2 {
+        let key: String = format!("k{number}");
+        publisher
+            .publish_detached(Note { key, number })
+            .await
+            .unwrap();
+    }
+    server.run("ALTER TABLE shop.relaybus_deliveries DROP CONSTRAINT relaybus_deliveries_pkey; UPDATE shop.relaybus_meta SET value = 3 WHERE name = 'revision'; UPDATE shop.relaybus_deliveries SET id = (SELECT last_value FROM shop.relaybus_numbers)").await;
+    let (worker, _) = bus(server.store("postgres"), DispatcherOptions::default());
+    assert_says(worker.start().await, "two deliveries have the same id");
+    let error: Error = server.store("postgres").complete_setup().await.unwrap_err();
+    server
+        .run(error.to_string().split('`').nth(1).unwrap())
+        .await;
+    server.store("postgres").complete_setup().await.unwrap();
+    publisher.publish_detached(note(2)).await.unwrap();
 
     let (_worker, seen) = started(server.store("postgres"), DispatcherOptions::default()).await;
     let left: &str = "SELECT count(*) FROM shop.relaybus_deliveries";
@@ -232,8 +239,9 @@ async fn an_upgrade_that_finds_two_deliveries_with_one_id_says_how_to_go_on() {
         server.number(left).await == 0
     })
     .await;
-    assert_eq!(seen.numbers().len(), 2);
-    server.store("postgres").complete_setup().await.unwrap();
+    let mut numbers: Vec<u32> = seen.numbers();
+    numbers.sort_unstable();
+    assert_eq!(numbers, [0, 1, 2]);
     let keys: &str =
         "SELECT count(*) FROM pg_constraint WHERE conname = 'relaybus_deliveries_pkey'";
     assert_eq!(server.number(keys).await, 1);
