@@ -552,4 +552,7 @@ pub async fn a_draining_worker_leaves_new_deliveries_to_others<F: StoreFactory>(
     rig.append(events, at(3)).await;
     let mut successor = rig.worker(&["h"], at(3)).await;
     successor.claim_all(20, at(3)).await;
+    successor.close(at(4)).await;
+    draining.close(at(4)).await;
+    rig.close().await;
 }
