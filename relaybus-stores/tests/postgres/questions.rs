@@ -14,6 +14,9 @@ use crate::desk::{Desk, ERROR, all_dead, hand_over, open};
 use crate::kit::{at, connect, handler};
 
 const PAGE: usize = 20;
+/// Pages that every limit allows for new connections. A connection reads the first page of each of the 11 indexes when
+/// it first plans a statement, and timing decides how many of its 4 internal connections the store opens.
+const CONNECTING: i64 = 4 * 11;
 
 /// The fifths of the crowd.
 #[derive(Clone, Copy)]
@@ -101,7 +104,7 @@ impl Crowd {
             self.fifth * 5
         );
         println!("{line}");
-        if rows == 0 || rows > most_rows || pages > most_pages {
+        if rows == 0 || rows > most_rows || pages > most_pages + CONNECTING {
             self.too_much.push(line);
         }
     }

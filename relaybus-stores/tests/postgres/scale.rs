@@ -3,7 +3,7 @@
 //! old transaction keeps the dead rows. What is read of dead rows then is what was completed in the
 //! last half minute; sweeps, once a second, read all of them.
 
-use relaybus::store::Completed;
+use relaybus::store::{AppendBatch, Completed};
 use relaybus::{clock::Timestamp, store::EventStore};
 use relaybus_stores::PostgresStore;
 use sqlx::postgres::PgConnection;
@@ -26,8 +26,11 @@ async fn run(connection: &mut PgConnection, sql: String) {
     done.unwrap_or_else(|error| panic!("{error}: {sql}"));
 }
 
-/// Pages of the store's tables and indexes that were read so far. A connection reports what it
-/// read when it ends.
+/// Pages of the store's tables and indexes that were read so far.
+///
+/// A connection reports its reads when it ends, or after a statement if its last report is a second old. An idle
+/// connection reports 10 seconds late, which could be during a measurement. Therefore, every connection that prepares a
+/// test must be closed or made to report before the measurement begins.
 async fn pages(connection: &mut PgConnection, schema: &str) -> i64 {
     let text = format!(
         "SELECT sum(coalesce(heap_blks_read, 0) + coalesce(heap_blks_hit, 0) + coalesce(idx_blks_read, 0) + coalesce(idx_blks_hit, 0))::bigint \
@@ -99,8 +102,8 @@ impl Place {
                 .await;
             }
         }
-        publish(&store, 0, keys, at(1)).await;
         store.close().await.unwrap();
+        publish(&schema, 0, keys, at(1)).await;
         for table in ["deliveries", "events"] {
             run(
                 &mut watch,
@@ -163,13 +166,17 @@ impl Place {
 }
 
 /// Deliveries to work on: half with keys, or none.
-async fn publish(store: &PostgresStore, from: u64, keys: bool, now: Timestamp) {
+async fn publish(schema: &Schema, from: u64, keys: bool, now: Timestamp) {
     let count = WORK as u64 * 2;
     let key = |n: u64| (keys && n.is_multiple_of(2)).then(|| format!("key-{}", n % 200));
-    store
-        .append_alone(&fresh(from, count, key, &["h"], now))
-        .await
-        .unwrap();
+    append(schema, &fresh(from, count, key, &["h"], now)).await;
+}
+
+/// Appends through a store that is closed afterwards, so that its reads are reported at once.
+async fn append(schema: &Schema, batch: &AppendBatch) {
+    let store: PostgresStore = schema.builder().build().unwrap();
+    store.append_alone(batch).await.unwrap();
+    store.close().await.unwrap();
 }
 
 async fn compare(what: &str, crowd: Crowd, others: &[&str]) {
@@ -234,21 +241,19 @@ async fn while_an_old_transaction_is_open() {
         .execute(&mut *snapshot)
         .await
         .unwrap();
-    let store = place.schema.builder().build().unwrap();
     let mut costs = Vec::new();
     for round in 0..4 {
         // What was completed half a minute ago is behind every cursor.
         let start = 60 * round;
         costs.push(place.cost(&[], at(start + 10)).await);
         publish(
-            &store,
+            &place.schema,
             10_000 * (round.unsigned_abs() + 1),
             false,
             at(start + 61),
         )
         .await;
     }
-    store.close().await.unwrap();
     println!("an old transaction: {costs:.1?} pages a delivery");
     assert!(
         costs[3] <= MOST * costs[0],
@@ -277,7 +282,13 @@ async fn a_sessions_row_while_an_old_transaction_is_open() {
     );
     for round in 0..4 {
         let (now, turns) = (at(100 * (round + 1)), 700);
-        publish(&store, 10_000 * (round.unsigned_abs() + 1), false, now).await;
+        publish(
+            &place.schema,
+            10_000 * (round.unsigned_abs() + 1),
+            false,
+            now,
+        )
+        .await;
         let before = place.told(&mut worker, now).await;
         for _ in 0..turns {
             let turn = worker.turn(&done, 1, 1, now).await.unwrap();
@@ -299,8 +310,10 @@ async fn a_sessions_row_while_an_old_transaction_is_open() {
 /// Pages that a sweep of one worker reads while another has a key with so many followers.
 async fn swept_beside(followers: u64) -> i64 {
     let schema = Schema::new();
+    let setup: PostgresStore = schema.builder().build().unwrap();
+    setup.setup().await.unwrap();
+    setup.close().await.unwrap();
     let store = schema.builder().build().unwrap();
-    store.setup().await.unwrap();
     let mut place = Place {
         schema,
         watch: connect().await,
@@ -321,10 +334,8 @@ async fn swept_beside(followers: u64) -> i64 {
     }
     // Of the lanes that were handed over: the upper half.
     assert!(relaybus::store::lane_of("k") >= 128);
-    store
-        .append_alone(&fresh(1, 1, |_| Some("k".to_owned()), &["h"], at(5)))
-        .await
-        .unwrap();
+    let head: AppendBatch = fresh(1, 1, |_| Some("k".to_owned()), &["h"], at(5));
+    append(&place.schema, &head).await;
     assert!(mine.claim(1, at(6)).await.is_empty());
     assert_eq!(theirs.claim(1, at(6)).await.len(), 1);
     let copy = format!(
@@ -338,6 +349,7 @@ async fn swept_beside(followers: u64) -> i64 {
         format!("VACUUM ANALYZE {name}.relaybus_deliveries"),
     )
     .await;
+    place.told(&mut theirs, at(10)).await;
     let before = place.told(&mut mine, at(10)).await;
     let mut turns = 0;
     while mine.sweep(&[], LIMIT, at(20)).await.unwrap().more {
