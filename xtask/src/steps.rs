@@ -8,6 +8,8 @@ use crate::tally::Tally;
 
 /// How many failing tests the summary names.
 const NAMED: usize = 50;
+/// How many panics the summary quotes. A build server may keep only the end of the output.
+const QUOTED: usize = 5;
 
 /// The steps done so far.
 #[derive(Default)]
@@ -97,6 +99,9 @@ impl Steps {
                 self.tally.failing.len() - NAMED
             ));
         }
+        if self.tally.failed > 0 {
+            lines.extend(self.tally.panics.iter().take(QUOTED).cloned());
+        }
         lines.join("\n")
     }
 
@@ -155,6 +160,27 @@ mod tests {
         steps.step("tests", counting(4, 0));
         assert!(steps.table().contains("ok      format"));
         assert_eq!(steps.finish().unwrap(), "4 passed, 0 failed");
+    }
+
+    #[test]
+    fn the_summary_quotes_why_tests_failed() {
+        let output: &str = "---- a stdout ----\nprinted before\n\n\
+            thread 'a' (7) panicked at a.rs:1:5:\n122 pages\nnote: run with `RUST_BACKTRACE=1`\n\n\
+            thread 'b' (8) panicked at b.rs:2:5:\none\ntwo\nthree\nfour\n\n\
+            test result: FAILED. 0 passed; 2 failed; 0 ignored";
+        let mut steps = Steps::default();
+        steps.step("tests", |tally| {
+            let mut child = Tally::default();
+            output.lines().for_each(|line| child.line(line));
+            tally.add(child);
+            Err("tests failed".into())
+        });
+        let table: String = steps.table();
+        assert_eq!(
+            table.split_once('\n').unwrap().1,
+            "thread 'a' (7) panicked at a.rs:1:5:\n    122 pages\n\
+             thread 'b' (8) panicked at b.rs:2:5:\n    one\n    two\n    three"
+        );
     }
 
     #[test]

@@ -1,5 +1,9 @@
 //! Counting tests from what the test harness prints: one `test result:` line for each test binary.
 
+/// How many lines of a panic's message are kept, and how many characters of each.
+const MESSAGE_LINES: usize = 3;
+const LINE_WIDTH: usize = 300;
+
 /// Tests counted in the output of one or more children.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
@@ -11,12 +15,17 @@ pub(crate) struct Tally {
     pub(crate) ignored: usize,
     /// Names of the tests that failed, as the harness prints them.
     pub(crate) failing: Vec<String>,
+    /// The location and the start of the message of each panic that the harness printed.
+    pub(crate) panics: Vec<String>,
+    /// How many more lines may belong to the last panic.
+    pub(crate) message_lines: usize,
 }
 
 impl Tally {
     /// Counts one line of output.
     pub(crate) fn line(&mut self, line: &str) {
         let line = line.trim_end();
+        self.note_panic(line);
         if let Some(name) = line
             .strip_prefix("test ")
             .and_then(|rest| rest.strip_suffix(" ... FAILED"))
@@ -43,12 +52,26 @@ impl Tally {
         }
     }
 
+    fn note_panic(&mut self, line: &str) {
+        let start = line.chars().take(LINE_WIDTH);
+        if line.starts_with("thread '") && line.contains(" panicked at ") {
+            self.panics.push(start.collect());
+            self.message_lines = MESSAGE_LINES;
+        } else if line.is_empty() || line.starts_with("note: ") || line == "stack backtrace:" {
+            self.message_lines = 0;
+        } else if let (1.., Some(panic)) = (self.message_lines, self.panics.last_mut()) {
+            panic.extend("\n    ".chars().chain(start));
+            self.message_lines -= 1;
+        }
+    }
+
     /// Adds what another child's output counted.
     pub(crate) fn add(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
         self.ignored += other.ignored;
         self.failing.extend(other.failing);
+        self.panics.extend(other.panics);
     }
 }
 
@@ -79,7 +102,8 @@ mod tests {
                 passed: 21,
                 failed: 1,
                 ignored: 2,
-                failing: vec!["b::c".to_owned()]
+                failing: vec!["b::c".to_owned()],
+                ..Tally::default()
             }
         );
     }
@@ -104,7 +128,8 @@ mod tests {
                 passed: 3,
                 failed: 1,
                 ignored: 1,
-                failing: vec!["x".to_owned()]
+                failing: vec!["x".to_owned()],
+                ..Tally::default()
             }
         );
     }
