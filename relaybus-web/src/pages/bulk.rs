@@ -55,7 +55,7 @@ pub(super) fn card_for(request: &AuthorizedRequest, query: &Deliveries, now: Tim
             button.btn formaction=(request.to("/deliveries")) { "Filter" }
             label.field { "Only the first" input name="first" size="4" inputmode="numeric" placeholder="all"; }
             label.field { "Spread over" input name="spread" size="6" placeholder="10 min"; }
-            button.btn.main name="action" value=(packed(&gentle)) { (gentle.verb()) " all…" }
+            button.btn.main name="action" value=(packed(&gentle)) { @if query.retrying { "Run all now…" } @else { "Requeue all…" } }
             button.btn.danger name="action" value=(packed(&drastic)) { (drastic.verb()) " all…" }
             @if !query.retrying { button.btn.plain formaction=(request.to("/save")) { "Save as JSON lines, redacted" } }
         }

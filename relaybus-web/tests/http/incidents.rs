@@ -171,7 +171,7 @@ async fn retries_are_a_problem_until_they_are_given_up() {
     assert!(
         page(router, "/deliveries?status=retrying&handler=mail")
             .await
-            .contains("Run now all…")
+            .contains("Run all now…")
     );
 
     let action: &str =

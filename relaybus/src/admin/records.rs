@@ -87,9 +87,13 @@ impl std::fmt::Display for Trial {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (done, failed, waiting) = (self.handled, self.failing + self.dead, self.waiting);
         let tried = done + failed + waiting + self.gone;
+        match tried {
+            1 => f.write_str("The first delivery")?,
+            _ => write!(f, "Of the first {tried} deliveries")?,
+        }
         write!(
             f,
-            "Of the first {tried} deliveries: {done} done, {failed} failed again, {waiting} not finished yet"
+            ": {done} done, {failed} failed again, {waiting} not finished yet"
         )?;
         if self.gone > 0 {
             write!(f, ", {} done or removed by a later action", self.gone)?;
