@@ -7,6 +7,10 @@
 //! - *The log was truncated below the committed offset and has grown again,* as after an unclean leader election.
 //!   Offsets are committed with their leader epoch. The client checks that epoch on a seek but not on an assignment, so
 //!   each assigned partition gets a seek, and its records are dropped until then.
+//! - *The committed offset belongs to a deleted topic of the same name,* because the client retried a rejected commit.
+//!   The epoch check would take the new topic for a truncated log and continue at its end. An offset beyond the end is
+//!   therefore used without its epoch, and the client starts at the beginning. A new log that has already reached the
+//!   offset goes unnoticed, because `rdkafka` does not expose topic ids.
 
 use rdkafka::consumer::{CommitMode, Consumer as _, StreamConsumer};
 use rdkafka::error::KafkaResult;
@@ -66,12 +70,53 @@ pub(super) fn seek_committed(
     partitions: TopicPartitionList,
 ) -> KafkaResult<()> {
     let starts: TopicPartitionList = checked(consumer.committed_offsets(partitions, ANSWER_TIME)?)?;
+    let beyond_end: TopicPartitionList = beyond_end(consumer, &starts)?;
     for mut start in starts.elements() {
-        if start.offset() == Offset::Invalid {
+        let is_beyond_end: bool = beyond_end
+            .find_partition(start.topic(), start.partition())
+            .is_some();
+        if is_beyond_end || start.offset() == Offset::Invalid {
             start.set_offset(Offset::Beginning)?;
         }
     }
-    checked(consumer.seek_partitions(starts, ANSWER_TIME)?).map(drop)
+    checked(consumer.seek_partitions(starts, ANSWER_TIME)?)?;
+    if beyond_end.count() > 0 {
+        // The broker decides whether these are out of range: an open transaction can make a log look shorter than it is.
+        checked(consumer.seek_partitions(beyond_end, ANSWER_TIME)?)?;
+    }
+    Ok(())
+}
+
+/// The committed offsets that lie beyond the end of their partitions, without their leader epochs. It blocks.
+fn beyond_end(
+    consumer: &StreamConsumer<Member>,
+    committed: &TopicPartitionList,
+) -> KafkaResult<TopicPartitionList> {
+    let mut wanted = TopicPartitionList::new();
+    for one in committed.elements() {
+        if one.offset() != Offset::Invalid {
+            wanted.add_partition_offset(one.topic(), one.partition(), Offset::End)?;
+        }
+    }
+    let mut beyond = TopicPartitionList::new();
+    if wanted.count() == 0 {
+        return Ok(beyond);
+    }
+    // A partition without a leader must not block the others, so a failure only leaves the ends unknown.
+    let ends: TopicPartitionList = consumer
+        .offsets_for_times(wanted, ANSWER_TIME)
+        .unwrap_or_default();
+    for one in committed.elements() {
+        let end: Option<Offset> = ends
+            .find_partition(one.topic(), one.partition())
+            .map(|end| end.offset());
+        if let (Offset::Offset(offset), Some(Offset::Offset(end))) = (one.offset(), end)
+            && offset > end
+        {
+            beyond.add_partition_offset(one.topic(), one.partition(), one.offset())?;
+        }
+    }
+    Ok(beyond)
 }
 
 /// Marks the consumer's positions for the next commit. Call it only when every polled record is stored, apart from

@@ -3,11 +3,12 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use rdkafka::Offset;
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
 use rdkafka::client::DefaultClientContext;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
+use rdkafka::{Offset, TopicPartitionList};
 use relaybus::codec::{JsonEnvelope, body};
 use relaybus::transport::Transport;
 use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus};
@@ -82,6 +83,43 @@ async fn a_group_that_skips_the_history_skips_nothing_later() {
     heard.until(2).await;
     assert_eq!(heard.ids(), ["while stopped", "in the new partition"]);
     transport.close().await.unwrap();
+}
+
+/// The client retries a commit that was rejected because its topic is gone, and the retry can reach the new topic.
+#[tokio::test]
+async fn a_late_commit_for_a_deleted_topic_skips_nothing_in_its_shorter_successor() {
+    let cluster = Cluster::shared();
+    let topic: String = cluster.topic(1, &[]).await;
+    let put = async |ids: &[&str]| {
+        for id in ids {
+            cluster.put(record(&topic, 0, id, "note.v1", b"1")).await;
+        }
+    };
+    put(&["a", "b", "c"]).await;
+    let (transport, heard) = listening(cluster.member(&topic), &topic).await;
+    heard.until(3).await;
+    transport.close().await.unwrap();
+    let late: BaseConsumer = cluster.client().set("group.id", &topic).create().unwrap();
+    let mut partition = TopicPartitionList::new();
+    partition.add_partition(&topic, 0);
+    let old: TopicPartitionList = late.committed_offsets(partition, PATIENCE).unwrap();
+
+    cluster.delete(&topic).await;
+    until("the broker forgets the offset", || {
+        cluster.committed(&topic, &topic) == Offset::Invalid
+    })
+    .await;
+    cluster.create(&[new_topic(&topic, 1)]).await;
+    put(&["x", "y"]).await;
+    // The client's first fetch races with the seek, and hides the fault when it wins.
+    for _ in 0..6 {
+        late.commit(&old, CommitMode::Sync).unwrap();
+        assert_eq!(cluster.committed(&topic, &topic), Offset::Offset(3));
+        let (transport, heard) = listening(cluster.member(&topic), &topic).await;
+        heard.until(2).await;
+        assert_eq!(heard.ids(), ["x", "y"]);
+        transport.close().await.unwrap();
+    }
 }
 
 #[tokio::test]
