@@ -68,7 +68,7 @@ fn run_into(
         })?;
     let (sender, receiver) = mpsc::channel();
     if let Some(stdout) = child.stdout.take() {
-        std::thread::spawn(move || sender.send(copy(stdout, output)));
+        std::thread::spawn(move || drop(sender.send(copy(stdout, output))));
     }
     let status = child.wait()?;
     let early = receiver.recv_timeout(leftovers::GRACE);

@@ -192,9 +192,10 @@ impl Subscription {
             return true;
         };
         let (client, ends) = (consumer.clone(), lock(&self.ends).clone());
+        let config: ClientConfig = self.config.clone();
         let sought = on_a_thread(move || {
             ends.map_or(Ok(()), |ends| offsets::skip_history(&client, &ends))?;
-            offsets::seek_committed(&client, partitions)
+            offsets::seek_committed(&client, config, partitions)
         });
         match sought.await {
             Ok(Ok(())) => {

@@ -8,13 +8,13 @@
 //!   Offsets are committed with their leader epoch. The client checks that epoch on a seek but not on an assignment, so
 //!   each assigned partition gets a seek, and its records are dropped until then.
 //! - *The committed offset belongs to a deleted topic of the same name,* because the client retried a rejected commit.
-//!   The epoch check would take the new topic for a truncated log and continue at its end. An offset beyond the end is
-//!   therefore used without its epoch, and the client starts at the beginning. A new log that has already reached the
-//!   offset goes unnoticed, because `rdkafka` does not expose topic ids.
+//!   The epoch check would take the new topic for a truncated log and continue at its end. A partition that ends before
+//!   its offset is therefore read from the beginning. A new log that has already reached the offset goes unnoticed,
+//!   because `rdkafka` does not expose topic ids.
 
-use rdkafka::consumer::{CommitMode, Consumer as _, StreamConsumer};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, StreamConsumer};
 use rdkafka::error::KafkaResult;
-use rdkafka::{Offset, TopicPartitionList};
+use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
 use super::producer::ANSWER_TIME;
 use super::rebalance::Member;
@@ -67,29 +67,32 @@ pub(super) fn skip_history(
 /// Moves the partitions to their committed offsets. It blocks, and fails until the client has begun to fetch them.
 pub(super) fn seek_committed(
     consumer: &StreamConsumer<Member>,
+    mut config: ClientConfig,
     partitions: TopicPartitionList,
 ) -> KafkaResult<()> {
     let starts: TopicPartitionList = checked(consumer.committed_offsets(partitions, ANSWER_TIME)?)?;
-    let beyond_end: TopicPartitionList = beyond_end(consumer, &starts)?;
+    let mut invalid: TopicPartitionList = beyond_end(consumer, &starts)?;
+    if invalid.count() > 0 {
+        // An open transaction hides the end of a log from a consumer that reads only committed records.
+        config
+            .set("isolation.level", "read_uncommitted")
+            .remove("group.instance.id");
+        invalid = beyond_end(&config.create::<BaseConsumer>()?, &invalid)?;
+    }
     for mut start in starts.elements() {
-        let is_beyond_end: bool = beyond_end
+        let is_beyond_end: bool = invalid
             .find_partition(start.topic(), start.partition())
             .is_some();
         if is_beyond_end || start.offset() == Offset::Invalid {
             start.set_offset(Offset::Beginning)?;
         }
     }
-    checked(consumer.seek_partitions(starts, ANSWER_TIME)?)?;
-    if beyond_end.count() > 0 {
-        // The broker decides whether these are out of range: an open transaction can make a log look shorter than it is.
-        checked(consumer.seek_partitions(beyond_end, ANSWER_TIME)?)?;
-    }
-    Ok(())
+    checked(consumer.seek_partitions(starts, ANSWER_TIME)?).map(drop)
 }
 
-/// The committed offsets that lie beyond the end of their partitions, without their leader epochs. It blocks.
-fn beyond_end(
-    consumer: &StreamConsumer<Member>,
+/// The committed offsets that lie beyond the end of their partitions. It blocks.
+fn beyond_end<C: ConsumerContext>(
+    consumer: &impl Consumer<C>,
     committed: &TopicPartitionList,
 ) -> KafkaResult<TopicPartitionList> {
     let mut wanted = TopicPartitionList::new();
@@ -102,9 +105,10 @@ fn beyond_end(
     if wanted.count() == 0 {
         return Ok(beyond);
     }
-    // A partition without a leader must not block the others, so a failure only leaves the ends unknown.
+    // One unreachable broker fails the whole call, and must not block the partitions of the others.
     let ends: TopicPartitionList = consumer
         .offsets_for_times(wanted, ANSWER_TIME)
+        .inspect_err(|error| tracing::warn!(%error, "could not check the committed offsets against the ends of their partitions: using them as they are"))
         .unwrap_or_default();
     for one in committed.elements() {
         let end: Option<Offset> = ends

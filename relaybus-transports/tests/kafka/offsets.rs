@@ -122,6 +122,37 @@ async fn a_late_commit_for_a_deleted_topic_skips_nothing_in_its_shorter_successo
     }
 }
 
+/// As after an operator has moved the group to the end of the topic.
+#[tokio::test]
+async fn an_offset_behind_an_open_transaction_causes_no_replay() {
+    let cluster = Cluster::shared();
+    let topic: String = cluster.topic(1, &[]).await;
+    cluster.put(record(&topic, 0, "old", "note.v1", b"1")).await;
+    let producer: FutureProducer = cluster
+        .client()
+        .set("transactional.id", &topic)
+        .create()
+        .unwrap();
+    producer.init_transactions(PATIENCE).unwrap();
+    producer.begin_transaction().unwrap();
+    let open = record(&topic, 0, "open", "note.v1", b"1");
+    producer.send(open, PATIENCE).await.unwrap();
+    let operator: BaseConsumer = cluster.client().set("group.id", &topic).create().unwrap();
+    let mut end = TopicPartitionList::new();
+    end.add_partition_offset(&topic, 0, Offset::Offset(2))
+        .unwrap();
+    operator.commit(&end, CommitMode::Sync).unwrap();
+
+    // With this option, subscribing waits for the seek.
+    let options = cluster.member(&topic).from_beginning(false);
+    let (transport, heard) = listening(options, &topic).await;
+    producer.commit_transaction(PATIENCE).unwrap();
+    cluster.put(record(&topic, 0, "new", "note.v1", b"1")).await;
+    heard.until(1).await;
+    assert_eq!(heard.ids(), ["new"]);
+    transport.close().await.unwrap();
+}
+
 #[tokio::test]
 async fn the_lag_reaches_zero_behind_a_transactional_producer() {
     let cluster = Cluster::shared();
