@@ -1,10 +1,12 @@
 //! Each feature alone, and none: what compiles with the default features need not compile without.
 
+use std::path::{Path, PathBuf};
+
 use serde_json::Value;
 
 use crate::Outcome;
 use crate::test_command::finished;
-use crate::workspace::{cargo, metadata, packages};
+use crate::workspace::{cargo, metadata, packages, target};
 
 /// Lints every published member that has features once without any and once with each alone.
 /// `config` is given to Cargo.
@@ -18,13 +20,41 @@ pub(crate) fn run(config: &str) -> Outcome {
         .iter()
         .filter(|package| package["publish"].is_null());
     let choices: Vec<Choice> = published.flat_map(choices).collect();
-    for choice in &choices {
+    // One choice rarely keeps two cores busy, and Cargo locks its target folder. So the stores, which
+    // are about half of the work, are linted at the same time in a second folder.
+    let (stores, others): (Vec<&Choice>, Vec<&Choice>) = choices
+        .iter()
+        .partition(|choice| choice.package == "relaybus-stores");
+    std::thread::scope(|threads| -> Outcome {
+        let stores = threads.spawn(|| {
+            let folder: PathBuf = target().join("checks-stores");
+            lint(&stores, config, Some(&folder)).map_err(|error| error.to_string())
+        });
+        lint(&others, config, None)?;
+        Ok(stores
+            .join()
+            .map_err(|_| "the thread that lints the stores panicked")??)
+    })?;
+    let postgres_only: &str = "--package relaybus-stores --no-default-features \
+        --features deadpool-postgres-0_15,diesel-2,diesel-async-0_10,sea-orm-2,sqlx-0_8 --edges no-dev";
+    require_absent(postgres_only, &["libsqlite3-sys"])?;
+    // Without arguments, these are the packages of plain `cargo test`.
+    require_absent("", &["diesel", "sea-orm", "tokio-postgres"])?;
+    Ok(format!("{} choices of features", choices.len()))
+}
+
+/// Lints `choices` one after another in the target folder `folder`, or else in the caller's.
+fn lint(choices: &[&Choice], config: &str, folder: Option<&Path>) -> Outcome {
+    for choice in choices {
         println!(
             "--- {} with {}",
             choice.package,
             choice.feature.as_deref().unwrap_or("no feature")
         );
         let mut command = cargo();
+        if let Some(folder) = folder {
+            command.env("CARGO_TARGET_DIR", folder);
+        }
         command.args([
             "clippy",
             "--config",
@@ -39,12 +69,7 @@ pub(crate) fn run(config: &str) -> Outcome {
         }
         finished(command.args(["--", "-D", "warnings"]))?;
     }
-    let postgres_only: &str = "--package relaybus-stores --no-default-features \
-        --features deadpool-postgres-0_15,diesel-2,diesel-async-0_10,sea-orm-2,sqlx-0_8 --edges no-dev";
-    require_absent(postgres_only, &["libsqlite3-sys"])?;
-    // Without arguments, these are the packages of plain `cargo test`.
-    require_absent("", &["diesel", "sea-orm", "tokio-postgres"])?;
-    Ok(format!("{} choices of features", choices.len()))
+    Ok(String::new())
 }
 
 /// Fails if the build that `arguments` select depends on one of `packages`.
