@@ -9,8 +9,8 @@
 //!   each assigned partition gets a seek, and its records are dropped until then.
 //! - *The committed offset belongs to a deleted topic of the same name,* because the client retried a rejected commit.
 //!   The epoch check would take the new topic for a truncated log and continue at its end. A partition that ends before
-//!   its offset is therefore read from the beginning. A new log that has already reached the offset goes unnoticed,
-//!   because `rdkafka` does not expose topic ids.
+//!   its offset is therefore read from the beginning, and its offset is reset. A new log that has already reached the
+//!   offset goes unnoticed, because `rdkafka` does not expose topic ids.
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, StreamConsumer};
 use rdkafka::error::KafkaResult;
@@ -71,13 +71,17 @@ pub(super) fn seek_committed(
     partitions: TopicPartitionList,
 ) -> KafkaResult<()> {
     let starts: TopicPartitionList = checked(consumer.committed_offsets(partitions, ANSWER_TIME)?)?;
-    let mut invalid: TopicPartitionList = beyond_end(consumer, &starts)?;
+    // One unreachable broker fails the whole call, and must not block the partitions of the others.
+    let mut invalid: TopicPartitionList = beyond_end(consumer, &starts)
+        .inspect_err(|error| tracing::warn!(%error, "could not check the committed offsets against the ends of their partitions: using them as they are"))
+        .unwrap_or_default();
     if invalid.count() > 0 {
         // An open transaction hides the end of a log from a consumer that reads only committed records.
         config
             .set("isolation.level", "read_uncommitted")
             .remove("group.instance.id");
         invalid = beyond_end(&config.create::<BaseConsumer>()?, &invalid)?;
+        reset(consumer, &invalid)?;
     }
     for mut start in starts.elements() {
         let is_beyond_end: bool = invalid
@@ -88,6 +92,25 @@ pub(super) fn seek_committed(
         }
     }
     checked(consumer.seek_partitions(starts, ANSWER_TIME)?).map(drop)
+}
+
+/// Replaces the `invalid` offsets with 0. It blocks.
+///
+/// The client commits by itself only above the last commit, so an invalid offset would stay until the log reaches it.
+fn reset(consumer: &StreamConsumer<Member>, invalid: &TopicPartitionList) -> KafkaResult<()> {
+    for one in invalid.elements() {
+        let (topic, partition) = (one.topic(), one.partition());
+        let mut start = TopicPartitionList::new();
+        start.add_partition_offset(topic, partition, Offset::Offset(0))?;
+        consumer.commit(&start, CommitMode::Sync)?;
+        tracing::warn!(
+            topic,
+            partition,
+            committed = one.offset().to_raw(),
+            "a Kafka partition ends before its committed offset, so it was recreated or truncated: reading it from the beginning"
+        );
+    }
+    Ok(())
 }
 
 /// The committed offsets that lie beyond the end of their partitions. It blocks.
@@ -105,11 +128,7 @@ fn beyond_end<C: ConsumerContext>(
     if wanted.count() == 0 {
         return Ok(beyond);
     }
-    // One unreachable broker fails the whole call, and must not block the partitions of the others.
-    let ends: TopicPartitionList = consumer
-        .offsets_for_times(wanted, ANSWER_TIME)
-        .inspect_err(|error| tracing::warn!(%error, "could not check the committed offsets against the ends of their partitions: using them as they are"))
-        .unwrap_or_default();
+    let ends: TopicPartitionList = consumer.offsets_for_times(wanted, ANSWER_TIME)?;
     for one in committed.elements() {
         let end: Option<Offset> = ends
             .find_partition(one.topic(), one.partition())

@@ -118,6 +118,11 @@ async fn a_late_commit_for_a_deleted_topic_skips_nothing_in_its_shorter_successo
         let (transport, heard) = listening(cluster.member(&topic), &topic).await;
         heard.until(2).await;
         assert_eq!(heard.ids(), ["x", "y"]);
+        // Closing would commit in any case. After a crash, the next member would skip to the old offset.
+        until("the old offset is replaced", || {
+            cluster.committed(&topic, &topic) == Offset::Offset(2)
+        })
+        .await;
         transport.close().await.unwrap();
     }
 }
