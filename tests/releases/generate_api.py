@@ -16,7 +16,8 @@ Every generated line compiles only while one part of the API keeps its name and 
 - two implementations of each trait: one with every item, and one with only the required items.
 
 A line ends with a comment that names what it checks. The names that are listed in `omitted.txt`
-in the output folder are left out.
+in the output folder are left out. So is every line that an earlier release's folder already has,
+because compiling it again would check nothing new.
 """
 
 import json
@@ -50,11 +51,17 @@ FOREIGN = [
     (r"mongodb::error::(\w+)", r"mongodb::error::\1"),
     (r"tokio_util::sync::.*::(\w+)", r"tokio_util::sync::\1"),
     (r"opentelemetry::(metrics|trace|propagation|global)::(.*::)?(\w+)", r"opentelemetry::\1::\3"),
+    (r"r2d2::(\w+)", r"diesel::r2d2::\1"),
+    (r"(diesel|diesel_async)::pg::(.*::)?(\w+)", r"\1::\3"),
+    (r"(sea_orm|tokio_postgres)::(.*::)?(\w+)", r"\1::\3"),
     (r"(mongodb|lapin|prometheus|opentelemetry|syn)::(?!visit)(.*::)?(\w+)", r"\1::\3"),
 ]
 
+ADAPTERS = r"relaybus-stores/src/postgres/clients/(deadpool|diesel|sea_orm|sqlx_0_8|tokio_postgres)"
+
 # Checks that need a feature of the package get their own file, chosen by the item's source file.
 GROUPS = [
+    ("clients", ADAPTERS),
     ("postgres", r"relaybus-stores/src/postgres"),
     ("mongodb", r"relaybus-stores/src/mongodb"),
     ("brokers", r"relaybus-transports/"),
@@ -278,6 +285,9 @@ class Checks:
             print(f"skipped {key}: {private} has no public path", file=sys.stderr)
             return
         source = (item["span"] or {}).get("filename", "")
+        if source.endswith("/sqlx_0_8.rs"):
+            # rustdoc gives the items of both sqlx versions the same paths.
+            line = re.sub(r"\bsqlx::", "sqlx_0_8::", line)
         group = next((group for group, pattern in GROUPS if re.search(pattern, source)), "base")
         self.files[group].append(f"{line} // {key}" if key else line)
 
@@ -303,10 +313,10 @@ class Checks:
                 if kind == "enum" or self.fields(item):
                     self.add(item, key, self.data, path, item)
                 for block in inner["impls"]:
-                    self.impl_block(item, self.crate.item(block)["inner"]["impl"])
+                    self.impl_block(item, self.crate.item(block))
             if kind == "trait":
-                for block in (self.crate.item(block)["inner"]["impl"] for block in inner["implementations"]):
-                    implementor = block["for"].get("resolved_path", {}).get("id")
+                for block in map(self.crate.item, inner["implementations"]):
+                    implementor = block["inner"]["impl"]["for"].get("resolved_path", {}).get("id")
                     if implementor not in self.crate.items:
                         self.impl_block(item, block)
 
@@ -330,13 +340,16 @@ class Checks:
         this, elides = Printer(self.crate).naming_elided("'this", block["for"])
         return this, ["'this"] * elides
 
-    def impl_block(self, owner, block):
+    def impl_block(self, owner, definition):
+        block = definition["inner"]["impl"]
         if block["blanket_impl"] or block["is_negative"]:
             return
         if block["trait"]:
             trait = block["trait"]["path"].split("::")[-1]
             if trait not in UNCHECKED_TRAITS:
-                self.add(owner, f"{owner['name']}: {trait}", self.implements, owner, block)
+                # An adapter implements traits that are defined elsewhere, but only with its own feature.
+                is_adapter = re.search(ADAPTERS, (definition["span"] or {}).get("filename", ""))
+                self.add(definition if is_adapter else owner, f"{owner['name']}: {trait}", self.implements, owner, block)
             return
         for item in self.members(block, "function"):
             self.add(item, f"{owner['name']}::{item['name']}", self.function, item["name"], item["inner"]["function"], block)
@@ -461,6 +474,17 @@ def projections(value):
             yield from projections(part)
 
 
+def earlier_checks(output):
+    """The generated lines of the releases before the one that `output` belongs to."""
+    release = output.resolve().parent
+
+    def version(folder):
+        return [int(number) for number in folder.name.split(".")]
+
+    folders = [folder for folder in release.parent.glob("[0-9]*") if version(folder) < version(release)]
+    return {line for folder in folders for file in folder.glob("api/generated/*.rs") for line in file.read_text().splitlines()}
+
+
 def main(documentation, output):
     omissions = output / "omitted.txt"
     lines = omissions.read_text().splitlines() if omissions.exists() else []
@@ -471,7 +495,11 @@ def main(documentation, output):
     for crate in [Crate(source, public) for source in sources if source.exists()]:
         Checks(crate, omitted, files).run()
     (output / "generated").mkdir(parents=True, exist_ok=True)
+    known = earlier_checks(output)
     for group, lines in files.items():
+        lines = [line for line in lines if line not in known]
+        if not lines:
+            continue
         header = "// Generated by `generate_api.py`. Never edit this file: restore the API instead.\n"
         (output / "generated" / f"{group}.rs").write_text(header + "\n".join(dict.fromkeys(lines)) + "\n")
 

@@ -5,8 +5,28 @@ mod lists;
 
 use std::path::Path;
 use std::process::{Command, Output};
+use std::time::Duration;
+
+use relaybus::store::EventStore;
+use relaybus::{Envelope, Error, Event, Handler, OnDead, RelayBus, Result};
+use relaybus_stores::SqliteStore;
+use serde::{Deserialize, Serialize};
 
 use crate::evening::{Evening, until};
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("text.requested.v1", tenant = account)]
+struct Text {
+    account: String,
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("entry.booked.v1")]
+struct Booked {}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("product.changed.v1")]
+struct Changed {}
 
 fn relaybus<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_relaybus"));
@@ -54,19 +74,59 @@ fn the_lint_prints_every_released_json_field() {
 #[test]
 fn commands_on_a_store_print_every_released_json_field() {
     for list in lists::of_each_release("cli-store-json.txt") {
-        let evening = Evening::on_sqlite();
-        for entry in list {
-            let check = || {
-                let mut command = evening.command(env!("CARGO_BIN_EXE_relaybus"));
-                let output = command.args(entry.request.split(' ')).output().unwrap();
-                entry.check_fields(&String::from_utf8_lossy(&output.stdout))
-            };
-            if entry.request.contains("--yes") {
-                check().unwrap();
-            } else {
-                // Some fields appear only after the worker has reported its metrics.
-                until(check);
-            }
+        check_on(&Evening::on_sqlite(), &list);
+    }
+}
+
+#[test]
+fn commands_on_a_store_with_opt_in_features_print_every_released_json_field() {
+    for list in lists::of_each_release("cli-features-json.txt") {
+        let evening: Evening = Evening::on_sqlite();
+        let file = evening.folder.path().join("orders.db");
+        evening.runtime.block_on(use_features(&file)).unwrap();
+        check_on(&evening, &list);
+    }
+}
+
+/// Leaves durable subscriptions, a rate limit, a parked key, and an event that `search.index` has missed.
+async fn use_features(file: &Path) -> Result {
+    let store: SqliteStore = SqliteStore::builder(file).scheduling(true).build().await?;
+    store.setup().await?;
+    let send: Handler = Handler::new("text.send", async |_: Envelope<Text>, _| -> Result {
+        Err(Error::tenant_rate_limited(Duration::from_secs(3_600)))
+    });
+    let book: Handler = Handler::new("ledger.book", async |_: Envelope<Booked>, _| -> Result {
+        Err(Error::non_retryable("the account is closed"))
+    });
+    let worker = RelayBus::builder(store)
+        .durable_subscriptions(true)
+        .handler(send)
+        .handler(book.on_dead(OnDead::Park))
+        .build()?;
+    let account: String = "acme".to_owned();
+    worker.publish_detached(Text { account }).id("t-1").await?;
+    for id in ["b-1", "b-2"] {
+        worker.publish_detached(Booked {}).id(id).key("a-1").await?;
+    }
+    worker.drain().await?;
+    worker.start().await?;
+    worker.publish_detached(Changed {}).await?;
+    worker.stop().await?;
+    Ok(())
+}
+
+fn check_on(evening: &Evening, list: &[lists::Entry]) {
+    for entry in list {
+        let check = || {
+            let mut command = evening.command(env!("CARGO_BIN_EXE_relaybus"));
+            let output = command.args(entry.request.split(' ')).output().unwrap();
+            entry.check_fields(&String::from_utf8_lossy(&output.stdout))
+        };
+        if entry.request.contains("--yes") {
+            check().unwrap();
+        } else {
+            // Some fields appear only after the worker has reported its metrics.
+            until(check);
         }
     }
 }

@@ -5,6 +5,7 @@
     reason = "tests on real databases, in real time"
 )]
 
+mod features;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(feature = "postgres")]

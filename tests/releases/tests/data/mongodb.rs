@@ -9,11 +9,16 @@ use relaybus::store::EventStore;
 use relaybus_servers::mongodb::SERVICE;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 
-use crate::{assert_same_schema, read, scenario};
+use crate::{assert_same_schema, features, read, scenario};
 
 #[tokio::test]
 async fn data_of_0_2_0() {
     check("0.2.0").await;
+}
+
+#[tokio::test]
+async fn data_of_0_3_0() {
+    check("0.3.0").await;
 }
 
 async fn check(release: &str) {
@@ -28,11 +33,19 @@ async fn check(release: &str) {
 
     upgraded.setup().await.unwrap();
     fresh.setup().await.unwrap();
+    let mut second: Option<MongoStore> = None;
+    if features::are_in(release) {
+        second = Some(set_up_second(server.address(), upgraded.db()).await);
+        set_up_second(server.address(), fresh.db()).await;
+    }
     assert_same_schema(&schema(upgraded.db()).await, &schema(fresh.db()).await);
     assert_has_documents_of(upgraded.db(), fresh.db()).await;
     // Stopping the bus shuts its client down, so the other client drops both databases.
     let database = fresh.client().database(upgraded.db().name());
     scenario::run(upgraded, release, "mongodb").await;
+    if let Some(store) = second {
+        features::run(store, release, "mongodb").await;
+    }
     database.drop().await.unwrap();
     fresh.db().drop().await.unwrap();
 }
@@ -48,6 +61,16 @@ async fn empty(url: &str, release: &str, role: &str) -> MongoStore {
     store
 }
 
+async fn set_up_second(url: &str, database: &Database) -> MongoStore {
+    let options: MongoOptions = MongoOptions::new()
+        .database(database.name())
+        .collection_prefix(features::PREFIX)
+        .scheduling(true);
+    let store: MongoStore = options.connect(url).await.unwrap();
+    store.setup().await.unwrap();
+    store
+}
+
 async fn schema(database: &Database) -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     for name in database.list_collection_names().await.unwrap() {
@@ -57,7 +80,11 @@ async fn schema(database: &Database) -> BTreeSet<String> {
             .unwrap();
         let cursor = listed.get_document("cursor").unwrap();
         for index in cursor.get_array("firstBatch").unwrap() {
-            lines.insert(format!("{name}: {index}"));
+            // The first rate limit creates this collection, so a fresh store lacks its default index.
+            let is_default: bool = index.as_document().unwrap().get_str("name").unwrap() == "_id_";
+            if !(is_default && name.ends_with("rate_limits")) {
+                lines.insert(format!("{name}: {index}"));
+            }
         }
     }
     lines

@@ -8,7 +8,7 @@ use relaybus_releases::PostgresDatabase;
 use relaybus_stores::PostgresStore;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 
-use crate::{assert_same_schema, read, scenario};
+use crate::{assert_same_schema, features, read, scenario};
 
 const SCHEMA: &str = "
     WITH own AS (SELECT * FROM pg_class WHERE relnamespace = 'public'::regnamespace)
@@ -33,6 +33,11 @@ async fn data_of_0_2_0() {
     check("0.2.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_3_0() {
+    check("0.3.0").await;
+}
+
 async fn check(release: &str) {
     let server = PostgresDatabase::server().unwrap();
     let upgraded = PostgresDatabase::create(&server).await.unwrap();
@@ -43,8 +48,16 @@ async fn check(release: &str) {
     connection.close().await.unwrap();
 
     let store = set_up(&upgraded).await;
+    let mut second: Option<PostgresStore> = None;
+    if features::are_in(release) {
+        second = Some(set_up_second(&upgraded).await);
+        set_up_second(&fresh).await;
+    }
     assert_same_schema(&schema(&store).await, &schema(&set_up(&fresh).await).await);
     scenario::run(store, release, "postgres").await;
+    if let Some(store) = second {
+        features::run(store, release, "postgres").await;
+    }
     upgraded.remove().await.unwrap();
     fresh.remove().await.unwrap();
 }
@@ -55,6 +68,13 @@ async fn set_up(database: &PostgresDatabase) -> PostgresStore {
         .takeover_margin(Duration::from_millis(500))
         .build()
         .unwrap();
+    store.setup().await.unwrap();
+    store
+}
+
+async fn set_up_second(database: &PostgresDatabase) -> PostgresStore {
+    let builder = PostgresStore::builder(database.url()).table_prefix(features::PREFIX);
+    let store: PostgresStore = builder.scheduling(true).build().unwrap();
     store.setup().await.unwrap();
     store
 }

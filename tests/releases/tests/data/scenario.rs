@@ -216,7 +216,7 @@ async fn release_the_rest(bus: &RelayBus, unfinished: &[DeliveryRecord]) {
     }
 }
 
-async fn act(bus: &RelayBus, action: Action) {
+pub(crate) async fn act(bus: &RelayBus, action: Action) {
     let admin = bus.admin();
     let plan = admin.plan(action).await.unwrap();
     admin.act(plan, &Actor::new("test"), "").await.unwrap();

@@ -8,13 +8,13 @@ use relaybus_stores::SqliteStore;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, SqliteConnection};
 
-use crate::{assert_same_schema, read, scenario};
+use crate::{assert_same_schema, features, read, scenario};
 
 /// Tables are described by their columns, because `ALTER TABLE` leaves a different statement text.
 const SCHEMA: &str = r#"
     SELECT format('table %s strict %d without rowid %d: %s %s not null %d default %s key %d',
         t.name, t.strict, t.wr, c.name, c.type, c."notnull", c.dflt_value, c.pk)
-      FROM pragma_table_list t, pragma_table_info(t.name) c WHERE t.type = 'table' AND t.name LIKE 'relaybus%'
+      FROM pragma_table_list t, pragma_table_info(t.name) c WHERE t.type = 'table' AND t.name NOT LIKE 'sqlite%'
     UNION ALL SELECT coalesce(sql, name) FROM sqlite_schema WHERE type <> 'table'
     UNION ALL SELECT name || ' = ' || value FROM relaybus_meta WHERE name IN ('schema_version', 'revision')"#;
 
@@ -28,6 +28,11 @@ async fn data_of_0_2_0() {
     check("0.2.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_3_0() {
+    check("0.3.0").await;
+}
+
 async fn check(release: &str) {
     let folder = tempfile::tempdir().unwrap();
     let [upgraded, fresh] = ["upgraded.db", "fresh.db"].map(|name| folder.path().join(name));
@@ -38,8 +43,16 @@ async fn check(release: &str) {
 
     let store = set_up(&upgraded).await;
     set_up(&fresh).await;
+    let mut second: Option<SqliteStore> = None;
+    if features::are_in(release) {
+        second = Some(set_up_second(&upgraded).await);
+        set_up_second(&fresh).await;
+    }
     assert_same_schema(&schema(&upgraded).await, &schema(&fresh).await);
     scenario::run(store, release, "sqlite").await;
+    if let Some(store) = second {
+        features::run(store, release, "sqlite").await;
+    }
 }
 
 async fn connect(path: &Path) -> SqliteConnection {
@@ -56,6 +69,13 @@ async fn connect(path: &Path) -> SqliteConnection {
 async fn set_up(path: &Path) -> SqliteStore {
     let builder = SqliteStore::builder(path).completion_history(true);
     let store = builder.build().await.unwrap();
+    store.setup().await.unwrap();
+    store
+}
+
+async fn set_up_second(path: &Path) -> SqliteStore {
+    let builder = SqliteStore::builder(path).table_prefix(features::PREFIX);
+    let store: SqliteStore = builder.scheduling(true).build().await.unwrap();
     store.setup().await.unwrap();
     store
 }

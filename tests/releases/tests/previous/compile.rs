@@ -5,7 +5,7 @@
 //! third-party libraries that this test was built with. It finds those through Cargo's fingerprint
 //! files, whose format is not stable: a toolchain update may require a change in [`Unit`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::env::consts::{DLL_EXTENSION, DLL_PREFIX, EXE_EXTENSION};
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,13 +14,16 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Build scripts, and renamed dependencies, which Cargo's files list under another name. No release uses the latter.
+/// Build scripts, and renamed dependencies that no release's program uses.
 const NOT_NEEDED: [&str; 4] = [
     "build_script_build",
-    "bson3",
+    "sqlx_0_8",
     "sqlx_core_0_8",
     "sqlx_postgres_0_8",
 ];
+
+/// The features that the archived crates are compiled with. Each release ignores those that it does not have.
+const FEATURES: [&str; 4] = ["sqlite", "postgres", "mongodb", "mongodb-any-bson"];
 
 /// Compiled libraries by crate name.
 type Libraries = BTreeMap<String, PathBuf>;
@@ -28,6 +31,10 @@ type Libraries = BTreeMap<String, PathBuf>;
 /// Returns the path of the program. An earlier build is reused while its inputs are unchanged.
 pub(crate) fn program(release: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(release);
+    assert!(
+        folder.join("sources.tar.xz").exists(),
+        "release `{release}` has no archive: set `RELAYBUS_TEST_PREVIOUS` to a release that has one"
+    );
     let test = Unit::this_test();
     let core = test.dependency("relaybus");
     let macros = core.dependency("relaybus_macros");
@@ -36,8 +43,8 @@ pub(crate) fn program(release: &str) -> PathBuf {
 
     let mut inputs = DefaultHasher::new();
     (&host, &target, include_str!("compile.rs")).hash(&mut inputs);
-    for file in ["sources.tar.xz", "program.rs", "data/writer.rs"] {
-        fs::read(folder.join(file)).unwrap().hash(&mut inputs);
+    for file in source_files(&folder) {
+        fs::read(file).unwrap().hash(&mut inputs);
     }
     let inputs = inputs.finish().to_string();
 
@@ -59,6 +66,15 @@ pub(crate) fn program(release: &str) -> PathBuf {
     out.join("program").with_extension(EXE_EXTENSION)
 }
 
+fn source_files(folder: &Path) -> BTreeSet<PathBuf> {
+    fs::read_dir(folder.join("data"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .filter(|file| file.extension().is_some_and(|extension| extension == "rs"))
+        .chain(["sources.tar.xz", "program.rs"].map(|name| folder.join(name)))
+        .collect()
+}
+
 fn compile(folder: &Path, out: &Path, deps: &Path, mut host: Libraries, mut target: Libraries) {
     let rustc = |name: &str, kind: &str, source: &Path, libraries: &Libraries| {
         let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or("rustc".into()));
@@ -71,7 +87,7 @@ fn compile(folder: &Path, out: &Path, deps: &Path, mut host: Libraries, mut targ
             kind,
             "--extern=proc_macro",
         ]);
-        for feature in ["sqlite", "postgres", "mongodb"] {
+        for feature in FEATURES {
             rustc.arg(format!("--cfg=feature=\"{feature}\""));
         }
         for (name, path) in libraries {
@@ -123,13 +139,21 @@ fn third_party(units: &[&Unit]) -> Libraries {
     for unit in units {
         for name in unit.dependencies.keys() {
             if !name.starts_with("relaybus") && !NOT_NEEDED.contains(&name.as_str()) {
-                let stem = format!("{name}-{}", unit.dependency(name).hash);
+                let stem = format!("{}-{}", own_name(name), unit.dependency(name).hash);
                 let file = library_file(&unit.profile.join("deps"), &stem);
                 libraries.insert(name.clone(), file.expect(&stem));
             }
         }
     }
     libraries
+}
+
+/// Cargo names the files of a renamed dependency after the crate's own name.
+fn own_name(dependency: &str) -> &str {
+    match dependency {
+        "bson3" => "bson",
+        name => name,
+    }
 }
 
 /// A crate as Cargo compiled it, described in `.fingerprint/<package>-<hash>/<target>.json`.
@@ -155,7 +179,7 @@ impl Unit {
     /// Among all builds of the crate `name`, finds the one that this unit was linked with.
     fn dependency(&self, name: &str) -> Self {
         let wanted = format!("{:016x}", self.dependencies[name].swap_bytes());
-        let target = format!("lib-{name}");
+        let target = format!("lib-{}", own_name(name));
         let folders = fs::read_dir(self.profile.join(".fingerprint")).unwrap();
         let folder = folders
             .map(|entry| entry.unwrap().path())

@@ -30,7 +30,10 @@ use serde::{Deserialize, Serialize};
 
 use process::{PROGRAM, Process};
 
-const PREVIOUS: &str = "0.2.0";
+/// The release that runs beside the current code. `RELAYBUS_TEST_PREVIOUS` selects an older one.
+static PREVIOUS: LazyLock<String> = LazyLock::new(|| {
+    relaybus_servers::variable("RELAYBUS_TEST_PREVIOUS").unwrap_or_else(|| "0.3.0".to_owned())
+});
 /// Enough ordering keys that two workers each get some, however they divide the lanes.
 const ACCOUNTS: u64 = 12;
 /// How many events a worker must handle before the test moves to its next phase.

@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use crate::{PREVIOUS, compile, until};
 
 /// The tests share one build.
-pub(crate) static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| compile::program(PREVIOUS));
+pub(crate) static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| compile::program(&PREVIOUS));
 
 /// The process is killed when this value is dropped.
 pub(crate) struct Process {
@@ -42,7 +42,7 @@ impl Process {
     /// Returns how often the process has printed `line`, and fails if the process has exited.
     pub(crate) fn count(&mut self, line: &str) -> u64 {
         let status = self.child.try_wait().unwrap();
-        assert_eq!(status, None, "release {PREVIOUS} exited with an error");
+        assert_eq!(status, None, "release {} exited with an error", *PREVIOUS);
         self.printed.lock().unwrap().get(line).copied().unwrap_or(0)
     }
 

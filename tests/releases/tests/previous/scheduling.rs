@@ -75,7 +75,7 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     old_publisher.stop().await;
     assert_eq!(new.admin().rate_limits().await.unwrap().len(), 1);
 
-    // An old worker starts on this schema. It does not know rate limits, so it handles the rest.
+    // An old worker starts on this schema. Without scheduling it ignores rate limits, so it handles the rest.
     let old = Process::start(&["work", url, "restarted"]);
     until("the old worker handles the rest", is_drained).await;
     old.stop().await;
