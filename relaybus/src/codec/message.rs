@@ -169,8 +169,9 @@ impl<'m> Message<'m> {
         payload: &str,
         occurred_at: Option<Timestamp>,
     ) -> Result<Envelope, Refusal> {
+        let event_type =
+            EventType::new(event_type).map_err(|error| reason_of(error).for_type(event_type))?;
         let id = EventId::new(id).map_err(reason_of)?;
-        let event_type = EventType::new(event_type).map_err(reason_of)?;
         let payload = RawPayload::new(payload)
             .map_err(|error| reason_of(error).for_type(event_type.as_str()))?;
         let occurred_at = occurred_at

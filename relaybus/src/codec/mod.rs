@@ -44,6 +44,9 @@ use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::transport::WireType;
 
+/// How much of an invalid type name [`Refusal::for_type`] keeps.
+const MAX_SUBSTITUTE_CHARACTERS: usize = 200;
+
 /// The broker protocol of a message, which determines where a codec can put the event's fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -131,10 +134,24 @@ impl Refusal {
     }
 
     /// Records the event type of a message that cannot be decoded. If the receiving service has no handler for that
-    /// type, the transport ignores the message instead of dead-lettering it. An invalid type name has no effect.
+    /// type, the transport ignores the message instead of dead-lettering it.
+    ///
+    /// No handler can take a name that is not a valid [`EventType`]. Such a name is recorded with the prefix `invalid:`
+    /// and with `_` for each invalid character, so `Parcel#Lost` becomes `invalid:Parcel_Lost`. An empty name has no
+    /// effect.
     #[must_use]
     pub fn for_type(mut self, event_type: &str) -> Self {
-        self.event_type = EventType::new(event_type).ok();
+        let substitute = || {
+            let is_valid = |character: &char| EventType::new(*character).is_ok();
+            let characters = event_type.chars().take(MAX_SUBSTITUTE_CHARACTERS);
+            let name: String = characters
+                .map(|character| Some(character).filter(is_valid).unwrap_or('_'))
+                .collect();
+            EventType::new(format!("invalid:{name}"))
+        };
+        if !event_type.is_empty() {
+            self.event_type = EventType::new(event_type).or_else(|_| substitute()).ok();
+        }
         self
     }
 

@@ -259,6 +259,29 @@ fn a_payload_that_is_not_json_is_refused_with_its_event_type() {
 }
 
 #[test]
+fn every_codec_reports_a_type_that_is_no_valid_name() {
+    use relaybus::codec::{JsonEnvelope, PlainJson, body, fixed};
+
+    let name: &str = "com.example.Parcel#Lost";
+    let document: Message<'_> = Message::kafka("orders").with_timestamp(TIME).with_body(
+        r#"{"specversion":"1.0","id":"1","source":"s","type":"com.example.Parcel#Lost","data":1}"#,
+    );
+    let envelope = JsonEnvelope::typed_by(body("type")).id(body("id"));
+    for decoded in [
+        CloudEvents::Binary.decode(&with("ce_type", name)),
+        CloudEvents::Binary.decode(&with("ce_type", name).with_body("<xml/>")),
+        CloudEvents::Structured.decode(&document),
+        envelope.payload("data").build().unwrap().decode(&document),
+        PlainJson::typed_by(fixed(name)).decode(&document),
+    ] {
+        assert_eq!(
+            decoded.unwrap_err().event_type().unwrap().as_str(),
+            "invalid:com.example.Parcel_Lost"
+        );
+    }
+}
+
+#[test]
 fn a_source_is_sent_as_a_uri_reference_and_arrives_unchanged() {
     for (source, sent) in [
         ("North Gate", "North%20Gate"),
