@@ -13,6 +13,7 @@
 //! - *The client cannot decompress a batch.* It fetches that batch again and again, so only its partition waits.
 //! - *A batch has a wrong checksum or an unknown format,* and the client goes on behind it. Polling stops at
 //!   the error, and the consumer is replaced and starts at the last commit again.
+//! - *A topic is recreated,* and the client goes on at its old offset. The consumer is replaced in the same way.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -42,6 +43,7 @@ use super::message::message_of;
 use super::offsets;
 use super::permissions::{self, Access};
 use super::rebalance::{InHand, Member, Partition, Stall, Status};
+use super::topic_ids::{self, TopicIds};
 use crate::shared::background::{lock, pause, spawn, within};
 use crate::shared::backoff::Backoff;
 use crate::shared::batch::Batch;
@@ -54,6 +56,8 @@ const PAUSE_AFTER: Duration = Duration::from_secs(1);
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before a failed question about offsets is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Ends a consumer whose topic was recreated.
+const RECREATED: KafkaError = KafkaError::MessageConsumption(Code::InconsistentTopicId);
 
 type Consumer = Arc<Client<StreamConsumer<Member>>>;
 
@@ -89,7 +93,7 @@ pub(super) async fn subscribe(
         connection.options.startup_timeout,
     );
     let timeout = || join_timeout(group, limit, &connection.health.cause());
-    let consumer: Consumer = subscription.create()?;
+    let consumer: Consumer = subscription.create(TopicIds::default())?;
     let prepared = subscription
         .stop
         .run_until_cancelled(subscription.prepare(&consumer));
@@ -151,9 +155,10 @@ struct Subscription {
 }
 
 impl Subscription {
-    fn create(&self) -> Result<Consumer> {
-        let member = Member::new(self.connection.health.clone(), self.status.clone());
-        let client = self.config.create_with_context(member).map_err(unusable)?;
+    fn create(&self, ids: TopicIds) -> Result<Consumer> {
+        let member = Member::new(self.connection.health.clone(), self.status.clone(), ids);
+        let config: ClientConfig = topic_ids::with_logging(&self.config);
+        let client = config.create_with_context(member).map_err(unusable)?;
         Ok(Arc::new(Client::new(client, &self.connection.life)))
     }
 
@@ -221,12 +226,15 @@ impl Subscription {
         loop {
             let error = self.consume(&consumer, &mut backoff).await;
             consumer.context().leave();
+            let ids: TopicIds = consumer.context().topic_ids.for_successor();
             drop(consumer);
             let (error, wait) = (error?, backoff.next_wait());
-            tracing::error!(transport = options.name, %error, ?wait, "the Kafka consumer failed and will be replaced with a new one");
+            if error != RECREATED {
+                tracing::error!(transport = options.name, %error, ?wait, "the Kafka consumer failed and will be replaced with a new one");
+            }
             self.stop.run_until_cancelled(pause(wait)).await?;
             let replace = || async {
-                let consumer: Consumer = self.create()?;
+                let consumer: Consumer = self.create(ids.for_successor())?;
                 self.join(&consumer).map(|()| consumer)
             };
             consumer = self.insist(replace).await?;
@@ -251,7 +259,10 @@ impl Subscription {
                 if has_failed {
                     return Poll::Ready(None);
                 }
-                let next = stream.poll_next_unpin(context);
+                let mut next = stream.poll_next_unpin(context);
+                if consumer.context().topic_ids.has_changed() {
+                    next = Poll::Ready(Some(Err(RECREATED)));
+                }
                 if let Poll::Ready(polled) = &next {
                     in_hand.get_or_insert_with(|| InHand::new(consumer));
                     has_failed = matches!(polled, Some(Err(error)) if ends_the_consumer(error));
@@ -395,7 +406,7 @@ fn ends_the_consumer(error: &KafkaError) -> bool {
         error,
         KafkaError::MessageConsumptionFatal(_)
             | KafkaError::MessageConsumption(Code::Fatal | Code::BadMessage | Code::NotImplemented)
-    )
+    ) || *error == RECREATED
 }
 
 fn up_to_a_failure(

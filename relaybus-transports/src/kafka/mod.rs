@@ -33,6 +33,7 @@ mod send;
 mod settings;
 mod size;
 mod topic;
+mod topic_ids;
 mod transport;
 mod unconfirmed_sends;
 

@@ -8,12 +8,15 @@
 //!   Offsets are committed with their leader epoch. The client checks that epoch on a seek but not on an assignment, so
 //!   each assigned partition gets a seek, and its records are dropped until then.
 //! - *The committed offset belongs to a deleted topic of the same name,* because the client retried a rejected commit.
-//!   The epoch check would take the new topic for a truncated log and continue at its end. A partition that ends before
-//!   its offset is therefore read from the beginning, and its offset is reset. A new log that has already reached the
-//!   offset goes unnoticed, because `rdkafka` does not expose topic ids.
+//!   Offsets are committed with their topic's id (see `topic_ids.rs`). A partition whose offset has another id is read
+//!   from the beginning, and its offset is reset.
+//! - *Such an offset has no id,* because release 0.3.0 committed it or the broker has no topic ids. The epoch check would
+//!   take the new topic for a truncated log and continue at its end. A partition that ends before its offset is
+//!   therefore reset too. A new log that has already reached the offset goes unnoticed.
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, StreamConsumer};
 use rdkafka::error::KafkaResult;
+use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
 use super::producer::ANSWER_TIME;
@@ -81,35 +84,39 @@ pub(super) fn seek_committed(
             .set("isolation.level", "read_uncommitted")
             .remove("group.instance.id");
         invalid = beyond_end(&config.create::<BaseConsumer>()?, &invalid)?;
-        reset(consumer, &invalid)?;
     }
     for mut start in starts.elements() {
-        let is_beyond_end: bool = invalid
-            .find_partition(start.topic(), start.partition())
-            .is_some();
-        if is_beyond_end || start.offset() == Offset::Invalid {
+        let is_invalid: bool = consumer.context().topic_ids.rejects(&start)
+            || invalid
+                .find_partition(start.topic(), start.partition())
+                .is_some();
+        if is_invalid {
+            reset(consumer, &start)?;
+        }
+        if is_invalid || start.offset() == Offset::Invalid {
             start.set_offset(Offset::Beginning)?;
         }
     }
     checked(consumer.seek_partitions(starts, ANSWER_TIME)?).map(drop)
 }
 
-/// Replaces the `invalid` offsets with 0. It blocks.
+/// Replaces an invalid offset with 0. It blocks.
 ///
 /// The client commits by itself only above the last commit, so an invalid offset would stay until the log reaches it.
-fn reset(consumer: &StreamConsumer<Member>, invalid: &TopicPartitionList) -> KafkaResult<()> {
-    for one in invalid.elements() {
-        let (topic, partition) = (one.topic(), one.partition());
-        let mut start = TopicPartitionList::new();
-        start.add_partition_offset(topic, partition, Offset::Offset(0))?;
-        consumer.commit(&start, CommitMode::Sync)?;
-        tracing::warn!(
-            topic,
-            partition,
-            committed = one.offset().to_raw(),
-            "a Kafka partition ends before its committed offset, so it was recreated or truncated: reading it from the beginning"
-        );
-    }
+fn reset(
+    consumer: &StreamConsumer<Member>,
+    invalid: &TopicPartitionListElem<'_>,
+) -> KafkaResult<()> {
+    let (topic, partition) = (invalid.topic(), invalid.partition());
+    let mut start = TopicPartitionList::new();
+    start.add_partition_offset(topic, partition, Offset::Offset(0))?;
+    consumer.commit(&start, CommitMode::Sync)?;
+    tracing::warn!(
+        topic,
+        partition,
+        committed = invalid.offset().to_raw(),
+        "a Kafka partition was recreated or truncated since its offset was committed: reading it from the beginning"
+    );
     Ok(())
 }
 
@@ -147,6 +154,10 @@ fn beyond_end<C: ConsumerContext>(
 ///
 /// A position has the leader epoch, and is past the markers of transactions, so the group's lag reaches zero.
 pub(super) fn mark(consumer: &StreamConsumer<Member>) {
+    // The positions may then be in the new topic, or past a record that was dropped.
+    if consumer.context().topic_ids.has_changed() {
+        return;
+    }
     let marked = consumer.position().and_then(|positions| {
         for mut position in positions.elements() {
             let (member, topic, number) =
@@ -156,6 +167,7 @@ pub(super) fn mark(consumer: &StreamConsumer<Member>) {
             } else if let Some(offset) = member.paused_at(topic, number) {
                 position.set_offset(Offset::Offset(offset))?;
             }
+            member.topic_ids.label(&mut position);
         }
         consumer.store_offsets(&positions)
     });

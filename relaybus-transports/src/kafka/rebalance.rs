@@ -21,6 +21,7 @@ use tokio::sync::watch;
 
 use super::health::Health;
 use super::permissions::Access;
+use super::topic_ids::TopicIds;
 use crate::shared::background::lock;
 
 /// The client fetches a batch that it cannot unpack again and again. After this long without an error, it has stopped.
@@ -114,6 +115,7 @@ impl Partition {
 
 pub(super) struct Member {
     health: Health,
+    pub(super) topic_ids: TopicIds,
     /// `None` once it is leaving: a successor may be there before it has left.
     status: Mutex<Option<watch::Sender<Status>>>,
     /// While a batch is in hand: the revocations that wait for it.
@@ -125,9 +127,10 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn new(health: Health, status: watch::Sender<Status>) -> Self {
+    pub(super) fn new(health: Health, status: watch::Sender<Status>, topic_ids: TopicIds) -> Self {
         Self {
             health,
+            topic_ids,
             status: Mutex::new(Some(status)),
             put_off: Mutex::default(),
             paused: Mutex::default(),
@@ -318,6 +321,7 @@ impl ConsumerContext for Member {
 
 impl ClientContext for Member {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
+        self.topic_ids.read_log(text);
         self.health.log(level, facility, text);
     }
 
@@ -374,7 +378,11 @@ mod tests {
         cluster.create_topic("orders", 2, 1).unwrap();
         let mut config = Settings::default().for_consumer("g").unwrap();
         config.set("bootstrap.servers", cluster.bootstrap_servers());
-        let member = Member::new(Health::new("kafka"), watch::Sender::default());
+        let member = Member::new(
+            Health::new("kafka"),
+            watch::Sender::default(),
+            TopicIds::default(),
+        );
         let consumer: StreamConsumer<Member> = config.create_with_context(member).unwrap();
         let partitions = || consumer.assignment().unwrap().count();
         consumer.subscribe(&["orders"]).unwrap();

@@ -1,4 +1,4 @@
-//! A broker whose log has lost records or has a damaged batch.
+//! A broker whose log has lost records, has a damaged batch or was recreated.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -15,7 +15,37 @@ use crate::offsets::record;
 async fn no_record_is_skipped() {
     let mut kafka = Kafka::start().unwrap();
     a_damaged_batch_blocks_only_its_partition(&kafka).await;
+    a_recreated_topic_is_read_from_its_beginning(&kafka).await;
     a_truncated_log_is_read_from_where_it_diverged(&mut kafka).await;
+}
+
+/// The new log has passed the old offset by the time the consumer sees it.
+async fn a_recreated_topic_is_read_from_its_beginning(kafka: &Kafka) {
+    let cluster = Cluster(kafka.brokers());
+    let topic: String = cluster.topic(1, &[]).await;
+    let ids: [&str; 7] = ["a", "b", "v", "w", "x", "y", "z"];
+    let put = async |ids: &[&str]| {
+        for id in ids {
+            cluster.put(record(&topic, 0, id, "note.v1", b"1")).await;
+        }
+    };
+    put(&ids[..2]).await;
+    let member = Cluster(kafka.proxied_brokers()).member(&topic);
+    let (transport, heard) = listening(member.restart_backoff(MOMENT, MOMENT), &topic).await;
+    heard.until(2).await;
+    kafka.proxy().refuse();
+    kafka.proxy().cut();
+    cluster.delete(&topic).await;
+    cluster.create(&[new_topic(&topic, 1)]).await;
+    put(&ids[2..]).await;
+    kafka.proxy().resume();
+    until("the last arrives", || {
+        heard.ids().last().is_some_and(|id| id == "z")
+    })
+    .await;
+    assert_eq!(heard.ids(), ids);
+    transport.close().await.unwrap();
+    assert_eq!(cluster.committed(&topic, &topic), Offset::Offset(5));
 }
 
 async fn a_damaged_batch_blocks_only_its_partition(kafka: &Kafka) {

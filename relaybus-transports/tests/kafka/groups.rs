@@ -221,11 +221,6 @@ async fn a_topic_that_is_deleted_and_made_again_is_read_from_its_beginning() {
     .await;
     route(&both, &topic, &runs(1, 0..5)).await;
     heard.until(5).await;
-    // A commit that is still outstanding could reach the new topic: see the limits in `docs/transports/kafka.md`.
-    until("five are committed", || {
-        cluster.committed(&topic, &topic) == Offset::Offset(5)
-    })
-    .await;
     cluster.delete(&topic).await;
     until("it notices", || !both.is_consuming()).await;
     cluster.create(&[new_topic(&topic, 1)]).await;

@@ -87,7 +87,7 @@ async fn a_group_that_skips_the_history_skips_nothing_later() {
 
 /// The client retries a commit that was rejected because its topic is gone, and the retry can reach the new topic.
 #[tokio::test]
-async fn a_late_commit_for_a_deleted_topic_skips_nothing_in_its_shorter_successor() {
+async fn a_late_commit_for_a_deleted_topic_skips_nothing_in_its_successor() {
     let cluster = Cluster::shared();
     let topic: String = cluster.topic(1, &[]).await;
     let put = async |ids: &[&str]| {
@@ -110,17 +110,25 @@ async fn a_late_commit_for_a_deleted_topic_skips_nothing_in_its_shorter_successo
     })
     .await;
     cluster.create(&[new_topic(&topic, 1)]).await;
-    put(&["x", "y"]).await;
+    let new: [&str; 5] = ["v", "w", "x", "y", "z"];
+    put(&new[..2]).await;
+    // As release 0.3.0 commits it.
+    let without_id: TopicPartitionList = old.clone();
+    without_id.elements()[0].set_metadata("none");
     // The client's first fetch races with the seek, and hides the fault when it wins.
-    for _ in 0..6 {
-        late.commit(&old, CommitMode::Sync).unwrap();
+    for (old, length) in [(&without_id, 2); 5].into_iter().chain([(&old, 5)]) {
+        put(&new[2..length]).await;
+        late.commit(old, CommitMode::Sync).unwrap();
         assert_eq!(cluster.committed(&topic, &topic), Offset::Offset(3));
         let (transport, heard) = listening(cluster.member(&topic), &topic).await;
-        heard.until(2).await;
-        assert_eq!(heard.ids(), ["x", "y"]);
+        until("the last arrives", || {
+            heard.ids().last().is_some_and(|id| id == new[length - 1])
+        })
+        .await;
+        assert_eq!(heard.ids(), new[..length]);
         // Closing would commit in any case. After a crash, the next member would skip to the old offset.
         until("the old offset is replaced", || {
-            cluster.committed(&topic, &topic) == Offset::Offset(2)
+            cluster.committed(&topic, &topic) == Offset::Offset(length.try_into().unwrap())
         })
         .await;
         transport.close().await.unwrap();
@@ -224,11 +232,20 @@ async fn a_group_with_another_assignor_is_reported_with_the_setting() {
 struct Opened;
 
 #[tokio::test]
-async fn a_payload_that_is_not_json_is_a_dead_letter_only_if_its_type_is_handled() {
+async fn an_undecodable_record_is_a_dead_letter_only_if_its_type_is_handled() {
     let cluster = Cluster::shared();
     let topic: String = cluster.topic(1, &[]).await;
     cluster
         .put(record(&topic, 0, "unhandled", "scan.v1", b"\0\xFF"))
+        .await;
+    cluster
+        .put(record(
+            &topic,
+            0,
+            "foreign",
+            "com.example.Parcel#Lost",
+            b"1",
+        ))
         .await;
     cluster
         .put(record(&topic, 0, "handled", "gate.opened.v1", b"\0\xFF"))
@@ -251,7 +268,7 @@ async fn a_payload_that_is_not_json_is_a_dead_letter_only_if_its_type_is_handled
     bus.start().await.unwrap();
     assert_eq!(ids.recv().await.unwrap(), "without data");
     until("all are committed", || {
-        cluster.committed(&topic, &topic) == Offset::Offset(3)
+        cluster.committed(&topic, &topic) == Offset::Offset(4)
     })
     .await;
     bus.stop().await.unwrap();
