@@ -35,6 +35,18 @@ const RATE_LIMIT_PHRASES: [&str; 6] = [
     "too much mail",
 ];
 
+/// Providers also report an exhausted quota of the sending account with a 5xx reply, which contains one of these phrases.
+const SENDING_QUOTA_PHRASES: [&str; 5] = [
+    "sending quota",
+    "sending limit",
+    "relay limit",
+    "submissionquotaexceeded",
+    "daily message quota",
+];
+
+/// The reply codes that ask for a login or for encryption, or reject the login (RFC 4954).
+const LOGIN_CODES: [u16; 4] = [530, 534, 535, 538];
+
 /// The provider's confirmation that it accepted a mail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -172,13 +184,14 @@ fn not_sent(error: &Error, envelope: &Envelope) -> SendError {
     let reply: String = reply.to_lowercase();
     // A limit on one mailbox must not pause the mail to all others. Status codes 4.2.x concern the mailbox.
     let is_about_recipient: bool = reply.contains(" 4.2.") || reply.contains("recipient");
-    if error.is_permanent() {
+    let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| reply.contains(phrase));
+    let needs_login: bool =
+        LOGIN_CODES.contains(&status.into()) || reply.contains("authentication required");
+    if has_any(&SENDING_QUOTA_PHRASES) {
+        SendError::RateLimited(failure)
+    } else if error.is_permanent() && !needs_login {
         SendError::Permanent(failure)
-    } else if !is_about_recipient
-        && RATE_LIMIT_PHRASES
-            .iter()
-            .any(|phrase| reply.contains(phrase))
-    {
+    } else if !is_about_recipient && has_any(&RATE_LIMIT_PHRASES) {
         SendError::RateLimited(failure)
     } else {
         SendError::Transient(failure)

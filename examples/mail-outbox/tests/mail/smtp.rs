@@ -123,6 +123,36 @@ fn a_limit_on_one_recipient_does_not_pause_other_mail() {
 }
 
 #[test]
+fn a_reply_about_the_account_does_not_fail_the_mail() {
+    for (reply, attempts, pauses, has_failed) in [
+        ("530 5.7.0 Authentication required", 1, 0, false),
+        ("550 5.4.5 Daily user sending quota exceeded", 0, 1, false),
+        (
+            "554 5.2.0 STOREDRV.Submission.Exception:SubmissionQuotaExceededException",
+            0,
+            1,
+            false,
+        ),
+        ("552 5.2.2 Mailbox quota exceeded", 1, 0, true),
+    ] {
+        on_sqlite(async |rig| {
+            let server = Scripted::start(Reply::Reject(reply));
+            let id: String = rig.enqueue(job("ada")).await;
+            rig.drain(&server.url(), "--retry-delay 365d --rate-limit-pause 1h")
+                .await;
+            let job: Job = rig.get(&id).await;
+            let paused: usize = rig.outbox.stats().await.unwrap().pauses.len();
+            assert_eq!(
+                (job.attempts, paused, job.state == JobState::Failed),
+                (attempts, pauses, has_failed),
+                "{reply}"
+            );
+            assert_ne!(server.greeting(), "[127.0.0.1]");
+        });
+    }
+}
+
+#[test]
 fn a_null_value_and_a_folder_without_templates_are_errors() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("templates");
     let mut mail = job("null").mail;

@@ -28,6 +28,7 @@ struct State {
     /// The names of the recipients of the messages that the server has taken.
     taken: Vec<String>,
     rate_limited: usize,
+    greeting: String,
 }
 
 #[derive(Default)]
@@ -79,6 +80,11 @@ impl Scripted {
         self.shared.state().rate_limited
     }
 
+    /// The name in the latest `EHLO`.
+    pub(crate) fn greeting(&self) -> String {
+        self.shared.state().greeting.clone()
+    }
+
     pub(crate) async fn wait_for(&self, messages: usize) {
         super::eventually("the server has the messages", async || {
             self.taken().len() >= messages
@@ -122,6 +128,9 @@ impl Shared {
                     lines.by_ref().map_while(Result::ok).any(|line| line == ".");
                 is_complete.then(|| self.on_message(&name)).flatten()
             } else {
+                if let Some(host) = line.strip_prefix("EHLO ") {
+                    host.clone_into(&mut self.state().greeting);
+                }
                 Some("250 ok")
             };
             let Some(reply) = reply else { break };
