@@ -1,6 +1,6 @@
 //! The configurations that are searched, and for each rule one that breaks without it.
 
-use super::config::promise::{ALONE, CHARGE, CLAIM, DOUBT, DUE, DURABLE, FENCE, ORDER};
+use super::config::promise::{ALONE, CHARGE, CLAIM, DOUBT, DUE, DURABLE, FENCE, ORDER, PAUSE};
 use super::config::{Config, Rule};
 use crate::explore::STUCK;
 
@@ -100,5 +100,9 @@ pub fn catches() -> Vec<Catch> {
         catch(&[Rule::DoubtWaits], "u", "Tl", DOUBT),
         catch(&[Rule::MajorityReads], "u", "Pr", DURABLE),
         catch(&[Rule::SilentWorkIsDelayed], "u", "s", ALONE),
+        catch(&[Rule::WholeRunIsReserved], "kk", "s", ALONE),
+        catch(&[Rule::ReservationsAreUsed], "u", "s", PAUSE),
+        catch(&[Rule::ReservationEndsWhenDue], "u", "s", FENCE),
+        catch(&[Rule::ReservedStartsAreCharged], "kk", "s", CHARGE),
     ]
 }

@@ -18,6 +18,9 @@ pub mod promise {
     pub const CHARGE: &str = "a takeover charges what ran, once, and nothing behind it";
     /// Also when the commit was not answered.
     pub const DOUBT: &str = "an attempt that commits is not taken for failed";
+    /// Even if the worker's session was taken over early.
+    pub const PAUSE: &str =
+        "within its lease, a plain handler is not cancelled and its success counts";
 }
 
 /// A rule of the protocol.
@@ -75,6 +78,14 @@ pub enum Rule {
     MajorityReads,
     /// After an early takeover, what a plain handler may have started is not due until the old lease has ended.
     SilentWorkIsDelayed,
+    /// The rest of that run is delayed and reserved too.
+    WholeRunIsReserved,
+    /// A worker without a session document continues while it has reserved deliveries.
+    ReservationsAreUsed,
+    /// A write under a reservation matches only while the delivery is not due.
+    ReservationEndsWhenDue,
+    /// The next reserved delivery of a run is charged before it starts.
+    ReservedStartsAreCharged,
 }
 
 /// One search.

@@ -9,7 +9,8 @@
 //! or arrive late. [`promise`] has what holds all the same, [`Rule`] what it takes.
 //!
 //! A session can also be taken over early, at any moment, because a peer has found it silent. Its worker may then
-//! still start and run what it holds. Plain handlers keep every promise but [`promise::CLAIM`] and [`promise::DUE`].
+//! still start and run what it holds. The takeover reserves the deliveries of plain handlers for that worker until they
+//! are due, so these keep every promise but [`promise::CLAIM`] and [`promise::DUE`], and also [`promise::PAUSE`].
 //! Such a run of a transactional handler may overlap with others, and only [`promise::FENCE`] is kept for it.
 //!
 //! # What is not modelled

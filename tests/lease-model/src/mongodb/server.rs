@@ -37,8 +37,10 @@ impl World<'_> {
                     if let Some(claims) = claims
                         && self.finds(delivery, claims)?
                     {
-                        self.state.deliveries[delivery].end_claim();
-                        self.state.deliveries[delivery].due &= delivery != failed;
+                        let document: &mut Delivery = &mut self.state.deliveries[delivery];
+                        document.due |= document.waits_for.take().is_some();
+                        document.due &= delivery != failed;
+                        document.end_claim();
                     }
                 }
                 Some(true)
@@ -50,6 +52,11 @@ impl World<'_> {
     pub(super) fn finds(&mut self, delivery: usize, claims: u8) -> Option<bool> {
         let document = self.state.deliveries[delivery];
         only_if(document.open.is_none())?;
+        if document.is_reserved_for(claims) && self.config.has(Rule::ReservationsAreUsed) {
+            let found: bool = !document.due || !self.config.has(Rule::ReservationEndsWhenDue);
+            self.judge(promise::FENCE, !found || !document.due);
+            return Some(found);
+        }
         let blind = !self.config.has(Rule::ClaimsInWrites) && document.life == Life::Pending;
         self.judge(promise::FENCE, !blind || document.is_under(claims));
         Some(blind || document.is_under(claims))
@@ -128,17 +135,20 @@ impl World<'_> {
             }
             let stops =
                 |other| is_there(other) && (is_held(other) || config.has(Rule::WalkStopsAtSettled));
-            if config.before(delivery).any(stops) && config.has(Rule::OnlyHeadsCharged) {
-                self.judge(promise::CHARGE, !snapshot[delivery].ran);
-            } else {
+            let is_charged: bool =
+                !config.before(delivery).any(stops) || !config.has(Rule::OnlyHeadsCharged);
+            if is_charged {
                 self.judge(promise::CHARGE, is_held(delivery) && self.is_next(delivery));
-                if waits_for.is_some() {
-                    let document: &mut Delivery = &mut self.state.deliveries[delivery];
-                    (document.due, document.waits_for) = (false, waits_for);
-                }
+            } else {
+                self.judge(promise::CHARGE, !snapshot[delivery].ran);
             }
+            let document: &mut Delivery = &mut self.state.deliveries[delivery];
             if config.has(Rule::TakeoverCountsUp) {
-                self.state.deliveries[delivery].end_claim();
+                document.end_claim();
+            }
+            if waits_for.is_some() && (is_charged || config.has(Rule::WholeRunIsReserved)) {
+                (document.due, document.waits_for) = (false, waits_for);
+                (document.is_reserved, document.is_charged) = (true, is_charged);
             }
         }
         Some(())

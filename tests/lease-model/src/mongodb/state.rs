@@ -32,6 +32,10 @@ pub(super) struct Delivery {
     pub(super) due: bool,
     /// The session whose lease must end before it is due.
     pub(super) waits_for: Option<u8>,
+    /// An early takeover ended the previous claim, and reserved the delivery for that claim's worker.
+    pub(super) is_reserved: bool,
+    /// An attempt has been counted for the reservation.
+    pub(super) is_charged: bool,
     /// An open transaction has written its completion: other writes wait, or conflict.
     pub(super) open: Option<Open>,
     /// For the judge alone: its place among the commits, and whether it ran under these claims.
@@ -169,9 +173,13 @@ impl Delivery {
         self.life == Life::Pending && self.claims == claims
     }
 
+    pub(super) fn is_reserved_for(&self, claims: u8) -> bool {
+        self.is_reserved && self.is_under(claims + 1)
+    }
+
     pub(super) fn end_claim(&mut self) {
         self.claims += 1;
-        self.ran = false;
+        (self.ran, self.is_reserved, self.is_charged) = (false, false, false);
     }
 }
 

@@ -145,7 +145,12 @@ impl Acting<'_, '_> {
         }
         if let Some(session) = &mut self.world.state.sessions[me.session] {
             session.lease = Lease::Running;
+        } else if self.keeps_reservations() {
+            (self.me().pairs, self.me().leaving) = (0, 0);
+            return Some(false);
         } else if self.has(Rule::RecordNeedsDocument) {
+            let cancels: bool = (0..me.hand.len()).any(|held| me.is(held, Phase::Running));
+            self.judge_pause(!cancels);
             self.lose_session();
             return Some(false);
         }
@@ -157,6 +162,24 @@ impl Acting<'_, '_> {
             ..me
         };
         Some(true)
+    }
+
+    /// Whether a worker without a session document continues. Extending its reservations changes no state, because
+    /// they may become due at any moment anyway.
+    fn keeps_reservations(&mut self) -> bool {
+        let (me, all) = (*self.me(), self.world.state.deliveries);
+        let mut held = me.hand.into_iter().zip(all);
+        self.has(Rule::ReservationsAreUsed)
+            && !me.past_deadline
+            && held
+                .any(|(held, document)| held.is_some_and(|held| document.is_reserved_for(held.0)))
+    }
+
+    fn judge_pause(&mut self, kept: bool) {
+        let troubles: &str = &self.world.config.troubles;
+        if troubles.contains('s') && !troubles.contains('T') && !self.me().past_deadline {
+            self.world.judge(promise::PAUSE, kept);
+        }
     }
 
     fn lose_session(&mut self) {
@@ -212,6 +235,7 @@ impl Acting<'_, '_> {
         world.judge(promise::ORDER, world.is_next(delivery));
         if is_evicted(&me) {
             world.judge(promise::ORDER, document.life == Life::Pending);
+            world.judge(promise::CHARGE, document.is_charged);
             return Some(());
         }
         world.judge(promise::DUE, document.due);
@@ -245,13 +269,25 @@ impl Acting<'_, '_> {
         let claims = self.advance(delivery, Phase::Succeeded, Phase::Succeeded)?;
         if self.send(Command::Complete { delivery, claims })?.is_some() {
             self.me().hand[delivery] = None;
-            if self.world.state.deliveries[delivery].life == Life::Pending
-                && self.has(Rule::LookAfterMiss)
-            {
+            let has_missed: bool = self.world.state.deliveries[delivery].life == Life::Pending;
+            self.judge_pause(!has_missed);
+            if has_missed && self.has(Rule::LookAfterMiss) {
                 self.forget_run(delivery);
             }
+            self.charge_next_reserved(delivery);
         }
         Some(())
+    }
+
+    fn charge_next_reserved(&mut self, completed: usize) {
+        let (config, hand) = (self.world.config, self.me().hand);
+        let mut rest = config.key_of(completed);
+        if let Some((next, (claims, _))) = rest.find_map(|next| Some((next, hand[next]?))) {
+            let document: &mut Delivery = &mut self.world.state.deliveries[next];
+            document.is_charged |= document.is_reserved_for(claims)
+                && !document.due
+                && config.has(Rule::ReservedStartsAreCharged);
+        }
     }
 
     pub(super) fn settle(&mut self, failed: usize) -> Option<()> {
@@ -298,8 +334,9 @@ impl Acting<'_, '_> {
     /// A handler of a lost session ends, and tries to complete.
     pub(super) fn end_orphan(&mut self, delivery: usize) -> Option<()> {
         let claims = self.me().orphans[delivery].take()?;
+        let is_reserved: bool = self.world.state.deliveries[delivery].is_reserved_for(claims);
         let found = self.world.execute(Command::Complete { delivery, claims })?;
-        self.world.judge(promise::FENCE, !found);
+        self.world.judge(promise::FENCE, !found || is_reserved);
         Some(())
     }
 
