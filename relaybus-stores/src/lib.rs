@@ -9,6 +9,8 @@ mod background;
 mod ids;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 mod lanes;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod lent;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod machine;
 #[cfg(feature = "mongodb-any-bson")]
@@ -23,6 +25,8 @@ mod rejections;
 mod revision;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod sqlx_errors;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod statements;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]

@@ -18,3 +18,14 @@ pub(crate) fn unknown_change() -> Error {
         "the store does not know this admin action: use the same version of `relaybus` and `relaybus-stores`",
     )
 }
+
+/// The error of an event that was published through a connection without an open transaction.
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(crate) fn without_transaction(event: &relaybus::store::NewEvent) -> Error {
+    Error::TransactionRequired {
+        message: format!(
+            "cannot publish `{}`, because the connection has no open transaction: begin one on it, or use `publish_detached`; if you began one, it has ended, for example because a nested transaction was cancelled or failed",
+            event.envelope.event_type
+        ),
+    }
+}

@@ -33,6 +33,8 @@ mod crashes;
 mod culprits;
 #[path = "postgres/desk.rs"]
 mod desk;
+#[path = "shared/early_ends.rs"]
+mod early_ends;
 #[path = "postgres/endings.rs"]
 mod endings;
 #[path = "shared/finalize.rs"]
@@ -41,6 +43,8 @@ mod finalize;
 mod handles;
 #[path = "postgres/kit.rs"]
 mod kit;
+#[path = "postgres/log.rs"]
+mod log;
 #[path = "postgres/login.rs"]
 mod login;
 #[path = "postgres/lost.rs"]
@@ -77,6 +81,8 @@ mod retention;
 mod scale;
 #[path = "postgres/schema.rs"]
 mod schema;
+#[path = "postgres/schema_names.rs"]
+mod schema_names;
 #[path = "postgres/shares.rs"]
 mod shares;
 #[path = "postgres/siblings.rs"]

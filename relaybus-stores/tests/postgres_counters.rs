@@ -18,6 +18,8 @@
     reason = "tests of real servers, connections and tasks; their names say what they check"
 )]
 
+#[path = "shared/early_ends.rs"]
+mod early_ends;
 #[path = "postgres/kit.rs"]
 mod kit;
 #[path = "postgres/proxy.rs"]

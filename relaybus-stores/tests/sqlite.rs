@@ -10,6 +10,8 @@
     reason = "tests of real processes, files and tasks; their names say what they check"
 )]
 
+#[path = "sqlite/atomicity.rs"]
+mod atomicity;
 #[path = "sqlite/budgets.rs"]
 mod budgets;
 #[path = "sqlite/callers.rs"]
@@ -26,6 +28,8 @@ mod crowd;
 mod culprits;
 #[path = "sqlite/data.rs"]
 mod data;
+#[path = "shared/early_ends.rs"]
+mod early_ends;
 #[path = "sqlite/faults.rs"]
 mod faults;
 #[path = "sqlite/files.rs"]

@@ -79,6 +79,32 @@ pub(super) fn is_aborted(error: &DriverError) -> bool {
     matches!(code(error), Some(251 | 290))
 }
 
+/// Classifies a driver error by its message, because a wrapper such as `anyhow::Error` leaves nothing else of it.
+pub(super) fn hidden_fault(error: &dyn std::error::Error) -> Option<relaybus::store::StoreFault> {
+    use relaybus::store::StoreFault;
+    let message: String = error.to_string();
+    let (kind, rest) = message.strip_prefix("Kind: ")?.split_once(", labels: {")?;
+    let has_code = |code: &i32| kind.contains(&format!("Error code {code} "));
+    let outages: [&str; 3] = [
+        "I/O error",
+        "Server selection timeout",
+        "Connection pool for",
+    ];
+    if [251, 290].iter().any(has_code) {
+        Some(StoreFault::Aborted)
+    } else if rest
+        .split_once('}')?
+        .0
+        .contains(TRANSIENT_TRANSACTION_ERROR)
+    {
+        Some(StoreFault::Conflict)
+    } else {
+        let is_outage: bool =
+            OUTAGES.iter().any(has_code) || outages.iter().any(|start| kind.starts_with(start));
+        is_outage.then_some(StoreFault::Broken)
+    }
+}
+
 /// The same of an error of the bus.
 pub(super) fn may_run_again(error: &Error) -> bool {
     is_conflict(error) || cause(error).is_some_and(is_transient)
@@ -96,6 +122,15 @@ pub(super) fn is_outage(error: &DriverError) -> bool {
             | ErrorKind::ConnectionPoolCleared { .. }
             | ErrorKind::ServerSelection { .. }
     ) || code(error).is_some_and(|code| OUTAGES.contains(&code))
+}
+
+/// Whether a command was cut off by a lost connection or a change of primary, and did not merely run out of time.
+pub(super) fn is_interrupted(error: &Error) -> bool {
+    cause(error).is_some_and(|cause| match &*cause.kind {
+        ErrorKind::Io(error) => error.kind() != io::ErrorKind::TimedOut,
+        ErrorKind::ServerSelection { .. } => false,
+        _ => is_outage(cause),
+    })
 }
 
 fn is_unconfirmed(error: &DriverError) -> bool {

@@ -235,11 +235,16 @@ impl EventStore for MongoStore {
     }
 
     fn is_serialization_failure(&self, error: &(dyn std::error::Error + 'static)) -> bool {
-        error.downcast_ref().is_some_and(error::is_transient)
+        error.downcast_ref().map_or_else(
+            || error::hidden_fault(error).is_some_and(|fault| fault != StoreFault::Broken),
+            error::is_transient,
+        )
     }
 
     fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
-        let error = error.downcast_ref()?;
+        let Some(error) = error.downcast_ref() else {
+            return error::hidden_fault(error);
+        };
         let is_outage = error::is_outage(error);
         if is_outage && self.inner.server.is_down() {
             Some(StoreFault::Unavailable)

@@ -21,10 +21,12 @@ use relaybus::store::{
 use relaybus::{Result, clock::Timestamp};
 
 use super::connection::commands::{Commands, id_parts};
-use super::connection::transaction::{MongoTransaction, Tries, ended_early, is_open};
+use super::connection::transaction::{MongoTransaction, Tries};
+
 use super::documents::{PARKED, Row, due_field, fence, id_of, is_apart, is_stored_before, long};
 use super::error::is_conflict;
 use super::inner::Inner;
+use super::lease::reservation::without_delay;
 use super::lease::session::{Along, MongoSession};
 
 /// A delivery apart that completes this soon after its event leaves no trace. Retention counts from
@@ -43,7 +45,7 @@ impl Inner {
         let leases: Vec<&Lease> = completed.iter().map(|one| &one.lease).collect();
         let mut commands = self.server.to(COMPLETING).within(session.limit());
         let mut tries = Tries::within(session.limit());
-        let matched = loop {
+        let mut matched = loop {
             if !share_a_key(&leases) {
                 break self.write_completions(&mut commands, &leases, now).await?;
             }
@@ -52,9 +54,15 @@ impl Inner {
                 matched => break matched?,
             }
         };
-        let mut answers = vec![Settled::Applied; leases.len()];
         if matched < leases.len() {
             session.must_record = true;
+            let changes = leases
+                .iter()
+                .map(|lease| (*lease, self.completion(due_field(lease.key.as_ref()), now)));
+            matched += self.write_reserved(session, changes.collect()).await?;
+        }
+        let mut answers = vec![Settled::Applied; leases.len()];
+        if matched < leases.len() {
             let left = unfinished(&mut commands, &leases).await?;
             for (answer, lease) in answers.iter_mut().zip(leases) {
                 if left.contains(&lease.delivery_id()) {
@@ -154,9 +162,7 @@ impl Inner {
         now: Timestamp,
     ) -> Result<bool> {
         // Outside of a transaction the completion would stand without the handler's writes.
-        if !is_open(transaction).await {
-            return Err(ended_early());
-        }
+        relaybus::store::StoreTransaction::check_open(transaction).await?;
         let mut commands = self.server.to(COMPLETING).inside(transaction);
         Ok(self.write_completions(&mut commands, leases, now).await? == leases.len())
     }
@@ -179,32 +185,33 @@ impl Inner {
         settlements: &[Settlement],
         now: Timestamp,
     ) -> Result<Vec<Settled>> {
-        let mut changes = Vec::new();
-        for Settlement {
-            lease,
-            verdict,
-            rest,
-            ..
-        } in settlements
-        {
-            changes.push((fence_of(lease), change(session, verdict, lease, now)));
-            changes.extend(rest.iter().map(|behind| {
-                (
-                    fence_of(behind),
-                    change(session, &Verdict::Release, behind, now),
-                )
-            }));
+        let mut verdicts: Vec<(&Lease, &Verdict)> = Vec::new();
+        for one in settlements {
+            verdicts.push((&one.lease, &one.verdict));
+            verdicts.extend(one.rest.iter().map(|behind| (behind, &Verdict::Release)));
         }
+        let changes: Vec<(Document, Document)> = verdicts
+            .iter()
+            .map(|(lease, verdict)| (fence_of(lease), change(session, verdict, lease, now)))
+            .collect();
         let mut commands = self
             .server
             .to("record the outcome of deliveries")
             .within(session.limit());
         self.add_rate_limits(&mut commands, settlements, now)
             .await?;
-        let (asked, matched) = (changes.len(), commands.update(changes).await?);
-        let mut answers = vec![Settled::Applied; settlements.len()];
+        let (asked, mut matched) = (changes.len(), commands.update(changes).await?);
         if matched < asked {
             session.must_record = true;
+            let changes = verdicts.into_iter().map(|(lease, verdict)| {
+                let change: Document = change(session, verdict, lease, now);
+                (lease, without_delay(change, lease, verdict))
+            });
+            let changes: Vec<(&Lease, Document)> = changes.collect();
+            matched += self.write_reserved(session, changes).await?;
+        }
+        let mut answers = vec![Settled::Applied; settlements.len()];
+        if matched < asked {
             let leases: Vec<&Lease> = settlements.iter().map(|one| &one.lease).collect();
             let left = unfinished(&mut commands, &leases).await?;
             for (answer, lease) in answers.iter_mut().zip(leases) {

@@ -20,29 +20,14 @@ use std::sync::atomic::Ordering;
 
 use relaybus::store::{CommitRequest, Lease};
 use relaybus::{Error, Result};
-use sqlx::Row;
 
-use super::args::{Binds, Time, claims_column};
-use super::error::store_error;
+use super::args::{Time, claims_column};
 use super::inner::Inner;
 
-/// The function's SQLSTATE for a transaction that application code has ended.
-pub(super) const ENDED_EARLY: &str = "RB001";
 /// The function's SQLSTATE for a delivery that the worker no longer holds.
 pub(super) const LEASE_LOST: &str = "RB002";
 
 impl Inner {
-    pub(super) async fn look_for_complete_function(&self) -> Result<()> {
-        const LOOKING: &str = "look for the store's functions";
-        let rows = self
-            .ask(LOOKING, &self.sql.may_complete, Binds::default())
-            .await?;
-        let found = rows.first().map_or(Ok(false), |row| row.try_get(0));
-        let found: bool = found.map_err(|error| store_error(LOOKING, error))?;
-        self.has_complete_function.store(found, Ordering::Relaxed);
-        Ok(())
-    }
-
     /// The statement that completes the request's deliveries or fails, or `None` if the function is not available.
     pub(super) async fn completion_call(
         &self,

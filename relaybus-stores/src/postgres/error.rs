@@ -61,6 +61,21 @@ pub(super) fn fault_in(error: &sqlx::Error, is_read_only: bool) -> Option<StoreF
     fault_of_code(&sqlstate(error)?, is_read_only)
 }
 
+/// The SQLSTATE of one cause of a handler's error, or `08006` if the connection failed or was not available.
+///
+/// A wrapper such as `anyhow::Error` hides the type of sqlx's error. Errors without a code are then recognized by their
+/// message, which is the same in sqlx 0.8 and 0.9.
+pub(super) fn sqlstate_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<String> {
+    if let Some(error) = crate::sqlx_errors::database_error(cause) {
+        return error.code().map(Into::into);
+    }
+    let message: String = cause.to_string();
+    let is_lost: bool = cause.downcast_ref().is_some_and(is_connection_lost)
+        || message.starts_with("error communicating with database: ")
+        || message == sqlx::Error::PoolTimedOut.to_string();
+    is_lost.then(|| "08006".to_owned())
+}
+
 /// Like [`fault_in`], for the SQLSTATE of any client's error.
 pub(super) fn fault_of_code(code: &str, is_read_only: bool) -> Option<StoreFault> {
     match code {
@@ -101,6 +116,10 @@ pub(super) fn is_outdated(error: &sqlx::Error) -> bool {
 
 /// What an append does, for messages.
 pub(super) const STORING: &str = "store events";
+/// What the end of a handler's transaction does, for messages.
+pub(super) const COMPLETING: &str = "complete a delivery";
+/// The SQLSTATE with which `sql/complete_function.sql` reports a transaction that has ended early.
+const ENDED_EARLY: &str = "RB001";
 /// What a turn does, for messages.
 pub(super) const TURN: &str = "claim, complete or renew deliveries";
 
@@ -122,12 +141,22 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
         "40001" => Error::SerializationFailure {
             source: Some(error),
         },
+        // No transaction is open, a nested transaction has lost its savepoint, or `complete` did not find the mark.
+        "25P01" | "3B001" | ENDED_EARLY => Error::transaction_ended(Some(error)),
+        // The checks in SQL fail by reading a setting that does not exist. The message names it in every language.
+        "42704" if mentions(&*error, "relaybus.transaction_has_ended") => {
+            Error::transaction_ended(Some(error))
+        }
         "40P01" => retryable(
             "because of a deadlock between two transactions: retry the transaction, and publish events with different keys in a single call so that the keys are locked in a consistent order",
             error,
         ),
         "42P01" | "3F000" | "42703" => fatal(
             "because the store's tables are missing or have a different schema version: call `setup` first, or let `start` do it",
+            error,
+        ),
+        "42501" if what == COMPLETING => fatal(
+            "because the database role lacks a privilege: if the handler runs `SET ROLE`, run `RESET ROLE` before it returns; otherwise grant the role SELECT, INSERT, UPDATE and DELETE on the store's tables",
             error,
         ),
         "42501" => fatal(missing_privilege(&error.to_string()), error),
@@ -184,6 +213,12 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
             None => fatal("see the cause", error),
         },
     }
+}
+
+/// Whether the message of the error or of one of its causes contains `text`.
+fn mentions(error: &(dyn std::error::Error + 'static), text: &str) -> bool {
+    std::iter::successors(Some(error), |error| error.source())
+        .any(|error| error.to_string().contains(text))
 }
 
 /// The cause and the fix for the server's `message` about a privilege. A translated message gets general advice.

@@ -70,6 +70,7 @@ mod purge;
 mod rate_limits;
 mod row_security;
 mod schema;
+mod schema_name;
 mod sequences;
 mod settle;
 mod setup;
@@ -273,13 +274,15 @@ impl EventStore for PostgresStore {
     }
 
     fn is_serialization_failure(&self, error: &(dyn std::error::Error + 'static)) -> bool {
-        error.downcast_ref().is_some_and(is_serialization_failure)
+        error::sqlstate_of_cause(error).is_some_and(|code| code == "40001")
     }
 
     fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
-        let error = error.downcast_ref()?;
-        self.inner.way.read_only.note(error);
-        error::fault_in(error, self.inner.way.read_only.is_server())
+        let code: String = error::sqlstate_of_cause(error)?;
+        if code == "25006" {
+            self.inner.way.read_only.suspect();
+        }
+        error::fault_of_code(&code, self.inner.way.read_only.is_server())
     }
 
     async fn setup(&self) -> Result<()> {
@@ -294,12 +297,7 @@ impl EventStore for PostgresStore {
         self.located(self.inner.begin(options).await)
     }
 
-    async fn append<'c>(
-        &'c self,
-        mut handle: PgHandle<'c>,
-        batch: &AppendBatch,
-    ) -> Result<Appended> {
-        self.inner.require_open(&mut handle, batch).await?;
+    async fn append<'c>(&'c self, handle: PgHandle<'c>, batch: &AppendBatch) -> Result<Appended> {
         self.inner.append(handle, batch).await
     }
 

@@ -66,6 +66,7 @@ pub(super) enum Source {
 pub struct PostgresStoreBuilder {
     source: Source,
     pub(super) schema: String,
+    pub(super) is_schema_given: bool,
     pub(super) prefix: String,
     pub(super) history: bool,
     pub(super) scheduling: bool,
@@ -83,6 +84,7 @@ impl PostgresStoreBuilder {
         Self {
             source,
             schema: DEFAULT_SCHEMA.to_owned(),
+            is_schema_given: false,
             prefix: DEFAULT_TABLE_PREFIX.to_owned(),
             history: false,
             scheduling: false,
@@ -96,9 +98,10 @@ impl PostgresStoreBuilder {
     }
 
     /// Sets the schema that contains the store's tables. The name may contain lowercase letters, digits and `_`.
-    /// `setup` creates the schema if it does not exist. Defaults to `public`.
+    /// `setup` creates the schema if it does not exist. Defaults to `public`, whatever the connection's `search_path` is.
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.schema = schema.into();
+        self.is_schema_given = true;
         self
     }
 

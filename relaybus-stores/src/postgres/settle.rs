@@ -24,7 +24,7 @@ use sqlx::Row;
 
 use super::args::{Binds, Tid, Time};
 use super::connection::handle::{PgColumn, PgHandle, RunError};
-use super::connection::transaction::{ended_early, unusable};
+use super::connection::transaction::unusable;
 use super::connection::values::{PgValue, Values};
 use super::error::store_error;
 use super::inner::Inner;
@@ -296,14 +296,14 @@ impl Inner {
             marks.budget
         });
         let answer =
-            answer.map_err(|error| error.into_error_within("complete a delivery", budget))?;
+            answer.map_err(|error| error.into_error_within(super::error::COMPLETING, budget))?;
         match answer.rows.first().map(Vec::as_slice) {
             Some([PgValue::Int8(Some(1)), PgValue::Int8(Some(_))]) => Ok(Settled::Applied),
             Some([PgValue::Int8(Some(1)), _]) => {
                 let missed = self.missed(std::iter::once(lease)).await?;
                 Ok(missed[&lease.position])
             }
-            _ => Err(ended_early(None)),
+            _ => Err(Error::transaction_ended(None)),
         }
     }
 }

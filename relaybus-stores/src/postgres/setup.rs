@@ -33,13 +33,15 @@ impl Inner {
             inner.upgrade(goal).await?;
             inner.add_scheduling().await?;
             inner.advance_sequences().await?;
-            inner.look_for_additions().await.map(drop)
+            inner.look_for_additions_and(true).await?;
+            inner.check_search_path().await
         });
         let ended = ended.await;
         ended.ok_or_else(|| Error::store("the runtime shut down during `setup`", None))?
     }
 
-    async fn create_missing_tables(&self) -> Result<()> {
+    /// Begins a transaction that no other `setup` of this schema runs beside.
+    pub(super) async fn begin_setup(&self) -> Result<sqlx::Transaction<'static, sqlx::Postgres>> {
         let failed = |error| store_error("set the store up", error);
         let mut tx = self.work().await?.begin().await.map_err(failed)?;
         let lock = super::args::key_slot(key_number(&self.names.schema));
@@ -50,6 +52,12 @@ impl Inner {
             .execute(&mut *tx)
             .await
             .map_err(failed)?;
+        Ok(tx)
+    }
+
+    async fn create_missing_tables(&self) -> Result<()> {
+        let failed = |error| store_error("set the store up", error);
+        let mut tx = self.begin_setup().await?;
         // Existing tables are not created again: `IF NOT EXISTS` would lock them in an order that can
         // deadlock with publishers.
         let missing = if !self.has_own_tables(&mut tx).await? {
@@ -84,6 +92,7 @@ impl Inner {
         }
         self.look_for_additions().await?;
         self.require_queues()?;
+        self.check_search_path().await?;
         self.advance_sequences().await?;
         if self.has_history().await? {
             return Ok(());
@@ -96,10 +105,14 @@ impl Inner {
 
     /// Whether the tables have the objects that optional features need. Selects the statements accordingly.
     pub(super) async fn look_for_additions(&self) -> Result<bool> {
+        self.look_for_additions_and(false).await
+    }
+
+    async fn look_for_additions_and(&self, repairs: bool) -> Result<bool> {
         let has_additions = self.has_table("subscriptions_version").await?;
         if has_additions {
             self.look_for_queues().await?;
-            self.look_for_complete_function().await?;
+            self.look_for_functions(repairs).await?;
         }
         self.sql.set_has_additions(has_additions);
         Ok(has_additions)

@@ -223,7 +223,7 @@ statements! {
         known_handlers;
         add_handler_names;
         table_there;
-        may_complete;
+        functions;
         settings;
         clock;
         queues;

@@ -23,10 +23,12 @@ use sqlx::sqlite::SqliteConnection;
 
 use super::args::{Binds, encode_id, json_list};
 use super::connection::call::{Call, Outcome, first_row, run};
+use super::connection::pool::is_open_on;
 use super::error::extended_code;
 use super::inner::Inner;
 use super::sql::{Frame, Sql};
-use crate::rejections::is_rejected_append;
+use crate::lent::is_lent;
+use crate::rejections::{is_rejected_append, without_transaction};
 use crate::statements::Statement;
 
 /// Most events in one statement.
@@ -69,19 +71,6 @@ fn pieces(events: &[NewEvent]) -> impl Iterator<Item = Piece<'_>> {
         })
 }
 
-/// The error of a batch that came through a connection on which no transaction is open.
-pub(super) fn without_transaction(batch: &AppendBatch) -> Error {
-    let event_type = batch
-        .events
-        .first()
-        .map_or("", |event| event.envelope.event_type.as_str());
-    Error::TransactionRequired {
-        message: format!(
-            "cannot publish `{event_type}`, because the connection has no open transaction: begin one on it, or use `publish_detached`"
-        ),
-    }
-}
-
 /// Whether a batch is written by several calls of which one may be refused.
 pub(super) fn may_be_refused_midway(batch: &AppendBatch) -> bool {
     batch.events.len() > 1 && batch.events.iter().any(|event| !event.fresh_id)
@@ -98,6 +87,23 @@ fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
 }
 
 impl Inner {
+    /// Rejects a connection without an open transaction, because the events would commit on their own. The store's own
+    /// transactions need no check, because their hooks reject such a commit.
+    pub(super) async fn require_open(
+        &self,
+        connection: &mut SqliteConnection,
+        batch: &AppendBatch,
+    ) -> Result<()> {
+        let Some(first) = batch.events.first().filter(|_| !is_lent(connection)) else {
+            return Ok(());
+        };
+        let is_open = is_open_on(connection).await;
+        if is_open.map_err(|error| self.error(STORING, error))? {
+            return Ok(());
+        }
+        Err(without_transaction(first))
+    }
+
     /// Writes a batch in the transaction that is open on `connection`, as a whole or not at all.
     pub(super) async fn append_in(
         &self,

@@ -22,6 +22,8 @@ const FULL: u32 = 13;
 const CANTOPEN: u32 = 14;
 const TOOBIG: u32 = 18;
 const NOTADB: u32 = 26;
+/// The commit hook rejected a commit.
+const CONSTRAINT_COMMITHOOK: u32 = 531;
 /// A trigger raised an error.
 const CONSTRAINT_TRIGGER: u32 = 1811;
 /// A transaction that began by reading wants to write, but somebody else wrote in between.
@@ -80,12 +82,9 @@ pub(super) fn in_doubt(error: &sqlx::Error) -> bool {
 }
 
 /// Whose fault an error is that a handler returned.
-pub(super) fn fault_in(error: &sqlx::Error) -> Option<StoreFault> {
-    let ours = error
-        .as_database_error()?
-        .try_downcast_ref::<sqlx::sqlite::SqliteError>();
-    ours?;
-    match extended_code(error)? {
+pub(super) fn fault_in(error: &(dyn sqlx::error::DatabaseError + 'static)) -> Option<StoreFault> {
+    error.try_downcast_ref::<sqlx::sqlite::SqliteError>()?;
+    match error.code()?.parse::<u32>().ok()? {
         BUSY_SNAPSHOT => Some(StoreFault::Conflict),
         // Who is busy after the whole wait may wait for the transaction it runs in: that is not
         // run again at once.
@@ -107,7 +106,7 @@ pub(super) fn is_plain(error: &sqlx::Error) -> bool {
 }
 
 /// Whether a statement that ends a transaction met none: SQLite has no code for it.
-pub(super) fn is_over(error: &sqlx::Error) -> bool {
+fn is_over(error: &sqlx::Error) -> bool {
     let over = |text: &str| {
         text.contains("no such savepoint") || text.contains("no transaction is active")
     };
@@ -133,6 +132,9 @@ pub(super) fn store_error(path: &Path, what: &str, error: sqlx::Error) -> Error 
     let Some(extended) = extended_code(&error) else {
         return without_code(path, what, error);
     };
+    if extended == CONSTRAINT_COMMITHOOK || is_over(&error) {
+        return Error::transaction_ended(Some(Box::new(error)));
+    }
     if extended == BUSY_SNAPSHOT {
         return retryable(
             format!(

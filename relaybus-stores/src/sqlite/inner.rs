@@ -12,6 +12,7 @@ use sqlx::sqlite::SqliteConnectOptions;
 use super::args::Binds;
 use super::connection::call::{Call, Outcome, run};
 use super::connection::fair_lock::FairLock;
+use super::connection::hooks::Hooks;
 use super::connection::writer::{Counters, Writer};
 use super::error::store_error;
 use super::foreign_commits::Own;
@@ -37,6 +38,7 @@ pub(super) struct Inner {
     /// For the reads of the application.
     pub(super) lent_readers: SqlitePool,
     pub(super) transactions: SqlitePool,
+    pub(super) hooks: Arc<Hooks>,
     pub(super) watchers: Watchers,
     pub(super) own: Arc<Own>,
     pub(super) can_watch: bool,

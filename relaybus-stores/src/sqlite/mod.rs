@@ -273,6 +273,7 @@ impl SqliteStore {
         let database = Database::new(path.to_string_lossy());
         let counters = Arc::new(Counters::default());
         let state = &sql.setup.connection_state;
+        let hooks: Arc<connection::hooks::Hooks> = Arc::default();
         let inner = Inner {
             writer: Writer::new(
                 options.clone(),
@@ -283,7 +284,8 @@ impl SqliteStore {
             readers: pool::readers(reader_options.clone()),
             operators: pool::readers(reader_options.clone()),
             lent_readers: pool::lent_readers(reader_options.clone(), state),
-            transactions: pool::transactions(options, state),
+            transactions: pool::transactions(options, state, Arc::clone(&hooks)),
+            hooks,
             can_watch: wakeups::can_watch(&path),
             signs: Signs::new(&path),
             path,
@@ -339,6 +341,7 @@ impl EventStore for SqliteStore {
         capabilities.parks_keys = true;
         capabilities.scheduling = self.inner.builder.scheduling;
         capabilities.erases_payloads = true;
+        capabilities.rejects_stray_writes = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.sql.history();
         capabilities.reports_commits = self.inner.can_watch;
@@ -358,7 +361,7 @@ impl EventStore for SqliteStore {
     }
 
     fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
-        error::fault_in(error.downcast_ref()?)
+        error::fault_in(crate::sqlx_errors::database_error(error)?)
     }
 
     fn database(&self) -> Option<&Database> {
@@ -384,12 +387,7 @@ impl EventStore for SqliteStore {
         batch: &AppendBatch,
     ) -> Result<Appended> {
         batch.refuse_larger(MAX_EVENT_BYTES)?;
-        if !pool::is_open_on(handle)
-            .await
-            .map_err(|error| self.inner.error(append::STORING, error))?
-        {
-            return Err(append::without_transaction(batch));
-        }
+        self.inner.require_open(handle, batch).await?;
         let appended = self.inner.append_in(handle, batch).await?;
         self.inner.own.wrote(batch, &appended);
         Ok(appended)

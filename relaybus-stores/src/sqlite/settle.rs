@@ -241,8 +241,7 @@ impl Inner {
             bind_completions(self, &mut binds, &completed[..count], now);
             binds.push("session", first.lease.token.epoch);
             binds.push("now", now.as_micros());
-            let watched = ("watched", usize::from(transaction.is_watched()));
-            let statement = self.sql.shaped("complete_in", &[watched, ("done", count)]);
+            let statement = self.sql.shaped("complete_in", &[("done", count)]);
             if !transaction.complete(Call::new(&statement, binds)).await? {
                 return Ok(false);
             }

@@ -247,7 +247,7 @@ const EXAMPLES: [Example; 17] = [
         "turn",
         &[("claim", 1), ("paused_keys", 1), ("handlers", 4)],
     ),
-    ("complete_in", "complete_in", &[("watched", 1), ("done", 1)]),
+    ("complete_in", "complete_in", &[("done", 1)]),
     ("reschedule", "reschedule", &[("begin", 1), ("commit", 1)]),
     (
         "reschedule_keyed",

@@ -6,8 +6,9 @@
 
 use std::sync::Mutex;
 
+use mongodb::bson::doc;
 use relaybus::store::EventStore;
-use relaybus_stores::mongodb::{MongoOptions, MongoStore};
+use relaybus_stores::mongodb::{MongoOptions, MongoStore, MongoTransaction};
 use relaybus_testing::{StoreFactory, store_contract};
 
 use crate::kit::{Place, proxied_client, url};
@@ -53,6 +54,32 @@ impl StoreFactory for Factory {
         self.places.lock().unwrap().push(place);
         store.setup().await.unwrap();
         store
+    }
+
+    fn early_ends(&self) -> &'static [&'static str] {
+        &[
+            "abort",
+            "commit",
+            "abort and start",
+            "commit and start",
+            "an ignored duplicate key",
+        ]
+    }
+
+    async fn end_early(&self, transaction: &mut MongoTransaction, way: &'static str) {
+        if way.starts_with("abort") {
+            transaction.abort_transaction().await.unwrap();
+        } else if way.starts_with("commit") {
+            transaction.commit_transaction().await.unwrap();
+        } else {
+            let name: String = self.places.lock().unwrap()[0].name.clone();
+            let orders = transaction.client().database(&name).collection("orders");
+            let twice = orders.insert_many([doc! { "_id": 1 }, doc! { "_id": 1 }]);
+            twice.session(&mut *transaction).await.unwrap_err();
+        }
+        if way.ends_with("start") {
+            transaction.start_transaction().await.unwrap();
+        }
     }
 
     async fn peer(&self, store: &MongoStore) -> Option<MongoStore> {

@@ -364,3 +364,46 @@ async fn the_attribute_retries_until_every_request_on_a_busy_key_has_committed()
     assert_eq!(count(&store, "orders").await, 50);
     assert_eq!(bus.statistics().await.unwrap().pending, 50);
 }
+
+#[tokio::test]
+async fn the_store_classifies_driver_errors_inside_anyhow() {
+    use relaybus::store::StoreFault;
+    let place: Place = Place::new();
+    let store: Arc<MongoStore> = place.store().await;
+    let books = collection(&store, "books");
+    books.insert_one(doc! { "n": 0 }).await.unwrap();
+    let options: TransactionOptions = TransactionOptions::default();
+    let mut first: MongoTransaction = store.begin(&options).await.unwrap();
+    let mut second: MongoTransaction = store.begin(&options).await.unwrap();
+    let add = || books.update_one(doc! {}, doc! { "$inc": { "n": 1 } });
+    add().session(&mut first).await.unwrap();
+    let errors: [(mongodb::error::Error, Option<StoreFault>); 4] = [
+        (
+            add().session(&mut second).await.unwrap_err(),
+            Some(StoreFault::Conflict),
+        ),
+        (
+            add().session(&mut second).await.unwrap_err(),
+            Some(StoreFault::Aborted),
+        ),
+        (
+            std::io::Error::other("reset").into(),
+            Some(StoreFault::Broken),
+        ),
+        (
+            store
+                .db()
+                .run_command(doc! { "nothing": 1 })
+                .await
+                .unwrap_err(),
+            None,
+        ),
+    ];
+    for (error, fault) in errors {
+        assert_eq!(store.fault_in(&error), fault, "{error}");
+        let is_transient: bool = store.is_serialization_failure(&error);
+        let hidden: BoxError = anyhow::Error::new(error).into();
+        assert_eq!(store.fault_in(&*hidden), fault, "{hidden}");
+        assert_eq!(store.is_serialization_failure(&*hidden), is_transient);
+    }
+}

@@ -209,6 +209,20 @@ async fn a_closure_that_ends_its_transaction_is_told_so() {
     store.close().await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handler_that_keeps_another_role_is_told_to_reset_it() {
+    let schema: Schema = Schema::new();
+    let store: PostgresStore = store(&schema).await;
+    let bus: RelayBus<PostgresStore> = bus(&store, 1, &Arc::default());
+    bus.publish_detached(asked("SET LOCAL ROLE pg_monitor"))
+        .await
+        .unwrap();
+    bus.drain().await.unwrap();
+    let (_, error): (u32, String) = dead_letter(&bus).await;
+    assert!(error.contains("`RESET ROLE`"), "{error}");
+    store.close().await.unwrap();
+}
+
 /// At the commit, what was inserted here ends the backend.
 const FATAL: &str = "CREATE TABLE fatal (n int); \
     CREATE FUNCTION ends() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_terminate_backend(pg_backend_pid()); RETURN NULL; END'; \

@@ -99,6 +99,18 @@ impl StoreFactory for SchemaFactory {
         store
     }
 
+    fn early_ends(&self) -> &'static [&'static str] {
+        crate::early_ends::WAYS
+    }
+
+    async fn end_early(
+        &self,
+        transaction: &mut relaybus_stores::postgres::PgTransaction,
+        way: &'static str,
+    ) {
+        crate::early_ends::end!(transaction.connection(), way);
+    }
+
     async fn peer(&self, store: &PostgresStore) -> Option<PostgresStore> {
         Some(self.open(store.schema()))
     }

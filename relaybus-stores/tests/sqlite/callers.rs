@@ -178,7 +178,11 @@ async fn a_closure_that_ends_its_transaction_is_told_so() {
     let bus = bus_on(&fixture.store);
     for text in ["ROLLBACK", "COMMIT"] {
         let ended: std::result::Result<(), relaybus::BoxError> = bus
-            .transaction(async |tx| Ok(tx.execute(text).await.map(|_| ())?))
+            .transaction(async |tx| {
+                // SQLite rejects the `COMMIT`.
+                assert_eq!(tx.execute(text).await.is_err(), text == "COMMIT");
+                Ok(())
+            })
             .await;
         let error = ended.unwrap_err().to_string();
         assert!(

@@ -47,6 +47,18 @@ impl StoreFactory for SqliteFactory {
         store
     }
 
+    fn early_ends(&self) -> &'static [&'static str] {
+        crate::early_ends::WAYS
+    }
+
+    async fn end_early(
+        &self,
+        transaction: &mut relaybus_stores::sqlite::SqliteTransaction,
+        way: &'static str,
+    ) {
+        crate::early_ends::end!(transaction.connection(), way);
+    }
+
     async fn peer(&self, store: &SqliteStore) -> Option<SqliteStore> {
         Some(self.open(store.path()).await)
     }

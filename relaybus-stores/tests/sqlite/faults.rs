@@ -295,7 +295,7 @@ async fn a_disk_that_fills_up_inside_a_transaction_takes_the_whole_of_it_back() 
         let refused = refused
             .expect_err("the effects are gone, so the completion must not stand")
             .to_string();
-        assert!(refused.contains("ignored a disk error"), "{refused}");
+        assert!(refused.contains("an error that was ignored"), "{refused}");
         transaction
             .commit()
             .await

@@ -90,6 +90,10 @@ impl<T: StoreTransaction> StoreTransaction for FaultyTransaction<T> {
         self.inner.is_lost()
     }
 
+    async fn check_open(&mut self) -> Result<()> {
+        self.inner.check_open().await
+    }
+
     fn database(&self) -> Option<&Database> {
         StoreTransaction::database(&self.inner)
     }

@@ -359,3 +359,23 @@ pub async fn inspect_tells_what_became_of_a_lease<F: StoreFactory>(f: &F) {
     );
     rig.close().await;
 }
+
+/// Checks that a transaction that its handler has ended does not complete the delivery.
+pub async fn a_transaction_that_ended_early_completes_nothing<F: StoreFactory>(f: &F) {
+    let rig: Rig<F> = Rig::open(f).await;
+    rig.append([event("e1")], at(0)).await;
+    let mut worker = rig.worker(&["h"], at(1)).await;
+    let lease = worker.claim_all(1, at(1)).await.remove(0).lease;
+    let completed: [Completed; 1] = [Completed::new(lease.clone(), RunPart::Last)];
+    for way in f.early_ends() {
+        let options = relaybus::store::TransactionOptions::of_handler();
+        let mut tx = rig.store().begin(&options).await.expect("begin");
+        f.end_early(&mut tx, way).await;
+        let request: CommitRequest<'_> = CommitRequest::new(&completed, at(2));
+        let committed = rig.store().complete_and_commit(tx, &request).await;
+        assert!(committed.is_err(), "a commit was reported after {way}");
+        let state: LeaseState = rig.store().inspect(&lease).await.expect("inspect");
+        assert_eq!(state, LeaseState::Held, "after {way}");
+    }
+    rig.close().await;
+}

@@ -28,6 +28,20 @@ pub trait StoreFactory: Send + Sync + 'static {
         true
     }
 
+    /// Names the ways in which application code can end a transaction of the store, such as `ROLLBACK`. Defaults to none.
+    fn early_ends(&self) -> &'static [&'static str] {
+        &[]
+    }
+
+    /// Ends `transaction` behind the store's back, in one of the ways that [`early_ends`](Self::early_ends) names.
+    fn end_early(
+        &self,
+        _transaction: &mut <Self::Store as EventStore>::Transaction,
+        _way: &'static str,
+    ) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Shuts down a store after a test has used it. The default implementation calls [`EventStore::close`].
     fn destroy(&self, store: Arc<Self::Store>) -> impl Future<Output = ()> + Send {
         async move {

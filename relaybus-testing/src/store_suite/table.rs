@@ -25,6 +25,7 @@ macro_rules! store_cases {
                 a_committed_append_is_delivered
                 a_rolled_back_append_leaves_nothing
                 a_dropped_transaction_leaves_nothing
+                a_transaction_that_ended_early_stores_nothing
                 an_uncommitted_append_is_invisible
                 a_late_commit_is_found
                 the_order_of_a_key_is_that_of_commits
@@ -35,6 +36,7 @@ macro_rules! store_cases {
             complete_in {
                 complete_in_takes_effect_with_the_commit
                 a_rolled_back_complete_in_changes_nothing
+                a_transaction_that_ended_early_completes_nothing
                 complete_in_is_fenced
                 complete_in_applies_once
                 a_run_is_completed_by_transactions

@@ -295,3 +295,30 @@ pub async fn a_transaction_lends_what_it_has<F: StoreFactory>(f: &F) {
     tx.rollback().await.expect("rollback");
     rig.close().await;
 }
+
+/// Checks that a transaction that application code has ended stores no further event and reports no commit.
+pub async fn a_transaction_that_ended_early_stores_nothing<F: StoreFactory>(f: &F) {
+    let rig: Rig<F> = Rig::open(f).await;
+    for way in f.early_ends() {
+        let mut tx = begin(&**rig.store()).await;
+        f.end_early(&mut tx, way).await;
+        // A store may notice the end only at the commit.
+        let late = super::kit::batch([event("late")], at(0));
+        drop(
+            rig.store()
+                .append(relaybus::store::HandleOf::handle(&mut tx), &late)
+                .await,
+        );
+        assert!(
+            tx.commit().await.is_err(),
+            "a commit was reported after {way}"
+        );
+    }
+    let mut tx = begin(&**rig.store()).await;
+    append_in(&**rig.store(), &mut tx, [event("next")], at(0)).await;
+    tx.check_open().await.expect("an open transaction");
+    tx.commit().await.expect("commit");
+    let mut worker = rig.worker(&["h"], at(1)).await;
+    assert_eq!(ids(&worker.drain(at(1)).await), ["next"]);
+    rig.close().await;
+}

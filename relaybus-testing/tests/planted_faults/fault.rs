@@ -22,7 +22,7 @@ faults! {
     KeepsTheLastCopy IgnoresTypes IgnoresVersions IgnoresAliases
     ReformatsPayloads SortsHeaders FoldsKeys CutsKeys TrimsIds DropsTheCause RoundsTimes
     StoresOutsideTheTransaction CommitsOnRollback LosesCommits CompletesOutsideTheTransaction DoesNotFenceTransactions
-    SaysHeld IgnoresIsolation
+    SaysHeld IgnoresIsolation IgnoresEarlyEnds
     ClaimsForEveryHandler IgnoresTheLimit IgnoresSlots NeverSaysMore HidesThatItIsFull IgnoresBytes HandsOutTwice HandsOutWhatOthersHold LosesClaims
     ClaimsEarly CountsRunningDeliveries SpendsItsLimitOnBlockedKeys WrongLanes SwapsAnswers
     HasNoOrder KeepsEverythingInOrder HasNoRuns ReversesRuns EndsRunsEarly ForgetsTheRest CountsClaimsAsAttempts ChargesTheRest

@@ -70,6 +70,8 @@ planted_faults! {
     it_stores_outside_the_transaction: StoresOutsideTheTransaction => transactions::a_rolled_back_append_leaves_nothing;
     it_shows_what_is_not_committed: StoresOutsideTheTransaction => transactions::an_uncommitted_append_is_invisible;
     it_commits_on_rollback: CommitsOnRollback => transactions::a_rolled_back_append_leaves_nothing;
+    it_stores_after_an_early_end: IgnoresEarlyEnds => transactions::a_transaction_that_ended_early_stores_nothing;
+    it_completes_after_an_early_end: IgnoresEarlyEnds => complete_in::a_transaction_that_ended_early_completes_nothing;
     it_loses_commits: LosesCommits => transactions::a_committed_append_is_delivered;
     it_completes_outside_the_transaction: CompletesOutsideTheTransaction =>
         complete_in::a_rolled_back_complete_in_changes_nothing;

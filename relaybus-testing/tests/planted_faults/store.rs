@@ -37,6 +37,14 @@ impl StoreFactory for Mutants {
         }
     }
 
+    fn early_ends(&self) -> &'static [&'static str] {
+        &["a rollback"]
+    }
+
+    async fn end_early(&self, transaction: &mut MutantTransaction, _way: &'static str) {
+        transaction.has_ended = self.0 != Fault::IgnoresEarlyEnds;
+    }
+
     async fn peer(&self, _store: &Mutant) -> Option<Mutant> {
         None
     }
@@ -87,6 +95,7 @@ pub(crate) struct MutantSession(pub(crate) usize);
 /// A transaction of a [`Mutant`].
 pub(crate) struct MutantTransaction {
     inner: MemoryTransaction,
+    has_ended: bool,
     fault: Fault,
 }
 
@@ -101,6 +110,9 @@ impl HandleOf<Memory> for MutantTransaction {
 impl StoreTransaction for MutantTransaction {
     async fn commit(self) -> std::result::Result<(), CommitError> {
         match self.fault {
+            _ if self.has_ended => Err(CommitError::RolledBack(
+                relaybus::Error::transaction_ended(None),
+            )),
             Fault::LosesCommits => self.inner.rollback().await.map_err(CommitError::RolledBack),
             _ => self.inner.commit().await,
         }
@@ -141,6 +153,7 @@ impl EventStore for Mutant {
         };
         Ok(MutantTransaction {
             inner: self.inner.begin(&options).await?,
+            has_ended: false,
             fault: self.fault,
         })
     }

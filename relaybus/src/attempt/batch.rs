@@ -8,7 +8,8 @@
 //! | The handler failed on a later event of a shared transaction | Runs the events before it again, and then that event first |
 //! | A call for several events failed, or the commit did | Runs the first half |
 //! | The transaction conflicted with another | Runs the first half, one batch at a time: see [`Batching`] |
-//! | A call for several events was postponed or rate limited | Applies that to all of them, because smaller calls would not help |
+//! | A call for several events was postponed, or rate limited for all of their tenants | Applies that to all of them, because smaller calls would not help |
+//! | The commit found that a shared transaction had already ended | Runs one event per transaction from now on: see [`Batching`] |
 
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
@@ -20,7 +21,7 @@ use tracing::Instrument;
 
 use super::commit::commit;
 use super::handler::Attempt;
-use super::outcome::{Ending, Wait};
+use super::outcome::Ending;
 use super::reports;
 use super::transactional::is_conflict;
 use super::verdict::{exhausted, misdirected};
@@ -28,10 +29,11 @@ use crate::cancel::Cancel;
 use crate::clock::Timestamp;
 use crate::context::HandlerContext;
 use crate::engine::{Batching, Engine, HandlerSpec};
-use crate::error::Error;
+use crate::error::{Error, Wait};
+use crate::event::TENANT_HEADER;
 use crate::panics::{dropped, guarded_sync, panicked};
 use crate::registry::States;
-use crate::store::{AnyTransaction, Claimed, CommitRequest, Completed, RunPart};
+use crate::store::{AnyTransaction, Claimed, CommitRequest, Completed, EventStore, RunPart};
 use crate::trace::{self, TraceSpan};
 
 /// A shared transaction that has been open this long takes no further event, so that slow handlers do not hold their
@@ -82,7 +84,7 @@ impl Batch<'_> {
         let (deliveries, parts): (Vec<Claimed>, Vec<RunPart>) = (members.iter())
             .map_while(|(claimed, part)| Some((self.runnable(claimed)?, *part)))
             .unzip();
-        if deliveries.len() < 2 {
+        if deliveries.len() < 2 || !self.batching.may_share() {
             return Tried::Shorten(1);
         }
         let _serial = tokio::select! {
@@ -98,7 +100,7 @@ impl Batch<'_> {
         for span in progress.spans.drain(..) {
             trace::finish(Some(span), ending.error());
         }
-        let count = match self.effect(&ending, &progress) {
+        let count = match self.effect(&ending, &progress, &deliveries) {
             Effect::Ends(count) => count,
             Effect::RetriesWith(shorter) => {
                 dropped(ending);
@@ -125,7 +127,12 @@ impl Batch<'_> {
         }
     }
 
-    fn effect(&self, ending: &Ending<Error>, progress: &Progress) -> Effect {
+    fn effect(
+        &self,
+        ending: &Ending<Error>,
+        progress: &Progress,
+        deliveries: &[Claimed],
+    ) -> Effect {
         let given = progress.given.max(1);
         let half = (given / 2).max(1);
         if is_conflict(self.engine, ending) {
@@ -144,7 +151,19 @@ impl Batch<'_> {
             Ending::Impossible(_) if progress.is_committing => Effect::RetriesWith(half),
             Ending::Stopped | Ending::Impossible(_) => Effect::Ends(1),
             Ending::Failed(_) if progress.is_in_last => Effect::RetriesWith(given - 1),
-            Ending::Failed(error) if delays_all(error) => Effect::Ends(given),
+            Ending::Failed(Error::TransactionEnded { .. })
+                if !self.batching.is_one_call
+                    && !self.engine.store.capabilities().rejects_stray_writes =>
+            {
+                self.batching.stop_sharing();
+                tracing::warn!(
+                    handler = %self.spec.id,
+                    "the handler ended a transaction that several events shared, so some of their writes may be applied twice; \
+                     each event gets its own transaction until the process restarts: remove `COMMIT` and `ROLLBACK` from the handler"
+                );
+                Effect::RetriesWith(1)
+            }
+            Ending::Failed(error) if delays_all(error, deliveries) => Effect::Ends(given),
             Ending::Failed(_) | Ending::Broken(_) | Ending::LeaseLost => Effect::RetriesWith(half),
         }
     }
@@ -240,7 +259,12 @@ impl Batch<'_> {
                 let decoded = decoded.map_err(Ending::Failed)?;
                 attempt.call_in(transaction, decoded, layers).await
             };
-            open = Some(call.instrument(claimed.info().span()).await?);
+            let mut transaction: AnyTransaction = call.instrument(claimed.info().span()).await?;
+            if let Some(error) = attempt.check_open(&mut transaction).await {
+                attempt.roll_back(transaction).await;
+                return Err(Ending::Failed(error));
+            }
+            open = Some(transaction);
             progress.is_in_last = false;
             if self.engine.clock.monotonic() >= began + MAX_OPEN_TIME
                 || self.cancel.token.is_cancelled()
@@ -280,18 +304,16 @@ impl Batch<'_> {
     }
 }
 
-/// Whether the handler asked to run all of its events later. A tenant's rate limit concerns only some of them.
-fn delays_all(error: &Error) -> bool {
-    matches!(
-        guarded_sync(|| Ok(Wait::of(error))),
-        Ok(Some(
-            Wait::Postponed(_)
-                | Wait::RateLimited {
-                    of_tenant: false,
-                    ..
-                }
-        ))
-    )
+/// Whether the handler asked to run all of these deliveries later.
+fn delays_all(error: &Error, deliveries: &[Claimed]) -> bool {
+    match guarded_sync(|| Ok(Wait::of(error))) {
+        Ok(Some(Wait::RateLimited {
+            of_tenant: true, ..
+        })) => deliveries.windows(2).all(|pair| {
+            pair[0].event.headers.get(TENANT_HEADER) == pair[1].event.headers.get(TENANT_HEADER)
+        }),
+        wait => matches!(wait, Ok(Some(_))),
+    }
 }
 
 /// One ending for each of `count` deliveries. The endings that cannot be copied never apply to more than one.

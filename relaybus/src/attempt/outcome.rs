@@ -1,10 +1,8 @@
 //! How an attempt ended.
 
-use std::time::Duration;
-
 use super::guarded::Interrupted;
 use crate::cancel::CancelSource;
-use crate::error::{Error, ErrorInfo, causes};
+use crate::error::{Error, ErrorInfo, Steering, Wait, causes};
 use crate::event::EventType;
 use crate::observe::AttemptInfo;
 use crate::panics::{dropped, guarded_sync};
@@ -51,25 +49,6 @@ pub(crate) struct Failure {
     pub(super) fault: Option<StoreFault>,
     /// Set if the handler asked to wait instead of failing.
     pub(super) wait: Option<Wait>,
-}
-
-/// A handler's request to run a delivery later.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Wait {
-    Postponed(Duration),
-    RateLimited { delay: Duration, of_tenant: bool },
-}
-
-impl Wait {
-    /// Finds the request among an error's causes. A non-retryable error around it takes precedence.
-    pub(super) fn of(error: &Error) -> Option<Self> {
-        let wait = causes(error).find_map(|cause| match *cause.downcast_ref::<Error>()? {
-            Error::Postponed { delay } => Some(Self::Postponed(delay)),
-            Error::RateLimited { delay, of_tenant } => Some(Self::RateLimited { delay, of_tenant }),
-            _ => None,
-        });
-        wait.filter(|_| error.is_retryable())
-    }
 }
 
 impl Failure {
@@ -197,7 +176,7 @@ pub(crate) struct Outcome {
 
 /// Precedes the error of an attempt whose transaction the database has aborted.
 const ABORTED: &str = "the database aborted the handler's transaction, which may have exceeded the server's time limit \
-    (`transactionLifetimeLimitSeconds` on MongoDB): ";
+    (`transactionLifetimeLimitSeconds` on MongoDB) or ignored a failed operation: ";
 
 /// Returns the database fault that caused a handler's error, if any. A non-retryable error is never treated as a
 /// database fault, so it is still dead-lettered.
@@ -205,17 +184,14 @@ pub(super) fn fault_of(error: &Error, store: &AnyStore) -> Option<StoreFault> {
     if !error.is_retryable() {
         return None;
     }
-    causes(error).find_map(|cause| match cause.downcast_ref::<Error>() {
-        Some(Error::SerializationFailure { source }) => {
-            let is_aborted =
-                |source: &crate::BoxError| store.fault_in(&**source) == Some(StoreFault::Aborted);
-            Some(if source.as_ref().is_some_and(is_aborted) {
-                StoreFault::Aborted
-            } else {
-                StoreFault::Conflict
-            })
+    causes(error).find_map(|cause| {
+        if Steering::of(cause) != Some(Steering::Rerun) {
+            return store.fault_in(cause);
         }
-        _ => store.fault_in(cause),
+        match cause.source().and_then(|source| store.fault_in(source)) {
+            Some(StoreFault::Aborted) => Some(StoreFault::Aborted),
+            _ => Some(StoreFault::Conflict),
+        }
     })
 }
 

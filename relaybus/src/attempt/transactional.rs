@@ -22,6 +22,8 @@ use crate::store::{
 
 /// The maximum number of times that a handler runs within one attempt.
 const MAX_RUNS: u32 = 10;
+/// How long a cancelled attempt waits for its rollback.
+const ROLLBACK_GRACE: Duration = Duration::from_millis(50);
 
 /// Lets the commit of one delivery open the transaction of the next, which saves a round trip.
 ///
@@ -147,11 +149,53 @@ impl Attempt<'_> {
         };
         match ending_of(answer, self.context, self.cancel) {
             Ending::Succeeded => Ok(transaction),
+            Ending::Failed(error) => {
+                let error: Error = self.explained(error, &mut transaction).await;
+                self.roll_back(transaction).await;
+                Err(Ending::Failed(error))
+            }
             ending => {
-                // A failed rollback leaves nothing behind either: the store drops the connection.
-                drop(transaction.rollback().await);
+                self.roll_back(transaction).await;
                 Err(ending)
             }
+        }
+    }
+
+    /// Adds to a handler's error that its transaction had ended, which the database's message often does not reveal.
+    async fn explained(&self, error: Error, transaction: &mut AnyTransaction) -> Error {
+        let is_plain =
+            || Ok(error.is_retryable() && fault_of(&error, &self.engine.store).is_none());
+        match (guarded_sync(is_plain), error) {
+            (Ok(true), Error::Handler { source }) => match self.check_open(transaction).await {
+                Some(Error::TransactionEnded { .. }) => Error::transaction_ended(Some(source)),
+                _ => Error::Handler { source },
+            },
+            (_, error) => error,
+        }
+    }
+
+    /// Returns the error of a transaction that is known to be unusable. A cancelled attempt does not wait for the answer.
+    pub(super) async fn check_open(&self, transaction: &mut AnyTransaction) -> Option<Error> {
+        tokio::select! {
+            biased;
+            checked = transaction.check_open() => checked.err(),
+            () = self.cancel.token.cancelled() => None,
+        }
+    }
+
+    /// Rolls back and ignores errors, because a store drops the connection of a failed rollback.
+    ///
+    /// A rollback waits for a statement that is still running. A cancelled attempt therefore drops the transaction after
+    /// [`ROLLBACK_GRACE`], so that a shutdown can still release the delivery.
+    pub(super) async fn roll_back(&self, transaction: AnyTransaction) {
+        let given_up = async {
+            self.cancel.token.cancelled().await;
+            self.engine.clock.sleep(ROLLBACK_GRACE).await;
+        };
+        tokio::select! {
+            biased;
+            _ = transaction.rollback() => {}
+            () = given_up => {}
         }
     }
 }

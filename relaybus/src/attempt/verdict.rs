@@ -16,10 +16,11 @@
 
 use std::time::Duration;
 
-use super::outcome::{Ending, Failure, Wait};
+use super::outcome::{Ending, Failure};
 use super::uncharged::Uncharged;
 use crate::clock::Timestamp;
 use crate::engine::HandlerSpec;
+use crate::error::Wait;
 use crate::error::{Error, ErrorInfo};
 use crate::event::{EventType, Scheduling};
 use crate::store::queues::QueueId;

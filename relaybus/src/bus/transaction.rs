@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::RelayBus;
 use crate::engine::{self, Engine, Isolated};
-use crate::error::{Error, Result, causes};
+use crate::error::{Error, Result, Steering, causes};
 use crate::store::{
     CommitError, EventStore, IsolationLevel, StoreTransaction, TransactionOptions, inside,
 };
@@ -196,7 +196,10 @@ impl<E: IsSerializationFailure> Unfinished<E> {
             Self::RolledBack(error) => {
                 error.is_serialization_failure()
                     || error.as_error().is_some_and(|error| {
-                        causes(error).any(|error| store.is_serialization_failure(error))
+                        causes(error).any(|error| {
+                            Steering::of(error) == Some(Steering::Rerun)
+                                || store.is_serialization_failure(error)
+                        })
                     })
             }
             Self::InDoubt(_) => false,
@@ -395,11 +398,7 @@ impl IsSerializationFailure for Error {
 
 impl IsSerializationFailure for crate::BoxError {
     fn is_serialization_failure(&self) -> bool {
-        causes(&**self).any(|error| {
-            error
-                .downcast_ref::<Error>()
-                .is_some_and(Error::is_serialization_failure)
-        })
+        causes(&**self).any(|error| Steering::of(error) == Some(Steering::Rerun))
     }
 
     fn as_error(&self) -> Option<&(dyn std::error::Error + 'static)> {

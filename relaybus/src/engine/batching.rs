@@ -2,7 +2,11 @@
 //!
 //! Transactions that each write many rows can lock them in different orders. The database takes about a second to
 //! detect each such deadlock. So after a conflict, the handler's batches run one at a time in this bus for [`SERIAL_PERIOD`].
+//!
+//! If only the commit reveals that a handler ended a shared transaction, the later events have run outside it. Trying
+//! smaller batches would repeat their writes each time, so the handler's events stop sharing transactions.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -18,6 +22,7 @@ pub(crate) struct Batching {
     /// The monotonic time until which batches run one at a time.
     serial_until: Mutex<Duration>,
     serial: tokio::sync::Mutex<()>,
+    may_share: AtomicBool,
 }
 
 impl Batching {
@@ -27,7 +32,16 @@ impl Batching {
             is_one_call,
             serial_until: Mutex::default(),
             serial: tokio::sync::Mutex::default(),
+            may_share: AtomicBool::new(true),
         }
+    }
+
+    pub(crate) fn may_share(&self) -> bool {
+        self.may_share.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn stop_sharing(&self) {
+        self.may_share.store(false, Ordering::Relaxed);
     }
 
     fn serial_until(&self) -> MutexGuard<'_, Duration> {

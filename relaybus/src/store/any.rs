@@ -126,6 +126,10 @@ impl StoreTransaction for AnyTransaction {
         self.0.is_lost()
     }
 
+    async fn check_open(&mut self) -> Result<()> {
+        self.0.check_open_boxed().await
+    }
+
     fn database(&self) -> Option<&Database> {
         self.0.database()
     }
@@ -145,6 +149,7 @@ trait DynTransaction: Send {
     fn rollback_boxed(self: Box<Self>) -> BoxFuture<'static, Result<()>>;
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)>;
     fn is_lost(&self) -> bool;
+    fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
     fn database(&self) -> Option<&Database>;
     fn as_any_mut(&mut self) -> &mut (dyn Any + Send);
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send>;
@@ -166,6 +171,10 @@ impl<T: StoreTransaction> DynTransaction for T {
 
     fn is_lost(&self) -> bool {
         StoreTransaction::is_lost(self)
+    }
+
+    fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.check_open())
     }
 
     fn database(&self) -> Option<&Database> {

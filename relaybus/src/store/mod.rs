@@ -179,6 +179,8 @@ pub struct Capabilities {
     pub scheduling: bool,
     /// The store implements [`EventStore::erase_payloads`] and [`EventStore::unerased_events`].
     pub erases_payloads: bool,
+    /// After one of the store's transactions has ended early, no write through it can commit.
+    pub rejects_stray_writes: bool,
     /// A sentence that the bus adds to its error when a handler takes a transaction type that the store does not
     /// provide.
     pub handle_advice: Option<&'static str>,
@@ -207,6 +209,7 @@ impl Capabilities {
             parks_keys: false,
             scheduling: false,
             erases_payloads: false,
+            rejects_stray_writes: false,
             handle_advice: None,
             isolation_levels: false,
         }

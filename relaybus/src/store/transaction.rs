@@ -96,6 +96,22 @@ pub trait StoreTransaction: Send + Sized + 'static {
         false
     }
 
+    /// Fails if the transaction is known to have ended, because application code, its database client or the database
+    /// committed it or rolled it back.
+    ///
+    /// The bus calls this after each event of a shared transaction, so it should not need a round trip. Whatever it
+    /// returns, a store must not store an event, complete a delivery or report a commit through a transaction that has
+    /// ended. The default returns `Ok`.
+    ///
+    /// # Errors
+    /// `RELAYBUS_TRANSACTION_ENDED`, or the store's error.
+    ///
+    /// # Cancel safety
+    /// Dropping the future must not change the transaction.
+    fn check_open(&mut self) -> impl Future<Output = Result<()>> + Send {
+        async { Ok(()) }
+    }
+
     /// Returns the database that the transaction writes to. See
     /// [`EventStore::database`](super::EventStore::database). The default returns `None`.
     fn database(&self) -> Option<&Database> {

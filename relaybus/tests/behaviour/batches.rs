@@ -142,6 +142,28 @@ async fn a_rate_limit_stops_the_later_batches_of_a_slot() {
     bus.stop().await.unwrap();
 }
 
+#[consumer(Placed, id = "quota", batch = 10, concurrency = 1)]
+async fn quota(events: &[Placed], calls: State<Seen<usize>>) -> relaybus::Result {
+    calls.push(events.len());
+    Err(Error::tenant_rate_limited(secs(3_600)))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenants_rate_limit_does_not_split_a_batch_of_one_tenant() {
+    let calls: Seen<usize> = Seen::default();
+    let builder = memory().handlers(handlers![quota]).provide(calls.clone());
+    let bus: RelayBus<MemoryStore> = builder.build().unwrap();
+    bus.start().await.unwrap();
+    let events: EventBatch = (0..10).map(|n| placed(&n.to_string(), n)).collect();
+    bus.publish_all_detached(events)
+        .header(relaybus::event::TENANT_HEADER, "acme")
+        .await
+        .unwrap();
+    pass(secs(60)).await;
+    assert_eq!(calls.all(), [10]);
+    bus.stop().await.unwrap();
+}
+
 #[consumer(Placed, id = "slow", transactional, batch = 100, concurrency = 1)]
 async fn slow(event: &Placed, _tx: &mut MemoryTransaction) {
     pass(secs(if event.number == 70 { 45 } else { 1 })).await;

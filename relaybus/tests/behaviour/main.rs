@@ -41,3 +41,4 @@ mod tracing_spans;
 mod transactional;
 mod transactions;
 mod transports;
+mod wrapped_errors;

@@ -1,6 +1,7 @@
 //! The events of the contract, and what their handlers do with any client.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::Poll;
 
 use relaybus::store::HandleOf;
 use relaybus::{Event, RelayBus};
@@ -42,6 +43,12 @@ pub enum Act {
     LoseDelivery,
     /// It writes in a nested transaction that it abandons.
     AbandonNested,
+    /// It returns a serialization failure of the server inside `anyhow::Error`.
+    HiddenConflict,
+    /// It waits for an advisory lock.
+    WaitForLock,
+    /// It cancels a nested transaction at this await point, in every run.
+    CancelNested(usize),
 }
 
 /// The contents of every event that has a handler.
@@ -112,6 +119,20 @@ pub fn raise(sqlstate: &str) -> String {
     format!("DO $$ BEGIN RAISE 'injected' USING ERRCODE = '{sqlstate}'; END $$")
 }
 
+/// Runs a nested transaction, and drops it at its await point number `point`. Returns whether it had that many.
+pub async fn cancel_nested<C: Client>(tx: &mut C::Handle, point: usize) -> bool {
+    let mut nested = C::nest(tx, Box::new(|tx| C::execute(tx, "SELECT 1")));
+    let mut passed: usize = 0;
+    std::future::poll_fn(|context| {
+        passed += 1;
+        match nested.as_mut().poll(context) {
+            Poll::Pending if passed <= point => Poll::Pending,
+            polled => Poll::Ready(polled.is_pending()),
+        }
+    })
+    .await
+}
+
 /// The body of every handler.
 pub async fn run<C: Client>(
     task: &Task,
@@ -127,11 +148,16 @@ pub async fn run<C: Client>(
             bus.publish(&mut tx, Note(task.number.to_string())).await?;
         }
         Act::Fail => return Err("injected".into()),
+        Act::CancelNested(point) => _ = cancel_nested::<C>(tx, point).await,
         Act::Succeed => {}
         _ if !is_first => {}
         Act::Panic => std::panic::resume_unwind(Box::new("injected")),
         Act::Hang => std::future::pending().await,
         Act::Conflict => C::execute(tx, &raise("40001")).await?,
+        Act::HiddenConflict => C::execute(tx, &raise("40001"))
+            .await
+            .map_err(anyhow::Error::from_boxed)?,
+        Act::WaitForLock => C::execute(tx, "SELECT pg_advisory_xact_lock(7)").await?,
         Act::Deadlock => C::execute(tx, &raise("40P01")).await?,
         Act::SwallowError => drop(C::execute(tx, "SELECT 1/0").await),
         Act::RollBack => C::execute(tx, "ROLLBACK").await?,

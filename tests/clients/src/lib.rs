@@ -31,6 +31,10 @@ pub type AnyHandle<'a> = &'a mut dyn HandleOf<PostgreSql>;
 pub type Work<'w> =
     Box<dyn for<'a> FnOnce(AnyHandle<'a>) -> BoxFuture<'a, Fallible<String>> + Send + 'w>;
 
+/// Code that runs in a transaction of the client `C`.
+pub type Body<'b, C> =
+    Box<dyn for<'a> FnOnce(&'a mut <C as Client>::Handle) -> BoxFuture<'a, Fallible> + Send + 'b>;
+
 /// How the application ends its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
@@ -72,6 +76,12 @@ pub trait Client: Sized + Send + Sync + 'static {
     const POOLER_SETTINGS: &str = "";
     /// Whether the client rolls back a nested transaction that is abandoned.
     const UNDOES_ABANDONED: bool = true;
+    /// Whether the client's errors have a source, which remains visible inside `anyhow::Error`.
+    const ERRORS_HAVE_SOURCES: bool = true;
+    /// Whether it is safe to publish in a nested transaction after another one was cancelled.
+    const NESTS_AFTER_CANCELLING: bool = true;
+    /// The messages that a publish in the application's transaction sends without waiting for their response.
+    const SENT_AHEAD: usize = 0;
 
     /// Creates the pool. `is_pooled` means that `url` leads to a PgBouncer without support for prepared statements.
     fn connect(url: &str, is_pooled: bool) -> impl Future<Output = Fallible<Self>>;
@@ -87,6 +97,21 @@ pub trait Client: Sized + Send + Sync + 'static {
 
     /// Runs `sql` in a nested transaction of the client, and abandons that transaction.
     fn abandon_nested<'a>(tx: &'a mut Self::Handle, sql: &'a str) -> BoxFuture<'a, Fallible>;
+
+    /// Runs `body` in a nested transaction of the client, and commits that transaction.
+    fn nest<'a>(tx: &'a mut Self::Handle, body: Body<'a, Self>) -> BoxFuture<'a, Fallible> {
+        Box::pin(async move {
+            Self::execute(tx, "SAVEPOINT nested").await?;
+            body(tx).await?;
+            Self::execute(tx, "RELEASE nested").await
+        })
+    }
+
+    /// Runs `body` in a transaction that the application opens and commits. Returns `None` if such a transaction is not a
+    /// [`Self::Handle`].
+    fn in_own_transaction(&self, _body: Body<'_, Self>) -> impl Future<Output = Option<Fallible>> {
+        async { None }
+    }
 
     /// Runs `sql` and `work` in a transaction that the application opens itself.
     fn in_transaction(

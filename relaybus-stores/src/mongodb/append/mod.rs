@@ -55,21 +55,22 @@ impl Inner {
             return Ok(Appended::default());
         };
         let now = self.admit(batch).await?;
-        if !is_open(session).await {
-            return Err(Error::TransactionRequired {
-                message: format!(
-                    "cannot publish `{}`, because the session has no started transaction: call `start_transaction` on it, or use `publish_detached`",
-                    first.envelope.event_type
-                ),
-            });
-        }
         let Some(own) = self.transactions.own(session) else {
+            if !is_open(session).await {
+                return Err(Error::TransactionRequired {
+                    message: format!(
+                        "cannot publish `{}`, because the session has no started transaction: call `start_transaction` on it, or use `publish_detached`",
+                        first.envelope.event_type
+                    ),
+                });
+            }
             self.check_subscriptions(batch, None).await?;
             let commands = self.server.to(STORING).inside(session);
             let appended = self.write(commands, batch, now, Doubt::GivenIds).await?;
             self.check_subscriptions(batch, Some(&appended)).await?;
             return Ok(appended);
         };
+        own.check_open(session).await?;
         self.stand_in_line(session, &own, batch).await?;
         self.check_subscriptions(batch, None).await?;
         let was_torn = own.is_torn.swap(true, Ordering::Relaxed);

@@ -6,6 +6,7 @@ pub(super) mod handler_sessions;
 pub(super) mod key_lines;
 pub(super) mod server;
 pub(super) mod transaction;
+mod transaction_number;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -28,6 +28,7 @@ use relaybus::{Error, Result};
 use super::handler_sessions::HandlerSessions;
 use super::key_lines::Place;
 use super::server::{PATIENCE, Server};
+use super::transaction_number::transaction_number;
 use super::{lock, random_byte};
 use crate::background::{detach, instant, passed_since, pause, to_its_end, within};
 use crate::mongodb::error::{
@@ -88,6 +89,8 @@ pub(crate) struct Own {
     is_of_handler: bool,
     /// The session's operation time before the transaction.
     began_after: Option<mongodb::bson::Timestamp>,
+    /// The transaction's number within its session.
+    number: Mutex<Option<u64>>,
 }
 
 /// The open transactions of a store, by their sessions: handlers publish through the bare session.
@@ -130,6 +133,7 @@ impl Transactions {
             options,
             is_of_handler,
             began_after: session.operation_time(),
+            number: Mutex::default(),
         });
         own.start(&mut session).await?;
         lock(&self.open).insert(id, Arc::clone(&own));
@@ -181,7 +185,17 @@ impl Own {
             .start_transaction()
             .with_options(self.options.clone())
             .await
-            .map_err(not_begun)
+            .map_err(not_begun)?;
+        *lock(&self.number) = transaction_number(session);
+        Ok(())
+    }
+
+    /// Fails if application code has committed or aborted the transaction, even if it has started another one.
+    pub(crate) async fn check_open(&self, session: &mut ClientSession) -> Result<()> {
+        if is_open(session).await && transaction_number(session) == *lock(&self.number) {
+            return Ok(());
+        }
+        Err(Error::transaction_ended(None))
     }
 }
 
@@ -202,13 +216,6 @@ pub(crate) async fn is_open(session: &mut ClientSession) -> bool {
 pub(crate) async fn abort(session: &mut ClientSession) {
     // It fails only where there is nothing to abort.
     drop(within(PATIENCE, session.abort_transaction().into_future()).await);
-}
-
-pub(crate) fn ended_early() -> Error {
-    Error::store(
-        "application code committed or aborted a transaction that the bus manages: let the bus end the transaction, and return an error to roll it back",
-        None,
-    )
 }
 
 /// Pauses between tries: random, growing, and for a limited time.
@@ -247,8 +254,9 @@ struct Ending {
 
 impl Ending {
     async fn commit(mut self) -> Result<(), CommitError> {
-        if !is_open(&mut self.session).await {
-            return Err(CommitError::InDoubt(ended_early()));
+        if let Err(error) = self.own.check_open(&mut self.session).await {
+            detach(self.roll_back());
+            return Err(CommitError::InDoubt(error));
         }
         if self.own.is_torn.load(Ordering::Relaxed) {
             detach(self.roll_back());
@@ -382,6 +390,10 @@ impl StoreTransaction for MongoTransaction {
         } else {
             None
         }
+    }
+
+    async fn check_open(&mut self) -> Result<()> {
+        Arc::clone(&self.own).check_open(self).await
     }
 
     fn database(&self) -> Option<&Database> {

@@ -20,6 +20,7 @@
 //!   that the row lists the handler.
 
 mod add_handlers;
+mod atomicity;
 pub(super) mod contended_keys;
 mod detached;
 mod insert;
@@ -35,6 +36,7 @@ use std::sync::Arc;
 use relaybus::store::{AppendBatch, AppendOutcome, Appended, NewEvent};
 use relaybus::{Error, Result};
 
+use self::atomicity::Required;
 use self::limits::check;
 use self::rows::{Names, Numbers, Row};
 use crate::postgres::args::encode_id;
@@ -63,9 +65,10 @@ impl Inner {
         batch: &AppendBatch,
     ) -> Result<Appended> {
         check(batch)?;
-        if batch.events.is_empty() {
+        let Some(first) = batch.events.first() else {
             return Ok(Appended::default());
-        }
+        };
+        let required: Required = self.require_open(&mut handle, first).await?;
         // A plain connection may be the one that the transaction around the caller lends.
         if let Some(marks) = handle.marks() {
             self.own_locks
@@ -81,9 +84,9 @@ impl Inner {
             marks.running = true;
             marks.holder.take(batch);
         }
-        let stored = self
-            .append_whole(&mut handle, &Row::all(batch, &names))
-            .await;
+        let mut rows: Vec<Row<'_>> = Row::all(batch, &names);
+        rows.iter_mut().for_each(|row| row.required = required);
+        let stored = self.append_whole(&mut handle, &rows).await;
         let due = is_due(batch)
             && stored
                 .as_ref()

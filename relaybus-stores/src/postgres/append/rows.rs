@@ -7,6 +7,7 @@ use relaybus::store::{AppendBatch, AppendOutcome, Appended, NewEvent, lane_of};
 use relaybus::{clock::Timestamp, registry::HandlerId};
 use smallvec::SmallVec;
 
+use super::atomicity::Required;
 use super::key_locks::KeyLocks;
 use crate::postgres::args::{encode_id, key_number, key_slot};
 use crate::postgres::connection::values::{PgValue, Values};
@@ -47,6 +48,8 @@ pub(crate) struct Row<'e> {
     pub(crate) alias: Option<&'e [u8]>,
     /// The version of the subscriptions, which is the same for all rows of a statement.
     pub(crate) version: Option<i64>,
+    /// The check of the transaction, which is the same for all rows of a statement.
+    pub(crate) required: Required,
     pub(crate) handlers: &'e Numbers,
     pub(crate) now: Timestamp,
     /// Whether that is the truth, and not the server's clock.
@@ -61,6 +64,7 @@ impl<'e> Row<'e> {
             id: &names.id,
             alias: names.alias.as_deref(),
             version: batch.subscriptions_version,
+            required: Required::Nothing,
             handlers: &names.handlers,
             now: batch.now,
             is_given,
@@ -183,6 +187,7 @@ impl<'e> Row<'e> {
             values.push("slot", PgValue::Int4(key_slot(number)));
             values.push("key_locks", PgValue::Int4(locks as i32));
         }
+        values.push("required", PgValue::Int2(self.required as i16));
         values.push("version", PgValue::Int8(self.version));
         if !fresh {
             values.push("alias", PgValue::Bytes(self.alias.map(Cow::Borrowed)));
@@ -221,6 +226,8 @@ pub(crate) fn values_of<'e>(
         values.push("slots", PgValue::Int4s(slots));
         values.push("key_locks", PgValue::Int4(locks as i32));
     }
+    let required: Required = rows.first().map_or(Required::Nothing, |row| row.required);
+    values.push("required", PgValue::Int2(required as i16));
     values.push(
         "version",
         PgValue::Int8(rows.first().and_then(|row| row.version)),

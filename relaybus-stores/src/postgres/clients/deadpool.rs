@@ -7,11 +7,14 @@ use std::ops::Deref;
 use deadpool_postgres::{Object, Pool, PoolError, StatementCache, Transaction};
 use relaybus::store::Lends;
 use tokio_postgres::Client;
+use tokio_postgres::error::DbError;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::checkout::Checkout;
 use super::pool::{ClientResult, PgClientPool};
-use super::tokio_postgres::{Parameter, failed, parameter, read, run_unprepared, sqlstate};
+use super::tokio_postgres::{
+    Parameter, failed, parameter, read, run_unprepared, send_ahead, sqlstate,
+};
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};
 
 /// A deadpool connection with an open transaction of the bus. It dereferences to the pooled client, so you can call
@@ -54,7 +57,14 @@ impl Caching for DeadpoolTransaction {
     }
 }
 
-adapter!(Transaction<'_>, run, |_| true);
+adapter!(
+    Transaction<'_>,
+    run,
+    |_| true,
+    fn send_ahead(&mut self, statement: &str, prepared: bool) -> bool {
+        !prepared && send_ahead(self.client(), statement)
+    }
+);
 adapter!(DeadpoolTransaction, run, |_| true);
 
 async fn run(
@@ -120,6 +130,12 @@ impl PgClientPool for Pool {
     }
 
     fn sqlstate(error: &(dyn Error + 'static)) -> Option<String> {
-        sqlstate(error.downcast_ref()?).map(str::to_owned)
+        // A wrapper such as `anyhow::Error` hides the client's error, but not the server's inside it.
+        let of_server: Option<&str> = error
+            .downcast_ref()
+            .map(|error: &DbError| error.code().code());
+        of_server
+            .or_else(|| sqlstate(error.downcast_ref()?))
+            .map(str::to_owned)
     }
 }

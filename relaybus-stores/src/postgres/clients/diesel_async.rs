@@ -32,6 +32,16 @@ fn depth_of(connection: &mut AsyncPgConnection) -> u32 {
     depth(Manager::transaction_manager_status_mut(connection))
 }
 
+/// Whether a nested transaction was cancelled while it began or ended. Diesel's next transaction call would then panic in a
+/// debug build.
+fn was_cancelled(connection: &mut AsyncPgConnection) -> bool {
+    // Diesel calls any connection with an open transaction broken, so the transaction is hidden from it for the question.
+    let status = std::mem::take(Manager::transaction_manager_status_mut(connection));
+    let is_broken: bool = Manager::is_broken_transaction_manager(connection);
+    *Manager::transaction_manager_status_mut(connection) = status;
+    is_broken
+}
+
 async fn run(
     connection: &mut AsyncPgConnection,
     statement: &str,
@@ -100,7 +110,10 @@ impl PgClientPool for Pool<AsyncPgConnection> {
     async fn roll_back(mut open: Open) {
         let connection: &mut AsyncPgConnection = &mut open;
         // At a greater depth Diesel would only roll back a savepoint, so the connection is closed instead.
-        if depth_of(connection) == 1 && Manager::rollback_transaction(connection).await.is_ok() {
+        if depth_of(connection) == 1
+            && !was_cancelled(connection)
+            && Manager::rollback_transaction(connection).await.is_ok()
+        {
             open.release();
         }
     }

@@ -7,14 +7,17 @@
 /// Implements `PgClient` and `HandleOf` for a client's type.
 ///
 /// `$run` is an async function of the client, the statement, its values, its columns, and whether to keep it prepared.
-/// `$is_open` is a function that returns whether the client knows of an open transaction.
+/// `$is_open` is a function that returns whether the client knows of an open transaction. `$method` overrides
+/// another method of `PgClient`.
 #[allow(
     unused_macros,
     reason = "only the adapters use it, and each has a feature"
 )]
 macro_rules! adapter {
-    ($client:ty, $run:path, $is_open:expr) => {
+    ($client:ty, $run:path, $is_open:expr $(, $method:item)?) => {
         impl crate::postgres::PgClient for $client {
+            $($method)?
+
             fn query<'a>(
                 &'a mut self,
                 statement: &'a str,

@@ -27,6 +27,11 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
     /// An open transaction that owns its connection. Dropping it must roll it back or close the connection.
     type Transaction: BorrowMut<Self::Handle> + Send + 'static;
 
+    /// Whether the client can roll back a transaction on its own, without revealing that through
+    /// [`PgClient::knows_transaction_is_open`]. The store then asks the server after each event of a shared transaction.
+    /// Defaults to `false`.
+    const ENDS_UNNOTICED: bool = false;
+
     /// Returns the maximum number of connections in the pool.
     fn max_connections(&self) -> u32;
 

@@ -107,6 +107,8 @@ fn is_postgres(database: &DatabaseConnection) -> bool {
 impl PgClientPool for DatabaseConnection {
     type Handle = DatabaseTransaction;
     type Transaction = DatabaseTransaction;
+    /// SeaORM hides the sqlx connection, which a cancelled or failed nested `begin` rolls back.
+    const ENDS_UNNOTICED: bool = true;
 
     fn max_connections(&self) -> u32 {
         // SeaORM panics for any other database. `begin_transaction` reports that mistake.
@@ -144,15 +146,18 @@ impl PgClientPool for DatabaseConnection {
     }
 
     fn sqlstate(error: &(dyn Error + 'static)) -> Option<String> {
-        match error.downcast_ref()? {
-            DbErr::Conn(RuntimeErr::SqlxError(error))
-            | DbErr::Exec(RuntimeErr::SqlxError(error))
-            | DbErr::Query(RuntimeErr::SqlxError(error)) => sqlstate(error)
-                .or_else(|| is_connection_lost(error).then(|| PgClientError::LOST.to_owned())),
-            DbErr::ConnectionAcquire(ConnAcquireErr::Timeout) => {
-                Some(PgClientError::NO_CONNECTION.to_owned())
+        // A wrapper such as `anyhow::Error` hides the `DbErr`, but not its source.
+        let runtime: &RuntimeErr = match error.downcast_ref() {
+            Some(DbErr::Conn(runtime) | DbErr::Exec(runtime) | DbErr::Query(runtime)) => runtime,
+            Some(DbErr::ConnectionAcquire(ConnAcquireErr::Timeout)) => {
+                return Some(PgClientError::NO_CONNECTION.to_owned());
             }
-            _ => None,
-        }
+            _ => error.downcast_ref()?,
+        };
+        let RuntimeErr::SqlxError(error) = runtime else {
+            return None;
+        };
+        sqlstate(error)
+            .or_else(|| is_connection_lost(error).then(|| PgClientError::LOST.to_owned()))
     }
 }

@@ -6,7 +6,7 @@ use relaybus::BoxError;
 use relaybus::store::{HandleOf, Lends};
 use sqlx_core_0_8::connection::Connection;
 use sqlx_core_0_8::encode::{Encode, IsNull};
-use sqlx_core_0_8::error::Error;
+use sqlx_core_0_8::error::{DatabaseError, Error};
 use sqlx_core_0_8::executor::Executor;
 use sqlx_core_0_8::pool::PoolConnection;
 use sqlx_core_0_8::query::{Query, query};
@@ -150,6 +150,10 @@ impl PgClientPool for PgPool {
     }
 
     fn sqlstate(error: &(dyn std::error::Error + 'static)) -> Option<String> {
+        // A wrapper such as `anyhow::Error` hides the client's error, but not the server's inside it.
+        if let Some(error) = error.downcast_ref::<Box<dyn DatabaseError>>() {
+            return error.code().map(Into::into);
+        }
         match error.downcast_ref()? {
             Error::Database(error) => error.code().map(Into::into),
             Error::Io(_) | Error::Protocol(_) | Error::Tls(_) | Error::WorkerCrashed => {

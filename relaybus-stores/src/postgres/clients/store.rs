@@ -18,7 +18,8 @@ use super::transaction::ClientTransaction;
 use crate::postgres::connection::handle::RunError;
 use crate::postgres::connection::shares::Shares;
 use crate::postgres::error::{fault_of_code, store_error};
-use crate::postgres::{PgClient, PgColumn, PostgreSql, PostgresSession, PostgresStore};
+use crate::postgres::schema_name::CURRENT_SCHEMA;
+use crate::postgres::{PgClient, PgColumn, PgValue, PostgreSql, PostgresSession, PostgresStore};
 
 /// A [`PostgresStore`] that opens its transactions on another client's pool. Create it with
 /// [`PostgresStore::transactions_on`].
@@ -78,6 +79,13 @@ impl<P: PgClientPool> ClientStore<P> {
             .query_unprepared(&lock, &[], &[PgColumn::Int8])
             .await;
         let answer = answer.map_err(|error| RunError::Foreign(error).into_error(CHECKING))?;
+        let schema = connection
+            .query_unprepared(CURRENT_SCHEMA, &[], &[PgColumn::Text])
+            .await;
+        let schema = schema.map_err(|error| RunError::Foreign(error).into_error(CHECKING))?;
+        if let Some([PgValue::Text(current)]) = schema.rows.first().map(Vec::as_slice) {
+            self.store.inner.warn_about_search_path(current.as_deref());
+        }
         ours.rollback().await.map_err(failed)?;
         theirs.rollback().await?;
         if answer.rows.is_empty() {

@@ -2,6 +2,7 @@
 
 use std::error::Error as _;
 
+use futures_util::FutureExt;
 use relaybus::BoxError;
 use tokio_postgres::types::private::BytesMut;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
@@ -11,7 +12,20 @@ use super::pool::ClientResult;
 use crate::postgres::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue};
 
-adapter!(Transaction<'_>, run, |_| true);
+adapter!(
+    Transaction<'_>,
+    run,
+    |_| true,
+    fn send_ahead(&mut self, statement: &str, _prepared: bool) -> bool {
+        send_ahead(self.client(), statement)
+    }
+);
+
+/// The first poll queues the request, and the connection sends its requests in order.
+pub(super) fn send_ahead(client: &Client, statement: &str) -> bool {
+    drop(client.batch_execute(statement).now_or_never());
+    true
+}
 
 async fn run(
     transaction: &mut Transaction<'_>,

@@ -12,14 +12,15 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use relaybus::Result;
 use relaybus::store::{
     CommitError, Database, HandleOf, Lends, StoreTransaction, TransactionOptions,
 };
+use relaybus::{Error, Result};
 
 use super::pool::PgClientPool;
+use crate::lent::Lent;
 use crate::postgres::background::to_its_end;
-use crate::postgres::connection::handle::{Kind, Marks, PgHandle, PostgreSql, RunError};
+use crate::postgres::connection::handle::{Kind, Marks, PgClient, PgHandle, PostgreSql, RunError};
 use crate::postgres::connection::read_only::Uncommitted;
 use crate::postgres::connection::shares::Share;
 use crate::postgres::connection::transaction::{
@@ -32,7 +33,9 @@ use crate::postgres::wakeups::Wakeups;
 /// A transaction of a [`ClientStore`](super::ClientStore). It dereferences to the client's own type, so you can run
 /// your queries in it. Dropping it rolls it back.
 pub struct ClientTransaction<P: PgClientPool> {
-    open: P::Transaction,
+    open: Lent<P::Transaction>,
+    /// Whether the client tracks its transactions, and so notices when it ends this one.
+    is_tracked: bool,
     /// The statements that followed its `BEGIN`.
     settings: String,
     marks: Marks,
@@ -53,9 +56,11 @@ impl<P: PgClientPool> ClientTransaction<P> {
         let (modes, sent): (&str, String) = (isolation_text(options).trim(), settings.clone());
         let begun = to_its_end(async move { pool.begin_transaction(modes, &sent).await }).await;
         let begun = begun.ok_or_else(runtime_ended)?;
+        let mut open: P::Transaction =
+            begun.map_err(|error| RunError::Foreign(error).into_error("open a transaction"))?;
         Ok(Self {
-            open: begun
-                .map_err(|error| RunError::Foreign(error).into_error("open a transaction"))?,
+            is_tracked: BorrowMut::<P::Handle>::borrow_mut(&mut open).knows_transaction_is_open(),
+            open: Lent::new(open, Borrow::<P::Handle>::borrow),
             settings,
             marks: Marks::new(&inner.own_locks, options.budget),
             wakeups: Arc::clone(&inner.wakeups),
@@ -68,7 +73,7 @@ impl<P: PgClientPool> ClientTransaction<P> {
     ///
     /// The store manages the transaction, so do not run `COMMIT` or `ROLLBACK` on it.
     pub fn connection(&mut self) -> &mut P::Handle {
-        self.open.borrow_mut()
+        (*self.open).borrow_mut()
     }
 
     /// Runs `check` and, unless it fails, commits. Returns the next transaction if `chains` is set.
@@ -87,9 +92,14 @@ impl<P: PgClientPool> ClientTransaction<P> {
                 Some(code) => ends_connection(code) || chains && can_interrupt_settings(code),
                 None => true,
             };
-            let error = commit_error(RunError::Foreign(error), self.marks.budget, is_in_doubt);
+            let error = commit_error(
+                RunError::Foreign(error),
+                check,
+                self.marks.budget,
+                is_in_doubt,
+            );
             // The caller may inspect or settle the deliveries next, so this must not leave them locked.
-            P::roll_back(self.open).await;
+            P::roll_back(self.open.into_inner()).await;
             return Err(error);
         }
         if self.marks.published {
@@ -101,7 +111,7 @@ impl<P: PgClientPool> ClientTransaction<P> {
         }
         self.end.committed();
         drop(self.marks);
-        P::roll_back(self.open).await;
+        P::roll_back(self.open.into_inner()).await;
         Ok(None)
     }
 }
@@ -125,7 +135,7 @@ impl<P: PgClientPool> Deref for ClientTransaction<P> {
     type Target = P::Handle;
 
     fn deref(&self) -> &P::Handle {
-        self.open.borrow()
+        (*self.open).borrow()
     }
 }
 
@@ -137,7 +147,7 @@ impl<P: PgClientPool> DerefMut for ClientTransaction<P> {
 
 impl<P: PgClientPool> HandleOf<PostgreSql> for ClientTransaction<P> {
     fn handle(&mut self) -> PgHandle<'_> {
-        let client: &mut P::Handle = self.open.borrow_mut();
+        let client: &mut P::Handle = (*self.open).borrow_mut();
         PgHandle(Kind::OwnForeign(client, &mut self.marks))
     }
 }
@@ -150,7 +160,7 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
     }
 
     async fn rollback(self) -> Result<()> {
-        P::roll_back(self.open).await;
+        P::roll_back(self.open.into_inner()).await;
         Ok(())
     }
 
@@ -166,6 +176,19 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
 
     fn is_lost(&self) -> bool {
         self.marks.lost
+    }
+
+    async fn check_open(&mut self) -> Result<()> {
+        if self.is_tracked && !self.connection().knows_transaction_is_open() {
+            return Err(Error::transaction_ended(None));
+        }
+        if !P::ENDS_UNNOTICED {
+            return Ok(());
+        }
+        let checked = P::execute_batch(&mut self.open, CHECK).await;
+        checked.map_err(|error| {
+            RunError::Foreign(error).into_error_within("use a transaction", self.marks.budget)
+        })
     }
 
     fn database(&self) -> Option<&Database> {

@@ -124,6 +124,15 @@ pub trait PgClient: Send {
     fn knows_transaction_is_open(&mut self) -> bool {
         false
     }
+
+    /// Sends `statement` ahead of the next query without waiting for its result, and returns whether it did.
+    ///
+    /// Only a client that parses and runs a query in one round trip needs this, because such a query cannot tell whether it
+    /// began its own transaction. `prepared` is whether the store will call `query` rather than `query_unprepared`.
+    #[doc(hidden)]
+    fn send_ahead(&mut self, _statement: &str, _prepared: bool) -> bool {
+        false
+    }
 }
 
 /// The result of a statement that a [`PgClient`] ran.
@@ -285,16 +294,6 @@ impl RunError {
 
     pub(crate) fn is_disconnect(&self) -> bool {
         matches!(self, Self::Sqlx(error) if error::is_disconnect(error))
-    }
-
-    /// Whether the message of the error or of one of its causes contains `text`.
-    pub(crate) fn mentions(&self, text: &str) -> bool {
-        let first: &dyn std::error::Error = match self {
-            Self::Sqlx(error) => error,
-            Self::Foreign(error) => &*error.source,
-        };
-        std::iter::successors(Some(first), |error| error.source())
-            .any(|error| error.to_string().contains(text))
     }
 
     pub(crate) fn into_source(self) -> BoxError {

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use sqlx::{PgPool, Postgres, Transaction};
 
+use crate::lent::Lent;
 use crate::postgres::background::{detach, instant, passed_since, pause};
 
 /// A connection that is unused for this long returns to the pool, at the latest after twice this time.
@@ -22,7 +23,7 @@ const MAX_CHECKOUT: Duration = Duration::from_secs(1);
 /// A pool connection with an open transaction.
 #[derive(Debug)]
 pub(crate) struct Taken {
-    pub(crate) transaction: Transaction<'static, Postgres>,
+    pub(crate) transaction: Lent<Transaction<'static, Postgres>>,
     /// When it was taken from the pool.
     pub(crate) since: Instant,
 }

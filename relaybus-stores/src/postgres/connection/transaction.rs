@@ -10,11 +10,10 @@
 //! - *A statement failed and the application ignored the error.* PostgreSQL reports success for the `COMMIT` of a
 //!   failed transaction, and sqlx does not reveal that it was rolled back. So the commit starts with a statement
 //!   that fails in a failed transaction.
-//! - *Application code runs its own `COMMIT` or `ROLLBACK`*, and possibly begins another transaction. The
-//!   completion of the delivery would then commit separately from the handler's writes. So `BEGIN` sets a marker, a
-//!   setting that is local to the transaction, and the statements that complete a delivery and commit both check
-//!   it. Events that are published after such an early end are still stored, because the insert cannot detect it,
-//!   but the commit returns an error that reports the early end.
+//! - *The transaction ends early*, through a cancelled or failed nested `begin` or the application's own `COMMIT` or
+//!   `ROLLBACK`, and another one may begin. Events and completions would then commit separately from the earlier writes.
+//!   So `BEGIN` sets a marker, a setting that is local to the transaction, and the statements that store events, complete
+//!   a delivery and commit all check it.
 //! - *The future of a store call on the transaction is dropped midway.* The transaction can no longer be committed.
 //! - *The client's machine loses power or its network.* By default the server would keep the transaction and its
 //!   locks for two hours, so the store enables TCP keepalives ([`KEEPALIVES`]): for the session when it takes a
@@ -32,10 +31,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use relaybus::store::{
-    AppendBatch, CommitError, Database, HandleOf, IsolationLevel, Lends, StoreTransaction,
-    TransactionOptions,
+    CommitError, Database, HandleOf, IsolationLevel, Lends, StoreTransaction, TransactionOptions,
 };
-use relaybus::{BoxError, Error, Result};
+use relaybus::{Error, Result};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection};
 
@@ -43,16 +41,16 @@ use super::handle::{Kind, Marks, PgHandle, PostgreSql, RunError};
 use super::kept::{Kept, Taken};
 use super::read_only::Uncommitted;
 use super::shares::Share;
-use super::values::Values;
+use crate::lent::Lent;
 use crate::postgres::background::{instant, to_its_end};
-use crate::postgres::complete::{ENDED_EARLY, LEASE_LOST};
-use crate::postgres::error::{STORING, store_error};
+use crate::postgres::complete::LEASE_LOST;
+use crate::postgres::error::{COMPLETING, store_error};
 use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::Wakeups;
 
 /// Marks the transaction. It goes with its end, whoever ends it; no savepoint undoes it, for it
 /// is older than all.
-const MARK: &str = "SET LOCAL relaybus.transaction = 'open'";
+pub(crate) const MARK: &str = "SET LOCAL relaybus.transaction = 'open'";
 /// The server detects a lost client after 19 seconds, before the lease of its worker has ended.
 const KEEPALIVES: &str = "SET LOCAL tcp_keepalives_idle = 10; SET LOCAL tcp_keepalives_interval = 3; SET LOCAL tcp_keepalives_count = 3";
 const SESSION_KEEPALIVES: &str =
@@ -60,8 +58,6 @@ const SESSION_KEEPALIVES: &str =
 /// Fails in a transaction that has failed or lacks the mark.
 pub(crate) const CHECK: &str = "SELECT CASE WHEN current_setting('relaybus.transaction', true) IS DISTINCT FROM 'open' \
     THEN current_setting('relaybus.transaction_has_ended') END";
-/// Fails where no transaction is open.
-const PROBE: &str = "SAVEPOINT relaybus_probe; RELEASE relaybus_probe";
 /// First version whose `transaction_timeout` ends a whole transaction.
 const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 
@@ -149,8 +145,9 @@ impl Inner {
         let pool = self.pool.clone();
         let begun = to_its_end(async move { pool.begin_with(AssertSqlSafe(text)).await }).await;
         let begun = begun.ok_or_else(runtime_ended)?;
+        let begun = begun.map_err(|error| store_error("open a transaction", error))?;
         Ok(Taken {
-            transaction: begun.map_err(|error| store_error("open a transaction", error))?,
+            transaction: Lent::new(begun, Deref::deref),
             since: instant(),
         })
     }
@@ -159,7 +156,7 @@ impl Inner {
 /// Replaces the empty transaction of a kept connection. Returns `None` if the connection has failed meanwhile.
 async fn begin_again(mut taken: Taken, begin: &str) -> Option<Taken> {
     let text = sqlx::raw_sql(AssertSqlSafe(format!("COMMIT; {begin}")));
-    text.execute(&mut *taken.transaction).await.ok()?;
+    text.execute(&mut **taken.transaction).await.ok()?;
     Some(taken)
 }
 
@@ -222,7 +219,7 @@ impl PgTransaction {
         let settings = if chains { &*self.settings } else { "" };
         let text = AssertSqlSafe(format!("{check}; COMMIT AND CHAIN; {settings}"));
         let (mut finished, mut failure) = (0_usize, None);
-        let mut results = sqlx::raw_sql(text).execute_many(&mut *self.taken.transaction);
+        let mut results = sqlx::raw_sql(text).execute_many(&mut **self.taken.transaction);
         while let Some(result) = results.next().await {
             match result {
                 Ok(_) => finished += 1,
@@ -234,7 +231,7 @@ impl PgTransaction {
         if let Some(error) = failure.take_if(|_| !is_committed) {
             let error = RunError::Sqlx(error);
             let is_in_doubt = error.is_connection_lost();
-            let error = commit_error(error, self.marks.budget, is_in_doubt);
+            let error = commit_error(error, check, self.marks.budget, is_in_doubt);
             // The caller may inspect or settle the deliveries next, so this must not leave them locked.
             drop(self.rollback().await);
             return Err(error);
@@ -254,70 +251,26 @@ impl PgTransaction {
     }
 }
 
-/// Converts the error of a message that checks a transaction and commits it.
+/// Converts the error of a message that runs `check` and commits.
 pub(crate) fn commit_error(
     error: RunError,
+    check: &str,
     budget: Option<Duration>,
     is_in_doubt: bool,
 ) -> CommitError {
-    let has_ended = match error.code().as_deref() {
-        Some(LEASE_LOST) => return CommitError::RolledBack(Error::LeaseLost),
-        Some(ENDED_EARLY) => true,
-        // The error of `CHECK`, whose message names the setting in every language.
-        Some("42704") => error.mentions("relaybus.transaction_has_ended"),
-        _ => false,
-    };
-    if has_ended {
-        return CommitError::RolledBack(ended_early(Some(error.into_source())));
+    if error.code().as_deref() == Some(LEASE_LOST) {
+        return CommitError::RolledBack(Error::LeaseLost);
     }
-    let error = error.into_error_within("commit a transaction", budget);
+    let what: &str = if check == CHECK {
+        "commit a transaction"
+    } else {
+        COMPLETING
+    };
+    let error: Error = error.into_error_within(what, budget);
     if is_in_doubt {
         CommitError::InDoubt(error)
     } else {
         CommitError::RolledBack(error)
-    }
-}
-
-/// The error of a transaction that its own code ended before the store did.
-pub(crate) fn ended_early(source: Option<BoxError>) -> Error {
-    Error::store(
-        "the transaction had ended before the bus could commit it, because application code ran `COMMIT` or `ROLLBACK`: let the bus end the transaction, and return an error to roll it back",
-        source,
-    )
-}
-
-impl Inner {
-    /// Rejects a connection of the application that has no open transaction, because the event would commit on its own.
-    /// The server is asked only if the client does not know of a transaction.
-    pub(crate) async fn require_open(
-        &self,
-        handle: &mut PgHandle<'_>,
-        batch: &AppendBatch,
-    ) -> Result<()> {
-        let is_open = match &mut handle.0 {
-            Kind::Sqlx(connection) => connection.is_in_transaction(),
-            Kind::Foreign(client) => client.knows_transaction_is_open(),
-            Kind::Alone(_) | Kind::Own(..) | Kind::OwnForeign(..) => true,
-        };
-        let Some(event) = batch.events.first().filter(|_| !is_open) else {
-            return Ok(());
-        };
-        let probed = if let Kind::Sqlx(connection) = &mut handle.0 {
-            let probed = sqlx::raw_sql(PROBE).execute(&mut **connection).await;
-            probed.map(drop).map_err(RunError::Sqlx)
-        } else {
-            let (probe, values) = (&self.sql.require_transaction, Values::default());
-            handle.run(probe, &values, &[], false).await.map(drop)
-        };
-        probed.map_err(|error| match error.code().as_deref() {
-            Some("25P01") => Error::TransactionRequired {
-                message: format!(
-                    "cannot publish `{}`, because the connection has no open transaction: begin one on it, or use `publish_detached`",
-                    event.envelope.event_type
-                ),
-            },
-            _ => error.into_error(STORING),
-        })
     }
 }
 
@@ -333,10 +286,14 @@ impl StoreTransaction for PgTransaction {
         self.commit_after(CHECK, false).await.map(drop)
     }
 
-    async fn rollback(self) -> Result<()> {
+    async fn rollback(mut self) -> Result<()> {
+        if !self.is_in_transaction() {
+            // sqlx has ended the transaction, but application code may have begun another one with SQL.
+            drop(sqlx::raw_sql("ROLLBACK").execute(self.connection()).await);
+        }
         // When the server has ended it, nothing is left to undo; a connection in doubt is
         // closed by the pool.
-        let _ = self.taken.transaction.rollback().await;
+        let _ = self.taken.transaction.into_inner().rollback().await;
         Ok(())
     }
 
@@ -353,6 +310,13 @@ impl StoreTransaction for PgTransaction {
 
     fn is_lost(&self) -> bool {
         self.marks.lost
+    }
+
+    async fn check_open(&mut self) -> Result<()> {
+        if self.is_in_transaction() {
+            return Ok(());
+        }
+        Err(Error::transaction_ended(None))
     }
 
     /// Its own: what it holds is refused to other publishes of the code inside it.

@@ -10,7 +10,7 @@
 
 -- name: append_one
 -- An event that is in no key's order.
--- binds: id now occurred handlers type source correlation causation headers payload due lane key version alias
+-- binds: id now occurred handlers type source correlation causation headers payload due lane key required version alias
 WITH e AS (
   INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload, key{#revised}, due_at{/revised})
   SELECT :id, coalesce(:now::timestamptz, statement_timestamp()), :occurred::timestamptz, :handlers, :type, :source, :correlation, :causation,
@@ -25,7 +25,7 @@ FROM (SELECT unnest(:handlers::smallint[]) AS h FROM e) e
 -- name: append_one_keyed
 -- An event in the order of its key. Stores nothing while the transaction or another one has many keys.
 -- binds: id now occurred handlers type source correlation causation headers payload due lane key key_number lock_class slot key_locks
--- binds: version alias
+-- binds: required version alias
 WITH locks AS MATERIALIZED (
   SELECT pg_advisory_xact_lock(:lock_class::int, :slot::int) AS slot
   WHERE CASE :key_locks::int WHEN 1 THEN set_config('relaybus.keys', ({>keys_so_far} + 1)::text, true)::int <= {most_key_locks} ELSE true END
@@ -45,12 +45,19 @@ FROM s, {^fresh}e, {/fresh}unnest(:handlers::smallint[]) AS h
 -- Whether the publisher's subscriptions are current. Tables without the sequence have none.
 (:version::bigint IS NULL OR {#revised}pg_sequence_last_value({subscriptions_version_literal}) = :version::bigint{/revised}{^revised}to_regclass('{subscriptions_version}') IS NULL{/revised})
 
+-- name: in_transaction
+-- True, or an error if the statement lacks the transaction that `append/atomicity.rs` requires. A statement outside a transaction
+-- begins its own with the message that creates its portal, so both get that message's timestamp.
+CASE WHEN :required::smallint = 0 OR current_setting('relaybus.transaction', true) = 'open' THEN true
+  WHEN :required::smallint = 1 AND NOT EXISTS (SELECT 1 FROM pg_cursors WHERE name = '' AND creation_time = transaction_timestamp()) THEN true
+  ELSE current_setting('relaybus.transaction_has_ended') IS NULL END
+
 -- name: may_store_one
-{>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM {events} WHERE id = :alias::bytea){/fresh}
+{>in_transaction} AND {>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM {events} WHERE id = :alias::bytea){/fresh}
 
 -- name: may_store
 -- One lookup for each alias: a join could be planned as a scan while the table is small.
-{>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM unnest(:aliases::bytea[]) a WHERE (SELECT true FROM {events} x WHERE x.id = a)){/fresh}
+{>in_transaction} AND {>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM unnest(:aliases::bytea[]) a WHERE (SELECT true FROM {events} x WHERE x.id = a)){/fresh}
 
 -- name: delayed_until
 CASE WHEN :due::timestamptz <> coalesce(:now::timestamptz, 'epoch') THEN {>available_at} END
@@ -61,7 +68,7 @@ CASE WHEN :due::timestamptz <> coalesce(:now::timestamptz, 'epoch') THEN {>avail
 -- `event_ids`, `lanes`, `due_times`, `sizes`, `key_numbers` and `places` (of their events in the batch) are columns of the deliveries.
 -- A text without `fresh` answers with the places of the events that it stored.
 -- binds: now ids stored occurred types sources correlations causations headers payloads firsts lasts handlers type source same_handlers event_dues
--- binds: event_ids lanes due_times due sizes keys unordered key_numbers places lock_class slots key_locks version aliases
+-- binds: event_ids lanes due_times due sizes keys unordered key_numbers places lock_class slots key_locks required version aliases
 WITH {^keyed}s AS MATERIALIZED (SELECT 1 WHERE {>may_store}), {/keyed}{#keyed}{^many}{>lock_few_keys}{/many}{#many}{>lock_many_keys}{/many}, s AS MATERIALIZED (
   SELECT array_agg(number) AS numbers FROM (
     -- 0 for none: in an array with a null, each look for an element passes all before it.

@@ -61,9 +61,11 @@ FROM unnest(:ids::smallint[], :names::text[]) AS n(id, name) ON CONFLICT (name) 
 -- And whether the database holds every text.
 SELECT to_regclass(:table) IS NOT NULL, getdatabaseencoding()::text
 
--- name: may_complete
--- Whether the function that completes deliveries exists, and this role may call it.
-SELECT coalesce(has_function_privilege(to_regproc('{complete}'), 'EXECUTE'), false)
+-- name: functions
+-- Whether this role may call the function that completes deliveries, and whether a function uses the tables of another schema, as it
+-- does after its schema was renamed or copied.
+SELECT coalesce(has_function_privilege(to_regproc('{complete}'), 'EXECUTE'), false),
+  EXISTS (SELECT 1 FROM pg_proc WHERE oid IN (to_regproc('{complete}'), to_regproc('{publish}')) AND strpos(prosrc, '{deliveries}') = 0)
 
 -- name: settings
 SELECT name, value FROM {meta}

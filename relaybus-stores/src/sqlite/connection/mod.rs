@@ -3,6 +3,7 @@
 
 pub(super) mod call;
 pub(super) mod fair_lock;
+pub(super) mod hooks;
 pub(super) mod pool;
 pub(super) mod transaction;
 pub(super) mod writer;

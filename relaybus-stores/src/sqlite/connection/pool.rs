@@ -10,6 +10,7 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqlitePoolOptions};
 use sqlx::{Connection, Row, SqlitePool};
 
 use super::call::{Call, run};
+use super::hooks::Hooks;
 use crate::sqlite::args::Binds;
 use crate::sqlite::error::is_plain;
 use crate::sqlite::options::CONNECTION_WAIT;
@@ -42,12 +43,16 @@ pub(crate) fn readers(options: SqliteConnectOptions) -> SqlitePool {
 
 /// Connections for the application's reads; `state` reads what it must not leave on them.
 pub(crate) fn lent_readers(options: SqliteConnectOptions, state: &Statement) -> SqlitePool {
-    watched(READERS, EndedBy::Nobody, state).connect_lazy_with(options)
+    watched(READERS, None, state).connect_lazy_with(options)
 }
 
 /// Connections for transactions.
-pub(crate) fn transactions(options: SqliteConnectOptions, state: &Statement) -> SqlitePool {
-    watched(TRANSACTIONS, EndedBy::Store, state).connect_lazy_with(options)
+pub(crate) fn transactions(
+    options: SqliteConnectOptions,
+    state: &Statement,
+    hooks: Arc<Hooks>,
+) -> SqlitePool {
+    watched(TRANSACTIONS, Some(hooks), state).connect_lazy_with(options)
 }
 
 fn pool(size: u32) -> SqlitePoolOptions {
@@ -57,16 +62,10 @@ fn pool(size: u32) -> SqlitePoolOptions {
         .test_before_acquire(false)
 }
 
-/// Who ends a transaction that the application's code began on a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum EndedBy {
-    /// The store: ending its own transaction has ended that one too.
-    Store,
-    Nobody,
-}
-
-/// Connections that are compared with their first state when they come back.
-fn watched(size: u32, ended_by: EndedBy, state: &Statement) -> SqlitePoolOptions {
+/// Connections that are compared with their first state when they come back. Those for transactions have `hooks`.
+fn watched(size: u32, hooks: Option<Arc<Hooks>>, state: &Statement) -> SqlitePoolOptions {
+    // The store ends the transactions on its connections, including any that application code began.
+    let is_ended_by_store: bool = hooks.is_some();
     // All are made with the same options, so the first tells for all.
     let made: Arc<OnceLock<State>> = Arc::default();
     let first = Arc::clone(&made);
@@ -74,7 +73,11 @@ fn watched(size: u32, ended_by: EndedBy, state: &Statement) -> SqlitePoolOptions
     pool(size)
         .after_connect(move |connection, _| {
             let (first, read) = (Arc::clone(&first), read_first.clone());
+            let hooks: Option<Arc<Hooks>> = hooks.clone();
             Box::pin(async move {
+                if let Some(hooks) = hooks {
+                    hooks.install(connection).await?;
+                }
                 if first.get().is_none() {
                     let _ = first.set(state_of(connection, &read).await?);
                 }
@@ -90,23 +93,28 @@ fn watched(size: u32, ended_by: EndedBy, state: &Statement) -> SqlitePoolOptions
                 // A connection whose rollback failed believes in a transaction that
                 // SQLite has ended.
                 let open = connection.is_in_transaction()
-                    || (ended_by == EndedBy::Nobody && is_open_on(connection).await?);
+                    || (!is_ended_by_store && is_open_on(connection).await?);
                 Ok(!open && Some(&state) == made.get())
             })
         })
 }
 
-/// Whether a transaction is open on the connection, begun by the client or by a `BEGIN` of the
-/// application's own.
+/// Whether a transaction is open on the connection.
 ///
-/// The client knows of its own. Of others only SQLite knows: it refuses to begin a second one.
+/// sqlx does not see the application's own `BEGIN`, `COMMIT` and `ROLLBACK` or SQLite's automatic rollbacks, and it may
+/// only have queued a rollback of its own. So this asks SQLite, which refuses to begin a second transaction.
 pub(crate) async fn is_open_on(connection: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
-    if connection.is_in_transaction() {
-        return Ok(true);
-    }
-    // Begun by the client's own means, so that it is rolled back when this future is dropped.
-    match connection.begin().await {
-        Ok(probe) => probe.rollback().await.map(|()| false),
+    let probed: Result<(), sqlx::Error> = if connection.is_in_transaction() {
+        sqlx::query("BEGIN; ROLLBACK")
+            .execute(connection)
+            .await
+            .map(drop)
+    } else {
+        // The caller will not end a transaction here, so sqlx must roll the probe back if this future is dropped.
+        async { connection.begin().await?.rollback().await }.await
+    };
+    match probed {
+        Ok(()) => Ok(false),
         Err(error) if is_plain(&error) => Ok(true),
         Err(error) => Err(error),
     }

@@ -5,12 +5,8 @@
 //! Dropped, it rolls back.
 //!
 //! Faults and what stops them:
-//! - *The disk fills up inside it*: SQLite rolls back by itself, and the next statement would
-//!   commit on its own. After such an error the transaction runs nothing more, and its connection
-//!   is closed. The error may have met a statement of the application, which the store does not
-//!   see: so completing a delivery first releases a savepoint that this transaction made and that
-//!   went with the rollback; the commit fails too.
-//! - *Its code ends it*, by a `COMMIT` or `ROLLBACK` of its own: noticed in the same way.
+//! - *It ends early*, through a cancelled nested transaction, a `COMMIT` or `ROLLBACK` of application code, or an error
+//!   such as a full disk, after which SQLite rolls back by itself. The connection then commits nothing more: see `hooks`.
 //! - *Its code changes the connection*, by a `PRAGMA` or a temporary table: such a connection is
 //!   closed; see `pool`.
 //! - *A call of the store on it is dropped midway*: it can no longer be committed.
@@ -25,22 +21,21 @@ use relaybus::store::{
     CommitError, Database, Family, HandleOf, Lends, StoreTransaction, TransactionOptions, Watchers,
 };
 use relaybus::{Error, Result};
+use sqlx::Connection;
 use sqlx::pool::PoolConnection;
 use sqlx::sqlite::SqliteConnection;
 
 use super::call::{Call, run};
 use super::fair_lock::Pass;
-use crate::sqlite::error::{
-    ends_transaction, in_doubt, is_missed, is_over, refuse_inside, store_error,
-};
+use super::hooks::Watch;
+use super::pool::is_open_on;
+use crate::lent::Lent;
+use crate::sqlite::error::{ends_transaction, in_doubt, is_missed, refuse_inside, store_error};
 use crate::sqlite::foreign_commits::Own;
 use crate::sqlite::inner::Inner;
 
 const BEGIN: &str = "BEGIN IMMEDIATE";
-/// Begins a handler's transaction, with a savepoint that ends with it: releasing it tells that the
-/// transaction is still this one (`complete_in` in `settle.sql`). It makes large transactions a tenth to a fifth slower, so others
-/// do without: their commit tells.
-const BEGIN_WATCHED: &str = "BEGIN IMMEDIATE; SAVEPOINT relaybus_transaction";
+
 /// A marker type for the SQLite store. It tells the compiler which sqlx connection and transaction types you can use to
 /// publish events.
 #[derive(Debug)]
@@ -100,10 +95,9 @@ enum State {
 pub struct SqliteTransaction {
     /// Rolls back when dropped. A connection whose rollback fails is closed when it comes
     /// back to the pool.
-    transaction: sqlx::Transaction<'static, sqlx::Sqlite>,
+    transaction: Lent<sqlx::Transaction<'static, sqlx::Sqlite>>,
     state: State,
-    /// Whether it has the savepoint.
-    is_watched: bool,
+    watch: Watch,
     path: Arc<PathBuf>,
     database: Database,
     watchers: Watchers,
@@ -141,20 +135,13 @@ impl Inner {
         } else {
             self.gate.enter().await
         };
-        let transaction = self
-            .transactions
-            .begin_with(if options.completes {
-                BEGIN_WATCHED
-            } else {
-                BEGIN
-            })
-            .await;
+        let transaction = self.transactions.begin_with(BEGIN).await;
         let transaction = transaction.map_err(|error| self.error("open a transaction", error))?;
         self.own.began();
         Ok(SqliteTransaction {
-            transaction,
+            transaction: Lent::new(transaction, Deref::deref),
             state: State::Open,
-            is_watched: options.completes,
+            watch: self.hooks.began(),
             path: Arc::clone(&self.path),
             database: self.database.clone(),
             watchers: self.watchers.clone(),
@@ -173,10 +160,6 @@ impl SqliteTransaction {
         &mut self.transaction
     }
 
-    pub(crate) fn is_watched(&self) -> bool {
-        self.is_watched
-    }
-
     /// Runs the call that completes a delivery in it; false when the lease is gone.
     pub(crate) async fn complete(&mut self, call: Call) -> Result<bool> {
         if self.state != State::Open {
@@ -191,10 +174,6 @@ impl SqliteTransaction {
             Err(error) if is_missed(&error) => {
                 self.state = State::Open;
                 Ok(false)
-            }
-            Err(error) if is_over(&error) => {
-                self.state = State::Failed;
-                Err(ended_early(error))
             }
             Err(error) => {
                 self.state = if ends_transaction(&error) {
@@ -222,22 +201,15 @@ impl SqliteTransaction {
     }
 }
 
-/// The error of a transaction that its own code, or an error of the disk, ended
-/// before the store did.
-fn ended_early(error: sqlx::Error) -> Error {
-    Error::store(
-        "the transaction had ended before the bus could commit it, because application code ran `COMMIT` or `ROLLBACK`, or ignored a disk error: let the bus end the transaction, and return errors instead of ignoring them",
-        Some(Box::new(error)),
-    )
-}
-
 impl StoreTransaction for SqliteTransaction {
-    async fn commit(self) -> std::result::Result<(), CommitError> {
-        if self.state != State::Open {
-            return Err(CommitError::RolledBack(self.unusable()));
+    async fn commit(mut self) -> std::result::Result<(), CommitError> {
+        if let Err(error) = self.check_open().await {
+            self.rollback().await.map_err(CommitError::RolledBack)?;
+            return Err(CommitError::RolledBack(error));
         }
         let Self {
             transaction,
+            watch,
             path,
             watchers,
             own,
@@ -245,8 +217,8 @@ impl StoreTransaction for SqliteTransaction {
             ..
         } = self;
         let (commit, is_due) = own.committing();
-        match transaction.commit().await {
-            Ok(()) => {
+        match watch.commit(transaction.into_inner().commit()).await {
+            Ok(true) => {
                 commit.done();
                 drop(pass);
                 if is_due {
@@ -254,7 +226,7 @@ impl StoreTransaction for SqliteTransaction {
                 }
                 Ok(())
             }
-            Err(error) if is_over(&error) => Err(CommitError::RolledBack(ended_early(error))),
+            Ok(false) => Err(CommitError::RolledBack(Error::transaction_ended(None))),
             Err(error) => {
                 let doubt = in_doubt(&error);
                 let error = store_error(&path, "commit a transaction", error);
@@ -269,10 +241,19 @@ impl StoreTransaction for SqliteTransaction {
 
     async fn rollback(self) -> Result<()> {
         let Self {
-            transaction, pass, ..
+            mut transaction,
+            watch,
+            pass,
+            ..
         } = self;
-        // When SQLite has rolled back by itself this fails, and nothing is left to undo.
-        let _ = transaction.rollback().await;
+        drop(watch);
+        // Both fail if the transaction has already ended, and then nothing is left to undo.
+        if transaction.is_in_transaction() {
+            drop(transaction.into_inner().rollback().await);
+        } else {
+            // Application code may have begun another transaction, which sqlx does not know.
+            drop(sqlx::raw_sql("ROLLBACK").execute(&mut **transaction).await);
+        }
         drop(pass);
         Ok(())
     }
@@ -286,6 +267,19 @@ impl StoreTransaction for SqliteTransaction {
             return Some(connection);
         }
         None
+    }
+
+    async fn check_open(&mut self) -> Result<()> {
+        if self.state != State::Open {
+            return Err(self.unusable());
+        }
+        if self.watch.is_suspect() {
+            let is_open = is_open_on(&mut self.transaction).await;
+            if !is_open.map_err(|error| store_error(&self.path, "use a transaction", error))? {
+                return Err(Error::transaction_ended(None));
+            }
+        }
+        Ok(())
     }
 
     fn database(&self) -> Option<&Database> {

@@ -2,12 +2,9 @@
 -- Several settlements are one transaction: the first has the part `begin`, the last `commit`.
 
 -- name: complete_in
--- Completes deliveries in their handler's transaction, by the trigger that completes those of a turn (`schema.sql`). A transaction
--- that is watched must still be open: releasing its savepoint tells.
+-- Completes deliveries in their handler's transaction, by the trigger that completes those of a turn (`schema.sql`).
 -- binds: done session now
-{#watched}RELEASE relaybus_transaction;
-SAVEPOINT relaybus_transaction;
-{/watched}INSERT INTO {completions} (handler, due_at, seq, claims, key, next, late, session, now, history)
+INSERT INTO {completions} (handler, due_at, seq, claims, key, next, late, session, now, history)
 SELECT *, :session, :now, {>is_kept} FROM (VALUES {#done ", "}{>completion}{/done});
 
 -- name: reschedule

@@ -19,6 +19,7 @@ pub type TokioPostgres = Deadpool<true>;
 impl<const PLAIN: bool> Client for Deadpool<PLAIN> {
     type Store = ClientStore<Pool>;
     type Handle = DeadpoolTransaction;
+    const SENT_AHEAD: usize = PLAIN as usize;
 
     async fn connect(url: &str, _is_pooled: bool) -> Fallible<Self> {
         let manager = Manager::new(url.parse()?, tokio_postgres::NoTls);

@@ -13,7 +13,7 @@ use relaybus::bus::RelayBusBuilder;
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::clients::{ClientStore, ClientTransaction};
 
-use crate::{Client, End, Fallible, POOL_SIZE, Work};
+use crate::{Body, Client, End, Fallible, POOL_SIZE, Work};
 
 crate::handlers::handlers_of!(
     DieselAsync,
@@ -38,6 +38,9 @@ impl Client for DieselAsync {
     type Store = ClientStore<Pool<AsyncPgConnection>>;
     type Handle = AsyncPgConnection;
     const POOLER_SETTINGS: &str = "server_round_robin = 0";
+    const ERRORS_HAVE_SOURCES: bool = false;
+    /// Diesel panics in a debug build.
+    const NESTS_AFTER_CANCELLING: bool = false;
     const UNDOES_ABANDONED: bool = false;
 
     async fn connect(url: &str, is_pooled: bool) -> Fallible<Self> {
@@ -76,6 +79,25 @@ impl Client for DieselAsync {
             AnsiTransactionManager::begin_transaction(tx).await?;
             Self::execute(tx, sql).await
         })
+    }
+
+    fn nest<'a>(tx: &'a mut AsyncPgConnection, body: Body<'a, Self>) -> BoxFuture<'a, Fallible> {
+        Box::pin(async move {
+            AnsiTransactionManager::begin_transaction(tx).await?;
+            body(tx).await?;
+            Ok(AnsiTransactionManager::commit_transaction(tx).await?)
+        })
+    }
+
+    async fn in_own_transaction(&self, body: Body<'_, Self>) -> Option<Fallible> {
+        let transaction = async {
+            let mut connection = self.0.get().await?;
+            AnsiTransactionManager::begin_transaction(&mut *connection).await?;
+            body(&mut connection).await?;
+            // Diesel's own commit would panic after a cancellation. The pool closes this connection.
+            Self::execute(&mut connection, "COMMIT").await
+        };
+        Some(transaction.await)
     }
 
     async fn in_transaction(&self, sql: &str, work: Work<'_>, end: End) -> Fallible<String> {

@@ -26,6 +26,7 @@ fn block_on(work: Work<'_>, connection: AnyHandle<'_>) -> Fallible<String> {
 impl Client for Diesel {
     type Store = ClientStore<DieselPool>;
     type Handle = DieselTransaction;
+    const ERRORS_HAVE_SOURCES: bool = false;
     const UNDOES_ABANDONED: bool = false;
 
     async fn connect(url: &str, is_pooled: bool) -> Fallible<Self> {

@@ -9,7 +9,7 @@ use sea_orm::{
     TransactionTrait,
 };
 
-use crate::{Client, End, Fallible, POOL_SIZE, Work};
+use crate::{Body, Client, End, Fallible, POOL_SIZE, Work};
 
 crate::handlers::handlers_of!(SeaOrm, ClientStore<DatabaseConnection>, DatabaseTransaction);
 
@@ -19,6 +19,8 @@ pub struct SeaOrm(DatabaseConnection);
 impl Client for SeaOrm {
     type Store = ClientStore<DatabaseConnection>;
     type Handle = DatabaseTransaction;
+    /// A nested transaction of SeaORM does not reveal that it belongs to a transaction of the bus.
+    const NESTS_AFTER_CANCELLING: bool = false;
     /// SeaORM always names its statements, so the server must forget them after each transaction.
     const POOLER_SETTINGS: &str =
         "server_reset_query = DEALLOCATE ALL\nserver_reset_query_always = 1";
@@ -51,6 +53,23 @@ impl Client for SeaOrm {
         sql: &'a str,
     ) -> BoxFuture<'a, Fallible> {
         Box::pin(async move { Self::execute(&mut tx.begin().await?, sql).await })
+    }
+
+    fn nest<'a>(tx: &'a mut DatabaseTransaction, body: Body<'a, Self>) -> BoxFuture<'a, Fallible> {
+        Box::pin(async move {
+            let mut nested: DatabaseTransaction = tx.begin().await?;
+            body(&mut nested).await?;
+            Ok(nested.commit().await?)
+        })
+    }
+
+    async fn in_own_transaction(&self, body: Body<'_, Self>) -> Option<Fallible> {
+        let transaction = async {
+            let mut tx: DatabaseTransaction = self.0.begin().await?;
+            body(&mut tx).await?;
+            Ok(tx.commit().await?)
+        };
+        Some(transaction.await)
     }
 
     async fn in_transaction(&self, sql: &str, work: Work<'_>, end: End) -> Fallible<String> {

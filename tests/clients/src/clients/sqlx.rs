@@ -7,7 +7,7 @@ macro_rules! sqlx_client {
         use $sqlx::postgres::{PgConnectOptions, PgPoolOptions};
         use $sqlx::{Connection, Executor, PgConnection, PgPool};
 
-        use crate::{Client, End, Fallible, POOL_SIZE, Work};
+        use crate::{Body, Client, End, Fallible, POOL_SIZE, Work};
 
         crate::handlers::handlers_of!(Sqlx, $store, PgConnection);
 
@@ -44,6 +44,18 @@ macro_rules! sqlx_client {
                 sql: &'a str,
             ) -> BoxFuture<'a, Fallible> {
                 Box::pin(async move { Self::execute(&mut *tx.begin().await?, sql).await })
+            }
+
+            fn nest<'a>(tx: &'a mut PgConnection, body: Body<'a, Self>) -> BoxFuture<'a, Fallible> {
+                Box::pin(async move {
+                    let mut nested = tx.begin().await?;
+                    body(&mut nested).await?;
+                    Ok(nested.commit().await?)
+                })
+            }
+
+            async fn in_own_transaction(&self, body: Body<'_, Self>) -> Option<Fallible> {
+                Some(async { Self::nest(&mut *self.0.acquire().await?, body).await }.await)
             }
 
             async fn in_transaction(

@@ -63,6 +63,16 @@ pub(crate) async fn single_events<C: Client>(lab: &Lab<C>) {
         );
     }
 
+    let hidden: (usize, String) = lab.handle(Act::HiddenConflict).await;
+    assert_eq!(
+        hidden.1,
+        if C::ERRORS_HAVE_SOURCES {
+            HANDLED
+        } else {
+            DEAD
+        }
+    );
+
     // sqlx rolls back an abandoned nested transaction. Diesel does not, so the whole transaction must fail.
     let (_, abandoned) = lab.handle(Act::AbandonNested).await;
     assert_eq!(abandoned, if C::UNDOES_ABANDONED { HANDLED } else { DEAD });

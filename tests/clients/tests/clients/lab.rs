@@ -41,7 +41,7 @@ pub(crate) struct Lab<C: Client> {
     /// The direct URL of the database.
     pub(crate) url: String,
     database: String,
-    _pooler: Option<(Pooler, Folder)>,
+    pub(crate) pooler: Option<(Pooler, Folder)>,
 }
 
 pub(crate) fn server_url() -> String {
@@ -109,7 +109,7 @@ impl<C: Client> Lab<C> {
             proxy,
             url,
             database,
-            _pooler: pooler,
+            pooler,
         };
         lab.execute(&format!("{EFFECTS}; {COMPLETIONS}")).await;
         lab

@@ -8,6 +8,7 @@
     reason = "tests of real servers, connections and tasks"
 )]
 
+mod atomicity;
 mod crash;
 mod handlers;
 mod lab;
@@ -21,7 +22,7 @@ macro_rules! contract {
             use relaybus_client_tests::clients::$client as Tested;
 
             use crate::lab::{Lab, Route};
-            use crate::{crash, handlers, publishing};
+            use crate::{atomicity, crash, handlers, publishing};
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn meets_the_contract() {
@@ -36,6 +37,16 @@ macro_rules! contract {
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn handles_events_without_the_completion_function() {
                 handlers::without_the_function(Lab::<Tested>::open(Route::Direct).await).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn commits_no_event_without_its_data() {
+                let lab = Lab::<Tested>::open(Route::Direct).await;
+                atomicity::cancelled_nested_transactions(&lab).await;
+                lab.bus.start().await.unwrap();
+                atomicity::cancelled_in_a_batch(&lab).await;
+                atomicity::rolled_back_in_a_shared_transaction(&lab).await;
+                atomicity::shutdown_during_a_lock_wait(lab).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,6 +79,7 @@ async fn all_cases<C: relaybus_client_tests::Client>(lab: lab::Lab<C>) {
     publishing::known_ids(&lab).await;
     publishing::error_classes(&lab).await;
     publishing::no_transaction(&lab).await;
+    publishing::ended_by_sql(&lab).await;
     publishing::transactions_of_the_bus(&lab).await;
     lab.bus.start().await.unwrap();
     handlers::single_events(&lab).await;

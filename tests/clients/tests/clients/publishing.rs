@@ -209,6 +209,30 @@ pub(crate) async fn no_transaction<C: Client>(lab: &Lab<C>) {
     assert_eq!(lab.take_stored().await, "rows=0 events=0");
 }
 
+pub(crate) async fn ended_by_sql<C: Client>(lab: &Lab<C>) {
+    for (end, rows) in [("ROLLBACK", 0), ("COMMIT", 1)] {
+        let many: Work<'_> = work!(lab, |bus, tx| {
+            let events: EventBatch = (0..1_000).map(|n| single(&n.to_string())).collect();
+            class(&bus.publish_all(tx, events).await)
+        });
+        let unkeyed: Work<'_> = work!(lab, |bus, tx| class(
+            &bus.publish(tx, Note(String::new())).id("x").await
+        ));
+        for work in [publish_one(lab), many, unkeyed] {
+            let observed: String = lab
+                .observe(&format!("{}; {end}", effect(1)), work, End::Rollback)
+                .await;
+            let (class, stored): (&str, &str) = observed.split_once("; ").unwrap();
+            assert_eq!(stored, format!("rows={rows} events=0"));
+            // Outside a transaction, a pooler may send the parts of a statement to different sessions.
+            assert!(
+                class.starts_with("RELAYBUS_TRANSACTION_") || lab.pooler.is_some() && class != "ok",
+                "{class}"
+            );
+        }
+    }
+}
+
 pub(crate) async fn transactions_of_the_bus<C: Client>(lab: &Lab<C>) {
     const IS_SERIALIZABLE: &str =
         "DO $$ BEGIN ASSERT current_setting('transaction_isolation') = 'serializable'; END $$";
@@ -251,6 +275,7 @@ pub(crate) async fn transactions_of_the_bus<C: Client>(lab: &Lab<C>) {
 
 pub(crate) async fn round_trips<C: Client>(lab: Lab<C>) {
     let proxy: Arc<Proxy> = Arc::clone(&lab.proxy);
+    let sent_ahead: usize = C::SENT_AHEAD;
     let counted: Work<'_> = work!(lab, |bus, tx| {
         // The first publish prepares the statement.
         bus.publish(tx, single("k")).await?;
@@ -258,7 +283,10 @@ pub(crate) async fn round_trips<C: Client>(lab: Lab<C>) {
         for _ in 0..20 {
             bus.publish(tx, single("k")).await?;
         }
-        format!("{} round trips", proxy.round_trips.load(SeqCst) - before)
+        format!(
+            "{} round trips",
+            proxy.round_trips.load(SeqCst) - before - 20 * sent_ahead
+        )
     });
     assert_eq!(
         lab.observe("SELECT 1", counted, End::Commit).await,

@@ -3,8 +3,12 @@
 //! A message says what happened and how to fix it. The underlying cause is kept as `source` and is not repeated in the
 //! message. [`Error::code`] and [`Error::is_retryable`] match on every variant, so a new variant has to define both.
 
+mod message;
+mod steering;
+
 use std::time::Duration;
 
+pub(crate) use self::steering::{Steering, Wait};
 pub(crate) use crate::error_info::ErrorInfo;
 use crate::event::{EventId, EventType};
 use crate::handler_id::HandlerId;
@@ -16,44 +20,36 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;
 pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 
 /// The error type of relaybus. Use [`Error::code`] to identify an error in alerts and logs.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 #[non_exhaustive]
 pub enum Error {
     /// A user with view-only or read-only access tried to perform an admin action.
-    #[error(
-        "`{actor}` is not allowed to perform admin actions: ask a user who is allowed to perform them"
-    )]
     Forbidden {
         /// The user's name.
         actor: String,
     },
 
     /// An option or argument is invalid, or the bus cannot start with its current configuration.
-    #[error("{message}")]
     Configuration {
         /// The problem and how to fix it.
         message: String,
     },
     /// A catalog route defines a wire name for an event type that the route does not send.
-    #[error("{message}")]
     UnknownCatalogEvent {
         /// The problem and how to fix it.
         message: String,
     },
     /// A catalog route sends an event type to a destination that another route already sends it to.
-    #[error("{message}")]
     DuplicateRouteEvent {
         /// The problem and how to fix it.
         message: String,
     },
     /// An event type has two wire names on a transport, or two event types share one.
-    #[error("{message}")]
     WireTypeCollision {
         /// The problem and how to fix it.
         message: String,
     },
     /// Wire names were declared for a transport that cannot map type names.
-    #[error("{message}")]
     WireTypesUnsupported {
         /// The problem and how to fix it.
         message: String,
@@ -61,26 +57,25 @@ pub enum Error {
     /// A call was made outside the transaction that it belongs in. Either an event was published on a connection with
     /// no open transaction, or a call tried to open a second transaction inside the first and would have deadlocked
     /// waiting for it.
-    #[error("{message}")]
     TransactionRequired {
         /// The call that failed and how to fix it.
         message: String,
     },
+    /// A transaction was committed or rolled back before the bus had finished with it. The bus stores no further event
+    /// and completes no delivery through that transaction.
+    #[non_exhaustive]
+    TransactionEnded {
+        /// The database's error, if the database noticed the end.
+        source: Option<BoxError>,
+    },
     /// A transaction exceeded its timeout and was rolled back.
-    #[error(
-        "the transaction exceeded its timeout of {budget:?} and was rolled back: move slow calls out of it"
-    )]
     TransactionTimeout {
         /// The timeout that was exceeded.
         budget: Duration,
         /// The database's error, if the database ended the transaction.
-        #[source]
         source: Option<BoxError>,
     },
     /// A function tried to join a running transaction that has a different isolation level than the function requires.
-    #[error(
-        "the running transaction has isolation level `{running}`, but `{wanted}` is required: open the outer transaction at that level"
-    )]
     TransactionIsolationConflict {
         /// The requested isolation level.
         wanted: &'static str,
@@ -88,30 +83,23 @@ pub enum Error {
         running: &'static str,
     },
     /// A handler failed permanently. The delivery is dead-lettered immediately, without further attempts.
-    #[error("the handler gave up without a retry: {message}")]
     NonRetryable {
         /// The reason that the handler gave.
         message: String,
         /// The handler's error.
-        #[source]
         source: Option<BoxError>,
     },
     /// A payload cannot be serialized or decoded as its event type, or the event's `validate` method rejected it.
-    #[error("the payload of `{event_type}` is not valid: {reason}")]
     EventValidation {
         /// The type of the event.
         event_type: EventType,
         /// The kind of problem and its position. It never contains payload data.
         reason: String,
         /// The decoder's or validator's error.
-        #[source]
         source: Option<BoxError>,
     },
     /// An event was published or received with an id that already belongs to an event of a different type. Nothing was
     /// stored, and the publisher's transaction can continue.
-    #[error(
-        "the id `{id}` belongs to an event of type `{stored}`, so this `{refused}` was not stored: give each event an id of its own, such as `{refused}:{id}`"
-    )]
     EventIdConflict {
         /// The id that both events have.
         id: EventId,
@@ -123,10 +111,6 @@ pub enum Error {
     /// A delivery has an event type that its handler does not accept. This happens when the event type was renamed, or
     /// when the handler reuses the id of an earlier handler. The delivery was dead-lettered without running the
     /// handler.
-    #[error(
-        "handler `{handler}` takes {}, and this delivery is of type `{event_type}`: if that is an earlier name, write `formerly = \"{event_type}\"` in the event's `#[event(..)]` and requeue the delivery, else give the handler an id of its own",
-        listed(.takes)
-    )]
     EventTypeMismatch {
         /// The handler's id.
         handler: HandlerId,
@@ -136,31 +120,22 @@ pub enum Error {
         event_type: EventType,
     },
     /// A message received from a broker is not a valid event.
-    #[error("the received message is not a valid event: {reason}")]
     InvalidEnvelope {
         /// Why the message is invalid.
         reason: String,
     },
     /// The worker lost the lease on the delivery that it was processing, so another worker may now own the delivery.
-    #[error("the lease of the delivery was lost while its handler ran: it runs again elsewhere")]
     LeaseLost,
     /// A handler did not finish within its timeout.
-    #[error("the handler did not finish within its timeout of {timeout:?}")]
     HandlerTimeout {
         /// The timeout.
         timeout: Duration,
     },
     /// The bus shut down before the handler finished. The delivery was released so that it can run again.
-    #[error(
-        "the bus stopped before the handler finished: the delivery was released and will run again"
-    )]
     DispatcherStopped,
     /// Worker crashes have used up all of a delivery's attempts, so it is dead-lettered without running again. The
     /// event may be a poison message: an event that crashes the worker that handles it.
     #[doc(alias = "poison message")]
-    #[error(
-        "the delivery's workers ended {attempts} times without an answer, which uses up its {max_attempts} attempts"
-    )]
     AttemptsExhausted {
         /// The number of attempts counted so far.
         attempts: u32,
@@ -168,64 +143,48 @@ pub enum Error {
         max_attempts: u32,
     },
     /// A method was called while the bus was in a state that does not allow it, such as starting a stopped bus.
-    #[error("{message}")]
     Lifecycle {
         /// The call that failed, the state of the bus, and how to fix it.
         message: String,
     },
     /// `drain` still found due deliveries after its maximum number of batches.
-    #[error(
-        "deliveries were still due after {batches} batches: check whether a handler publishes the event type that it handles"
-    )]
     DrainIncomplete {
         /// The number of batches that ran.
         batches: usize,
     },
     /// A handler panicked, which counts as a failed attempt.
-    #[error("the handler panicked: {message}")]
     HandlerPanicked {
         /// The panic message.
         message: String,
     },
     /// An observer hook panicked. Event processing is not affected.
-    #[error("an observer hook panicked: {message}")]
     ObserverPanicked {
         /// The panic message.
         message: String,
     },
     /// A handler returned an application error.
-    #[error("the handler failed")]
     Handler {
         /// The handler's error.
-        #[source]
         source: BoxError,
     },
     /// A store operation failed.
-    #[error("{message}")]
     Store {
         /// The operation that failed and how to fix it.
         message: String,
         /// Whether the same call may succeed later.
         retryable: bool,
         /// The database's error.
-        #[source]
         source: Option<BoxError>,
     },
     /// This worker's session with the store has ended, and another worker has taken over its deliveries.
-    #[error("the worker's session with the store has ended: the worker will open a new session")]
     SessionLost,
     /// The database aborted the transaction with a serialization failure. The whole transaction can be retried.
-    #[error(
-        "the database could not serialize the transaction, because it conflicted with another: run it again, which `transaction_at` does for you, and so does `#[transaction]` with an isolation level, such as `#[transaction(isolation = \"repeatable read\")]`"
-    )]
     SerializationFailure {
         /// The database's error.
-        #[source]
         source: Option<BoxError>,
     },
     /// A store rejected a batch of events because the publisher's copy of the durable subscriptions is outdated. The
     /// bus handles this error itself: it reloads the subscriptions and stores the events again.
-    #[error("the subscriptions changed while the events were being stored: publish them again")]
     #[non_exhaustive]
     SubscriptionsChanged {
         /// The indexes of the events that the store had already written when it noticed the change. Only a store that
@@ -235,21 +194,18 @@ pub enum Error {
     /// A store rejected a batch because some of its ids belong to different events, such as events from another
     /// source. The bus handles this error itself: it stores those events under their
     /// [aliases](crate::store::NewEvent::alias).
-    #[error("{} event ids belong to events from other sources: publish again", .events.len())]
     #[non_exhaustive]
     EventIdTaken {
         /// The indexes of the events that need their aliases.
         events: Vec<usize>,
     },
     /// A handler asked to run its delivery later. See [`Error::postponed`].
-    #[error("the handler postponed the delivery by {delay:?}")]
     #[non_exhaustive]
     Postponed {
         /// How long the delivery waits.
         delay: Duration,
     },
     /// A handler met a rate limit. See [`Error::rate_limited`] and [`Error::tenant_rate_limited`].
-    #[error("the {} is rate limited for {delay:?}", if *.of_tenant { "event's tenant" } else { "handler" })]
     #[non_exhaustive]
     RateLimited {
         /// How long the limit lasts.
@@ -258,22 +214,16 @@ pub enum Error {
         of_tenant: bool,
     },
     /// An event's payload was erased, so its delivery cannot run.
-    #[error(
-        "the event's payload was erased by the retention option `payloads`: discard the delivery, and publish the event again with a new id"
-    )]
     PayloadErased,
     /// The bus could not encrypt or decrypt a payload. See [`crate::seal`].
-    #[error("{message}")]
     #[non_exhaustive]
     Seal {
         /// The problem and how to fix it.
         message: String,
         /// The sealer's error.
-        #[source]
         source: Option<BoxError>,
     },
     /// A transport could not send an event.
-    #[error("{message}")]
     Transport {
         /// A description of the failure.
         message: String,
@@ -282,7 +232,6 @@ pub enum Error {
         /// Whether the same send may succeed later.
         retryable: bool,
         /// The broker client's error.
-        #[source]
         source: Option<BoxError>,
     },
 }
@@ -327,6 +276,12 @@ impl Error {
             retryable: false,
             source,
         }
+    }
+
+    /// Creates an [`Error::TransactionEnded`].
+    #[must_use]
+    pub fn transaction_ended(source: Option<BoxError>) -> Self {
+        Self::TransactionEnded { source }
     }
 
     /// Creates an [`Error::SubscriptionsChanged`]. `stored` has the indexes of the events that were written anyway.
@@ -399,6 +354,7 @@ impl Error {
             Self::WireTypeCollision { .. } => "RELAYBUS_WIRE_TYPE_COLLISION",
             Self::WireTypesUnsupported { .. } => "RELAYBUS_WIRE_TYPES_UNSUPPORTED",
             Self::TransactionRequired { .. } => "RELAYBUS_TRANSACTION_REQUIRED",
+            Self::TransactionEnded { .. } => "RELAYBUS_TRANSACTION_ENDED",
             Self::TransactionTimeout { .. } => "RELAYBUS_TRANSACTION_TIMEOUT",
             Self::TransactionIsolationConflict { .. } => "RELAYBUS_TRANSACTION_ISOLATION_CONFLICT",
             Self::NonRetryable { .. } => "RELAYBUS_NON_RETRYABLE",
@@ -429,11 +385,6 @@ impl Error {
         }
     }
 
-    /// The first error of ours among `error` and its causes.
-    fn inside<'e>(error: &'e (dyn std::error::Error + 'static)) -> Option<&'e Self> {
-        causes(error).find_map(|error| error.downcast_ref())
-    }
-
     /// Whether a delivery is retried when its handler fails with this error. If not, it is dead-lettered immediately.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
@@ -444,6 +395,7 @@ impl Error {
             | Self::WireTypeCollision { .. }
             | Self::WireTypesUnsupported { .. }
             | Self::TransactionRequired { .. }
+            | Self::TransactionEnded { .. }
             | Self::TransactionTimeout { .. }
             | Self::TransactionIsolationConflict { .. }
             | Self::LeaseLost
@@ -465,7 +417,8 @@ impl Error {
             Self::Store { .. } => true,
             // An error that a handler returned may carry one of ours inside, as a cause.
             Self::Handler { source } => {
-                Self::inside(source.as_ref()).is_none_or(Self::is_retryable)
+                let mut ours = causes(source.as_ref()).filter_map(Steering::of);
+                ours.next() != Some(Steering::DeadLetter)
             }
             Self::Transport { retryable, .. } => *retryable,
             Self::NonRetryable { .. }
@@ -491,6 +444,7 @@ impl Error {
             Self::WireTypeCollision { .. } => "WireTypeCollisionError",
             Self::WireTypesUnsupported { .. } => "WireTypesUnsupportedError",
             Self::TransactionRequired { .. } => "TransactionRequiredError",
+            Self::TransactionEnded { .. } => "TransactionEndedError",
             Self::TransactionTimeout { .. } => "TransactionTimeoutError",
             Self::TransactionIsolationConflict { .. } => "TransactionIsolationConflictError",
             Self::NonRetryable { .. } => "NonRetryableError",
@@ -519,20 +473,6 @@ impl Error {
             Self::Transport { .. } => "TransportError",
         }
     }
-}
-
-/// Event types in words; a consumer of a large catalog has many.
-fn listed(types: &[EventType]) -> String {
-    const SHOWN: usize = 5;
-    let mut text: Vec<String> = types
-        .iter()
-        .take(SHOWN)
-        .map(|name| format!("`{name}`"))
-        .collect();
-    if types.len() > SHOWN {
-        text.push(format!("{} more", types.len() - SHOWN));
-    }
-    text.join(", ")
 }
 
 /// Most causes of an error that are looked at: a foreign one may name itself as its cause.

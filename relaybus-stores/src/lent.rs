@@ -1,0 +1,69 @@
+//! Recognizes the connections of the stores' own transactions when application code publishes through them.
+//!
+//! A handler gets the database client's plain connection type, which does not show who began its transaction. The store
+//! must know: after its own transaction has ended early, a nested `begin` opens a new top-level transaction, and an event
+//! published there would commit without the earlier writes. A connection is recognized by its address, which a box keeps
+//! stable.
+
+use std::collections::BTreeSet;
+use std::ops::{Deref, DerefMut};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+static ADDRESSES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
+
+/// Whether `connection` belongs to a transaction that a store has opened.
+pub(crate) fn is_lent<C: ?Sized>(connection: &C) -> bool {
+    addresses().contains(&std::ptr::from_ref(connection).addr())
+}
+
+fn addresses() -> MutexGuard<'static, BTreeSet<usize>> {
+    ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A client's transaction whose connection [`is_lent`] recognizes.
+#[derive(Debug)]
+pub(crate) struct Lent<T> {
+    /// Declared first, so that the address is forgotten before its memory can be reused.
+    entry: Entry,
+    transaction: Box<T>,
+}
+
+impl<T> Lent<T> {
+    pub(crate) fn new<C>(transaction: T, connection: fn(&T) -> &C) -> Self {
+        let transaction: Box<T> = Box::new(transaction);
+        let address: usize = std::ptr::from_ref(connection(&transaction)).addr();
+        addresses().insert(address);
+        Self {
+            entry: Entry(address),
+            transaction,
+        }
+    }
+
+    pub(crate) fn into_inner(self) -> T {
+        drop(self.entry);
+        *self.transaction
+    }
+}
+
+impl<T> Deref for Lent<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.transaction
+    }
+}
+
+impl<T> DerefMut for Lent<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.transaction
+    }
+}
+
+#[derive(Debug)]
+struct Entry(usize);
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        addresses().remove(&self.0);
+    }
+}

@@ -1,0 +1,119 @@
+//! SQLite's hooks on the connections of the store's transactions. They make an early end of a transaction harmless,
+//! without a further statement.
+//!
+//! Invariant: such a connection commits only when the store asks for it, and only the transaction that the store began.
+//! SQLite turns every other commit into a rollback. That includes the application's `COMMIT`, and the implicit commit of a
+//! statement that runs after the transaction has ended.
+//!
+//! A transaction gets its number while it holds the write lock, so the latest number belongs to the only one that can
+//! still be open.
+//!
+//! | Interleaving | Rule |
+//! | --- | --- |
+//! | Application code rolls back and begins again | The connection remembers the number, and never commits under it. |
+//! | A rollback hook runs after the next transaction has begun on another connection | It records that number on its own connection, where it has no effect. It also raises a false suspicion, so callers confirm one with a statement. |
+//! | sqlx has lost track of the transaction, so its `commit` does nothing | The permit stays unused, and the store reports no commit. |
+//! | A transaction is dropped inside a long statement | The statement is interrupted, which frees the write lock. |
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use sqlx::sqlite::SqliteConnection;
+
+/// The number of virtual machine instructions between checks for an interruption, which is about a millisecond.
+const STEPS_BETWEEN_CHECKS: i32 = 100_000;
+
+/// The state that a store shares with its hooks. Each field holds the number of a transaction, and numbers start at 1.
+#[derive(Debug, Default)]
+pub(crate) struct Hooks {
+    latest: AtomicU64,
+    /// The transaction that the store is committing, until the commit hook takes the permit.
+    permitted: AtomicU64,
+    rolled_back: AtomicU64,
+    abandoned: AtomicU64,
+}
+
+impl Hooks {
+    pub(crate) async fn install(
+        self: Arc<Self>,
+        connection: &mut SqliteConnection,
+    ) -> sqlx::Result<()> {
+        let mut handle = connection.lock_handle().await?;
+        let ended_here: Arc<AtomicU64> = Arc::default();
+        let (hooks, ended) = (Arc::clone(&self), Arc::clone(&ended_here));
+        handle.set_rollback_hook(move || {
+            let latest: u64 = hooks.latest.load(SeqCst);
+            ended.store(latest, SeqCst);
+            hooks.rolled_back.store(latest, SeqCst);
+        });
+        let hooks: Arc<Self> = Arc::clone(&self);
+        handle.set_commit_hook(move || {
+            let latest: u64 = hooks.latest.load(SeqCst);
+            let is_permitted: bool = ended_here.load(SeqCst) != latest
+                && hooks.permitted.compare_exchange(latest, 0, SeqCst, SeqCst).is_ok();
+            if !is_permitted {
+                tracing::warn!(
+                    "SQLite rejected a commit with `constraint failed`, because application code committed a transaction of the bus, or wrote after its end: \
+                     await nested transactions to their end, return errors, and let the bus commit"
+                );
+            }
+            is_permitted
+        });
+        handle.set_progress_handler(STEPS_BETWEEN_CHECKS, move || {
+            let abandoned: u64 = self.abandoned.load(SeqCst);
+            abandoned == 0 || abandoned != self.latest.load(SeqCst)
+        });
+        Ok(())
+    }
+
+    /// Numbers a transaction that has just taken the write lock.
+    pub(crate) fn began(self: &Arc<Self>) -> Watch {
+        Watch {
+            hooks: Arc::clone(self),
+            number: self.latest.fetch_add(1, SeqCst) + 1,
+            is_running: true,
+        }
+    }
+}
+
+/// One transaction's view of the hooks. Dropping it before [`Watch::commit`] interrupts the transaction's statements.
+#[derive(Debug)]
+pub(crate) struct Watch {
+    hooks: Arc<Hooks>,
+    number: u64,
+    is_running: bool,
+}
+
+impl Watch {
+    /// Whether the transaction may have been rolled back.
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.hooks.rolled_back.load(SeqCst) >= self.number
+    }
+
+    /// Permits one commit while `commit` runs. Returns whether SQLite committed.
+    pub(crate) async fn commit(
+        mut self,
+        commit: impl Future<Output = sqlx::Result<()>>,
+    ) -> sqlx::Result<bool> {
+        self.is_running = false;
+        if self.hooks.latest.load(SeqCst) != self.number {
+            return Ok(false);
+        }
+        self.hooks.permitted.store(self.number, SeqCst);
+        let ended: sqlx::Result<()> = commit.await;
+        let is_unused: bool = self
+            .hooks
+            .permitted
+            .compare_exchange(self.number, 0, SeqCst, SeqCst)
+            .is_ok();
+        ended.map(|()| !is_unused)
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        if self.is_running {
+            self.hooks.abandoned.fetch_max(self.number, SeqCst);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! A store uses the tables of its own schema, also after a rename, and warns about a `search_path` that it ignores.
+
+use relaybus::store::EventStore;
+use relaybus::{DispatcherOptions, Event, RelayBus, consumer, handlers};
+use relaybus_stores::PostgresStore;
+use sqlx::{AssertSqlSafe, Executor, PgConnection};
+
+use crate::kit::{Schema, connect, options};
+use crate::log::Warnings;
+
+const OUTDATED: &str = "use the tables of another schema";
+
+#[derive(Event, serde::Serialize, serde::Deserialize)]
+#[event("note.v1")]
+struct Note {}
+
+#[consumer(Note, id = "notes", transactional, retry(attempts = 1))]
+async fn notes(_: &Note, _tx: &mut PgConnection) {}
+
+async fn run(sql: String) {
+    connect().await.execute(AssertSqlSafe(sql)).await.unwrap();
+}
+
+async fn count(schema: &Schema, table: &str) -> i64 {
+    let query = AssertSqlSafe(format!(
+        "SELECT count(*) FROM {}.relaybus_{table}",
+        schema.name
+    ));
+    sqlx::query_scalar(query)
+        .fetch_one(&mut connect().await)
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+async fn a_renamed_schema_uses_its_own_tables() {
+    let (old, new): (Schema, Schema) = (Schema::new(), Schema::new());
+    old.builder().build().unwrap().setup().await.unwrap();
+    run(format!("ALTER SCHEMA {} RENAME TO {}", old.name, new.name)).await;
+    // With tables under the old name, the renamed schema is like a copy.
+    old.builder().build().unwrap().setup().await.unwrap();
+
+    let warnings: Warnings = Warnings::collect();
+    let store: PostgresStore = new.builder().build().unwrap();
+    let builder = RelayBus::builder(store.clone()).handlers(handlers![notes]);
+    let bus: RelayBus<PostgresStore> = builder
+        .dispatcher(DispatcherOptions::default().enabled(false))
+        .build()
+        .unwrap();
+    for is_set_up in [false, true] {
+        let before: usize = warnings.count(OUTDATED);
+        match is_set_up {
+            true => store.setup().await.unwrap(),
+            false => store.verify().await.unwrap(),
+        }
+        assert_eq!(warnings.count(OUTDATED) > before, !is_set_up);
+        bus.publish_detached(Note {}).await.unwrap();
+        bus.drain().await.unwrap();
+        assert_eq!(count(&new, "deliveries").await, 0);
+    }
+    run(format!(
+        "SELECT {}.relaybus_publish('note.v1', '{{}}')",
+        new.name
+    ))
+    .await;
+    assert_eq!(
+        (count(&old, "events").await, count(&new, "events").await),
+        (0, 3)
+    );
+}
+
+#[tokio::test]
+async fn an_ignored_search_path_is_reported() {
+    let tenant: Schema = Schema::new();
+    run(format!("CREATE SCHEMA {}", tenant.name)).await;
+    let warnings: Warnings = Warnings::collect();
+    let builder =
+        || PostgresStore::with_options(options().options([("search_path", &*tenant.name)]));
+    builder()
+        .schema(&tenant.name)
+        .build()
+        .unwrap()
+        .setup()
+        .await
+        .unwrap();
+    assert_eq!(warnings.count("`search_path`"), 0);
+
+    let prefix: String = format!("p{}_", std::process::id());
+    builder()
+        .table_prefix(&prefix)
+        .build()
+        .unwrap()
+        .setup()
+        .await
+        .unwrap();
+    assert_eq!(warnings.count("`search_path`"), 1);
+    run(format!(
+        "DO $$ DECLARE t text; BEGIN FOR t IN SELECT tablename FROM pg_tables WHERE starts_with(tablename, '{prefix}') \
+         LOOP EXECUTE 'DROP TABLE ' || t || ' CASCADE'; END LOOP; END $$"
+    )).await;
+}

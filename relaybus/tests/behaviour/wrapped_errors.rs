@@ -1,0 +1,75 @@
+//! Errors steer the bus in the same way through any wrapper.
+
+use relaybus::bus::IsSerializationFailure;
+use relaybus::store::DeliveryStatus::{self, Dead, Pending};
+use relaybus::{BoxError, Envelope, Error, Handler, MemoryStore, RelayBus};
+
+use crate::kit::{Note, Seen, deliveries, memory, note, pass, secs, soon};
+
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct Transparent(Error);
+
+const WRAPPERS: [fn(Error) -> BoxError; 6] = [
+    |error| error.into(),
+    |error| anyhow::Error::new(error).into(),
+    |error| anyhow::Error::new(error).context("sending").into(),
+    |error| Transparent(error).into(),
+    |error| anyhow::Error::new(Transparent(error)).into(),
+    |error| std::sync::Arc::new(error).into(),
+];
+
+/// Returns the number of calls within a minute, and the delivery's status and attempts.
+async fn outcome(
+    error: fn() -> Error,
+    wrap: fn(Error) -> BoxError,
+) -> (usize, DeliveryStatus, u32) {
+    let calls: Seen<u32> = Seen::default();
+    let seen: Seen<u32> = calls.clone();
+    let send = Handler::new("send", move |_: Envelope<Note>, _| {
+        seen.push(0_u32);
+        async move { Err::<(), BoxError>(wrap(error())) }
+    });
+    let bus: RelayBus<MemoryStore> = memory().retry(soon(3)).handler(send).build().unwrap();
+    bus.start().await.unwrap();
+    bus.publish_detached(note("mail")).await.unwrap();
+    pass(secs(60)).await;
+    let delivery = deliveries(&bus).await.remove(0);
+    bus.stop().await.unwrap();
+    (calls.count(), delivery.status, delivery.attempts)
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_wrapper_gives_the_result_of_the_plain_error() {
+    let with_source = || Error::NonRetryable {
+        message: "closed".to_owned(),
+        source: Some("cause".into()),
+    };
+    for (index, wrap) in WRAPPERS.into_iter().enumerate() {
+        let waits: [fn() -> Error; 3] = [
+            || Error::postponed(secs(300)),
+            || Error::rate_limited(secs(300)),
+            || Error::tenant_rate_limited(secs(300)),
+        ];
+        for error in waits {
+            assert_eq!(outcome(error, wrap).await, (1, Pending, 0), "{index}");
+        }
+        let permanent: [fn() -> Error; 3] = [
+            || Error::non_retryable("closed"),
+            with_source,
+            || Error::InvalidEnvelope {
+                reason: "empty".to_owned(),
+            },
+        ];
+        for error in permanent {
+            assert_eq!(outcome(error, wrap).await, (1, Dead, 1), "{index}");
+        }
+        assert_eq!(
+            outcome(|| Error::lifecycle("later"), wrap).await,
+            (3, Dead, 3),
+            "{index}"
+        );
+        assert!(wrap(Error::SerializationFailure { source: None }).is_serialization_failure());
+        assert!(!wrap(Error::LeaseLost).is_serialization_failure());
+    }
+}

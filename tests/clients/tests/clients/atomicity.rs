@@ -1,0 +1,160 @@
+//! Transactions that end behind the bus's back.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use relaybus::store::HandleOf;
+use relaybus::{EventBatch, RelayBus};
+use relaybus_client_tests::handlers::{Act, Bulk, Note, Shared, Single, cancel_nested, effect};
+use relaybus_client_tests::{Body, Client, Fallible};
+use relaybus_stores::postgres::PostgreSql;
+
+use crate::lab::{Lab, task};
+
+/// More await points than any client's nested transaction has.
+const POINTS: usize = 12;
+
+/// Writes a row, cancels a nested transaction, and publishes, perhaps in a second nested transaction.
+fn body<C: Client>(bus: &RelayBus<C::Store>, point: usize, in_nested: bool) -> Body<'static, C> {
+    let bus: RelayBus<C::Store> = bus.clone();
+    let publish: Body<'static, C> = Box::new(move |tx| {
+        Box::pin(async move {
+            let mut tx: &mut dyn HandleOf<PostgreSql> = tx;
+            Ok(bus.publish(&mut tx, Note(String::new())).await.map(drop)?)
+        })
+    });
+    Box::new(move |tx| {
+        Box::pin(async move {
+            C::execute(tx, &effect(1)).await?;
+            let was_cancelled: bool = cancel_nested::<C>(tx, point).await;
+            assert!(point + 1 < POINTS || !was_cancelled, "raise `POINTS`");
+            if in_nested {
+                C::nest(tx, publish).await
+            } else {
+                publish(tx).await
+            }
+        })
+    })
+}
+
+pub(crate) async fn cancelled_nested_transactions<C: Client>(lab: &Lab<C>) {
+    const BALANCE: &str =
+        "SELECT (SELECT count(*) FROM effects) || ' and ' || count(*) FROM relaybus_events";
+    let mut random: fastrand::Rng = fastrand::Rng::with_seed(31);
+    let mut stored: usize = 0;
+    for round in 0..4 * POINTS {
+        let (point, in_nested): (usize, bool) =
+            (round % POINTS, random.bool() && C::NESTS_AFTER_CANCELLING);
+        let body_of_bus: Body<'static, C> = body::<C>(&lab.bus, point, in_nested);
+        let of_bus: Fallible = lab
+            .bus
+            .transaction(async |tx| body_of_bus(C::handle(tx)).await)
+            .await;
+        stored += usize::from(of_bus.is_ok());
+        assert_eq!(
+            lab.ask(BALANCE).await,
+            format!("{stored} and {stored}"),
+            "{point}: {of_bus:?}"
+        );
+
+        // The client may report a commit that did not happen, so this only compares the counts.
+        let own: Option<Fallible> = lab
+            .client
+            .in_own_transaction(body::<C>(&lab.bus, point, false))
+            .await;
+        stored = lab
+            .ask("SELECT count(*) FROM effects")
+            .await
+            .parse()
+            .unwrap();
+        assert_eq!(
+            lab.ask(BALANCE).await,
+            format!("{stored} and {stored}"),
+            "{point}: {own:?}"
+        );
+    }
+    assert!(stored > 0);
+    lab.take_stored().await;
+}
+
+/// Every fifth event of a batch cancels a nested transaction. The others are applied exactly once.
+pub(crate) async fn cancelled_in_a_batch<C: Client>(lab: &Lab<C>) {
+    let tasks = || {
+        (0..30_usize).map(|number| match number % 5 {
+            2 => task(-1, Act::CancelNested(number / 5)),
+            _ => task(number as i64, Act::Succeed),
+        })
+    };
+    let shared: EventBatch = tasks()
+        .map(|task| Shared {
+            key: "k".to_owned(),
+            task,
+        })
+        .collect();
+    lab.bus.publish_all_detached(shared).await.unwrap();
+    lab.drain().await;
+    let healthy: &str =
+        "SELECT count(*) || ' of ' || count(DISTINCT number) FROM effects WHERE number >= 0";
+    assert_eq!(lab.ask(healthy).await, "24 of 24");
+    lab.take_stored().await;
+
+    // A batch handler's own later statements are beyond the bus's control, but its deliveries are not completed by them.
+    let bulk: EventBatch = (0..6)
+        .map(|point| Bulk {
+            key: "k".to_owned(),
+            task: task(point as i64, Act::CancelNested(point)),
+        })
+        .collect();
+    lab.bus.publish_all_detached(bulk).await.unwrap();
+    lab.drain().await;
+    let atomic: &str = "SELECT (SELECT count(*) FROM effects WHERE tx IN (SELECT tx FROM completions)) + count(*) FROM relaybus_deliveries";
+    assert_eq!(lab.ask(atomic).await, "6");
+    lab.take_stored().await;
+}
+
+/// Most clients cannot see a `ROLLBACK` before the commit. The later events of that one batch are then applied twice.
+pub(crate) async fn rolled_back_in_a_shared_transaction<C: Client>(lab: &Lab<C>) {
+    let acts: [Act; 3] = [Act::RollBack, Act::Succeed, Act::Succeed];
+    for _ in 0..2 {
+        lab.take_stored().await;
+        let events: EventBatch = acts
+            .iter()
+            .map(|act| Shared {
+                key: "k".to_owned(),
+                task: task(0, *act),
+            })
+            .collect();
+        lab.bus.publish_all_detached(events).await.unwrap();
+        lab.drain().await;
+    }
+    let runs: usize = lab.script.runs.load(SeqCst);
+    assert_eq!(
+        (runs, lab.take_handled().await.1),
+        (3, "atomic=2 dead=1 rows=2 events=3".to_owned())
+    );
+}
+
+pub(crate) async fn shutdown_during_a_lock_wait<C: Client>(lab: Lab<C>) {
+    let script = Arc::clone(&lab.script);
+    let mut holder = script.direct.begin().await.unwrap();
+    sqlx_0_9::raw_sql("SELECT pg_advisory_xact_lock(7)")
+        .execute(&mut *holder)
+        .await
+        .unwrap();
+    let event: Single = Single {
+        key: "k".to_owned(),
+        task: task(0, Act::WaitForLock),
+    };
+    lab.bus.publish_detached(event).await.unwrap();
+    let waiting: &str = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'";
+    lab.wait_for(waiting, "1").await;
+    let stopped = lab.bus.stop_within(Duration::from_secs(10)).await.unwrap();
+    let left: &str = "SELECT attempts || ' attempts, ' || (SELECT count(*) FROM relaybus_sessions) || ' sessions' FROM relaybus_deliveries WHERE NOT dead";
+    assert_eq!(
+        (stopped.abandoned_deliveries, lab.ask(left).await),
+        (0, "0 attempts, 0 sessions".to_owned())
+    );
+    holder.rollback().await.unwrap();
+    lab.close().await;
+}
