@@ -24,6 +24,7 @@
 //! | `x`, `z` | delivery | when it died, when it completed |
 //! | `e` | delivery | the id of its error, while it is dead |
 //! | `ff`, `fl` | delivery | its first failure and its last nine: the line `m` under the claims `c` |
+//! | `ro`, `ra` | delivery | the session for which an early takeover reserved it, and its attempts until then |
 //! | `i` | delivery | how often a commit in doubt was looked up |
 //!
 //! A dead letter that parks its key keeps `l`, and has `d` at [`PARKED`]. A claim therefore finds it as the first

@@ -119,7 +119,8 @@ impl MongoOptions {
     }
 
     /// Sets how long this process's workers may miss their heartbeats before other workers take over their deliveries.
-    /// Defaults to [`DEFAULT_SILENCE_LIMIT`]. Raise it if the process can stall for longer than that.
+    /// Defaults to [`DEFAULT_SILENCE_LIMIT`]. A worker that returns within its lease still finishes its
+    /// non-transactional handlers. Raise the limit if transactional handlers must survive a longer stall.
     ///
     /// A worker sends a heartbeat at each poll. If the limit is less than three poll intervals, or is not less than the
     /// lease, the worker sends none and is taken over only when its lease has expired.

@@ -15,7 +15,7 @@ use relaybus::Result;
 use relaybus::store::{AppendBatch, stable_hash};
 
 use super::connection::lock;
-use super::connection::server::Server;
+use super::connection::server::{Server, retry_read};
 use super::documents::number_at;
 use super::error::{UNAUTHORIZED, code_in};
 use crate::background::{detach, instant, passed_since, pause};
@@ -68,6 +68,10 @@ impl SubscriptionsVersion {
     }
 
     pub(super) async fn read(&self) -> Result<i64> {
+        retry_read(|| self.read_once()).await
+    }
+
+    async fn read_once(&self) -> Result<i64> {
         let sent = instant();
         let mut commands = self.server.to("read the subscriptions");
         let found = commands.by_ids(&self.server.meta, vec![ID.into()], doc! {});

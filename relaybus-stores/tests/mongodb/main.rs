@@ -32,6 +32,7 @@ mod production;
 mod proxy;
 mod questions;
 mod queues;
+mod reservations;
 mod revision;
 mod setup;
 mod silence;

@@ -9,7 +9,7 @@ use relaybus::{DispatcherOptions, Event, Handler, RelayBus};
 use relaybus_stores::MongoStore;
 use serde::{Deserialize, Serialize};
 
-use crate::kit::{Place, at, handler, until, url};
+use crate::kit::{Place, at, batch, count, fresh, handler, proxied_client, until, url};
 use crate::proxy::reads_meta;
 
 #[derive(Event, Serialize, Deserialize)]
@@ -93,4 +93,24 @@ async fn a_write_that_stalls_across_a_registration_gains_the_new_handler() {
             .unwrap();
         assert_eq!((stored.deliveries.len(), receipt.is_known()), (2, false));
     }
+}
+
+/// As when the driver gives up a frozen primary.
+#[tokio::test]
+async fn a_publish_survives_a_lost_connection_during_each_of_its_reads() {
+    let place = Place::new();
+    place.store().await;
+    let (client, proxy) = proxied_client(&place.url).await;
+    let store = place.options().with_client(client).unwrap();
+    let (database, mut reads) = (place.name.clone(), vec!["hello", "find"]);
+    proxy.harm(move |name, command| {
+        let is_of_store: bool = command.get_str("$db").ok() == Some(&database);
+        let index: usize = reads.iter().position(|read| is_of_store && *read == name)?;
+        reads.remove(index);
+        Some(crate::proxy::Fault::LostAnswer)
+    });
+    let mut batch = batch(fresh(1), at(0));
+    batch.subscriptions_version = Some(0);
+    store.append_alone(&batch).await.unwrap();
+    assert_eq!(count(&store, "relaybus_outbox").await, 1);
 }

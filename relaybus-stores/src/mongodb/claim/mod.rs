@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use relaybus::clock::Timestamp;
-use relaybus::store::{Turn, TurnRequest};
+use relaybus::store::{Settled, Turn, TurnRequest};
 use relaybus::{Error, Result};
 
 use super::inner::Inner;
@@ -46,14 +46,43 @@ impl Inner {
         let began = instant();
         let renews_first = session.was_cut_off && request.renew.is_some();
         let sweeps = prepare(session, request);
-        if renews_first {
+        if renews_first && session.reserved.is_empty() {
             // A read that fails every time must not cost the lease.
-            self.record(session, &[], Vec::new(), request.renew).await?;
+            match self.record(session, &[], Vec::new(), request.renew).await {
+                Err(Error::SessionLost) if self.find_reservations(session).await? => {}
+                recorded => recorded?,
+            }
         }
-        let mut turn = Turn::default();
-        turn.completed = self
+        let completed: Vec<Settled> = self
             .complete(session, request.completed, request.now)
             .await?;
+        if session.reserved.is_empty() {
+            match self
+                .claim(session, request, began, sweeps, renews_first)
+                .await
+            {
+                Ok(mut turn) => {
+                    turn.completed = completed;
+                    return Ok(turn);
+                }
+                Err(Error::SessionLost) if self.find_reservations(session).await? => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.extend_reservations(session, request, began, completed)
+            .await
+    }
+
+    /// The part of a turn that needs the session's document.
+    async fn claim(
+        &self,
+        session: &mut MongoSession,
+        request: &TurnRequest<'_>,
+        began: Instant,
+        sweeps: bool,
+        has_renewed: bool,
+    ) -> Result<Turn> {
+        let mut turn = Turn::default();
         let mut wanted = Wanted::new(request, session.held());
         let reads_pauses = !session.paused.is_current;
         let mut scanned = if sweeps {
@@ -92,7 +121,7 @@ impl Inner {
             .renew
             .or(beats.then(|| request.steady.after(session.lease)));
         // Writes are slow just after an election, so a turn that has renewed makes no second one without need.
-        if !held.is_empty() || session.must_record || renew.is_some() && !renews_first || is_bare {
+        if !held.is_empty() || session.must_record || renew.is_some() && !has_renewed || is_bare {
             self.record(session, &held, Vec::new(), renew).await?;
         }
         if let (Some(heartbeat), Some(_)) = (&mut session.heartbeat, renew) {

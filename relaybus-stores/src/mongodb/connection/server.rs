@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mongodb::action::RunCommand;
 use mongodb::bson::{self, Document, RawDocumentBuf, doc};
@@ -12,7 +12,7 @@ use relaybus::{Error, Result, clock::Timestamp};
 use super::clock::ServerClock;
 use super::lock;
 use crate::background::{instant, within};
-use crate::mongodb::error::{DriverError, is_outage, store_error, timed_out};
+use crate::mongodb::error::{DriverError, is_interrupted, is_outage, store_error, timed_out};
 use crate::mongodb::options::PRIMARY;
 
 /// How long a command may take where nothing else says. It outlasts an election.
@@ -90,10 +90,13 @@ impl Server {
 
     /// Asks the server what it is, and for its time.
     pub(crate) async fn hello(&self) -> Result<Timestamp> {
-        let sent = instant();
-        let hello = self.command(doc! { "hello": 1 }).into_future();
-        // Longer than the driver looks for a server: its error says which it has tried.
-        let hello = self.call("reach MongoDB", PATIENCE * 2, hello).await?;
+        let (sent, hello): (Instant, Document) = retry_read(|| async {
+            let sent: Instant = instant();
+            let hello = self.command(doc! { "hello": 1 }).into_future();
+            // Longer than the driver looks for a server: its error says which it has tried.
+            Ok((sent, self.call("reach MongoDB", PATIENCE * 2, hello).await?))
+        })
+        .await?;
         self.is_sharded.store(
             hello.get_str("msg").ok() == Some("isdbgrid"),
             Ordering::Relaxed,
@@ -158,5 +161,16 @@ impl Server {
             ));
         }
         Ok(())
+    }
+}
+
+/// Sends a read once more if a failover interrupted it. The driver does that for a publish's insert, but not for the
+/// generic commands that precede it.
+pub(crate) async fn retry_read<T, F: Future<Output = Result<T>>>(
+    read: impl Fn() -> F,
+) -> Result<T> {
+    match read().await {
+        Err(error) if is_interrupted(&error) => read().await,
+        result => result,
     }
 }

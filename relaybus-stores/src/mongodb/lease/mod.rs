@@ -14,6 +14,7 @@
 
 pub(super) mod document;
 mod lanes;
+pub(super) mod reservation;
 pub(super) mod session;
 mod silence;
 pub(super) mod takeover;

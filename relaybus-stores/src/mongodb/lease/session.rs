@@ -9,7 +9,7 @@ use mongodb::bson::{Bson, Document, doc};
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
-use relaybus::store::{AfterCrash, Lease, RateLimit, SessionRequest};
+use relaybus::store::{AfterCrash, DeliveryId, Lease, RateLimit, SessionRequest};
 
 use super::document::{epoch_of, pair};
 use super::silence::Heartbeat;
@@ -40,6 +40,9 @@ pub struct MongoSession {
     /// It takes over nobody before this, in steady time.
     pub(crate) patient_until: Option<Timestamp>,
     pub(crate) handlers: BTreeMap<HandlerId, Handler>,
+    /// The deliveries that an early takeover has reserved for it, each with its attempts until then. Empty while the
+    /// session believes that it has its document.
+    pub(crate) reserved: HashMap<DeliveryId, i64>,
     pub(crate) paused: Paused,
     /// The handlers whose deliveries without a key it claims through queues only.
     pub(crate) scheduled: Vec<HandlerId>,
@@ -127,6 +130,7 @@ impl MongoSession {
                 .iter()
                 .map(|id| (id.clone(), Handler::default()))
                 .collect(),
+            reserved: HashMap::new(),
             paused: Paused::default(),
             scheduled: request.scheduled.clone(),
             rate_limits: None,
@@ -221,18 +225,18 @@ impl MongoSession {
             .collect()
     }
 
+    /// The runs in flight. A delivery without a key is a run of its own.
+    pub(crate) fn runs(&self) -> impl Iterator<Item = &[Lease]> {
+        self.handlers.values().flat_map(|Handler { held, .. }| {
+            let runs = held.runs.values().map(|run| &run.leases[..]);
+            runs.chain(held.unkeyed.values().map(std::slice::from_ref))
+        })
+    }
+
     /// The field `f`: what is in hand, and the runs that are about to be.
     pub(crate) fn in_flight(&self, more: &[HeldRun]) -> Vec<Document> {
-        let held = || self.handlers.values().map(|handler| &handler.held);
-        let runs = held()
-            .flat_map(|held| held.runs.values())
-            .chain(more)
-            .map(|run| &run.leases[..]);
-        let unkeyed = held()
-            .flat_map(|held| held.unkeyed.values())
-            .map(std::slice::from_ref);
         let (mut groups, mut singles) = (Vec::new(), BTreeMap::<i64, Vec<Bson>>::new());
-        for run in runs.chain(unkeyed) {
+        for run in self.runs().chain(more.iter().map(|run| &run.leases[..])) {
             match run {
                 [lease] => singles
                     .entry(lease.token.claims)

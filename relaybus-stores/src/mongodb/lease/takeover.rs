@@ -4,8 +4,9 @@
 //! A session is taken over when its lease has ended, or earlier when it is silent: see `silence`.
 //!
 //! - *It renews meanwhile.* The document is deleted only with the expiry and the command number that were seen.
-//! - *A silent worker is alive, and still runs its handlers.* Deliveries of plain handlers become due when its lease
-//!   would have ended. Those of transactional handlers are due at once, because the old claim cannot commit.
+//! - *A silent worker is alive, and still runs its handlers.* Deliveries of plain handlers stay reserved for it until its
+//!   lease would have ended: see `reservation`. Those of transactional handlers are due at once, because the old claim
+//!   cannot commit.
 //! - *It has left a transaction open.* The takeover first kills its handlers' driver sessions.
 //! - *A handler's transaction completes one of its deliveries.* Both write that document, so only
 //!   one commits. A takeover that meets the other gives up, and a later sweep tries again.
@@ -254,16 +255,19 @@ fn freed(
         may_have_started,
     } = held;
     let mut fields = doc! { "c": row.claims.saturating_add(1) };
-    if let (true, Some(takeover), Some(handler)) = (may_have_started, takeover, &row.handler) {
-        let attempts = row.attempts.saturating_add(1);
-        fields.insert("a", i64::from(attempts));
-        let not_before: Option<Timestamp> = takeover
+    if let (Some(takeover), Some(handler)) = (takeover, &row.handler) {
+        let mut due_at: Option<Timestamp> = takeover
             .lease_ends
             .filter(|_| !session.transactional.contains(handler));
-        if let Some(due_at) = after_crash
-            .due_at(handler, attempts, takeover.at)
-            .max(not_before)
-        {
+        if due_at.is_some() {
+            fields.extend(doc! { "ro": &session.lease.owner, "ra": i64::from(row.attempts) });
+        }
+        if may_have_started {
+            let attempts: u32 = row.attempts.saturating_add(1);
+            fields.insert("a", i64::from(attempts));
+            due_at = due_at.max(after_crash.due_at(handler, attempts, takeover.at));
+        }
+        if let Some(due_at) = due_at {
             fields.extend(doc! { due_field(row.key.as_ref()): due_at.as_micros(), "y": true });
         }
     }

@@ -1,0 +1,150 @@
+//! Lets a worker finish its plain handlers after its session was taken over early.
+//!
+//! An early takeover ends every claim, but *reserves* the deliveries of plain handlers: it writes the session's name
+//! into them, and delays them until the lease would have ended. A worker that returns finds its reservations when a
+//! write misses or its document is gone. It then claims nothing more, and renews its lease by moving their due time.
+//! When it has none left, the session is lost and the dispatcher opens a new one.
+//!
+//! **A reserved delivery is not due, so nobody else can claim it. Every write under a reservation checks that on the
+//! server, and an attempt is counted before the delivery starts.** The interleavings:
+//!
+//! - *The worker is dead, or dies later.* The deliveries become due by themselves, with their attempts counted. No
+//!   second takeover is needed, so workers of release 0.3.0 treat them correctly too.
+//! - *A write arrives after the delivery became due.* Another worker may have claimed it, so the write does not match.
+//! - *A completion races with the takeover.* Either it comes first, or it misses and is repeated under the reservation.
+//! - *The worker completes the head of a run and starts the next.* The whole run is reserved, so the lane's new owner
+//!   cannot start that one too. The dispatch cycle that writes the completion counts the next attempt.
+//! - *An attempt fails or is released.* Its outcome replaces the attempt that was counted in advance.
+//! - *An extension misses or is acknowledged after the lease ended,* for example because an operator made the delivery
+//!   due. The session is lost, which cancels its handlers.
+//! - *A worker of release 0.3.0 took over.* It reserves nothing, so the session is lost at once.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
+use relaybus::clock::Timestamp;
+use relaybus::store::{DeliveryId, Lease, Settled, Turn, TurnRequest, Verdict};
+use relaybus::{Error, Result};
+
+use super::session::MongoSession;
+use crate::background::passed_since;
+use crate::mongodb::connection::commands::Commands;
+use crate::mongodb::documents::{Row, due_field, fence, id_of, number_at};
+use crate::mongodb::error::malformed;
+use crate::mongodb::inner::Inner;
+
+impl Inner {
+    /// Whether the session was taken over early and has reservations. It reads them unless it already knows.
+    pub(crate) async fn find_reservations(&self, session: &mut MongoSession) -> Result<bool> {
+        if session.reserved.is_empty() && session.heartbeat.is_some() {
+            let held = session.handlers.values().flat_map(|own| own.held.leases());
+            let ids: Vec<Bson> = held.map(id_of).collect();
+            let found: Vec<RawDocumentBuf> = self
+                .reservation_commands(session)
+                .by_ids(
+                    self.server.outbox.name(),
+                    ids,
+                    doc! { "h": 1, "ro": 1, "ra": 1 },
+                )
+                .await?;
+            let mut reserved: HashMap<DeliveryId, i64> = HashMap::new();
+            for document in found {
+                if document.get_str("ro").ok() == Some(&session.owner) {
+                    let row: Row = Row::read(&document).map_err(malformed)?;
+                    reserved.extend(row.delivery_id().zip(number_at(&document, "ra")));
+                }
+            }
+            session.reserved = reserved;
+        }
+        Ok(!session.reserved.is_empty())
+    }
+
+    /// Repeats, under their reservations, changes that have missed their claims. Returns how many matched.
+    pub(crate) async fn write_reserved(
+        &self,
+        session: &mut MongoSession,
+        changes: Vec<(&Lease, Document)>,
+    ) -> Result<usize> {
+        if !self.find_reservations(session).await? {
+            return Ok(0);
+        }
+        let changes = changes.into_iter().filter_map(|(lease, mut change)| {
+            let attempts: i64 = *session.reserved.get(&lease.delivery_id())?;
+            let counts = change.get_document_mut("$inc").ok();
+            let charge: Option<Bson> = counts.and_then(|counts| counts.remove("a"));
+            let attempts: i64 = attempts + charge.and_then(|one| one.as_i64()).unwrap_or(0);
+            change.get_document_mut("$set").ok()?.insert("a", attempts);
+            Some((reservation_fence(session, lease), change))
+        });
+        self.reservation_commands(session)
+            .update(changes.collect())
+            .await
+    }
+
+    /// The rest of a dispatch cycle for a session that has only reservations. It extends them, and counts an attempt
+    /// for the first delivery of each run.
+    pub(crate) async fn extend_reservations(
+        &self,
+        session: &mut MongoSession,
+        request: &TurnRequest<'_>,
+        began: Instant,
+        completed: Vec<Settled>,
+    ) -> Result<Turn> {
+        let ends: Timestamp = request.renew.unwrap_or(session.ends).max(session.ends);
+        let due: Timestamp = request
+            .now
+            .after(ends.since(request.steady))
+            .after(self.options.takeover_margin);
+        let mut changes: Vec<(Document, Document)> = Vec::new();
+        for run in session.runs() {
+            let reserved = run
+                .iter()
+                .filter_map(|lease| Some((lease, *session.reserved.get(&lease.delivery_id())?)));
+            changes.extend(reserved.enumerate().map(|(place, (lease, attempts))| {
+                let attempts: i64 = attempts + i64::from(place == 0);
+                let least = doc! { due_field(lease.key.as_ref()): due.as_micros(), "a": attempts };
+                (reservation_fence(session, lease), doc! { "$max": least })
+            }));
+        }
+        let asked: usize = changes.len();
+        let matched: usize = self.reservation_commands(session).update(changes).await?;
+        let is_late: bool = request.steady.after(passed_since(began)) >= session.ends;
+        // The last completions are still reported. The next cycle finds the session lost.
+        if matched < asked || is_late || (asked == 0 && completed.is_empty()) {
+            return Err(Error::SessionLost);
+        }
+        session.ends = ends;
+        let mut turn = Turn::new(completed, Vec::new(), false);
+        turn.full = true;
+        turn.found = vec![Vec::new(); request.searches.len()];
+        turn.look_again = (asked == 0).then_some(Duration::ZERO);
+        Ok(turn)
+    }
+
+    fn reservation_commands(&self, session: &MongoSession) -> Commands<'_> {
+        self.server
+            .to("finish deliveries after a takeover")
+            .within(session.limit())
+    }
+}
+
+/// Adds to a verdict's change what only a reserved delivery needs: a release undoes the takeover's delay.
+pub(crate) fn without_delay(mut change: Document, lease: &Lease, verdict: &Verdict) -> Document {
+    if matches!(verdict, Verdict::Release) {
+        let due = doc! { due_field(lease.key.as_ref()): lease.due_at.as_micros() };
+        change.insert("$set", due);
+    }
+    change
+}
+
+/// Matches the delivery while it is reserved for the session and not due.
+fn reservation_fence(session: &MongoSession, lease: &Lease) -> Document {
+    // Workers estimate the server's clock, so one of them may find the delivery due a little early.
+    let margin: i64 = Timestamp::EPOCH.after(session.lease / 20).as_micros();
+    let soon = doc! { "$add": [{ "$multiply": [{ "$toLong": "$$NOW" }, 1_000] }, margin] };
+    let due: String = format!("${}", due_field(lease.key.as_ref()));
+    let mut filter: Document = fence(vec![id_of(lease)], lease.token.claims + 1);
+    filter.extend(doc! { "ro": &session.owner, "$expr": { "$gt": [due, soon] } });
+    filter
+}
