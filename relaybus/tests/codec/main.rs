@@ -7,6 +7,7 @@
 
 mod cloud_events;
 mod damaged;
+mod fuzz_seeds;
 mod golden;
 mod json_envelope;
 mod plain_json;
