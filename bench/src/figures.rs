@@ -1,7 +1,5 @@
 //! A measured value with its name, its unit and the value of each round.
 
-use crate::effort::{Effort, median};
-
 /// The results of a benchmark group.
 pub(crate) type Outcome = Result<Vec<Figure>, relaybus::BoxError>;
 
@@ -44,26 +42,6 @@ impl Figure {
     /// A time in microseconds.
     pub(crate) fn micros(name: &str, value: f64) -> Self {
         Self::new(name, value, "us")
-    }
-
-    /// The median wall-clock time and the median CPU time of several rounds.
-    pub(crate) fn effort(name: &str, rounds: &[Effort]) -> [Self; 2] {
-        let middle: Effort = median(rounds);
-        let wall: Vec<f64> = rounds.iter().map(|round| round.wall).collect();
-        let cpu: Vec<f64> = rounds.iter().map(|round| round.cpu).collect();
-        [
-            Self::micros(name, middle.wall).with_samples(wall),
-            Self::micros(&format!("{name}, processor"), middle.cpu).with_samples(cpu),
-        ]
-    }
-
-    /// The time of `one` divided by the time of `other`, for wall-clock time and for CPU time.
-    pub(crate) fn ratios(name: &str, one: Effort, other: Effort) -> [Self; 2] {
-        let by = |a: f64, b: f64| if b > 0.0 { a / b } else { 0.0 };
-        [
-            Self::ratio(name, by(one.wall, other.wall)),
-            Self::ratio(&format!("{name}, processor"), by(one.cpu, other.cpu)),
-        ]
     }
 
     /// A ratio between two results of the same run.

@@ -6,22 +6,18 @@
     reason = "a benchmark measures with real clocks, prints its figures, and divides counts"
 )]
 
-#[cfg(any(feature = "mongodb", feature = "postgres"))]
-mod backlog;
-mod compile;
 mod effort;
-mod events;
 mod figures;
 mod headline;
 mod labels;
 mod memory;
 #[cfg(feature = "mongodb")]
 mod mongodb;
-mod pages;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod processes;
 mod results;
+mod runtime;
 mod scheduling;
 mod sqlite;
 
@@ -66,16 +62,6 @@ fn main() -> Result<(), BoxError> {
     run_embedded(smoke, &is_wanted)?;
     run_headline(smoke, &is_wanted)?;
     #[cfg(feature = "mongodb")]
-    for (group, sides) in mongodb::GROUPS.iter().filter(|(name, _)| is_wanted(name)) {
-        let measure = || mongodb::compare(sides, smoke);
-        run_group(group, mongodb::version()?, smoke, &measure)?;
-    }
-    #[cfg(feature = "mongodb")]
-    if is_wanted("mongodb-pages") && !(smoke && wanted.is_empty()) {
-        let measure = || mongodb::pages(smoke);
-        run_group("mongodb-pages", mongodb::version()?, smoke, &measure)?;
-    }
-    #[cfg(feature = "mongodb")]
     if is_wanted("mongodb-scheduling") {
         let measure = || mongodb::scheduling(smoke);
         run_group("mongodb-scheduling", mongodb::version()?, smoke, &measure)?;
@@ -93,7 +79,7 @@ fn main() -> Result<(), BoxError> {
 fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), BoxError> {
     let scale = |count: usize| if smoke { count / 100 } else { count };
     let rounds: usize = if smoke { 1 } else { 5 };
-    let groups: [(&str, &dyn Fn() -> Outcome); 11] = [
+    let groups: [(&str, &dyn Fn() -> Outcome); 5] = [
         ("memory-200", &|| {
             memory::deliveries(scale(1_000_000), None, 200, rounds)
         }),
@@ -103,33 +89,14 @@ fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), Box
         ("memory-keyed", &|| {
             memory::deliveries(scale(300_000), Some(1000), 200, rounds)
         }),
-        ("sqlite-publish", &|| sqlite::publish(scale(2_000))),
-        ("sqlite-dispatch", &|| sqlite::dispatch(scale(20_000))),
-        ("sqlite-backlog", &|| {
-            sqlite::backlog(scale(1_000_000).max(10_000))
-        }),
-        ("sqlite-pages", &|| pages::on_sqlite(smoke)),
         ("sqlite-scheduling", &|| sqlite::scheduling(smoke)),
         ("sqlite-processes", &|| {
             processes::fairness(Duration::from_millis(if smoke { 200 } else { 5_000 }))
-        }),
-        // A smoke run skips this group: it compiles relaybus and its dependencies, which takes minutes.
-        ("compile", &|| {
-            if smoke {
-                Ok(Vec::new())
-            } else {
-                compile::cost()
-            }
-        }),
-        ("sqlite-wake-up", &|| {
-            processes::wake_up(if smoke { 20 } else { 1_000 })
         }),
     ];
     for (group, measure) in groups.into_iter().filter(|(group, _)| is_wanted(group)) {
         let software: String = if group.starts_with("sqlite") {
             sqlite::version()?
-        } else if group == "compile" {
-            results::output("rustc", &["--version"]).unwrap_or_else(|| "rustc".to_owned())
         } else {
             "in-memory store".to_owned()
         };

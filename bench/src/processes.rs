@@ -1,24 +1,19 @@
-//! Several processes on one SQLite file: whether they get equal shares, and how soon another one
-//! handles an event.
+//! Benchmarks with several processes, and whether the writers of one SQLite file get equal shares.
 //!
 //! The processes are this program again, started with a hidden argument; each waits for a line on
 //! its standard input, and answers with one line of JSON.
 
-use std::collections::HashMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use relaybus::{
-    BoxError, DispatcherOptions, Envelope, Event, Handler, RelayBus, store::EventStore as _,
-};
+use relaybus::{BoxError, Event, RelayBus, store::EventStore as _};
 use relaybus_stores::SqliteStore;
 use serde::{Deserialize, Serialize};
 
-use crate::events::runtime;
 use crate::figures::{Figure, Outcome};
+use crate::runtime::runtime;
 
 /// The argument that makes this program one of the processes.
 pub(crate) const PROCESS: &str = "--process";
@@ -50,8 +45,6 @@ pub(crate) fn process(arguments: &[String]) -> Result<(), BoxError> {
         match role.as_str() {
             "publisher" => write(Path::new(path), time, Duration::ZERO).await,
             "holder" => write(Path::new(path), time, Duration::from_millis(1)).await,
-            "listener" => listen(Path::new(path)).await,
-            "reader" => read(),
             other => Err(format!("`{other}` is not a role").into()),
         }
     })
@@ -65,6 +58,7 @@ fn rendezvous() -> Result<(), BoxError> {
 }
 
 /// The same, while other tasks go on.
+#[cfg(feature = "postgres")]
 pub(crate) async fn rendezvous_async() -> Result<(), BoxError> {
     tokio::task::spawn_blocking(|| rendezvous().map_err(|error| error.to_string())).await??;
     Ok(())
@@ -117,47 +111,9 @@ async fn write(path: &Path, time: Duration, hold: Duration) -> Result<(), BoxErr
     Ok(())
 }
 
-/// Handles events until it gets a line, then answers when it handled which.
-async fn listen(path: &Path) -> Result<(), BoxError> {
-    let handled: Arc<Mutex<Vec<(u64, u64)>>> = Arc::default();
-    let notes = handled.clone();
-    let bus = RelayBus::builder(SqliteStore::open(path).await?)
-        .handler(Handler::new("listen", move |event: Envelope<Ping>, _| {
-            notes
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push((event.payload.number, now_micros()));
-            std::future::ready(())
-        }))
-        .build()?;
-    bus.start().await?;
-    rendezvous_async().await?;
-    bus.stop().await?;
-    println!(
-        "{}",
-        serde_json::to_string(&*handled.lock().unwrap_or_else(PoisonError::into_inner))?
-    );
-    Ok(())
-}
-
-/// Notes when each line of its standard input came, until one that is not a number.
-fn read() -> Result<(), BoxError> {
-    println!("ready");
-    let mut came = Vec::new();
-    for line in std::io::stdin().lock().lines() {
-        let Ok(number) = line?.parse::<u64>() else {
-            break;
-        };
-        came.push((number, now_micros()));
-    }
-    println!("{}", serde_json::to_string(&came)?);
-    Ok(())
-}
-
+#[cfg(feature = "postgres")]
 pub(crate) fn now_micros() -> u64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let since: Duration = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
@@ -214,15 +170,10 @@ impl Started {
         Ok(line)
     }
 
-    fn tell(&mut self, line: &str) -> Result<(), BoxError> {
-        let input = self.input.as_mut().ok_or("the process has no input")?;
-        input.write_all(format!("{line}\n").as_bytes())?;
-        Ok(())
-    }
-
-    /// Gives the word that it waits for.
+    /// Sends the line that the process waits for.
     pub(crate) fn go(&mut self) -> Result<(), BoxError> {
-        self.tell("go")
+        let input = self.input.as_mut().ok_or("the process has no input")?;
+        Ok(input.write_all(b"go\n")?)
     }
 
     pub(crate) fn answer<T: serde::de::DeserializeOwned>(mut self) -> Result<T, BoxError> {
@@ -285,103 +236,4 @@ pub(crate) fn fairness(time: Duration) -> Outcome {
         figures.push(Figure::new(&named("longest wait"), longest, "ms"));
     }
     Ok(figures)
-}
-
-/// From before a commit in this process to the handler in another one: for events that come
-/// alone, and for events so close that the dispatcher merges wake-ups (those within 5 ms of a
-/// claim wait for its end).
-pub(crate) fn wake_up(events: u64) -> Outcome {
-    let mut figures = wake_ups(events, Duration::from_millis(25), "25 to 50 ms apart")?;
-    figures.extend(wake_ups(
-        events,
-        Duration::from_millis(4),
-        "4 to 8 ms apart",
-    )?);
-    Ok(figures)
-}
-
-fn wake_ups(events: u64, apart: Duration, what: &str) -> Outcome {
-    let folder = tempfile::tempdir()?;
-    let path = folder.path().join("bench.db");
-    let runtime = runtime()?;
-    let bus = runtime.block_on(async {
-        let store = SqliteStore::open(&path).await?;
-        store.setup().await?;
-        RelayBus::builder(store)
-            .handler(Handler::new("listen", |_: Envelope<Ping>, _| {
-                std::future::ready(())
-            }))
-            .dispatcher(DispatcherOptions::default().enabled(false))
-            .build()
-    })?;
-    let mut listener = Started::new("listener", &path, Duration::ZERO)?;
-    let mut reader = Started::new("reader", &path, Duration::ZERO)?;
-    let pause = |number: u64| apart.mul_f64(0.5 + (number * 7_919 % 1_000) as f64 / 2e3);
-    let (committed, written) = runtime.block_on(async {
-        let (mut committed, mut written) = (HashMap::new(), HashMap::new());
-        for number in 0..events {
-            tokio::time::sleep(pause(number)).await;
-            let mut transaction = bus.begin().await?;
-            bus.publish(transaction.store_transaction(), Ping { number })
-                .await?;
-            committed.insert(number, now_micros());
-            transaction.commit().await?;
-            tokio::time::sleep(pause(number)).await;
-            written.insert(number, now_micros());
-            reader.tell(&number.to_string())?;
-        }
-        tokio::time::sleep(Duration::from_millis(1_500)).await;
-        bus.store().close().await?;
-        Ok::<_, BoxError>((committed, written))
-    })?;
-    listener.go()?;
-    reader.go()?;
-    let ours = waits(&committed, &listener.answer::<Vec<_>>()?)?;
-    let raw = waits(&written, &reader.answer::<Vec<_>>()?)?;
-    let figure = |name: &str, value: f64| {
-        Figure::new(&format!("sqlite: events {what}: {name}"), value, "ms")
-    };
-    Ok(vec![
-        figure(
-            "commit to handler in another process, half",
-            share(&ours, 0.5),
-        ),
-        figure(
-            "commit to handler in another process, 99 %",
-            share(&ours, 0.99),
-        ),
-        figure(
-            "a line through a pipe to another process, half",
-            share(&raw, 0.5),
-        ),
-        figure(
-            "a line through a pipe to another process, 99 %",
-            share(&raw, 0.99),
-        ),
-    ])
-}
-
-/// How long each took, in milliseconds, shortest first.
-fn waits(sent: &HashMap<u64, u64>, came: &[(u64, u64)]) -> Result<Vec<f64>, BoxError> {
-    if came.len() != sent.len() {
-        return Err(format!(
-            "the other process received only {} of {} events",
-            came.len(),
-            sent.len()
-        )
-        .into());
-    }
-    let wait = |(number, at): &(u64, u64)| Some(at.saturating_sub(*sent.get(number)?) as f64 / 1e3);
-    let mut waits: Vec<f64> = came.iter().filter_map(wait).collect();
-    waits.sort_by(f64::total_cmp);
-    Ok(waits)
-}
-
-/// The value below which a share of them lies.
-pub(crate) fn share(sorted: &[f64], share: f64) -> f64 {
-    let last = sorted.len().saturating_sub(1);
-    sorted
-        .get((last as f64 * share) as usize)
-        .copied()
-        .unwrap_or_default()
 }

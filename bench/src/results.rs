@@ -111,7 +111,7 @@ pub(crate) fn folder() -> PathBuf {
 }
 
 /// Runs a program in the repository's root and returns its output, or `None` if it fails.
-pub(crate) fn output(program: &str, arguments: &[&str]) -> Option<String> {
+fn output(program: &str, arguments: &[&str]) -> Option<String> {
     let output = Command::new(program)
         .args(arguments)
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))

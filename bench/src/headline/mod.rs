@@ -6,12 +6,12 @@
 
 pub(crate) mod bus;
 pub(crate) mod drain;
+#[cfg(any(feature = "mongodb", feature = "postgres"))]
+pub(crate) mod link;
 #[cfg(feature = "mongodb")]
 pub(crate) mod mongodb;
 #[path = "../../peers/order.rs"]
 pub(crate) mod order;
-#[cfg(any(feature = "mongodb", feature = "postgres"))]
-pub(crate) mod proxy;
 #[path = "../../peers/publishers.rs"]
 pub(crate) mod publishers;
 pub(crate) mod settings;

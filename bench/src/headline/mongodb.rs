@@ -15,12 +15,12 @@ use serde::{Deserialize, Serialize};
 use super::Scenario::{HotKey, Local, RoundTrips};
 use super::bus::{self, HandlerForm, OrderPlaced};
 use super::drain::{self, TotalsReader};
+use super::link::Link;
 use super::order::{Order, Total};
-use super::proxy::Link;
 use super::settings::Settings;
 use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, publishers};
-use crate::events::runtime;
 use crate::figures::Outcome;
+use crate::runtime::runtime;
 
 const URL_VARIABLE: &str = "RELAYBUS_BENCH_MONGODB_URL";
 const DATABASE: &str = "relaybus_bench_headline";

@@ -18,8 +18,8 @@ use super::drain::{self, TotalsReader};
 use super::order::{Order, Total, totals};
 use super::settings::Settings;
 use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, publishers};
-use crate::events::runtime;
 use crate::figures::Outcome;
+use crate::runtime::runtime;
 
 const TABLES: &str = "\
     CREATE TABLE orders (id INTEGER PRIMARY KEY, customer TEXT NOT NULL, amount INTEGER NOT NULL);

@@ -44,6 +44,15 @@ pub(crate) fn median(costs: &[Cost]) -> Cost {
     }
 }
 
+/// Converts the cost of one event to events per second.
+pub(crate) fn rate(cost: Cost) -> f64 {
+    if cost.wall > 0.0 {
+        1e6 / cost.wall
+    } else {
+        0.0
+    }
+}
+
 /// Measures from its making on.
 pub(crate) struct Meter {
     watch: Watch,

@@ -4,8 +4,7 @@ use relaybus::{BoxError, DispatcherOptions};
 
 use super::cost::{Cost, median};
 use super::drains::Drain;
-use super::publish::rate;
-use super::report::{Goal, Plot, Report};
+use super::report::{Goal, Report};
 use super::server::Server;
 
 const DATABASE: &str = "bench_keys";
@@ -81,23 +80,12 @@ pub(crate) async fn tune(
             costs.push(drain.measure(server, DATABASE).await?);
         }
     }
-    let mut bars = Vec::new();
     for (&(count, sessions), costs) in counts.iter().zip(&costs) {
-        let cost = median(costs);
         let name: String = format!("the whole bus with {count} slots, sessions({sessions})");
         report.throughput(&name, costs);
         report.cost(&format!("{name}: a delivery"), costs);
-        bars.push((
-            format!("relaybus, {count} slots, sessions({sessions})"),
-            rate(cost),
-        ));
     }
     server.drop(DATABASE).await?;
-    report.plots.push(Plot::new(
-        "slots",
-        "No-op deliveries a second by the whole bus",
-        bars,
-    ));
     Ok(report)
 }
 
@@ -108,7 +96,6 @@ pub(crate) async fn run(
     percent: usize,
 ) -> Result<Report, BoxError> {
     let mut report = Report::new("keys");
-    let mut bars = Vec::new();
     for pair in pairs((20_000 * percent / 100).max(200)) {
         let (mut keyed, mut unkeyed): (Vec<Cost>, Vec<Cost>) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
@@ -124,20 +111,7 @@ pub(crate) async fn run(
             keyed,
             Goal::AtLeast(pair.goal),
         );
-        bars.push((format!("relaybus {}", pair.name), rate(keyed)));
-        bars.push((
-            format!(
-                "unkeyed ({})",
-                pair.name.split(' ').take(3).collect::<Vec<_>>().join(" ")
-            ),
-            rate(unkeyed),
-        ));
     }
     server.drop(DATABASE).await?;
-    report.plots.push(Plot::new(
-        "keys",
-        "Deliveries a second by the whole bus, no-op handlers",
-        bars,
-    ));
     Ok(report)
 }

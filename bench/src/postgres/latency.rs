@@ -12,10 +12,10 @@ use relaybus_stores::PostgresStore;
 use serde::{Deserialize, Serialize};
 use tokio::time::MissedTickBehavior;
 
-use super::report::{Goal, Plot, Report};
+use super::report::{Goal, Report};
 use super::server::Server;
 use crate::figures::Figure;
-use crate::processes::{Started, now_micros, rendezvous_async, share};
+use crate::processes::{Started, now_micros, rendezvous_async};
 
 const DATABASE: &str = "bench_latency";
 /// Tasks that publish, and events of each a second.
@@ -39,7 +39,6 @@ pub(crate) async fn run(
     percent: usize,
 ) -> Result<Report, BoxError> {
     let mut report = Report::new("latency");
-    let mut bars = Vec::new();
     let seconds = u64::try_from(4 * percent / 100)?.max(1);
     for (durable, elsewhere, goals) in [
         (false, false, [Goal::AtMost(2.0), Goal::AtMost(10.0)]),
@@ -69,17 +68,19 @@ pub(crate) async fn run(
         let p99: Figure = Figure::new(&format!("{scenario}: 99 %"), tail, "ms");
         report.add(p50.with_samples(halves), goals[0]);
         report.add(p99.with_samples(tails), goals[1]);
-        bars.push((format!("relaybus, {name}: p50"), half));
-        bars.push((format!("relaybus, {name}: p99"), tail));
     }
     server.durable(false).await?;
     server.drop(DATABASE).await?;
-    report.plots.push(Plot::new(
-        "latency",
-        "Milliseconds from a commit to its handler, 1,000 events a second",
-        bars,
-    ));
     Ok(report)
+}
+
+/// Returns the value below which the given share of the sorted values lies.
+fn share(sorted: &[f64], share: f64) -> f64 {
+    let last: usize = sorted.len().saturating_sub(1);
+    sorted
+        .get((last as f64 * share) as usize)
+        .copied()
+        .unwrap_or_default()
 }
 
 async fn waits(server: &mut Server, seconds: u64, elsewhere: bool) -> Result<Vec<f64>, BoxError> {

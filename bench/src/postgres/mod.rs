@@ -1,18 +1,17 @@
-//! The PostgreSQL store beside raw statements and beside other queues, on one server,
+//! The PostgreSQL store beside hand-written SQL and beside other queues, on one server,
 //! interleaved in one run.
 
 #[cfg(any(feature = "kafka", feature = "rabbitmq"))]
 mod brokers;
-mod claims;
 mod cost;
-mod dispatch;
 mod drains;
+mod events;
 mod headline;
 mod keys;
 mod latency;
+mod pages;
 mod peers;
 mod plot;
-mod publish;
 mod report;
 mod scheduling;
 mod server;
@@ -22,20 +21,17 @@ mod workers;
 
 use relaybus::BoxError;
 
-use crate::events::runtime;
 use crate::headline::settings::Settings;
 use crate::results::Run;
+use crate::runtime::runtime;
 use report::Report;
 use server::Server;
 
 /// The groups, in the order in which they run.
 pub(crate) const GROUPS: &[&str] = &[
     "postgres-headline",
-    "postgres-publish",
-    "postgres-dispatch",
     "postgres-slots",
     "postgres-keys",
-    "postgres-claims",
     "postgres-latency",
     "postgres-workers",
     "postgres-scheduling",
@@ -50,10 +46,9 @@ pub(crate) const GROUPS: &[&str] = &[
 
 /// Those that take seconds even when they measure nothing: they wait for processes, or
 /// fill large tables.
-const SLOW: [&str; 6] = [
+const SLOW: [&str; 5] = [
     "postgres-headline",
     "postgres-pages",
-    "postgres-claims",
     "postgres-latency",
     "postgres-workers",
     "postgres-peers",
@@ -108,11 +103,8 @@ async fn group_of(
 ) -> Result<Report, BoxError> {
     let Extent { rounds, percent } = extent;
     match group {
-        "postgres-publish" => publish::run(server, rounds, percent).await,
-        "postgres-dispatch" => dispatch::run(server, rounds, percent).await,
         "postgres-slots" => keys::tune(server, rounds.min(3), percent).await,
         "postgres-keys" => keys::run(server, rounds.min(3), percent).await,
-        "postgres-claims" => claims::run(server, rounds.min(3), percent).await,
         "postgres-latency" => latency::run(server, rounds.min(3), percent).await,
         "postgres-workers" => workers::run(server, rounds.min(3), percent).await,
         "postgres-scheduling" => scheduling::run(server, percent < 100).await,

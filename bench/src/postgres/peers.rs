@@ -10,10 +10,9 @@ use std::process::Command;
 use relaybus::{BoxError, DispatcherOptions};
 use serde::Deserialize;
 
-use super::cost::{Cost, median};
+use super::cost::{Cost, median, rate};
 use super::drains::Drain;
 use super::keys::slots;
-use super::publish::rate;
 use super::report::{Goal, Plot, Report};
 use super::server::Server;
 use crate::processes::Started;
@@ -32,7 +31,6 @@ const SLOW: usize = 60;
 /// One comparison.
 struct Match {
     name: &'static str,
-    file: &'static str,
     works: bool,
     tuned: bool,
     durable: bool,
@@ -44,7 +42,6 @@ struct Match {
 const MATCHES: [Match; 6] = [
     Match {
         name: "drain, tuned",
-        file: "drain-tuned",
         works: false,
         tuned: true,
         durable: false,
@@ -54,7 +51,6 @@ const MATCHES: [Match; 6] = [
     },
     Match {
         name: "insert and work, tuned",
-        file: "work-tuned",
         works: true,
         tuned: true,
         durable: false,
@@ -64,7 +60,6 @@ const MATCHES: [Match; 6] = [
     },
     Match {
         name: "drain, defaults",
-        file: "drain-defaults",
         works: false,
         tuned: false,
         durable: false,
@@ -74,7 +69,6 @@ const MATCHES: [Match; 6] = [
     },
     Match {
         name: "insert and work, defaults",
-        file: "work-defaults",
         works: true,
         tuned: false,
         durable: false,
@@ -84,7 +78,6 @@ const MATCHES: [Match; 6] = [
     },
     Match {
         name: "drain, tuned, fsync and page images",
-        file: "drain-durable",
         works: false,
         tuned: true,
         durable: true,
@@ -94,7 +87,6 @@ const MATCHES: [Match; 6] = [
     },
     Match {
         name: "insert and work, tuned, fsync and page images",
-        file: "work-durable",
         works: true,
         tuned: true,
         durable: true,
@@ -239,11 +231,11 @@ async fn play(
             Goal::AtLeast(game.goal),
         );
     }
-    report.plots.push(Plot::new(
-        &format!("peers-{}", game.file),
-        &format!("Jobs a second: {}", game.name),
-        bars,
-    ));
+    // The benchmark page has a chart of this comparison only.
+    if game.durable && !game.works {
+        let title: String = format!("Jobs a second: {}", game.name);
+        report.plot = Some(Plot::new("peers-drain-durable", &title, bars));
+    }
     Ok(())
 }
 

@@ -1,12 +1,11 @@
-//! The results of a PostgreSQL group, with their targets and charts. They are printed, and saved as
+//! The results of a PostgreSQL group, with their targets and an optional chart. They are printed, and saved as
 //! JSON and SVG.
 
 use relaybus::BoxError;
 use serde::Serialize;
 
-use super::cost::{Cost, median};
+use super::cost::{Cost, median, rate};
 use super::plot;
-use super::publish::rate;
 use crate::figures::Figure;
 use crate::labels::label;
 use crate::results::{self, Run};
@@ -63,7 +62,7 @@ pub(crate) struct Report {
     group: &'static str,
     figures: Vec<Entry>,
     notes: Vec<String>,
-    pub(crate) plots: Vec<Plot>,
+    pub(crate) plot: Option<Plot>,
 }
 
 impl Report {
@@ -72,7 +71,7 @@ impl Report {
             group,
             figures: Vec::new(),
             notes: Vec::new(),
-            plots: Vec::new(),
+            plot: None,
         }
     }
 
@@ -151,7 +150,7 @@ impl Report {
         );
     }
 
-    /// Saves the results and the charts.
+    /// Saves the results and the chart.
     pub(crate) fn keep(&self, run: &Run) -> Result<(), BoxError> {
         let rounds: usize = self
             .figures
@@ -161,7 +160,7 @@ impl Report {
             .unwrap_or(1);
         let file: String = format!("postgres-{}", self.group);
         run.save(&file, rounds, &self.figures, &self.notes)?;
-        for plot in &self.plots {
+        if let Some(plot) = &self.plot {
             let file: String = format!("postgres-{}.svg", plot.file);
             plot::draw(&results::folder().join(file), plot)?;
         }

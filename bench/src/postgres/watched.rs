@@ -9,7 +9,7 @@ use super::report::{Goal, Report};
 use super::server::Server;
 use super::watching::{REFRESH, Watching};
 use crate::figures::Figure;
-use crate::pages;
+use crate::postgres::pages;
 
 const DATABASE: &str = "bench_watched";
 

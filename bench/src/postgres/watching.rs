@@ -9,7 +9,7 @@ use relaybus::bus::RelayBusBuilder;
 use relaybus_otel::Telemetry;
 use relaybus_stores::PostgresStore;
 
-use crate::pages;
+use crate::postgres::pages;
 
 /// How often a browser fetches its page.
 pub(super) const REFRESH: Duration = Duration::from_secs(5);

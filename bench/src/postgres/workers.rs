@@ -15,10 +15,9 @@ use sqlx::{ConnectOptions, Connection, Row};
 
 use super::cost::{Cost, median};
 use super::keys::slots;
-use super::publish::rate;
-use super::report::{Goal, Plot, Report};
+use super::report::{Goal, Report};
 use super::server::Server;
-use crate::events::event;
+use crate::postgres::events::event;
 use crate::processes::{Started, rendezvous_async};
 
 const DATABASE: &str = "bench_workers";
@@ -73,15 +72,6 @@ pub(crate) async fn run(
         "ratio",
         Goal::AtMost(1.05),
     );
-    let bars = vec![
-        ("relaybus, 1 process".to_owned(), rate(one)),
-        ("relaybus, 4 processes".to_owned(), rate(four)),
-    ];
-    report.plots.push(Plot::new(
-        "workers",
-        "Deliveries a second, processes with 100 slots each, two cores",
-        bars,
-    ));
     server.drop(DATABASE).await?;
     Ok(report)
 }

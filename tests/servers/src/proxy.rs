@@ -1,10 +1,16 @@
-//! A network that fails: a TCP proxy that cuts connections, or keeps their bytes back.
+//! A TCP proxy that cuts connections, holds back their bytes, adds latency and counts round trips.
+//!
+//! It uses threads, because Tokio's timer has a resolution of 1 ms and would double a short latency.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::io::{Read, Result, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
+use std::time::{Duration, Instant};
 
 /// A proxy on a port of this machine. It has threads of its own, and ends with the value.
 #[derive(Debug)]
@@ -27,14 +33,38 @@ enum Mode {
 struct State {
     mode: Mode,
     accepted: usize,
-    /// The client's and the server's side of each connection.
-    open: HashMap<usize, Arc<[TcpStream; 2]>>,
+    open: HashMap<usize, Arc<Connection>>,
 }
 
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
     changed: Condvar,
+    latency: Duration,
+    postgres: Option<LosesResponse>,
+    round_trips: AtomicUsize,
+    postgres_queries: AtomicUsize,
+}
+
+type MessageFilter = dyn Fn(&[u8]) -> bool + Send + Sync;
+
+/// Decides from the body of a PostgreSQL message whether the response to it is lost.
+struct LosesResponse(Box<MessageFilter>);
+
+impl fmt::Debug for LosesResponse {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("LosesResponse")
+    }
+}
+
+#[derive(Debug)]
+struct Connection {
+    id: usize,
+    client: TcpStream,
+    server: TcpStream,
+    /// Whether the client has sent the latest bytes.
+    awaits_response: AtomicBool,
+    loses_response: AtomicBool,
 }
 
 impl Proxy {
@@ -43,10 +73,49 @@ impl Proxy {
     /// # Errors
     /// When there is no port.
     pub fn start(server: &str) -> Result<Self> {
+        Self::listen(server, Shared::default())
+    }
+
+    /// Starts a proxy that delays each request by `latency`. The delays of pipelined requests overlap.
+    ///
+    /// # Errors
+    /// When there is no port.
+    pub fn with_latency(server: &str, latency: Duration) -> Result<Self> {
+        Self::listen(
+            server,
+            Shared {
+                latency,
+                ..Shared::default()
+            },
+        )
+    }
+
+    /// Starts a proxy that parses the requests of PostgreSQL clients, which must not use TLS.
+    ///
+    /// `loses_response` receives the body of each message. If it returns `true`, the server still gets the
+    /// message, but the proxy closes the connection instead of forwarding the response.
+    ///
+    /// # Errors
+    /// When there is no port.
+    pub fn for_postgres(
+        server: &str,
+        loses_response: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
+    ) -> Result<Self> {
+        let postgres: Option<LosesResponse> = Some(LosesResponse(Box::new(loses_response)));
+        Self::listen(
+            server,
+            Shared {
+                postgres,
+                ..Shared::default()
+            },
+        )
+    }
+
+    fn listen(server: &str, shared: Shared) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let proxy = Self {
             port: listener.local_addr()?.port(),
-            shared: Arc::default(),
+            shared: Arc::new(shared),
         };
         let (shared, server) = (Arc::clone(&proxy.shared), server.to_owned());
         thread::spawn(move || {
@@ -69,6 +138,17 @@ impl Proxy {
     /// How many connections clients have made, refused ones included.
     pub fn accepted(&self) -> usize {
         self.shared.state().accepted
+    }
+
+    /// Returns the number of round trips since the previous call. A round trip begins when a client sends after
+    /// the server did, so pipelined requests count once.
+    pub fn take_round_trips(&self) -> usize {
+        self.shared.round_trips.swap(0, SeqCst)
+    }
+
+    /// The number of `Sync` and `Query` messages, including pipelined ones. Only [`Self::for_postgres`] counts them.
+    pub fn postgres_queries(&self) -> usize {
+        self.shared.postgres_queries.load(SeqCst)
     }
 
     /// Closes the connections that there are. What was kept back is lost.
@@ -126,24 +206,86 @@ impl Shared {
         if matches!(state.mode, Mode::Refusing | Mode::Ended) {
             return Ok(());
         }
-        let (id, sides) = (
-            state.accepted,
-            Arc::new([client, TcpStream::connect(server)?]),
-        );
-        sides.iter().try_for_each(|side| side.set_nodelay(true))?;
-        for answers in [false, true] {
-            let (shared, sides) = (Arc::clone(self), Arc::clone(&sides));
-            thread::spawn(move || shared.pass(id, &sides, answers));
+        let connection: Arc<Connection> = Arc::new(Connection {
+            id: state.accepted,
+            client,
+            server: TcpStream::connect(server)?,
+            awaits_response: AtomicBool::new(false),
+            loses_response: AtomicBool::new(false),
+        });
+        connection.client.set_nodelay(true)?;
+        connection.server.set_nodelay(true)?;
+        for forward in [Self::forward_requests, Self::forward_responses] {
+            let (shared, connection) = (Arc::clone(self), Arc::clone(&connection));
+            thread::spawn(move || {
+                forward(&shared, &connection);
+                shared.close(|id| id == connection.id);
+            });
         }
-        state.open.insert(id, sides);
+        state.open.insert(connection.id, connection);
         Ok(())
     }
 
-    fn pass(&self, id: usize, [client, server]: &[TcpStream; 2], answers: bool) {
-        let (mut from, mut to) = if answers {
-            (server, client)
+    fn forward_requests(&self, connection: &Connection) {
+        let mut server: &TcpStream = &connection.server;
+        if self.latency.is_zero() {
+            return self.read_requests(connection, |bytes| server.write_all(bytes).is_ok());
+        }
+        // A second thread waits out the latency, so that this one can read the next request meanwhile.
+        thread::scope(|scope| {
+            let (queue, requests): (Sender<(Instant, Vec<u8>)>, _) = mpsc::channel();
+            scope.spawn(move || {
+                requests.iter().try_for_each(|(due, bytes)| {
+                    // sleep: this is the added latency.
+                    thread::sleep(due.saturating_duration_since(Instant::now()));
+                    server.write_all(&bytes)
+                })
+            });
+            self.read_requests(connection, |bytes| {
+                queue
+                    .send((Instant::now() + self.latency, bytes.to_vec()))
+                    .is_ok()
+            });
+        });
+    }
+
+    fn read_requests(&self, connection: &Connection, mut send: impl FnMut(&[u8]) -> bool) {
+        // The startup message has no type byte, so it gets a placeholder.
+        let mut unparsed: Vec<u8> = vec![0];
+        self.read(connection, false, |bytes| {
+            if !connection.awaits_response.swap(true, SeqCst) {
+                self.round_trips.fetch_add(1, SeqCst);
+            }
+            if let Some(LosesResponse(loses_response)) = &self.postgres {
+                unparsed.extend_from_slice(bytes);
+                while let Some((kind, body)) = postgres_message(&unparsed) {
+                    if matches!(kind, b'S' | b'Q') {
+                        self.postgres_queries.fetch_add(1, SeqCst);
+                    }
+                    connection
+                        .loses_response
+                        .fetch_or(loses_response(body), SeqCst);
+                    unparsed.drain(..5 + body.len());
+                }
+            }
+            send(bytes)
+        });
+    }
+
+    fn forward_responses(&self, connection: &Connection) {
+        let mut client: &TcpStream = &connection.client;
+        self.read(connection, true, |bytes| {
+            connection.awaits_response.store(false, SeqCst);
+            !connection.loses_response.load(SeqCst) && client.write_all(bytes).is_ok()
+        });
+    }
+
+    /// Passes the bytes from one side to `send`, until that side ends or `send` returns `false`.
+    fn read(&self, connection: &Connection, answers: bool, mut send: impl FnMut(&[u8]) -> bool) {
+        let mut from: &TcpStream = if answers {
+            &connection.server
         } else {
-            (client, server)
+            &connection.client
         };
         let mut buffer = vec![0; 65_536];
         loop {
@@ -152,17 +294,17 @@ impl Shared {
             drop(self.changed.wait_while(self.state(), |state| {
                 let passes =
                     state.mode == Mode::Passing || (state.mode == Mode::AnswersStalled && !answers);
-                !passes && state.open.contains_key(&id)
+                !passes && state.open.contains_key(&connection.id)
             }));
-            if count == 0 || to.write_all(&buffer[..count]).is_err() {
-                return self.close(|other| other == id);
+            if count == 0 || !send(&buffer[..count]) {
+                return;
             }
         }
     }
 
     fn close(&self, which: impl Fn(usize) -> bool) {
-        for (_, sides) in self.state().open.extract_if(|id, _| which(*id)) {
-            for side in sides.iter() {
+        for (_, connection) in self.state().open.extract_if(|id, _| which(*id)) {
+            for side in [&connection.client, &connection.server] {
                 // It fails for a side that is closed already.
                 let _ = side.shutdown(Shutdown::Both);
             }
@@ -171,9 +313,16 @@ impl Shared {
     }
 }
 
+/// Returns the type and body of the first message in `bytes`, if that message is complete.
+fn postgres_message(bytes: &[u8]) -> Option<(u8, &[u8])> {
+    let (&kind, rest): (&u8, &[u8]) = bytes.split_first()?;
+    let length: u32 = u32::from_be_bytes(*rest.first_chunk()?);
+    Some((kind, rest.get(4..length as usize)?))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Proxy, Read, TcpListener, TcpStream, Write};
+    use super::{Duration, Instant, Proxy, Read, TcpListener, TcpStream, Write};
 
     fn next(mut stream: &TcpStream) -> Option<u8> {
         let mut byte = [0];
@@ -198,5 +347,26 @@ mod tests {
         proxy.refuse();
         assert_eq!([next(&client), next(&server), next(&connect())], [None; 3]);
         assert_eq!(proxy.accepted(), 2);
+    }
+
+    #[test]
+    fn pipelined_requests_are_delayed_and_count_as_one_round_trip() {
+        let latency: Duration = Duration::from_millis(20);
+        let listener: TcpListener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address: String = listener.local_addr().unwrap().to_string();
+        let proxy: Proxy = Proxy::with_latency(&address, latency).unwrap();
+        let mut client: TcpStream = TcpStream::connect(("127.0.0.1", proxy.port())).unwrap();
+        let mut server: TcpStream = listener.accept().unwrap().0;
+        for _ in 0..2 {
+            let started: Instant = Instant::now();
+            for byte in [1, 2] {
+                client.write_all(&[byte]).unwrap();
+                assert_eq!(next(&server), Some(byte));
+            }
+            assert!(started.elapsed() >= 2 * latency);
+            server.write_all(&[3]).unwrap();
+            assert_eq!(next(&client), Some(3));
+            assert_eq!(proxy.take_round_trips(), 1);
+        }
     }
 }

@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 
 use super::report::{Goal, Report};
 use super::server::Server;
-use crate::events::{HANDLER, event};
 use crate::figures::Figure;
+use crate::postgres::events::{HANDLER, event};
 use counted::{Counted, NAME};
 
 const DATABASE: &str = "bench_broker";

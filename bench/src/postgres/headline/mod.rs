@@ -20,7 +20,7 @@ use super::server::Server;
 use crate::figures::{Figure, Outcome};
 use crate::headline::Scenario::{HotKey, Latency, Local, RoundTrips};
 use crate::headline::bus::HandlerForm;
-use crate::headline::proxy::Link;
+use crate::headline::link::Link;
 use crate::headline::settings::Settings;
 use crate::headline::{Cell, Contender, Measurement, Scenario, compare, median, order};
 use hand_written::Strategy;

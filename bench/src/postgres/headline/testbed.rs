@@ -6,8 +6,8 @@ use relaybus::BoxError;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection};
 
 use crate::headline::drain::{self, TotalsReader};
+use crate::headline::link::Link;
 use crate::headline::order::Total;
-use crate::headline::proxy::Link;
 use crate::headline::{Cell, Measurement, Phase};
 
 pub(super) const DATABASE: &str = "bench_headline";

@@ -9,13 +9,11 @@ use relaybus::store::EventStore as _;
 use relaybus_client_tests::Client;
 use relaybus_client_tests::handlers::{Act, EFFECTS, Script, Task};
 use relaybus_servers::pgbouncer::Pooler;
-use relaybus_servers::{Folder, postgres, variable};
+use relaybus_servers::{Folder, Proxy, postgres, variable};
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::WakeUpMode;
 use sqlx_0_9::postgres::PgConnectOptions;
 use sqlx_0_9::{AssertSqlSafe, Connection, PgConnection};
-
-use crate::proxy::Proxy;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Records the transaction of each completion.
@@ -58,6 +56,15 @@ async fn on_server(sql: String) {
         .unwrap();
 }
 
+/// Starts a proxy that loses the response to a commit when a handler asks for that.
+fn start_proxy(server: &str, script: Arc<Script>) -> Proxy {
+    let loses_response = move |message: &[u8]| -> bool {
+        String::from_utf8_lossy(message).contains("COMMIT AND CHAIN")
+            && script.loses_commit_response.swap(false, SeqCst)
+    };
+    Proxy::for_postgres(server, loses_response).unwrap()
+}
+
 pub(crate) fn task(number: i64, act: Act) -> Task {
     Task { number, act }
 }
@@ -92,8 +99,8 @@ impl<C: Client> Lab<C> {
             address = format!("127.0.0.1:{}", pooler.port());
             (pooler, folder)
         });
-        let proxy: Arc<Proxy> = Proxy::start(address, Arc::clone(&script)).await;
-        let proxied: String = url_at(&proxy.address);
+        let proxy: Arc<Proxy> = Arc::new(start_proxy(&address, Arc::clone(&script)));
+        let proxied: String = url_at(&format!("127.0.0.1:{}", proxy.port()));
         let mut store = PostgresStore::builder(&proxied).prepared_statements(!is_pooled);
         if route != Route::Direct {
             store = store.wake_up(WakeUpMode::Poll);

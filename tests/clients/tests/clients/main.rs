@@ -13,7 +13,6 @@ mod crash;
 mod handlers;
 mod lab;
 mod misuse;
-mod proxy;
 mod publishing;
 
 macro_rules! contract {
@@ -45,7 +44,6 @@ macro_rules! contract {
                 atomicity::cancelled_nested_transactions(&lab).await;
                 lab.bus.start().await.unwrap();
                 atomicity::cancelled_in_a_batch(&lab).await;
-                atomicity::rolled_back_in_a_shared_transaction(&lab).await;
                 atomicity::shutdown_during_a_lock_wait(lab).await;
             }
 
@@ -84,5 +82,6 @@ async fn all_cases<C: relaybus_client_tests::Client>(lab: lab::Lab<C>) {
     lab.bus.start().await.unwrap();
     handlers::single_events(&lab).await;
     handlers::backlogs(&lab).await;
+    atomicity::rolled_back_in_a_shared_transaction(&lab).await;
     lab.close().await;
 }

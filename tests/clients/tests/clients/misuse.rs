@@ -7,13 +7,13 @@ use relaybus::{RelayBus, consumer, handlers};
 use relaybus_client_tests::Client;
 use relaybus_client_tests::clients::{Deadpool, DieselAsync, SeaOrm, Sqlx08};
 use relaybus_client_tests::handlers::{Note, Script};
+use relaybus_servers::Proxy;
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::clients::{BlockingPublish, ClientResult};
 use relaybus_stores::postgres::{PgAnswer, PgClient, PgColumn, PgHandle, PgValue, PostgreSql};
 use sea_orm::{DatabaseConnection, DatabaseTransaction};
 
 use crate::lab::{Lab, Route, server_url};
-use crate::proxy::hanging_up;
 use crate::publishing::class;
 
 /// An adapter as written for 0.2.0, which implements only `query`.
@@ -121,9 +121,11 @@ async fn begin_with_async_pools(url: &str) -> [String; 4] {
 
 #[tokio::test]
 async fn a_pool_without_a_server_gives_a_retryable_error() {
+    let proxy: Proxy = Proxy::start("127.0.0.1:0").unwrap();
+    proxy.refuse();
     let url: String = format!(
-        "postgres://postgres@{}/postgres?sslmode=disable",
-        hanging_up().await
+        "postgres://postgres@127.0.0.1:{}/postgres?sslmode=disable",
+        proxy.port()
     );
     for observed in begin_with_async_pools(&url).await {
         assert_eq!(observed, "store error, retryable=true");

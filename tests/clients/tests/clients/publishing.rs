@@ -8,11 +8,11 @@ use relaybus::store::IsolationLevel;
 use relaybus::{Error, EventBatch, RelayBus};
 use relaybus_client_tests::handlers::{Act, Note, Script, Single, effect, raise};
 use relaybus_client_tests::{Client, End, Fallible, Work};
+use relaybus_servers::Proxy;
 use relaybus_stores::PostgresStore;
 use sqlx_0_9::AssertSqlSafe;
 
 use crate::lab::{Lab, OPEN_TRANSACTIONS, task};
-use crate::proxy::Proxy;
 
 /// Text with every character that an array literal must escape.
 const AWKWARD: &str = "a\"b\\c,{NULL}' \n é🙂";
@@ -279,18 +279,20 @@ pub(crate) async fn round_trips<C: Client>(lab: Lab<C>) {
     let counted: Work<'_> = work!(lab, |bus, tx| {
         // The first publish prepares the statement.
         bus.publish(tx, single("k")).await?;
-        let before: usize = proxy.round_trips.load(SeqCst);
-        for _ in 0..20 {
-            bus.publish(tx, single("k")).await?;
+        // The proxy also counts background queries on other connections, such as a pool's health check.
+        let mut fewest: usize = usize::MAX;
+        for _ in 0..3 {
+            let before: usize = proxy.postgres_queries();
+            for _ in 0..20 {
+                bus.publish(tx, single("k")).await?;
+            }
+            fewest = fewest.min(proxy.postgres_queries() - before);
         }
-        format!(
-            "{} round trips",
-            proxy.round_trips.load(SeqCst) - before - 20 * sent_ahead
-        )
+        format!("{} round trips", fewest - 20 * sent_ahead)
     });
     assert_eq!(
         lab.observe("SELECT 1", counted, End::Commit).await,
-        "20 round trips; rows=0 events=21"
+        "20 round trips; rows=0 events=61"
     );
     lab.close().await;
 }

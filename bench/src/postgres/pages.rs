@@ -16,8 +16,8 @@ use relaybus::{BoxError, Error, observe::ErrorInfo};
 use relaybus_web::{Access, Dashboard};
 use tower::ServiceExt;
 
-use crate::events::{event, id, runtime};
 use crate::figures::{Figure, Outcome};
+use crate::postgres::events::{event, id};
 
 const HANDLERS: [&str; 4] = [
     "billing.invoice",
@@ -27,15 +27,6 @@ const HANDLERS: [&str; 4] = [
 ];
 const TOKEN: &str = "the-token-of-this-benchmark-and-of-nobody-else";
 const ROUNDS: usize = 5;
-
-pub(crate) fn on_sqlite(smoke: bool) -> Outcome {
-    let folder = tempfile::tempdir()?;
-    runtime()?.block_on(async {
-        let store = relaybus_stores::SqliteStore::open(folder.path().join("pages.db")).await?;
-        fill(&store, smoke).await?;
-        measure(store).await
-    })
-}
 
 /// Events for four handlers; a quarter has one key, another quarter 10,000. One delivery of fifty is dead.
 pub(crate) async fn fill<S: EventStore + Clone>(store: &S, smoke: bool) -> Result<(), BoxError> {

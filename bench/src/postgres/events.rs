@@ -10,17 +10,11 @@ use relaybus::{
     registry::HandlerId,
 };
 
+#[cfg(any(feature = "kafka", feature = "rabbitmq"))]
 pub(crate) const HANDLER: &str = "send-confirmation";
-pub(crate) const PAYLOAD: &str = r#"{"orderId":"o-1234567","customer":"c-987654","total":12999,"currency":"EUR","lines":[{"sku":"A-1","quantity":2},{"sku":"B-22","quantity":1}],"note":"leave it"}"#;
-pub(crate) const HEADERS: &str =
+const PAYLOAD: &str = r#"{"orderId":"o-1234567","customer":"c-987654","total":12999,"currency":"EUR","lines":[{"sku":"A-1","quantity":2},{"sku":"B-22","quantity":1}],"note":"leave it"}"#;
+const HEADERS: &str =
     r#"{"traceparent":"00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01","tenant":"acme"}"#;
-
-pub(crate) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-}
 
 /// Ids as the bus makes them: rising with time.
 pub(crate) fn id(number: usize) -> String {
