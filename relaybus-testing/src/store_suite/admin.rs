@@ -120,6 +120,23 @@ pub async fn events_are_listed_whoever_handles_them<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
+/// Checks that the oldest due time includes a due delivery that waits behind another one with the same key.
+pub async fn the_oldest_due_time_includes_blocked_deliveries<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    rig.append(
+        [
+            event("e1").key("k").due(at(9)),
+            event("e2").key("k").due(at(3)),
+        ],
+        at(0),
+    )
+    .await;
+    for now in [at(3), at(20)] {
+        assert_eq!(rig.statistics(now).await.oldest_due_at, Some(at(3)));
+    }
+    rig.close().await;
+}
+
 /// Checks that `backlog` lists every handler that has unfinished deliveries, even if no running process has registered
 /// that handler.
 pub async fn the_backlog_names_every_handler<F: StoreFactory>(f: &F) {

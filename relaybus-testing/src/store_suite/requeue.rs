@@ -1,7 +1,7 @@
 //! Contract tests for requeueing: dead letters become pending again, and other deliveries are not changed.
 
 use relaybus::event::EventId;
-use relaybus::store::{DeliveryId, DeliveryStatus, EventStore, Requeued, Settled};
+use relaybus::store::{Claimed, DeliveryId, DeliveryStatus, EventStore, Requeued, Settled};
 
 use super::StoreFactory;
 use super::kit::{Rig, again, at, buried, event, handler, ids};
@@ -97,6 +97,22 @@ pub async fn a_requeued_delivery_starts_over<F: StoreFactory>(f: &F) {
     assert!(fresh.lease.token.claims > dead.lease.token.claims);
     assert_eq!(worker.complete(&dead, at(51)).await, Settled::Lost);
     assert_eq!(worker.complete(&fresh, at(51)).await, Settled::Applied);
+    rig.close().await;
+}
+
+/// Checks that a dead letter that is listed twice in one call is requeued once.
+pub async fn a_repeated_id_is_requeued_once<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    rig.append([event("e1")], at(0)).await;
+    let mut worker = rig.worker(&["h"], at(1)).await;
+    let dead: Claimed = worker.claim_event("e1", at(1)).await;
+    worker.settle(&dead.lease, buried(), at(2)).await;
+    let twice: [DeliveryId; 2] = [delivery("h", "e1"), delivery("h", "e1")];
+    assert_eq!(
+        rig.store().requeue(&twice, at(3)).await.unwrap(),
+        [Requeued::Requeued, Requeued::NotDead]
+    );
+    assert_eq!(ids(&worker.drain(at(4)).await), ["e1"]);
     rig.close().await;
 }
 

@@ -3,7 +3,9 @@
 //! when one delivery fails.
 
 use relaybus::store::EventStore;
-use relaybus::store::{Completed, LeaseState, Requeued, RunPart, Settled, Settlement, Verdict};
+use relaybus::store::{
+    Claimed, Completed, LeaseState, Requeued, RunPart, Settled, Settlement, Verdict,
+};
 
 use super::StoreFactory;
 use super::kit::{Draft, LOOKS, Rig, after_the_lease, again, at, buried, event, ids, sorted_ids};
@@ -401,6 +403,24 @@ pub async fn events_stored_during_a_run_come_after_it<F: StoreFactory>(f: &F) {
     worker.expect_nothing(at(2)).await;
     assert_eq!(worker.complete(&run[1], at(3)).await, Settled::Applied);
     worker.claim_run(5, &["e3", "e4"], at(4)).await;
+    rig.close().await;
+}
+
+/// Checks that a run ends before a delivery that has been claimed before, so that this delivery runs alone.
+pub async fn a_run_ends_before_a_redelivery<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    rig.append([event("e1").key("k").to(&["other"])], at(0))
+        .await;
+    rig.append(of_key(&["e2", "e3"]), at(0)).await;
+    let mut worker = rig.worker(&["h"], at(1)).await;
+    let first: Claimed = worker.claim_event("e2", at(1)).await;
+    worker.settle(&first.lease, Verdict::Release, at(2)).await;
+    // This puts a new delivery ahead of the released one.
+    rig.append(of_key(&["e1"]), at(3)).await;
+    for id in ["e1", "e2", "e3"] {
+        let run: Vec<Claimed> = worker.claim_run(10, &[id], at(4)).await;
+        assert_eq!(worker.complete(&run[0], at(4)).await, Settled::Applied);
+    }
     rig.close().await;
 }
 

@@ -174,6 +174,7 @@ macro_rules! store_cases {
                 a_takeover_charges_only_the_head_of_a_run
                 a_redelivered_head_runs_alone
                 a_run_may_end_early
+                a_run_ends_before_a_redelivery
                 events_stored_during_a_run_come_after_it
                 a_requeue_waits_for_a_run
             }
@@ -201,6 +202,7 @@ macro_rules! store_cases {
             admin {
                 statistics_count_by_status
                 statistics_tell_how_long_work_waits
+                the_oldest_due_time_includes_blocked_deliveries
                 the_backlog_names_every_handler
                 events_are_listed_whoever_handles_them
                 lists_are_filtered
@@ -220,6 +222,7 @@ macro_rules! store_cases {
             requeue {
                 only_dead_deliveries_are_requeued
                 a_requeued_delivery_starts_over
+                a_repeated_id_is_requeued_once
                 requeueing_twice_changes_nothing
             }
             time {

@@ -1,11 +1,8 @@
 //! Tests of what the contract suite cannot see: the indexes, the commit, and random histories
 //! against a checker.
 
-mod admin;
 mod clock;
 mod commit;
-mod lease;
-mod order;
 mod random;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -21,10 +18,7 @@ use super::*;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::{
-    ClaimRequest, Claimed, DeliveryId, HandlerBacklog, HandlerSlots, NewEvent, Requeued, Run,
-    RunPart,
-};
+use crate::store::{ClaimRequest, Claimed, HandlerSlots, NewEvent, Requeued, Run, RunPart};
 
 /// The answer of a store call: none of them ever waits.
 fn done<T>(call: impl Future<Output = T>) -> T {
