@@ -9,7 +9,7 @@
 //! | A call for several events failed, or the commit did | Runs the first half |
 //! | The transaction conflicted with another | Runs the first half, one batch at a time: see [`Batching`] |
 //! | A call for several events was postponed, or rate limited for all of their tenants | Applies that to all of them, because smaller calls would not help |
-//! | The commit found that a shared transaction had already ended | Runs one event per transaction from now on: see [`Batching`] |
+//! | A shared transaction ended early | Runs one event per transaction for a while: see [`Batching`] |
 
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
@@ -84,7 +84,7 @@ impl Batch<'_> {
         let (deliveries, parts): (Vec<Claimed>, Vec<RunPart>) = (members.iter())
             .map_while(|(claimed, part)| Some((self.runnable(claimed)?, *part)))
             .unzip();
-        if deliveries.len() < 2 || !self.batching.may_share() {
+        if deliveries.len() < 2 || !self.batching.may_share(self.engine.clock.monotonic()) {
             return Tried::Shorten(1);
         }
         let _serial = tokio::select! {
@@ -150,19 +150,19 @@ impl Batch<'_> {
             // The size of the batch may be what made the commit fail.
             Ending::Impossible(_) if progress.is_committing => Effect::RetriesWith(half),
             Ending::Stopped | Ending::Impossible(_) => Effect::Ends(1),
-            Ending::Failed(_) if progress.is_in_last => Effect::RetriesWith(given - 1),
             Ending::Failed(Error::TransactionEnded { .. })
                 if !self.batching.is_one_call
                     && !self.engine.store.capabilities().rejects_stray_writes =>
             {
-                self.batching.stop_sharing();
+                self.batching.stop_sharing(self.engine.clock.monotonic());
                 tracing::warn!(
                     handler = %self.spec.id,
-                    "the handler ended a transaction that several events shared, so some of their writes may be applied twice; \
-                     each event gets its own transaction until the process restarts: remove `COMMIT` and `ROLLBACK` from the handler"
+                    "a transaction that several events shared has ended early, so each event gets its own transaction for the next ten minutes; \
+                     if the handler ran `COMMIT` or `ROLLBACK`, writes of the other events may be applied twice"
                 );
                 Effect::RetriesWith(1)
             }
+            Ending::Failed(_) if progress.is_in_last => Effect::RetriesWith(given - 1),
             Ending::Failed(error) if delays_all(error, deliveries) => Effect::Ends(given),
             Ending::Failed(_) | Ending::Broken(_) | Ending::LeaseLost => Effect::RetriesWith(half),
         }

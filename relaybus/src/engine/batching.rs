@@ -3,14 +3,15 @@
 //! Transactions that each write many rows can lock them in different orders. The database takes about a second to
 //! detect each such deadlock. So after a conflict, the handler's batches run one at a time in this bus for [`SERIAL_PERIOD`].
 //!
-//! If only the commit reveals that a handler ended a shared transaction, the later events have run outside it. Trying
-//! smaller batches would repeat their writes each time, so the handler's events stop sharing transactions.
+//! A handler that ends a shared transaction may have committed the writes of other events. Trying smaller batches would
+//! repeat those writes each time, so the handler's events share no transaction for [`UNSHARED_PERIOD`].
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const SERIAL_PERIOD: Duration = Duration::from_secs(60);
+const UNSHARED_PERIOD: Duration = Duration::from_secs(600);
 
 /// How a handler with `batch` runs.
 #[derive(Debug)]
@@ -22,7 +23,8 @@ pub(crate) struct Batching {
     /// The monotonic time until which batches run one at a time.
     serial_until: Mutex<Duration>,
     serial: tokio::sync::Mutex<()>,
-    may_share: AtomicBool,
+    /// The monotonic time, in seconds, until which each event has its own transaction.
+    unshared_until: AtomicU64,
 }
 
 impl Batching {
@@ -32,16 +34,17 @@ impl Batching {
             is_one_call,
             serial_until: Mutex::default(),
             serial: tokio::sync::Mutex::default(),
-            may_share: AtomicBool::new(true),
+            unshared_until: AtomicU64::new(0),
         }
     }
 
-    pub(crate) fn may_share(&self) -> bool {
-        self.may_share.load(Ordering::Relaxed)
+    pub(crate) fn may_share(&self, now: Duration) -> bool {
+        now.as_secs() >= self.unshared_until.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn stop_sharing(&self) {
-        self.may_share.store(false, Ordering::Relaxed);
+    pub(crate) fn stop_sharing(&self, now: Duration) {
+        self.unshared_until
+            .store((now + UNSHARED_PERIOD).as_secs(), Ordering::Relaxed);
     }
 
     fn serial_until(&self) -> MutexGuard<'_, Duration> {

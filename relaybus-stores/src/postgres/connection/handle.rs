@@ -127,9 +127,10 @@ pub trait PgClient: Send {
 
     /// Sends `statement` ahead of the next query without waiting for its result, and returns whether it did.
     ///
-    /// Only a client that parses and runs a query in one round trip needs this, because such a query cannot tell whether it
-    /// began its own transaction. `prepared` is whether the store will call `query` rather than `query_unprepared`.
-    #[doc(hidden)]
+    /// Implement this if the client parses and runs a query in one round trip and also implements
+    /// [`knows_transaction_is_open`](Self::knows_transaction_is_open). Such a query cannot otherwise tell that its
+    /// transaction has ended.
+    /// `prepared` is whether the store will call `query` rather than `query_unprepared`.
     fn send_ahead(&mut self, _statement: &str, _prepared: bool) -> bool {
         false
     }

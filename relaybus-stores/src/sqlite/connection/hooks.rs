@@ -106,7 +106,8 @@ impl Watch {
             .permitted
             .compare_exchange(self.number, 0, SeqCst, SeqCst)
             .is_ok();
-        ended.map(|()| !is_unused)
+        // If application code has replaced the commit hook, even a real commit leaves the permit unused.
+        ended.map(|()| !is_unused || !self.is_suspect())
     }
 }
 

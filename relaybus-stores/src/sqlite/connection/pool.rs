@@ -102,20 +102,11 @@ fn watched(size: u32, hooks: Option<Arc<Hooks>>, state: &Statement) -> SqlitePoo
 /// Whether a transaction is open on the connection.
 ///
 /// sqlx does not see the application's own `BEGIN`, `COMMIT` and `ROLLBACK` or SQLite's automatic rollbacks, and it may
-/// only have queued a rollback of its own. So this asks SQLite, which refuses to begin a second transaction.
+/// only have queued a rollback of its own. So this asks SQLite with a statement that always fails and changes nothing, and
+/// whose error depends on whether a transaction is open.
 pub(crate) async fn is_open_on(connection: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
-    let probed: Result<(), sqlx::Error> = if connection.is_in_transaction() {
-        sqlx::query("BEGIN; ROLLBACK")
-            .execute(connection)
-            .await
-            .map(drop)
-    } else {
-        // The caller will not end a transaction here, so sqlx must roll the probe back if this future is dropped.
-        async { connection.begin().await?.rollback().await }.await
-    };
-    match probed {
-        Ok(()) => Ok(false),
-        Err(error) if is_plain(&error) => Ok(true),
-        Err(error) => Err(error),
+    match sqlx::query("VACUUM INTO NULL").execute(connection).await {
+        Err(error) if is_plain(&error) => Ok(error.to_string().contains("within a transaction")),
+        answer => answer.map(|_| false),
     }
 }

@@ -155,7 +155,8 @@ impl SqliteTransaction {
     /// Returns the transaction's connection, for use with sqlx: `query.execute(tx.connection()).await`.
     ///
     /// The store manages the transaction, so do not run `COMMIT` or `ROLLBACK` on this connection. If you change
-    /// the connection's settings, the store closes the connection after the transaction instead of reusing it.
+    /// the connection's settings, the store closes the connection after the transaction instead of reusing it. Do not
+    /// replace its commit hook, rollback hook or progress handler, which protect the transaction.
     pub fn connection(&mut self) -> &mut SqliteConnection {
         &mut self.transaction
     }

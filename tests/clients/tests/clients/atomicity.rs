@@ -137,8 +137,8 @@ pub(crate) async fn rolled_back_in_a_shared_transaction<C: Client>(lab: &Lab<C>)
 
 pub(crate) async fn shutdown_during_a_lock_wait<C: Client>(lab: Lab<C>) {
     let script = Arc::clone(&lab.script);
-    let mut holder = script.direct.begin().await.unwrap();
-    sqlx_0_9::raw_sql("SELECT pg_advisory_xact_lock(7)")
+    let mut holder = script.direct.acquire().await.unwrap();
+    sqlx_0_9::raw_sql("SELECT pg_advisory_lock(7)")
         .execute(&mut *holder)
         .await
         .unwrap();
@@ -155,6 +155,6 @@ pub(crate) async fn shutdown_during_a_lock_wait<C: Client>(lab: Lab<C>) {
         (stopped.abandoned_deliveries, lab.ask(left).await),
         (0, "0 attempts, 0 sessions".to_owned())
     );
-    holder.rollback().await.unwrap();
+    holder.close().await.unwrap();
     lab.close().await;
 }
