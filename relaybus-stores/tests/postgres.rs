@@ -65,6 +65,9 @@ mod parked_keys;
 mod passed;
 #[path = "postgres/plans.rs"]
 mod plans;
+#[cfg(unix)]
+#[path = "postgres/pooled.rs"]
+mod pooled;
 #[path = "postgres/protocol.rs"]
 mod protocol;
 #[path = "postgres/proxy.rs"]

@@ -50,6 +50,8 @@ mod peers;
 mod plans;
 #[path = "sqlite/processes.rs"]
 mod processes;
+#[path = "sqlite/recipes.rs"]
+mod recipes;
 #[path = "sqlite/steps.rs"]
 mod steps;
 #[path = "sqlite/upgrade.rs"]

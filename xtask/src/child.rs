@@ -21,6 +21,8 @@ const CLOSING: Duration = Duration::from_secs(10);
 pub(crate) struct Finished {
     pub(crate) status: ExitStatus,
     pub(crate) output: Digest,
+    /// The CPU time of the child and of the processes that it started, including its own servers.
+    pub(crate) cpu: Duration,
 }
 
 /// What is kept of a child's stdout.
@@ -70,6 +72,7 @@ fn run_into(
     if let Some(stdout) = child.stdout.take() {
         std::thread::spawn(move || drop(sender.send(copy(stdout, output))));
     }
+    let cpu: Duration = crate::cpu::at_exit(child.id());
     let status = child.wait()?;
     let early = receiver.recv_timeout(leftovers::GRACE);
     let left = mark.stop_all();
@@ -77,7 +80,11 @@ fn run_into(
         |_| "a process that the step started still holds its output open: end it, then run the step again",
     )??;
     if left.is_empty() {
-        Ok(Finished { status, output })
+        Ok(Finished {
+            status,
+            output,
+            cpu,
+        })
     } else {
         Err(format!(
             "the step left processes behind, which are stopped now: {}",

@@ -1,75 +1,71 @@
 //! Each feature alone, and none: what compiles with the default features need not compile without.
 
-use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde_json::Value;
 
 use crate::Outcome;
 use crate::test_command::finished;
-use crate::workspace::{cargo, metadata, packages, target};
+use crate::workspace::{cargo, metadata, packages};
 
-/// Lints every published member that has features once without any and once with each alone.
-/// `config` is given to Cargo.
+/// The features of `relaybus-stores` that an ordinary change is most likely to break alone.
+const COMMONEST: [&str; 2] = ["postgres", "_bson-2"];
+
+/// Lints the [`COMMONEST`] choices, and checks that no build gets a database client that it did not ask for.
 ///
 /// # Errors
 ///
-/// When one of these choices does not compile or has a warning: it is named.
-pub(crate) fn run(config: &str) -> Outcome {
-    let metadata = metadata(&["--no-deps"])?;
-    let published = packages(&metadata)
-        .iter()
-        .filter(|package| package["publish"].is_null());
-    let choices: Vec<Choice> = published.flat_map(choices).collect();
-    // One choice rarely keeps two cores busy, and Cargo locks its target folder. So the stores, which
-    // are about half of the work, are linted at the same time in a second folder.
-    let (stores, others): (Vec<&Choice>, Vec<&Choice>) = choices
-        .iter()
-        .partition(|choice| choice.package == "relaybus-stores");
-    std::thread::scope(|threads| -> Outcome {
-        let stores = threads.spawn(|| {
-            let folder: PathBuf = target().join("checks-stores");
-            lint(&stores, config, Some(&folder)).map_err(|error| error.to_string())
-        });
-        lint(&others, config, None)?;
-        Ok(stores
-            .join()
-            .map_err(|_| "the thread that lints the stores panicked")??)
-    })?;
+/// When a choice does not compile or has a warning.
+pub(crate) fn commonest() -> Outcome {
     let postgres_only: &str = "--package relaybus-stores --no-default-features \
         --features deadpool-postgres-0_15,diesel-2,diesel-async-0_10,sea-orm-2,sqlx-0_8 --edges no-dev";
     require_absent(postgres_only, &["libsqlite3-sys"])?;
     // Without arguments, these are the packages of plain `cargo test`.
     require_absent("", &["diesel", "sea-orm", "tokio-postgres"])?;
-    Ok(format!("{} choices of features", choices.len()))
+    lint(true)
 }
 
-/// Lints `choices` one after another in the target folder `folder`, or else in the caller's.
-fn lint(choices: &[&Choice], config: &str, folder: Option<&Path>) -> Outcome {
-    for choice in choices {
+/// Lints every published member that has features once without any and once with each alone, except for the choices of
+/// [`commonest`].
+///
+/// # Errors
+///
+/// When a choice does not compile or has a warning.
+pub(crate) fn others() -> Outcome {
+    lint(false)
+}
+
+fn lint(commonest: bool) -> Outcome {
+    // Nothing is linked here, and each choice of features would compile librdkafka again.
+    let host: String = finished(Command::new("rustc").args(["--print", "host-tuple"]))?;
+    let config: String = format!("target.{host}.rdkafka.rustc-link-lib=[]");
+    let metadata: Value = metadata(&["--no-deps"])?;
+    let published = packages(&metadata)
+        .iter()
+        .filter(|package| package["publish"].is_null());
+    let is_commonest = |choice: &Choice| {
+        choice.package == "relaybus-stores"
+            && COMMONEST.contains(&choice.feature.as_deref().unwrap_or_default())
+    };
+    let choices: Vec<Choice> = published
+        .flat_map(choices)
+        .filter(|choice| is_commonest(choice) == commonest)
+        .collect();
+    for choice in &choices {
         println!(
             "--- {} with {}",
             choice.package,
             choice.feature.as_deref().unwrap_or("no feature")
         );
-        let mut command = cargo();
-        if let Some(folder) = folder {
-            command.env("CARGO_TARGET_DIR", folder);
-        }
-        command.args([
-            "clippy",
-            "--config",
-            config,
-            "--package",
-            &choice.package,
-            "--no-default-features",
-            "--no-deps",
-        ]);
+        let mut command: Command = cargo();
+        command.args(["clippy", "--config", &config, "--package", &choice.package]);
+        command.args(["--no-default-features", "--no-deps"]);
         if let Some(feature) = &choice.feature {
             command.args(["--features", feature]);
         }
         finished(command.args(["--", "-D", "warnings"]))?;
     }
-    Ok(String::new())
+    Ok(format!("{} choices of features", choices.len()))
 }
 
 /// Fails if the build that `arguments` select depends on one of `packages`.

@@ -12,7 +12,7 @@ const COVERAGE: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-saniti
     -Cllvm-args=-sanitizer-coverage-trace-compares";
 const SEEDS: &str = "relaybus/tests/codec/golden";
 
-/// A few seconds from the seeds, for the test command.
+/// A few seconds from the seeds, for the release gate.
 pub(crate) fn briefly() -> Outcome {
     // What an earlier run has left would change this one.
     let _ = fs::remove_dir_all(workspace::target().join("fuzz/brief"));

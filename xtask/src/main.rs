@@ -10,7 +10,7 @@ mod bench;
 mod bench_page;
 mod checks;
 mod child;
-mod compatibility;
+mod cpu;
 mod features;
 mod fuzz;
 mod leftovers;
@@ -20,6 +20,7 @@ mod newest;
 mod packages;
 mod peers;
 mod quickstart;
+mod release;
 mod services;
 mod steps;
 mod suites;
@@ -42,8 +43,9 @@ usage: cargo xtask <command>
   test --quick                the full suite without formatting, lints and docs
   test --embedded             only `cargo test`, which needs no server
   ci                          the same as test
-  check                       lints, docs, each feature alone, packages and a short run of the fuzzer
-  compatibility               the stores' tests on PostgreSQL 13 and on a sharded MongoDB
+  check                       clippy and rustdoc on all code
+  release [parts]             the release gate: the checks that a typical change cannot break
+  compatibility               the same as release
   tidy                        checks the conventions that clippy cannot
   fuzz <seconds>              the decoders under libFuzzer
   new-user                    checks the README's program outside the workspace, with the newest dependencies
@@ -62,7 +64,7 @@ fn main() -> ExitCode {
         ["test", "--remaining"] => test_command::run(test_command::Extent::Remaining),
         ["test", "--embedded"] => test_command::run(test_command::Extent::Embedded),
         ["check"] => checks::run(),
-        ["compatibility"] => compatibility::run(),
+        ["release" | "compatibility", parts @ ..] => release::run(parts),
         ["tidy"] => tidy::run(),
         ["fuzz", seconds] => fuzz::run(seconds),
         ["new-user"] => new_user::run(),

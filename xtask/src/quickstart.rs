@@ -3,26 +3,20 @@
 use std::fs;
 use std::io;
 use std::path::PathBuf;
+use std::process::Command;
 
 use serde_json::Value;
 
 use crate::test_command::finished;
 use crate::{Outcome, workspace};
 
-/// Runs the quickstart once; it checks its own result, and must end with a JSON object.
+/// Runs the quickstart that `cargo test` has built; it checks its own result, and must end with a JSON object.
 pub(crate) fn run() -> Outcome {
     let folder = TemporaryFolder::create("quickstart")?;
     let store = format!("sqlite://{}", folder.0.join("quickstart.db").display());
-    let arguments = [
-        "run",
-        "--package",
-        "quickstart",
-        "--",
-        "--json",
-        "--store",
-        &store,
-    ];
-    let last_line = finished(workspace::cargo().args(arguments))?;
+    let mut command: Command = Command::new(workspace::target().join("debug/quickstart"));
+    command.current_dir(workspace::root());
+    let last_line: String = finished(command.args(["--json", "--store", &store]))?;
     is_report(&last_line)?;
     Ok(String::new())
 }

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::Outcome;
 use crate::tally::Tally;
+use crate::{Outcome, cpu};
 
 /// How many failing tests the summary names.
 const NAMED: usize = 50;
@@ -21,6 +21,8 @@ pub(crate) struct Steps {
 struct Done {
     name: &'static str,
     took: Duration,
+    /// The CPU time of the whole machine, so that servers count too.
+    cpu: Duration,
     /// The step's note, or why it failed.
     result: Result<String, String>,
     failed_tests: usize,
@@ -31,7 +33,7 @@ impl Steps {
     pub(crate) fn step(&mut self, name: &'static str, work: impl FnOnce(&mut Tally) -> Outcome) {
         println!("\n==> {name}");
         let mut tally = Tally::default();
-        let started = Instant::now();
+        let (started, cpu_before): (Instant, Duration) = (Instant::now(), cpu::of_machine());
         let result = work(&mut tally).map_err(|error| error.to_string());
         let took = started.elapsed();
         let word = if result.is_ok() { "ok" } else { "FAILED" };
@@ -39,6 +41,7 @@ impl Steps {
         self.done.push(Done {
             name,
             took,
+            cpu: cpu::of_machine().saturating_sub(cpu_before),
             result,
             failed_tests: tally.failed,
         });
@@ -78,9 +81,10 @@ impl Steps {
                 };
                 let note = note.lines().next().unwrap_or_default();
                 format!(
-                    "{word:<6}  {:<width$}  {:>8}  {note}",
+                    "{word:<6}  {:<width$}  {:>8}  {:>8} CPU  {note}",
                     done.name,
-                    seconds(done.took)
+                    seconds(done.took),
+                    seconds(done.cpu)
                 )
                 .trim_end()
                 .to_owned()
@@ -129,7 +133,7 @@ impl Steps {
     }
 }
 
-fn seconds(duration: Duration) -> String {
+pub(crate) fn seconds(duration: Duration) -> String {
     format!("{:.1} s", duration.as_secs_f64())
 }
 

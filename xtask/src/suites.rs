@@ -1,22 +1,23 @@
-//! The test suites that plain `cargo test` leaves out, run two at a time.
+//! The test suites that plain `cargo test` leaves out, several at a time.
 //!
-//! Many suites spend most of their time waiting for timers and servers, so a second one fills the idle CPU
-//! time. Each suite writes to its own log, which is printed when the suite ends. All suites come from one
-//! build, of every member with every feature: any other selection would compile the clients again.
+//! Many suites spend much of their time waiting for timers and servers, so the others fill the idle CPU time. Each suite
+//! writes to its own log, which is printed when the suite ends. All suites come from one build, of every member with every
+//! feature: any other selection would compile the clients again.
 
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fs;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use relaybus_servers::{Running, SERVICES, halves, postgres, variable};
+use relaybus_servers::{Running, SERVICES, Service, postgres, variable};
 use serde_json::Value;
 
+use crate::steps::seconds;
 use crate::tally::Tally;
 use crate::test_command::{counted, of_everything};
-use crate::{Outcome, child, newest, workspace};
+use crate::{Outcome, child, cpu, workspace};
 
 /// How many suites run at once.
 const WORKERS: usize = 2;
@@ -24,153 +25,253 @@ const WORKERS: usize = 2;
 const SLOWEST: [&str; 8] = [
     "mongodb",
     "postgres",
-    "postgres_pooler",
-    "exchange",
     "kafka",
-    "crash_mongodb",
+    "exchange",
+    "postgres_failures",
+    "rabbitmq",
     "quickstart",
     "operate",
 ];
 /// Test targets of default members that have more tests when every feature is enabled.
 const EXTENDED_BY_FEATURES: [&str; 4] = ["quickstart", "api", "data", "http"];
-/// The unit tests.
-const UNIT: [&str; 3] = ["--lib", "--bins", "--examples"];
+/// Plain `cargo test` has already run the unit and doc tests of these packages with all their features.
+const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relaybus-testing"];
+
+/// Tests that run in the release gate instead of the full suite.
+#[derive(Clone, Copy)]
+pub(crate) struct Gated {
+    target: &'static str,
+    /// Selects tests by name. An empty filter selects the whole target.
+    filter: &'static str,
+}
+
+impl Gated {
+    pub(crate) const POOLER: Self = Self {
+        target: "postgres",
+        filter: "pooled::contract::",
+    };
+    pub(crate) const FAILOVER: Self = Self {
+        target: "crash",
+        filter: "fail_overs_of_a_set_of_three",
+    };
+    pub(crate) const INTEROP: Self = Self {
+        target: "interop",
+        filter: "",
+    };
+    pub(crate) const COLLECTOR: Self = Self {
+        target: "telemetry",
+        filter: "collector::",
+    };
+    const ALL: [Self; 4] = [Self::POOLER, Self::FAILOVER, Self::INTEROP, Self::COLLECTOR];
+
+    pub(crate) fn suite(self) -> Suite {
+        Suite::of(self.target, &[self.filter])
+    }
+}
 
 /// One `cargo test` command.
-struct Suite {
+pub(crate) struct Suite {
     name: String,
     command: Command,
-    /// Whether it has its own PostgreSQL server, instead of the worker's.
-    has_postgres: bool,
 }
 
 impl Suite {
+    /// The tests of one target, with these arguments for the test program.
+    pub(crate) fn of(target: &str, arguments: &[&str]) -> Self {
+        let mut suite: Self = Self::new(target, &["--test", target, "--"]);
+        suite.command.args(arguments);
+        suite
+    }
+
+    /// The tests of one target that the release gate does not run.
+    pub(crate) fn ungated(target: &str, arguments: &[&str]) -> Self {
+        let mut suite: Self = Self::of(target, arguments);
+        for gated in Gated::ALL.iter().filter(|gated| gated.target == target) {
+            suite.command.args(["--skip", gated.filter]);
+        }
+        suite
+    }
+
+    /// Sets an environment variable, which may name a server to use instead of the usual one.
+    pub(crate) fn with(mut self, variable: &str, value: &str) -> Self {
+        self.command.env(variable, value);
+        self
+    }
+
     fn new(name: &str, targets: &[&str]) -> Self {
-        let mut command = of_everything("test");
-        command.arg("--no-fail-fast").args(targets);
+        let mut command: Command = of_everything("test");
+        command
+            .args(TESTED_ALREADY)
+            .arg("--no-fail-fast")
+            .args(targets);
         Self {
             name: name.to_owned(),
             command,
-            has_postgres: false,
         }
     }
 }
 
-/// The command that builds all of them.
+/// The command that builds the suites of the full suite.
 pub(crate) fn build() -> Result<Command, Box<dyn Error>> {
-    let mut command = of_everything("test");
-    command.arg("--no-run").args(UNIT);
-    for name in remaining_targets(&workspace::metadata(&["--no-deps"])?) {
+    let metadata: Value = workspace::metadata(&["--no-deps"])?;
+    let mut command: Command = Suite::new("build", &unit_targets(&metadata)).command;
+    command.arg("--no-run");
+    for name in remaining_targets(&metadata) {
         command.args(["--test", &name]);
     }
     Ok(command)
 }
 
-/// Runs them against the servers that the environment names, or else against new ones. Tests that inject
-/// faults into a server start their own.
-pub(crate) fn run(tally: &mut Tally) -> Outcome {
-    postgres::install()?;
-    postgres::install_pooler()?;
-    let mut suites: Vec<Suite> = Vec::new();
-    for name in remaining_targets(&workspace::metadata(&["--no-deps"])?) {
-        suites.push(Suite::new(&name, &["--test", &name]));
-    }
-    let mut note = String::new();
-    let newest = match newest::start() {
-        Ok(found) => Some(found),
-        Err(error) if newest::is_asked_for() => return Err(error),
-        Err(error) => {
-            let asked = newest::ASKED;
-            note = format!(
-                "; left out the newest PostgreSQL: {error}; set {asked}=1 to make that a failure"
-            );
-            None
-        }
-    };
-    if let Some((server, version)) = &newest {
-        suites.insert(SLOWEST.len(), on_newest_postgres(version, server.address()));
-    }
+/// The suites of the full suite.
+pub(crate) fn remaining() -> Result<Vec<Suite>, Box<dyn Error>> {
+    let metadata: Value = workspace::metadata(&["--no-deps"])?;
+    let targets: Vec<String> = remaining_targets(&metadata);
+    let mut suites: Vec<Suite> = targets
+        .iter()
+        .map(|name| Suite::ungated(name, &[]))
+        .collect();
     suites.insert(SLOWEST.len(), Suite::new("doc tests", &["--doc"]));
-    suites.insert(SLOWEST.len(), Suite::new("unit tests", &UNIT));
-
-    let failures = run_all(suites, tally)?;
-    if failures.is_empty() {
-        return Ok(format!("{} passed{note}", tally.passed));
-    }
-    Err(failures.join("; ").into())
-}
-
-/// The store's tests on the newest server, with the other half of the contract's configurations.
-fn on_newest_postgres(version: &str, address: &str) -> Suite {
-    let mut suite = Suite::new(version, &["--test", "postgres"]);
-    suite.has_postgres = true;
-    suite
-        .command
-        .env(postgres::SERVICE.variable, address)
-        .env(halves::SWAP, variable(halves::SWAP).map_or("1", |_| ""));
-    suite
-}
-
-/// Returns a message for each suite that failed.
-fn run_all(suites: Vec<Suite>, tally: &mut Tally) -> Result<Vec<String>, Box<dyn Error>> {
-    let mut shared = SERVICES.to_vec();
-    shared.retain(|service| service.name != postgres::SERVICE.name);
-    let shared = Running::start(&shared)?;
-    // Tests read the server's counters, which a suite beside them would change.
-    let databases = (0..WORKERS).map(|_| Running::start(&[postgres::SERVICE]));
-    let mut databases: Vec<Running> = databases.collect::<Result<_, _>>()?;
-    if variable(postgres::SERVICE.variable).is_some() {
-        databases.truncate(1);
-    }
-    let queue = Mutex::new(suites.into_iter());
-    let results = Mutex::new((tally, Vec::new()));
-    std::thread::scope(|threads| {
-        for database in &databases {
-            let shared: Vec<(&str, &str)> = shared.variables().collect();
-            let database: Vec<(&str, &str)> = database.variables().collect();
-            let (queue, results) = (&queue, &results);
-            threads.spawn(move || {
-                let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
-                while let Some(mut suite) = next() {
-                    suite.command.envs(shared.iter().copied());
-                    if !suite.has_postgres {
-                        suite.command.envs(database.iter().copied());
-                    }
-                    let mut own = Tally::default();
-                    let outcome = run_one(&mut suite, &mut own);
-                    let mut results = results.lock().unwrap_or_else(PoisonError::into_inner);
-                    results.0.add(own);
-                    results.1.extend(
-                        outcome
-                            .err()
-                            .map(|error| format!("{}: {error}", suite.name)),
-                    );
-                }
-            });
-        }
-    });
-    Ok(results
-        .into_inner()
-        .unwrap_or_else(PoisonError::into_inner)
-        .1)
-}
-
-fn run_one(suite: &mut Suite, tally: &mut Tally) -> Outcome {
-    let folder = workspace::target().join("test-logs");
-    fs::create_dir_all(&folder)?;
-    let log = folder.join(suite.name.replace(|c: char| !c.is_alphanumeric(), "_") + ".log");
-    println!("--> {}: writing `{}`", suite.name, log.display());
-    let started = Instant::now();
-    let outcome =
-        child::run_logged(&mut suite.command, &log).and_then(|ended| counted(ended, tally));
-    println!(
-        "{}<-- {}: {} after {:.1} s",
-        String::from_utf8_lossy(&fs::read(&log)?),
-        suite.name,
-        if outcome.is_ok() { "ok" } else { "FAILED" },
-        started.elapsed().as_secs_f64()
+    suites.insert(
+        SLOWEST.len(),
+        Suite::new("unit tests", &unit_targets(&metadata)),
     );
-    outcome
+    Ok(suites)
+}
+
+/// The servers that the environment names, or else new ones. Tests that inject faults into a server start their own.
+pub(crate) struct Servers {
+    shared: Running,
+    /// One PostgreSQL server for each worker, because tests read the server's counters.
+    databases: Vec<Running>,
+}
+
+impl Servers {
+    /// Installs and starts PostgreSQL and the services with these names.
+    pub(crate) fn start(names: &[&str]) -> Result<Self, Box<dyn Error>> {
+        postgres::install()?;
+        postgres::install_pooler()?;
+        let mut shared: Vec<Service> = SERVICES.to_vec();
+        shared.retain(|service| names.contains(&service.name));
+        let workers: usize = variable(postgres::SERVICE.variable).map_or(WORKERS, |_| 1);
+        let databases = (0..workers).map(|_| Running::start(&[postgres::SERVICE]));
+        Ok(Self {
+            shared: Running::start(&shared)?,
+            databases: databases.collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Runs the suites, and prints the time of each.
+    pub(crate) fn run(&self, suites: Vec<Suite>, tally: &mut Tally) -> Outcome {
+        let queue = Mutex::new(suites.into_iter());
+        let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let ended: Mutex<Vec<Ended>> = Mutex::default();
+        std::thread::scope(|threads| {
+            for database in &self.databases {
+                let variables: Vec<(&str, &str)> = self
+                    .shared
+                    .variables()
+                    .chain(database.variables())
+                    .collect();
+                let servers: Vec<u32> = database.processes().map(|(_, process)| process).collect();
+                let (next, ended) = (&next, &ended);
+                threads.spawn(move || {
+                    while let Some(suite) = next() {
+                        let one: Ended = run_one(suite, &variables, &servers);
+                        ended
+                            .lock()
+                            .unwrap_or_else(PoisonError::into_inner)
+                            .push(one);
+                    }
+                });
+            }
+        });
+        let mut ended: Vec<Ended> = ended.into_inner().unwrap_or_else(PoisonError::into_inner);
+        ended.sort_by_key(|one| std::cmp::Reverse(one.cpu));
+        println!("\n{:<24}{:>10}{:>10}", "suite", "elapsed", "CPU");
+        let mut failures: Vec<String> = Vec::new();
+        for one in ended {
+            println!(
+                "{:<24}{:>10}{:>10}",
+                one.name,
+                seconds(one.took),
+                seconds(one.cpu)
+            );
+            tally.add(one.tally);
+            failures.extend(one.failure.map(|error| format!("{}: {error}", one.name)));
+        }
+        for (name, process) in self.shared.processes() {
+            println!(
+                "{:<34}{:>10}",
+                format!("shared {name} server"),
+                seconds(cpu::of_tree(&[process]))
+            );
+        }
+        if failures.is_empty() {
+            return Ok(format!("{} passed", tally.passed));
+        }
+        Err(failures.join("; ").into())
+    }
+}
+
+struct Ended {
+    name: String,
+    tally: Tally,
+    took: Duration,
+    /// Includes the worker's PostgreSQL server and the servers that the tests started, except those that detach themselves.
+    cpu: Duration,
+    failure: Option<String>,
+}
+
+fn run_one(mut suite: Suite, variables: &[(&str, &str)], servers: &[u32]) -> Ended {
+    for (name, value) in variables {
+        if suite.command.get_envs().all(|(set, _)| set != *name) {
+            suite.command.env(name, value);
+        }
+    }
+    let folder = workspace::target().join("test-logs");
+    let log = folder.join(suite.name.replace(' ', "_") + ".log");
+    println!("--> {}: writing `{}`", suite.name, log.display());
+    let (started, before): (Instant, Duration) = (Instant::now(), cpu::of_tree(servers));
+    let (mut tally, mut cpu): (Tally, Duration) = Default::default();
+    let outcome: Outcome = (|| {
+        fs::create_dir_all(folder)?;
+        let finished = child::run_logged(&mut suite.command, &log)?;
+        cpu = finished.cpu + cpu::of_tree(servers).saturating_sub(before);
+        counted(finished, &mut tally)
+    })();
+    let failure: Option<String> = match outcome {
+        Ok(_) if tally.passed == 0 => Some("no test ran: correct the suite's filter".to_owned()),
+        outcome => outcome.err().map(|error| error.to_string()),
+    };
+    println!(
+        "{}<-- {}: {}",
+        String::from_utf8_lossy(&fs::read(&log).unwrap_or_default()),
+        suite.name,
+        if failure.is_none() { "ok" } else { "FAILED" },
+    );
+    Ended {
+        name: suite.name,
+        tally,
+        took: started.elapsed(),
+        cpu,
+        failure,
+    }
+}
+
+/// The arguments that select the unit tests. `--bins` would also link the programs that have `test = false`.
+fn unit_targets(metadata: &Value) -> Vec<&str> {
+    let targets = workspace::packages(metadata)
+        .iter()
+        .filter_map(|package| package["targets"].as_array())
+        .flatten();
+    let programs = targets.filter(|target| target["kind"][0] == "bin" && target["test"] == true);
+    let programs = programs
+        .filter_map(|target| Some(["--bin", target["name"].as_str()?]))
+        .flatten();
+    ["--lib", "--examples"]
+        .into_iter()
+        .chain(programs)
+        .collect()
 }
 
 /// The names of the test targets that plain `cargo test` does not run completely, the slowest first.
@@ -188,6 +289,11 @@ fn remaining_targets(metadata: &Value) -> Vec<String> {
             }
         }
     }
+    names.retain(|name| {
+        !Gated::ALL
+            .iter()
+            .any(|gated| gated.target == *name && gated.filter.is_empty())
+    });
     let mut names: Vec<String> = names.into_iter().map(str::to_owned).collect();
     let rank = |name: &String| SLOWEST.iter().position(|slow| slow == name);
     names.sort_by_key(|name| rank(name).unwrap_or(SLOWEST.len()));

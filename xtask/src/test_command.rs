@@ -1,7 +1,7 @@
 //! `cargo xtask test`: the full suite, with the quick checks first.
 //!
 //! It consists of plain `cargo test`, the suites that need servers or more features (`suites`), and the
-//! checks that run beside those (`checks`).
+//! lints (`checks`). `release` has the checks that a typical change cannot break.
 
 use std::fs;
 use std::process::Command;
@@ -9,10 +9,9 @@ use std::process::Command;
 use crate::child::Finished;
 use crate::leftovers::Mark;
 use crate::steps::Steps;
+use crate::suites::Servers;
 use crate::tally::Tally;
-use crate::{
-    Outcome, bench, checks, child, licences, quickstart, services, suites, tidy, workspace,
-};
+use crate::{Outcome, checks, child, licences, quickstart, services, suites, tidy, workspace};
 
 /// How much to run.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -21,7 +20,7 @@ pub(crate) enum Extent {
     Whole,
     /// Everything except plain `cargo test`, which the caller has run.
     Remaining,
-    /// Without formatting, lints, style, licences, docs and the fuzzer.
+    /// Without formatting, lints, style, licences and docs.
     Quick,
     /// Only plain `cargo test`.
     Embedded,
@@ -55,19 +54,30 @@ pub(crate) fn run(extent: Extent) -> Outcome {
     if extent == Extent::Embedded {
         return steps.finish();
     }
-    steps.step("libraries", |_| {
-        relaybus_servers::kafka::install_curl_headers()?;
-        relaybus_servers::postgres::install_client_library().map(|()| String::new())
-    });
-    let checks = has_checks.then(checks::Beside::start);
-    steps.step("build", |_| succeeded(&mut suites::build()?));
-    steps.step("suites", suites::run);
+    // The next build replaces the program that `cargo test` has built.
     steps.step("quickstart", |_| quickstart::run());
-    steps.step("bench", |_| bench::smoke());
-    if let Some(checks) = checks {
-        steps.step("checks", |_| checks?.finish());
+    steps.step("libraries", |_| install_libraries());
+    // The servers are downloaded and started during the build.
+    let starting = std::thread::spawn(|| {
+        Servers::start(&["mongodb", "kafka", "rabbitmq"]).map_err(|error| error.to_string())
+    });
+    steps.step("build", |_| succeeded(&mut suites::build()?));
+    steps.step("suites", |tally| {
+        let servers: Servers = starting
+            .join()
+            .map_err(|_| "the thread that starts the servers panicked")??;
+        servers.run(suites::remaining()?, tally)
+    });
+    if has_checks {
+        checks::add_to(&mut steps);
     }
     steps.finish()
+}
+
+/// Installs what the build with all features links to.
+pub(crate) fn install_libraries() -> Outcome {
+    relaybus_servers::kafka::install_curl_headers()?;
+    relaybus_servers::postgres::install_client_library().map(|()| String::new())
 }
 
 fn leftovers_of_cargo_test() -> Outcome {

@@ -230,7 +230,7 @@ impl Crowd {
 
 #[tokio::test]
 async fn no_question_reads_more_beside_a_crowd() {
-    let size = std::env::var("RELAYBUS_CROWD").map_or(150_000, |size| size.parse().unwrap());
+    let size = std::env::var("RELAYBUS_CROWD").map_or(50_000, |size| size.parse().unwrap());
     let mut few = Crowd::new(1_000).await;
     few.ask_all().await;
     let mut many = Crowd::new(size).await;

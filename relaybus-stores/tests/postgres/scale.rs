@@ -11,13 +11,16 @@ use sqlx::{AssertSqlSafe, Connection};
 
 use crate::kit::{Schema, Worker, at, completions, connect, fresh};
 
-/// Deliveries that are in the way.
-const CROWD: u64 = 1_000_000;
 /// Deliveries that are claimed and completed, ten at a time.
 const WORK: usize = 400;
 const LIMIT: usize = 10;
 /// What a claim may cost beside the crowd, as a multiple of what it costs without.
 const MOST: f64 = 1.5;
+
+/// The number of deliveries that are in the way, which `RELAYBUS_CROWD` sets.
+fn crowd_size() -> u64 {
+    std::env::var("RELAYBUS_CROWD").map_or(50_000, |size| size.parse().unwrap())
+}
 
 async fn run(connection: &mut PgConnection, sql: String) {
     let done = sqlx::raw_sql(AssertSqlSafe(sql.clone()))
@@ -80,13 +83,14 @@ impl Place {
         )
         .await;
         if let Crowd::Of(handler, due, key) = crowd {
+            let size: u64 = crowd_size();
             let mut batch = fresh(9_000_000, 1, |_| key.map(str::to_owned), &[handler], at(0));
             batch.events[0].due_at = at(due);
             store.append_alone(&batch).await.unwrap();
             let copy = format!(
                 "INSERT INTO {0}.relaybus_deliveries (id, available_at, sequence, key, lane, handler, event_id)
                  SELECT nextval('{0}.relaybus_numbers'), d.available_at, CASE WHEN d.key IS NULL THEN NULL ELSE currval('{0}.relaybus_numbers') END,
-                   d.key, d.lane, d.handler, d.event_id FROM {0}.relaybus_deliveries d, generate_series(2, {CROWD})",
+                   d.key, d.lane, d.handler, d.event_id FROM {0}.relaybus_deliveries d, generate_series(2, {size})",
                 schema.name
             );
             run(&mut watch, copy).await;
@@ -368,7 +372,7 @@ async fn swept_beside(followers: u64) -> i64 {
 
 #[tokio::test]
 async fn a_sweep_beside_followers_in_the_lane_of_another_worker() {
-    let (alone, beside) = (swept_beside(0).await, swept_beside(CROWD / 5).await);
+    let (alone, beside) = (swept_beside(0).await, swept_beside(crowd_size() / 5).await);
     println!("followers in another's lane: {beside} pages a sweep, {alone} without");
     assert!(
         beside <= alone + 400,

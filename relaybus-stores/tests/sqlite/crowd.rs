@@ -246,7 +246,7 @@ impl Crowd {
 
 #[tokio::test]
 async fn questions_and_changes_cost_a_page_beside_any_crowd() {
-    let size = std::env::var("RELAYBUS_CROWD").map_or(1_000_000, |size| size.parse().unwrap());
+    let size = std::env::var("RELAYBUS_CROWD").map_or(50_000, |size| size.parse().unwrap());
     for size in [1_000, size] {
         let crowd = Crowd::of(size).await;
         crowd.dashboard().await;

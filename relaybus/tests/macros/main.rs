@@ -6,3 +6,4 @@ mod consumer;
 mod consumers;
 mod event;
 mod run;
+mod transaction;

@@ -40,6 +40,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// The id of the running server's main process.
+    pub(crate) fn process(&self) -> Option<u32> {
+        let file: String = fs::read_to_string(self.folder.join("data/postmaster.pid")).ok()?;
+        file.lines().next()?.parse().ok()
+    }
+
     /// Makes the data of a server that listens on a free port of this machine, in a folder that
     /// is not there yet.
     ///

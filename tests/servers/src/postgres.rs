@@ -84,5 +84,5 @@ pub fn start(programs: PathBuf, folder: Folder, settings: &str) -> io::Result<St
     let cluster = Cluster::create(programs, folder.path(), settings)?;
     let keeper = cluster.keeper()?;
     cluster.start()?;
-    Ok(Started::new(cluster.url(), (keeper, folder)))
+    Ok(Started::new(cluster.url(), (keeper, folder)).in_process(cluster.process()))
 }

@@ -69,6 +69,11 @@ impl Process {
         Ok(())
     }
 
+    /// The id of the process, unless it was killed.
+    pub fn id(&self) -> Option<u32> {
+        self.group.as_ref().map(|group| group.leader.id())
+    }
+
     /// Asks `ready` until it says yes.
     ///
     /// # Errors

@@ -17,7 +17,12 @@ use crate::{programs, tools};
 pub const SERVICE: Service = Service {
     name: "rabbitmq",
     variable: "RELAYBUS_TEST_AMQP_URL",
-    start: || RabbitMq::start("").map(|node| Started::new(node.url(), node)),
+    start: || {
+        RabbitMq::start("").map(|mut node| {
+            let process: Option<u32> = node.process().id();
+            Started::new(node.url(), node).in_process(process)
+        })
+    },
 };
 
 const VERSION: &str = "4.2";

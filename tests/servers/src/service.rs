@@ -29,6 +29,7 @@ pub struct Service {
 /// A server of any kind, which ends with the value.
 pub struct Started {
     address: String,
+    process: Option<u32>,
     _server: Box<dyn Any + Send>,
 }
 
@@ -37,8 +38,14 @@ impl Started {
     pub fn new(address: impl Into<String>, server: impl Any + Send) -> Self {
         Self {
             address: address.into(),
+            process: None,
             _server: Box::new(server),
         }
+    }
+
+    /// Records the id of the server's main process.
+    pub(crate) fn in_process(self, process: Option<u32>) -> Self {
+        Self { process, ..self }
     }
 
     /// The value of the variable.
@@ -48,7 +55,7 @@ impl Started {
 }
 
 /// The servers of one run.
-pub struct Running(Vec<(&'static str, Started)>);
+pub struct Running(Vec<(Service, Started)>);
 
 impl Running {
     /// Starts, side by side, those of `services` that the environment does not name.
@@ -59,9 +66,7 @@ impl Running {
         std::thread::scope(|threads| {
             let starts: Vec<_> = services
                 .iter()
-                .map(|service| {
-                    threads.spawn(|| Ok((service.variable, service.given_or_started()?)))
-                })
+                .map(|service| threads.spawn(|| Ok((*service, service.given_or_started()?))))
                 .collect();
             let servers = starts.into_iter().map(|start| {
                 start
@@ -72,11 +77,18 @@ impl Running {
         })
     }
 
+    /// The name and the main process of each server that this run has started.
+    pub fn processes(&self) -> impl Iterator<Item = (&'static str, u32)> {
+        self.0
+            .iter()
+            .filter_map(|(service, server)| Some((service.name, server.process?)))
+    }
+
     /// Every variable with its value, as [`Command::envs`] takes them.
     pub fn variables(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.0
             .iter()
-            .map(|(name, server)| (*name, server.address()))
+            .map(|(service, server)| (service.variable, server.address()))
     }
 }
 

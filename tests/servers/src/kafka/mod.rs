@@ -17,7 +17,12 @@ use crate::{programs, tools};
 pub const SERVICE: Service = Service {
     name: "kafka",
     variable: "RELAYBUS_TEST_KAFKA_BROKERS",
-    start: || Kafka::start().map(|kafka| Started::new(kafka.brokers(), kafka)),
+    start: || {
+        Kafka::start().map(|mut kafka| {
+            let process: Option<u32> = kafka.process().id();
+            Started::new(kafka.brokers(), kafka).in_process(process)
+        })
+    },
 };
 
 /// The password of every user of a [secured](Kafka::secured) broker.

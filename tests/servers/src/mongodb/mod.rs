@@ -25,7 +25,12 @@ const WRITABLE: &str = "isWritablePrimary";
 pub const SERVICE: Service = Service {
     name: "mongodb",
     variable: "RELAYBUS_TEST_MONGODB_URL",
-    start: || Mongodb::replica_set(1).map(|server| Started::new(server.url(), server)),
+    start: || {
+        Mongodb::replica_set(1).map(|mut server| {
+            let process: Option<u32> = server.process(0).id();
+            Started::new(server.url(), server).in_process(process)
+        })
+    },
 };
 
 /// The program: conda-forge's, or else the one on `PATH` unless a version was asked for.

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 const FILES: &[(&str, &str)] = &[
     (
         "connection",
-        include_str!("../../src/transport_suite/connection.rs"),
+        include_str!("../../../src/transport_suite/connection.rs"),
     ),
     (
         "receiving",
-        include_str!("../../src/transport_suite/receiving.rs"),
+        include_str!("../../../src/transport_suite/receiving.rs"),
     ),
     (
         "sending",
-        include_str!("../../src/transport_suite/sending.rs"),
+        include_str!("../../../src/transport_suite/sending.rs"),
     ),
 ];
 

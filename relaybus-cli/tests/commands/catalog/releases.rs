@@ -1,9 +1,9 @@
 //! The JSON fields that `catalog` printed in earlier releases still exist.
 
-#[path = "../../../tests/releases/lists.rs"]
+#[path = "../../../../tests/releases/lists.rs"]
 mod lists;
 
-use crate::Schemas;
+use super::Schemas;
 
 #[test]
 fn a_check_prints_every_released_json_field() {

@@ -2,21 +2,16 @@
 //! afterwards nothing is lost, doubled or out of order.
 //!
 //! `RELAYBUS_CRASH_SECONDS`, `RELAYBUS_CRASH_SEED` and `RELAYBUS_CRASH_KEEP` are as for the other stores.
-#![cfg(unix)]
 #![allow(
     clippy::panic,
     reason = "the story of a failed run is to be read as text"
 )]
 
-use std::sync::Mutex;
-
 use relaybus_stores::mongodb::MongoStore;
 use relaybus_tests::crash::{Settings, run};
 
 fn crash(servers: usize) {
-    // Each takes all that a small machine has.
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _turn = ONE_AT_A_TIME.lock();
+    let _turn = crate::wait_for_turn();
     let program = env!("CARGO_BIN_EXE_crash-worker").into();
     let run = Settings::from_environment(program, 8, 3).and_then(|settings| {
         let seed = settings.seed;

@@ -1,6 +1,5 @@
 //! Workers on one SQLite file are killed while all their slots are busy; the others go on within
 //! a poll interval.
-#![cfg(unix)]
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,

@@ -1,7 +1,6 @@
 //! Workers on one PostgreSQL server are killed while all their slots are busy: idle lanes go on
 //! elsewhere within a poll interval, the others within three seconds. A worker that stands still,
 //! and a server that starts again, let nobody be taken over.
-#![cfg(unix)]
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,

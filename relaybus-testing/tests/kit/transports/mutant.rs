@@ -13,7 +13,7 @@ use relaybus::transport::{
 use relaybus::{Envelope, Error, Result};
 use relaybus_testing::{InMemoryTransport, TransportFactory};
 
-use crate::Memory;
+use crate::transports::Memory;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {

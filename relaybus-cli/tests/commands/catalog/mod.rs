@@ -7,7 +7,6 @@
     reason = "a test fails by panicking"
 )]
 
-#[path = "catalog/releases.rs"]
 mod releases;
 
 use std::fs;

@@ -1,6 +1,5 @@
 //! The recipe of `docs/testing.md` for a service on PostgreSQL that is tested without a server: one
 //! name for two stores.
-#![cfg(feature = "sqlite")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 use relaybus::{AnyTransaction, Event, RelayBus, Result, consumer, handlers, store::EventStore};

@@ -1,0 +1,4 @@
+//! The commands that need no store.
+
+mod catalog;
+mod lint;

@@ -1,0 +1,9 @@
+//! Tests of the test kit. `linked_handlers` is a separate program, because it sees every handler that is linked with it.
+
+mod fake_clock;
+mod fault;
+mod in_memory_transport;
+mod memory;
+mod planted_faults;
+mod suite_table;
+mod transports;

@@ -1,0 +1,127 @@
+//! `cargo xtask release`: the checks that a typical change cannot break. `CONTRIBUTING.md` says which change calls for
+//! which part.
+
+use std::process::Command;
+
+use relaybus_servers::mongodb::{self, Sharded};
+use relaybus_servers::{Folder, Started, halves, postgres, tools, variable};
+
+use crate::steps::Steps;
+use crate::suites::{Gated, Servers, Suite};
+use crate::tally::Tally;
+use crate::{Outcome, bench, features, fuzz, new_user, newest, packages, test_command};
+
+type Part = (&'static str, fn(&mut Tally) -> Outcome);
+
+const PARTS: [Part; 14] = [
+    ("features", |_| features::others()),
+    ("new-user", |_| new_user::run()),
+    ("packages", |_| packages::run()),
+    ("fuzz", |_| fuzz::briefly()),
+    ("bench", |_| bench::smoke()),
+    ("postgres-newest", on_newest_postgres),
+    ("postgres-oldest", on_oldest_postgres),
+    ("pooler", |tally| {
+        Servers::start(&[])?.run(vec![Gated::POOLER.suite()], tally)
+    }),
+    ("mongodb-sharded", on_sharded_mongodb),
+    ("mongodb-failover", |tally| {
+        Servers::start(&[])?.run(vec![Gated::FAILOVER.suite()], tally)
+    }),
+    ("interop", |tally| {
+        Servers::start(&["kafka", "rabbitmq"])?.run(vec![Gated::INTEROP.suite()], tally)
+    }),
+    ("collector", |tally| {
+        Servers::start(&["rabbitmq"])?.run(vec![Gated::COLLECTOR.suite()], tally)
+    }),
+    ("sizes", at_full_size),
+    ("older-release", |tally| {
+        let suite: Suite = Suite::of("previous", &[]).with("RELAYBUS_TEST_PREVIOUS", "0.2.0");
+        Servers::start(&["mongodb"])?.run(vec![suite], tally)
+    }),
+];
+
+/// The oldest PostgreSQL that the store supports.
+const OLDEST_POSTGRES: &str = "13";
+/// Tests that need a newer server.
+const NEED_NEWER_POSTGRES: [&str; 2] = [
+    // It waits with `pg_terminate_backend`, which takes a timeout since version 14.
+    "numbers_that_changed_places_are_read_again",
+    // The server checks for a lost client during a statement since version 14.
+    "a_transaction_whose_process_is_gone_ends_in_the_middle_of_a_statement",
+];
+/// On a sharded cluster, a commit wakes its own process at once, and again through the delayed change stream.
+const WAKES_TWICE: &str = "a_commit_wakes_once_or_not_at_all";
+
+/// Runs the parts with these names, or all of them.
+///
+/// # Errors
+///
+/// When a name is unknown or a part failed.
+pub(crate) fn run(names: &[&str]) -> Outcome {
+    let known: [&str; PARTS.len()] = PARTS.map(|(name, _)| name);
+    if let Some(name) = names.iter().find(|name| !known.contains(name)) {
+        return Err(format!(
+            "the release gate has no part `{name}`: choose from {}",
+            known.join(", ")
+        )
+        .into());
+    }
+    test_command::install_libraries()?;
+    let mut steps: Steps = Steps::default();
+    for (name, part) in PARTS {
+        if names.is_empty() || names.contains(&name) {
+            steps.step(name, part);
+        }
+    }
+    steps.finish()
+}
+
+/// The store's tests, with the other half of the contract's configurations.
+fn on_newest_postgres(tally: &mut Tally) -> Outcome {
+    let (server, version): (Started, String) = newest::start()?;
+    let suite: Suite = Suite::ungated("postgres", &[])
+        .with(postgres::SERVICE.variable, server.address())
+        .with(halves::SWAP, variable(halves::SWAP).map_or("1", |_| ""));
+    let note: String = Servers::start(&[])?.run(vec![suite], tally)?;
+    Ok(format!("{note} on {version}"))
+}
+
+fn on_oldest_postgres(tally: &mut Tally) -> Outcome {
+    // The server's user may be unable to read the target folder.
+    let (installed, folder) = (
+        tools::conda("postgresql", OLDEST_POSTGRES)?,
+        Folder::new("oldest")?,
+    );
+    let copy = folder.path().join("programs");
+    relaybus_servers::run(Command::new("cp").arg("-aL").arg(installed).arg(&copy))?;
+    let server: Started = postgres::start(copy.join("bin"), folder, postgres::SETTINGS)?;
+    let skipped: Vec<&str> = NEED_NEWER_POSTGRES
+        .iter()
+        .flat_map(|name| ["--skip", name])
+        .collect();
+    let suite: Suite =
+        Suite::ungated("postgres", &skipped).with(postgres::SERVICE.variable, server.address());
+    Servers::start(&[])?.run(vec![suite], tally)
+}
+
+fn on_sharded_mongodb(tally: &mut Tally) -> Outcome {
+    let cluster: Sharded = Sharded::start()?;
+    let suite: Suite = Suite::of("mongodb", &["contract::", "--skip", WAKES_TWICE])
+        .with(mongodb::SERVICE.variable, &cluster.url());
+    Servers::start(&[])?.run(vec![suite], tally)
+}
+
+/// The tests whose backlog is smaller in the full suite.
+fn at_full_size(tally: &mut Tally) -> Outcome {
+    let suites: Vec<Suite> = [
+        Suite::of(
+            "postgres",
+            &["scale::", "no_question_reads_more_beside_a_crowd"],
+        ),
+        Suite::of("sqlite", &["crowd::"]),
+    ]
+    .map(|suite| suite.with("RELAYBUS_CROWD", "1000000"))
+    .into();
+    Servers::start(&[])?.run(suites, tally)
+}
