@@ -4,6 +4,8 @@
 //! contract test suite. The in-memory store for tests is part of the `relaybus` crate.
 
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
+mod admin_store;
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod background;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod ids;
@@ -29,8 +31,6 @@ pub mod sqlite;
 mod sqlx_errors;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod statements;
-#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
-mod step_work;
 
 #[cfg(feature = "mongodb-any-bson")]
 pub use self::mongodb::MongoStore;

@@ -12,13 +12,6 @@ pub(crate) fn is_rejected_append(error: &Error) -> bool {
     )
 }
 
-/// The error for a kind of change that was added to `relaybus` after this version of the stores.
-pub(crate) fn unknown_change() -> Error {
-    Error::configuration(
-        "the store does not know this admin action: use the same version of `relaybus` and `relaybus-stores`",
-    )
-}
-
 /// The error of an event that was published through a connection without an open transaction.
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) fn without_transaction(event: &relaybus::store::NewEvent) -> Error {

@@ -11,7 +11,7 @@ use super::state::{EventRow, State};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::store::AppendBatch;
-use crate::store::operate::{Answer, Page, Record, Step};
+use crate::store::operate::{Answer, Edits, Page, Record, Step};
 use crate::store::subscriptions::{
     EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
 };
@@ -150,12 +150,6 @@ impl SubscriptionStore for MemoryStore {
         step: &'a Step,
         change: &'a SubscriptionChange,
     ) -> Answer<'a, Record> {
-        Box::pin(async move {
-            let record = self.shared.lock().step(step, |state| {
-                (state.change_for_subscription(change, step.now), false)
-            });
-            self.shared.watchers.wake();
-            Ok(record)
-        })
+        self.apply_step(Edits::of_subscription(step, change))
     }
 }

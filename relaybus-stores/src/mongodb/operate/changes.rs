@@ -1,5 +1,5 @@
-//! What steps do to deliveries that an operator has named. Each is read in the step's snapshot and then
-//! written by its `_id` alone: a change in between is a conflict. All answer with their hits.
+//! The changes that steps make to deliveries. Each delivery is read in the step's snapshot and then written by its `_id`
+//! alone, because a change in between causes a write conflict. Each function returns the number of affected deliveries.
 
 use std::collections::HashMap;
 
@@ -32,7 +32,7 @@ impl Inner {
             .into_iter()
             .zip(letters)
         {
-            if let Some(row) = row.filter(|row| row.died_at.is_some()) {
+            if let Some(row) = row.filter(is_dead) {
                 changes.push((
                     doc! { "_id": &row.id },
                     revival(letter.id.event_id(), &row, *due_at, now),
@@ -45,15 +45,12 @@ impl Inner {
     pub(super) async fn discard(
         &self,
         commands: &mut Commands<'_>,
-        letters: &[Delivery],
+        deliveries: &[Delivery],
+        has_status: fn(&Row) -> bool,
     ) -> Result<usize> {
-        let found = self.unchanged(commands, letters.iter().collect()).await?;
-        let dead = found
-            .into_iter()
-            .flatten()
-            .filter(|row| row.died_at.is_some())
-            .collect();
-        remove(commands, dead).await
+        let found = self.unchanged(commands, deliveries.iter().collect());
+        let rows = found.await?.into_iter().flatten().filter(has_status);
+        remove(commands, rows.collect()).await
     }
 
     pub(super) async fn run_now(
@@ -149,35 +146,16 @@ impl Inner {
             .await
     }
 
-    pub(super) async fn discard_pending(
-        &self,
-        commands: &mut Commands<'_>,
-        deliveries: &[Delivery],
-    ) -> Result<usize> {
-        let found = self
-            .unchanged(commands, deliveries.iter().collect())
-            .await?;
-        let pending = found
-            .into_iter()
-            .flatten()
-            .filter(|row| row.bucket.is_some() && row.died_at.is_none());
-        remove(commands, pending.collect()).await
-    }
-
     async fn pending(
         &self,
         commands: &mut Commands<'_>,
         delivery: &Delivery,
     ) -> Result<Option<Row>> {
-        let row = self
-            .unchanged(commands, vec![delivery])
-            .await?
-            .pop()
-            .flatten();
-        Ok(row.filter(|row| row.bucket.is_some() && !row.is_parked()))
+        let mut found = self.unchanged(commands, vec![delivery]).await?;
+        Ok(found.pop().flatten().filter(is_pending))
     }
 
-    /// The document of each that is as it was read, and that no session holds.
+    /// Returns each delivery's document, provided that it is unchanged since it was read and no session has claimed it.
     async fn unchanged(
         &self,
         commands: &mut Commands<'_>,
@@ -192,7 +170,7 @@ impl Inner {
         }
         let found = commands.states(ids).await?;
         let holders = self.holders_of(commands, &found).await?;
-        // The position tells an id that was purged and stored anew.
+        // An event that was purged and stored again under the same id has another position.
         let mut free: HashMap<_, _> = found
             .into_iter()
             .filter(|row| holders.of(row).is_none())
@@ -205,7 +183,15 @@ impl Inner {
     }
 }
 
-/// Makes a dead letter pending, with all its attempts.
+pub(super) fn is_dead(row: &Row) -> bool {
+    row.died_at.is_some()
+}
+
+pub(super) fn is_pending(row: &Row) -> bool {
+    row.bucket.is_some() && !is_dead(row)
+}
+
+/// Returns the update that makes a dead letter pending and resets its attempt count.
 fn revival(event: &EventId, row: &Row, due_at: Timestamp, now: Timestamp) -> Document {
     let bucket = i32::from(bucket_of(lane(event, row.key.as_ref())));
     let mut pending = doc! { due_field(row.key.as_ref()): due_at.as_micros(), "l": bucket };
@@ -235,7 +221,7 @@ pub(super) async fn remove(commands: &mut Commands<'_>, rows: Vec<Row>) -> Resul
     Ok(commands.update(changes).await? + commands.delete(filters(apart)).await?)
 }
 
-/// A delivery apart with the fields of `original`, and `changed` ones.
+/// Returns a separate delivery document with the fields of `original`, overridden by those of `changed`.
 pub(super) fn copy_for(
     original: RawDocumentBuf,
     event: &EventId,

@@ -1,25 +1,25 @@
-//! What operators ask and change.
+//! The admin queries and actions of the MongoDB store.
 //!
 //! # Invariant
 //!
-//! A step reads and writes in one snapshot, and commits with its record. It counts up the claims of
-//! each delivery that it leaves in the outbox changed. So of a step and an attempt of one delivery, only
-//! one counts. A question takes no lock and one connection, and only a few are under way at once.
+//! A step reads and writes in one snapshot, and commits together with its audit log entry. It increments the claims of
+//! each delivery that it changes and keeps. If a step races with an attempt of the same delivery, only one of them
+//! therefore takes effect. A query takes no lock and uses one connection, and only a few queries run at once.
 //!
-//! # Interleavings
+//! # Races
 //!
-//! - *A claim came first.* The session's document lists the delivery, and the step leaves it alone.
-//! - *A claim passes the step.* It writes no delivery, so neither notices the other. Its handler runs,
-//!   and what it then completes or settles misses the fence. A takeover charges nothing for it.
-//! - *A completion, a verdict, a takeover or a purge* writes the delivery after the step's snapshot.
-//!   That is a conflict: the step runs again and finds it changed. One that comes after the step's
-//!   write waits for the commit and misses, or is a transaction and runs again.
-//! - *A purge or a publish of the same id*, while an event gains a handler. All three write the
-//!   event, and a purge deletes only with the handlers and hand-overs that it has seen.
-//! - *A publish on the same key.* A step draws no position: each delivery keeps that of its event.
-//! - *The same step twice at once.* Both write the record, or insert it under the unique index of
-//!   plans. The loser runs again and finds the step counted. Two actions that draw one number do so too.
-//! - *The commit is in doubt.* That is an error, and the caller may send the same step again.
+//! - *A claim comes first.* The session's document lists the delivery, so the step skips it.
+//! - *A claim runs during the step.* A claim writes no delivery, so neither notices the other. The handler runs, but its
+//!   completion or settlement has an outdated fencing token. A takeover counts no attempt for it.
+//! - *A completion, a settlement, a takeover or a purge writes the delivery* after the step's snapshot. That is a write
+//!   conflict, so the step runs again and finds the delivery changed. A write that comes after the step's write waits
+//!   for the commit and matches nothing, or is part of a transaction and runs again.
+//! - *A purge or a publish of the same id*, while an event gains a handler. All three write the event, and a purge
+//!   deletes it only if its handlers and hand-overs are unchanged.
+//! - *A publish with the same key.* A step assigns no positions: each delivery keeps that of its event.
+//! - *The same step runs twice concurrently.* Both write the audit log entry, or insert it under the unique index of
+//!   plans. The loser runs again and finds the step applied. Two actions that choose the same number also conflict.
+//! - *The commit is in doubt.* The step returns an error, and the caller may send the same step again.
 
 mod changes;
 mod cursor;
@@ -35,151 +35,60 @@ mod sessions;
 mod step;
 mod subscriptions;
 
-use std::ops::Range;
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use relaybus::event::EventId;
-use relaybus::registry::HandlerId;
-use relaybus::store::operate::{
-    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery,
-    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
-    Session, Step, StoredEvent,
-};
-use relaybus::{Result, clock::Timestamp};
+use relaybus::Result;
+use relaybus::store::operate::{Answer, Count, Counting, DeadRange};
 
 use super::connection::commands::Commands;
 use super::inner::Inner;
-use crate::step_work::Work;
+use crate::admin_store::admin_store;
 
-/// How long a command may take that counts everything.
+/// The timeout of a command that counts exactly.
 const EXACT_LIMIT: Duration = Duration::from_secs(3_600);
 
-impl AdminStore for Inner {
-    fn description(&self) -> String {
-        format!("MongoDB, database {}", self.server.db.name())
+admin_store! {
+    for Inner;
+    description: Inner::describe;
+    purge_slack: super::settle::SOON;
+    Inner::in_turn {
+        queues: Inner::read_queues,
+        count_retries: Inner::read_retries,
+        page: Inner::read_page,
+        parked: Inner::read_parked,
+        locate: Inner::read_located,
+        chain: Inner::read_chain,
+        dead_groups: Inner::read_groups,
+        count_dead: Inner::read_dead_count,
+        count_completed: Inner::read_completed,
+        events: Inner::read_events,
+        sessions: Inner::read_sessions,
+        pauses: Inner::read_pauses,
+        rate_limits: Inner::list_rate_limits,
+        records: Inner::read_records,
+        reports: Inner::read_reports,
     }
-
-    fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
-        self.in_turn(self.read_queues(counting, now))
-    }
-
-    fn count_retries<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Timestamp,
-        counting: Counting,
-    ) -> Answer<'a, Count> {
-        self.in_turn(self.read_retries(handler, after, counting))
-    }
-
-    fn page<'a>(
-        &'a self,
-        listing: &'a Listing,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        self.in_turn(self.read_page(listing, after, limit))
-    }
-
-    fn parked<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        self.in_turn(self.read_parked(handler, after, limit))
-    }
-
-    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
-        self.in_turn(self.read_located(event))
-    }
-
-    fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
-        self.in_turn(self.read_chain(delivery))
-    }
-
-    fn dead_groups<'a>(
-        &'a self,
-        handler: Option<&'a HandlerId>,
-        counted: u64,
-        limit: usize,
-    ) -> Answer<'a, Vec<DeadGroup>> {
-        self.in_turn(self.read_groups(handler, counted, limit))
-    }
-
-    fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count> {
-        self.in_turn(self.count("errors", dead::within(range), counting))
-    }
-
-    fn count_completed(&self) -> Answer<'_, u64> {
-        self.in_turn(self.read_completed())
-    }
-
-    fn events<'a>(
-        &'a self,
-        search: EventSearch<'a>,
-        limit: usize,
-    ) -> Answer<'a, Page<StoredEvent>> {
-        self.in_turn(self.read_events(search, limit))
-    }
-
-    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
-        self.in_turn(self.read_sessions(now, steady))
-    }
-
-    fn rate_limits(&self) -> Answer<'_, Vec<relaybus::store::RateLimit>> {
-        self.in_turn(self.list_rate_limits())
-    }
-
-    fn pauses(&self) -> Answer<'_, Vec<Pause>> {
-        self.in_turn(self.read_pauses())
-    }
-
-    fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        self.make_step(step, Work::Own).boxed()
-    }
-
-    fn step_each<'a>(
-        &'a self,
-        step: &'a Step,
-        changes: &'a [(Change, Timestamp)],
-    ) -> Answer<'a, Record> {
-        self.make_step(step, Work::Each(changes)).boxed()
-    }
-
-    fn purge_slack(&self) -> Duration {
-        super::settle::SOON
-    }
-
-    fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
-        self.in_turn(self.read_records(before, limit))
-    }
-
-    fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
-        self.write_reports(reports, existing).boxed()
-    }
-
-    fn reports(
-        &self,
-        kind: ReportKind,
-        range: Range<Timestamp>,
-        limit: usize,
-    ) -> Answer<'_, Vec<Report>> {
-        self.in_turn(self.read_reports(kind, range, limit))
-    }
-
-    fn delete_reports<'a>(
-        &'a self,
-        kind: ReportKind,
-        range: Range<Timestamp>,
-        name: Option<&'a str>,
-    ) -> Answer<'a, ()> {
-        self.remove_reports(kind, range, name).boxed()
+    Inner::boxed {
+        put_reports: Inner::write_reports,
+        delete_reports: Inner::remove_reports,
+        step: Inner::apply_step,
     }
 }
 
 impl Inner {
+    fn describe(&self) -> String {
+        format!("MongoDB, database {}", self.server.db.name())
+    }
+
+    async fn read_dead_count(&self, range: &DeadRange, counting: Counting) -> Result<Count> {
+        self.count("errors", dead::within(range), counting).await
+    }
+
+    fn boxed<'a, T>(&'a self, call: impl Future<Output = Result<T>> + Send + 'a) -> Answer<'a, T> {
+        Box::pin(call)
+    }
+
+    /// Runs a query once it is among the few that may run at once.
     fn in_turn<'a, T>(
         &'a self,
         question: impl Future<Output = Result<T>> + Send + 'a,
@@ -194,7 +103,7 @@ impl Inner {
         self.server.to("run an admin query")
     }
 
-    /// Commands that count, and how far they do.
+    /// Returns the commands for a count, and the number at which the count stops.
     fn counting(&self, counting: Counting) -> (Commands<'_>, u64) {
         match counting {
             Counting::Bounded | Counting::Any => (self.looking(), counting.limit()),

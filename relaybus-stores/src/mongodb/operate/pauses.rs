@@ -4,7 +4,7 @@
 use mongodb::bson::{Document, doc};
 use relaybus::event::OrderingKey;
 use relaybus::store::operate::{Pause, PauseTarget};
-use relaybus::{Result, clock::Timestamp};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 
 use crate::mongodb::claim::paused::target_in;
 use crate::mongodb::connection::commands::{Commands, Query};
@@ -46,13 +46,14 @@ impl Inner {
         &self,
         commands: &mut Commands<'_>,
         target: &PauseTarget,
+        limited: Option<&HandlerId>,
     ) -> Result<usize> {
         let statement = doc! { "q": named(target), "limit": 0 };
         let mut hits = commands
             .each("delete", &self.server.pauses, vec![statement])
             .await?;
-        if target.key.is_none() {
-            hits += self.end_rate_limits(commands, &target.handler).await?;
+        if let Some(handler) = limited {
+            hits += self.end_rate_limits(commands, handler).await?;
         }
         Ok(hits.min(1))
     }

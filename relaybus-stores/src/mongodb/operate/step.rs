@@ -1,16 +1,15 @@
-//! The transaction of a step, and the collection `actions`, whose `_id` is the number of a record.
+//! One transaction of an admin action. The audit log is the collection `actions`, whose `_id` is an entry's number.
 //!
-//! The record is read first and written last. A session's document changes with each of its turns, so
-//! a step that ends one has to reach it soon after its snapshot.
+//! A step reads its entry first and writes it last. A session's document changes in every dispatch cycle, so a step that
+//! ends a session must write that document soon after taking its snapshot.
 
 use futures_util::FutureExt;
 use mongodb::bson::{RawDocument, doc, oid::ObjectId};
 use relaybus::Result;
-use relaybus::clock::Timestamp;
-use relaybus::store::operate::{Change, Record, Step};
-use relaybus::store::subscriptions::SubscriptionChange;
+use relaybus::store::operate::{Edit, Edits, Record};
 use relaybus::store::{AfterCrash, StoreTransaction};
 
+use super::changes::{is_dead, is_pending};
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::connection::lock;
 use crate::mongodb::connection::server::PATIENCE;
@@ -21,25 +20,26 @@ use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::takeover::Takeover;
 use crate::mongodb::purge::Place;
 use crate::mongodb::wakeups::{ANYTHING, bell};
-use crate::rejections::unknown_change;
-use crate::step_work::Work;
 
-/// What a change has done.
+/// The result of a step's changes.
+#[derive(Default)]
 struct Done {
     hits: u64,
     has_more: bool,
+    /// Whether a delivery may have become claimable.
+    wakes: bool,
     purged_to: Option<Place>,
 }
 
 impl Inner {
-    pub(super) async fn make_step(&self, step: &Step, work: Work<'_>) -> Result<Record> {
-        if step.steps_before == 0 {
-            // An insert would create a collection, without the index that lets a step happen once.
+    pub(super) async fn apply_step(&self, edits: Edits<'_>) -> Result<Record> {
+        if edits.step.steps_before == 0 {
+            // An insert would create a missing collection, but without the unique index that deduplicates steps.
             self.verify().await?;
         }
         let mut tries = Tries::within(PATIENCE);
         loop {
-            match self.try_step(step, work).await {
+            match self.try_step(&edits).await {
                 Err(error)
                     if (may_run_again(&error) || code_in(&error) == Some(DUPLICATE))
                         && tries.again().await => {}
@@ -48,139 +48,86 @@ impl Inner {
         }
     }
 
-    async fn try_step(&self, step: &Step, work: Work<'_>) -> Result<Record> {
+    async fn try_step(&self, edits: &Edits<'_>) -> Result<Record> {
+        let plan: &str = &edits.step.plan;
         let mut transaction = self.begin_own(None).await?;
         let mut commands = self
             .server
             .to("apply an admin action")
             .inside(&mut transaction);
-        let own = Query::on(&self.server.actions, doc! { "plan": &step.plan });
+        let own = Query::on(&self.server.actions, doc! { "plan": plan });
         let mut record = record_in(&commands.ask(vec![own]).await?.pop().unwrap_or_default());
-        let mut done = None;
-        if !record.is_finished && record.steps == step.steps_before {
-            let done = done.insert(self.change(&mut commands, step, work).boxed().await?);
-            record.body.clone_from(&step.body);
-            record.steps = record.steps.saturating_add(1);
-            record.count = record.count.saturating_add(done.hits);
-            record.is_finished = step.is_last && !done.has_more;
+        let (mut done, is_next): (Done, bool) = (Done::default(), edits.follows(&record));
+        if is_next {
+            done = self.change(&mut commands, edits).boxed().await?;
+            edits.add_to(&mut record, done.hits, done.has_more);
         }
-        if done.is_some() || record.number == 0 {
-            self.write_record(&mut commands, &step.plan, &mut record)
-                .await?;
+        if is_next || record.number == 0 {
+            self.write_record(&mut commands, plan, &mut record).await?;
         }
-        let wakes = done.as_ref().is_some_and(|done| done.hits > 0)
-            && match (work, &step.change) {
-                (Work::Own, Change::Discard(letters)) => {
-                    letters.iter().any(|letter| letter.is_parked)
-                }
-                (_, change) => !matches!(change, Change::Purge(_)),
-            };
-        if wakes {
+        if done.wakes {
             let id = ObjectId::new();
             commands.insert(&[bell(id)]).await?;
             commands.delete(vec![doc! { "_id": id }]).await?;
         }
-        // Also without a write: only the commit says that a majority has what was read.
+        // Even a step that wrote nothing commits, because only the commit confirms that a majority has what it read.
         transaction.commit().await?;
-        if let Some(place) = done.and_then(|done| done.purged_to) {
+        if let Some(place) = done.purged_to {
             *lock(&self.purged_to) = place;
         }
-        if wakes {
+        if done.wakes {
             self.wakeups.hear(ANYTHING);
         }
         Ok(record)
     }
 
-    async fn change(
-        &self,
-        commands: &mut Commands<'_>,
-        step: &Step,
-        work: Work<'_>,
-    ) -> Result<Done> {
-        let now = step.now;
-        let only = |hits: usize| Done {
-            hits: hits as u64,
-            has_more: false,
-            purged_to: None,
-        };
-        match work {
-            Work::Own => {}
-            Work::Each(changes) => return self.change_each(commands, changes).await.map(only),
-            Work::Subscription(SubscriptionChange::Deliver(handler, events)) => {
-                return self.deliver(commands, handler, events, now).await.map(only);
-            }
-            Work::Subscription(SubscriptionChange::DiscardPending(deliveries)) => {
-                return self.discard_pending(commands, deliveries).await.map(only);
-            }
-            Work::Subscription(_) => return Err(unknown_change()),
-        }
-        let hits = match &step.change {
-            Change::Requeue(letters) => self.revive(commands, letters, now).await?,
-            Change::Discard(letters) => self.discard(commands, letters).await?,
-            Change::RunNow(delivery) => self.run_now(commands, delivery, now).await?,
-            Change::GiveUp(delivery, error) => self.give_up(commands, delivery, error, now).await?,
-            Change::Deliver(id) => {
-                let event = std::slice::from_ref(id.event_id());
-                self.deliver(commands, id.handler(), event, now).await?
-            }
-            Change::Pause(pause) => self.pause(commands, pause).await?,
-            Change::Resume(target) => self.resume(commands, target).await?,
-            Change::HandOver { from, to, limit } => {
-                let hits = self.hand_over(commands, from, to, *limit).await?;
-                return Ok(Done {
-                    hits: hits.unwrap_or(0) as u64,
-                    has_more: hits != Some(0),
-                    purged_to: None,
-                });
-            }
-            Change::EndSession(owner) => {
-                let (which, at_once) = (doc! { "_id": owner }, AfterCrash::default());
-                self.remove_session(
-                    commands,
-                    which,
-                    &at_once,
-                    Some(Takeover {
+    async fn change(&self, commands: &mut Commands<'_>, edits: &Edits<'_>) -> Result<Done> {
+        let mut done = Done::default();
+        for &(edit, now) in &edits.list {
+            let mut wakes: bool = true;
+            let hits: usize = match edit {
+                Edit::Requeue(letters) => self.revive(commands, letters, now).await?,
+                Edit::Discard(letters) => {
+                    wakes = letters.iter().any(|letter| letter.is_parked);
+                    self.discard(commands, letters, is_dead).await?
+                }
+                Edit::DiscardPending(all) => self.discard(commands, all, is_pending).await?,
+                Edit::RunNow(delivery) => self.run_now(commands, delivery, now).await?,
+                Edit::GiveUp(one, error) => self.give_up(commands, one, error, now).await?,
+                Edit::Deliver(to, events) => self.deliver(commands, to, events, now).await?,
+                Edit::Pause(pause) => self.pause(commands, pause).await?,
+                Edit::Resume(target, limited) => self.resume(commands, target, limited).await?,
+                Edit::HandOver(from, to, limit) => {
+                    let moved: Option<usize> = self.hand_over(commands, from, to, limit).await?;
+                    done.has_more |= moved != Some(0);
+                    moved.unwrap_or(0)
+                }
+                Edit::EndSession(owner) => {
+                    let (which, at_once) = (doc! { "_id": owner }, AfterCrash::default());
+                    let takeover = Takeover {
                         at: now,
                         lease_ends: None,
-                    }),
-                )
-                .await?
-                .into()
-            }
-            Change::Purge(request) => {
-                if step.steps_before == 0 {
-                    *lock(&self.purged_to) = None;
+                    };
+                    let ending = self.remove_session(commands, which, &at_once, Some(takeover));
+                    ending.await?.into()
                 }
-                let (purged, place) = self.purge_by(commands, request).await?;
-                return Ok(Done {
-                    hits: purged.events + purged.dead,
-                    has_more: purged.more,
-                    purged_to: Some(place),
-                });
-            }
-        };
-        Ok(only(hits))
-    }
-
-    async fn change_each(
-        &self,
-        commands: &mut Commands<'_>,
-        changes: &[(Change, Timestamp)],
-    ) -> Result<usize> {
-        let mut hits: usize = 0;
-        for (change, at) in changes {
-            hits += match change {
-                Change::RunNow(delivery) => self.run_now(commands, delivery, *at).await?,
-                Change::GiveUp(delivery, error) => {
-                    self.give_up(commands, delivery, error, *at).await?
+                Edit::Purge(request) => {
+                    if edits.step.steps_before == 0 {
+                        *lock(&self.purged_to) = None;
+                    }
+                    let (purged, place) = self.purge_by(commands, request).await?;
+                    done.hits += purged.events + purged.dead;
+                    (done.has_more, done.purged_to) = (purged.more, Some(place));
+                    continue;
                 }
-                _ => return Err(unknown_change()),
             };
+            done.hits += hits as u64;
+            done.wakes |= wakes && hits > 0;
         }
-        Ok(hits)
+        Ok(done)
     }
 
-    /// A new one gets its number here.
+    /// Inserts or updates an audit log entry. A new entry gets its number here.
     async fn write_record(
         &self,
         commands: &mut Commands<'_>,
@@ -223,7 +170,7 @@ impl Inner {
     }
 }
 
-/// Of an empty document: an empty record with the number 0.
+/// Reads an audit log entry. An empty document gives an empty entry with the number 0.
 fn record_in(document: &RawDocument) -> Record {
     Record {
         number: number_at(document, "_id").unwrap_or(0),

@@ -6,7 +6,7 @@ use futures_util::{FutureExt, TryStreamExt};
 use mongodb::bson::{Bson, Document, RawDocument, doc};
 use mongodb::options::{ReadConcern, ReadPreference, SelectionCriteria};
 use relaybus::event::EventType;
-use relaybus::store::operate::{Answer, Page, Record, Step};
+use relaybus::store::operate::{Answer, Edits, Page, Record, Step};
 use relaybus::store::subscriptions::{
     EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
 };
@@ -18,7 +18,6 @@ use crate::mongodb::connection::server::PATIENCE;
 use crate::mongodb::documents::{Row, number_at};
 use crate::mongodb::error::{UNAUTHORIZED, code_in};
 use crate::mongodb::inner::Inner;
-use crate::step_work::Work;
 
 impl SubscriptionStore for Inner {
     fn version(&self) -> Answer<'_, i64> {
@@ -96,7 +95,7 @@ impl SubscriptionStore for Inner {
         step: &'a Step,
         change: &'a SubscriptionChange,
     ) -> Answer<'a, Record> {
-        self.make_step(step, Work::Subscription(change)).boxed()
+        self.boxed(self.apply_step(Edits::of_subscription(step, change)))
     }
 }
 

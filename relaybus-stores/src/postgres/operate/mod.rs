@@ -45,146 +45,45 @@ mod sessions;
 mod step;
 mod subscriptions;
 
-use std::ops::Range;
-use std::time::Duration;
-
 use futures_util::TryFutureExt;
-use relaybus::store::operate::{
-    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery,
-    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
-    Session, Step, StoredEvent,
-};
-use relaybus::{Result, clock::Timestamp, event::EventId, registry::HandlerId};
+use relaybus::Result;
+use relaybus::store::operate::Answer;
 
 use super::error::located;
 use super::inner::Inner;
-use crate::step_work::Work;
+use crate::admin_store::admin_store;
 
-impl AdminStore for Inner {
-    fn description(&self) -> String {
-        format!("PostgreSQL, schema {}", self.names.schema)
-    }
-
-    fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
-        self.answer(queues::count(self, counting, now))
-    }
-
-    fn count_retries<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Timestamp,
-        counting: Counting,
-    ) -> Answer<'a, Count> {
-        self.answer(queues::retries(self, handler, after, counting))
-    }
-
-    fn page<'a>(
-        &'a self,
-        listing: &'a Listing,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        self.answer(page::read(self, listing, after, limit))
-    }
-
-    fn parked<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        self.answer(parked::page(self, handler, after, limit))
-    }
-
-    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
-        self.answer(locate::event(self, event))
-    }
-
-    fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
-        self.answer(locate::chain(self, delivery))
-    }
-
-    fn dead_groups<'a>(
-        &'a self,
-        handler: Option<&'a HandlerId>,
-        counted: u64,
-        limit: usize,
-    ) -> Answer<'a, Vec<DeadGroup>> {
-        self.answer(dead::groups(self, handler, counted, limit))
-    }
-
-    fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count> {
-        self.answer(dead::count(self, range, counting))
-    }
-
-    fn count_completed(&self) -> Answer<'_, u64> {
-        self.answer(queues::completed(self))
-    }
-
-    fn events<'a>(
-        &'a self,
-        search: EventSearch<'a>,
-        limit: usize,
-    ) -> Answer<'a, Page<StoredEvent>> {
-        self.answer(events::search(self, search, limit))
-    }
-
-    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
-        self.answer(sessions::list(self, now, steady))
-    }
-
-    fn pauses(&self) -> Answer<'_, Vec<Pause>> {
-        self.answer(pauses::list(self))
-    }
-
-    fn rate_limits(&self) -> Answer<'_, Vec<relaybus::store::RateLimit>> {
-        self.answer(pauses::rate_limits(self))
-    }
-
-    fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        self.answer(step::make(self, step, Work::Own))
-    }
-
-    fn step_each<'a>(
-        &'a self,
-        step: &'a Step,
-        changes: &'a [(Change, Timestamp)],
-    ) -> Answer<'a, Record> {
-        self.answer(step::make(self, step, Work::Each(changes)))
-    }
-
-    fn purge_slack(&self) -> Duration {
-        Duration::from_secs(super::settle::SLACK_SECONDS)
-    }
-
-    fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
-        self.answer(step::records(self, before, limit))
-    }
-
-    fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
-        self.answer(reports::put(self, reports, existing))
-    }
-
-    fn reports(
-        &self,
-        kind: ReportKind,
-        range: Range<Timestamp>,
-        limit: usize,
-    ) -> Answer<'_, Vec<Report>> {
-        self.answer(reports::read(self, kind, range, limit))
-    }
-
-    fn delete_reports<'a>(
-        &'a self,
-        kind: ReportKind,
-        range: Range<Timestamp>,
-        name: Option<&'a str>,
-    ) -> Answer<'a, ()> {
-        self.answer(reports::delete(self, kind, range, name))
+admin_store! {
+    for Inner;
+    description: Inner::describe;
+    purge_slack: Duration::from_secs(super::settle::SLACK_SECONDS);
+    Inner::answer {
+        queues: queues::count,
+        count_retries: queues::retries,
+        page: page::read,
+        parked: parked::page,
+        locate: locate::event,
+        chain: locate::chain,
+        dead_groups: dead::groups,
+        count_dead: dead::count,
+        count_completed: queues::completed,
+        events: events::search,
+        sessions: sessions::list,
+        pauses: pauses::list,
+        rate_limits: pauses::rate_limits,
+        records: step::records,
+        reports: reports::read,
+        put_reports: reports::put,
+        delete_reports: reports::delete,
+        step: step::apply,
     }
 }
 
 impl Inner {
+    fn describe(&self) -> String {
+        format!("PostgreSQL, schema {}", self.names.schema)
+    }
+
     fn answer<'a, T>(&'a self, call: impl Future<Output = Result<T>> + Send + 'a) -> Answer<'a, T> {
         Box::pin(call.map_err(|error| located(error, &self.address)))
     }

@@ -7,8 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use relaybus::store::operate::{Change, Delivery, ErrorId, Record, Step};
-use relaybus::store::subscriptions::SubscriptionChange;
+use relaybus::store::operate::{Delivery, Edit, Edits, ErrorId, Record};
 use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
@@ -16,24 +15,23 @@ use sqlx::postgres::PgRow;
 use super::admin_query::{AdminQuery, BY_INDEXES, LONG, SHORT, seat};
 use super::deliver::deliver;
 use super::hand_over::hand_over;
-use super::{pauses, rows, sessions};
+use super::pauses::{pause_binds, target_binds};
+use super::{rows, sessions};
 use crate::postgres::args::{Binds, Time, claims_column};
 use crate::postgres::background::{instant, passed_since, pause};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::error::{sqlstate, store_error};
 use crate::postgres::inner::Inner;
-use crate::rejections::unknown_change;
-use crate::step_work::Work;
 
 const ACTING: &str = "apply an admin action";
-/// An operator's process that is stopped in the middle of a step must not keep its locks.
+/// The timeouts release the locks of an operator's process that freezes in the middle of a step.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; \
     SET LOCAL statement_timeout = '10s'; SET LOCAL lock_timeout = '250ms'; \
     SET LOCAL idle_in_transaction_session_timeout = '5s'";
-/// A purge reads whole tables, as the planner thinks best.
+/// A purge reads whole tables, so it gets more time and the planner may choose any scan.
 const PURGING: &str = "SET LOCAL statement_timeout = '300s'; SET LOCAL plan_cache_mode = auto; \
     SET LOCAL enable_seqscan = on; SET LOCAL enable_bitmapscan = on";
-/// How long a step that met a lock leaves its rows to others.
+/// How long a step waits before it tries again after a lock timeout.
 const GIVE_WAY: Duration = Duration::from_millis(100);
 
 pub(super) async fn records(
@@ -58,26 +56,26 @@ fn record(row: &PgRow) -> sqlx::Result<Record> {
     })
 }
 
-pub(super) async fn make(store: &Inner, step: &Step, work: Work<'_>) -> Result<Record> {
+pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
     let failed = |error| store_error(ACTING, error);
     if store.work().await?.is_closed() {
         return Err(failed(sqlx::Error::PoolClosed));
     }
     let _seat = seat(&store.steps, ACTING).await?;
-    let mut making = Making::new(store, step, work).await?;
+    let mut prepared = PreparedStep::new(store, edits).await?;
     let began = instant();
     while passed_since(began) < SHORT {
-        match making.attempt().await {
+        match prepared.attempt().await {
             Ok(Some(record)) => {
                 store.wakeups.published();
-                making.connection.close().await;
+                prepared.connection.close().await;
                 return Ok(record);
             }
             Ok(None) => {}
             Err(error) if matches!(sqlstate(&error).as_deref(), Some("55P03" | "40P01")) => {}
             Err(error) => return Err(failed(error)),
         }
-        making.connection.run("ROLLBACK").await.map_err(failed)?;
+        prepared.connection.run("ROLLBACK").await.map_err(failed)?;
         pause(GIVE_WAY).await;
     }
     Err(Error::store_retryable(
@@ -88,44 +86,37 @@ pub(super) async fn make(store: &Inner, step: &Step, work: Work<'_>) -> Result<R
     ))
 }
 
-/// A step with what it needs of other connections, for which it must not wait while it holds locks.
-struct Making<'a> {
+/// A step, with everything that it must read through other connections. It reads that first, because it must not wait
+/// for a connection while it holds locks.
+struct PreparedStep<'a> {
     store: &'a Inner,
-    step: &'a Step,
-    work: Work<'a>,
+    edits: Edits<'a>,
     connection: SessionConnection,
     numbers: HashMap<HandlerId, i16>,
-    /// Of a purge, in seconds.
-    slack: f64,
+    /// The purge's slack in seconds, if the step is a purge.
+    slack: Option<f64>,
 }
 
-impl<'a> Making<'a> {
-    async fn new(store: &'a Inner, step: &'a Step, work: Work<'a>) -> Result<Self> {
-        let mut named = match &step.change {
-            Change::Deliver(id) => vec![id.handler().clone()],
-            Change::Pause(pause) => vec![pause.target.handler.clone()],
-            Change::HandOver { from, to, .. } if store.known_handler(from).await?.is_some() => {
-                vec![from.clone(), to.clone()]
+impl<'a> PreparedStep<'a> {
+    async fn new(store: &'a Inner, edits: Edits<'a>) -> Result<Self> {
+        let mut named: Vec<HandlerId> = Vec::new();
+        let (mut resumes, mut slack): (bool, Option<f64>) = (false, None);
+        for &(edit, _) in &edits.list {
+            match edit {
+                Edit::Deliver(handler, _) => named.push(handler.clone()),
+                Edit::Pause(pause) => named.push(pause.target.handler.clone()),
+                Edit::HandOver(from, to, _) if store.known_handler(from).await?.is_some() => {
+                    named.extend([from.clone(), to.clone()]);
+                }
+                Edit::Resume(..) => resumes = true,
+                Edit::Purge(_) => {
+                    store.check_row_security().await?;
+                    slack = Some(store.slack_seconds().await?);
+                }
+                _ => {}
             }
-            _ => Vec::new(),
-        };
-        match work {
-            Work::Subscription(SubscriptionChange::Deliver(handler, _)) => {
-                named.push(handler.clone())
-            }
-            Work::Subscription(SubscriptionChange::DiscardPending(_))
-            | Work::Own
-            | Work::Each(_) => {}
-            Work::Subscription(_) => return Err(unknown_change()),
         }
-        let (limit, slack) = match step.change {
-            Change::Purge(_) => {
-                store.check_row_security().await?;
-                (LONG, store.slack_seconds().await?)
-            }
-            _ => (SHORT, 0.0),
-        };
-        if !named.is_empty() || matches!(step.change, Change::Resume(_)) {
+        if !named.is_empty() || resumes {
             // Scheduling may have been added since this process started.
             store.look_for_queues().await?;
         }
@@ -133,30 +124,27 @@ impl<'a> Making<'a> {
             // A dashboard may have been open since before the tables were restored.
             store.forget_handlers();
         }
+        let limit: Duration = slack.map_or(SHORT, |_| LONG);
         Ok(Self {
             store,
-            step,
-            work,
+            edits,
             numbers: store.handler_numbers(named.iter()).await?,
             connection: SessionConnection::new(store.login.clone(), limit, Arc::clone(&store.way)),
             slack,
         })
     }
 
-    /// `None` when something is locked: then the transaction is still open.
+    /// Runs the transaction once. Returns `None` if a row is locked, and the caller must then roll back.
     async fn attempt(&mut self) -> sqlx::Result<Option<Record>> {
-        let (sql, step) = (&self.store.sql, self.step);
+        let (sql, step) = (&self.store.sql, self.edits.step);
         let plan = || Binds::default().bind("plan", step.plan.as_str());
         let only = |rows: Vec<PgRow>| record(rows.first().ok_or(sqlx::Error::RowNotFound)?);
-        let settings = match step.change {
-            Change::Purge(_) => PURGING,
-            _ => BY_INDEXES,
-        };
+        let settings: &str = self.slack.map_or(BY_INDEXES, |_| PURGING);
         self.connection.run(BEGIN).await?;
         self.connection.set(settings).await?;
         self.connection.rows(&sql.open_record, plan()).await?;
         let before = only(self.connection.rows(&sql.lock_record, plan()).await?)?;
-        if before.is_finished || before.steps != step.steps_before {
+        if !self.edits.follows(&before) {
             self.connection.run("ROLLBACK").await?;
             return Ok(Some(before));
         }
@@ -172,85 +160,68 @@ impl<'a> Making<'a> {
         Ok(Some(after))
     }
 
-    /// The rows that it hit, and whether it has more to do.
+    /// Returns the number of affected rows and whether work is left for another step, or `None` if a row is locked.
     async fn apply(&mut self) -> sqlx::Result<Option<(usize, bool)>> {
-        let Work::Each(changes) = self.work else {
-            return self.change(&self.step.change, self.step.now).await;
-        };
-        let mut hits: usize = 0;
-        for (change, at) in changes {
-            hits += self.change(change, *at).await?.map_or(0, |(own, _)| own);
-        }
-        Ok(Some((hits, false)))
-    }
-
-    async fn change(
-        &mut self,
-        change: &Change,
-        now: Timestamp,
-    ) -> sqlx::Result<Option<(usize, bool)>> {
-        let (store, connection) = (self.store, &mut self.connection);
-        let sql = &store.sql;
+        let (store, sql, connection) = (self.store, &self.store.sql, &mut self.connection);
         // No handler has the number 0.
         let number = |handler: &HandlerId| self.numbers.get(handler).copied().unwrap_or(0);
-        match self.work {
-            Work::Subscription(SubscriptionChange::Deliver(handler, events)) => {
-                let hits = deliver(sql, connection, events, number(handler), now);
-                return Ok(Some((hits.await?, false)));
-            }
-            Work::Subscription(SubscriptionChange::DiscardPending(deliveries)) => {
-                let hits = connection.rows(&sql.discard_pending, discard_binds(deliveries));
-                return Ok(Some((hits.await?.len(), false)));
-            }
-            _ => {}
-        }
-        let (statement, binds) = match change {
-            Change::Requeue(letters) => {
-                let due: Vec<Time> = letters.iter().map(|(_, at)| Time::from(*at)).collect();
-                let binds = dead_binds(letters.iter().map(|(letter, _)| letter));
-                (&sql.requeue_dead, binds.bind("due", due))
-            }
-            Change::Discard(letters) => (&sql.discard_dead, dead_binds(letters.iter())),
-            Change::RunNow(delivery) => (&sql.run_now, pending_binds(delivery, now)),
-            Change::GiveUp(delivery, error) => {
-                let binds = pending_binds(delivery, now)
-                    .bind("error", error.as_str())
-                    .bind("error_id", ErrorId::of(delivery.id.handler(), error).0);
-                (&sql.give_up, binds)
-            }
-            Change::Pause(pause) => (&sql.pause, pauses::pause_binds(pause)),
-            Change::Resume(target) => {
-                let mut hits = connection
-                    .rows(&sql.resume, pauses::target_binds(target))
-                    .await?;
-                if target.key.is_none() && sql.has_queues() {
-                    let binds = Binds::default().bind("handler", target.handler.as_str());
-                    hits.extend(connection.rows(&sql.end_rate_limits, binds).await?);
+        let (mut hits, mut has_more): (usize, bool) = (0, false);
+        for &(edit, now) in &self.edits.list {
+            hits += match edit {
+                Edit::Requeue(letters) => {
+                    let due: Vec<Time> = letters.iter().map(|(_, at)| Time::from(*at)).collect();
+                    let binds = dead_binds(letters.iter().map(|(one, _)| one)).bind("due", due);
+                    connection.rows(&sql.requeue_dead, binds).await?.len()
                 }
-                return Ok(Some((hits.len().min(1), false)));
-            }
-            Change::Deliver(id) => {
-                let event = std::slice::from_ref(id.event_id());
-                let hits = deliver(sql, connection, event, number(id.handler()), now);
-                return Ok(Some((hits.await?, false)));
-            }
-            Change::HandOver { from, to, limit } => {
-                let hits = hand_over(sql, connection, (number(from), number(to)), *limit).await?;
-                return Ok(Some((hits.unwrap_or(0), hits != Some(0))));
-            }
-            Change::EndSession(owner) => {
-                let hits = sessions::end(store, connection, owner, now).await?;
-                return Ok(hits.map(|hits| (hits, false)));
-            }
-            Change::Purge(request) => {
-                return store
-                    .purge_in(connection, request, self.slack)
-                    .await
-                    .map(Some);
-            }
-        };
-        let hits = connection.rows(statement, binds).await?;
-        Ok(Some((hits.len(), false)))
+                Edit::Discard(letters) => {
+                    let binds = dead_binds(letters.iter());
+                    connection.rows(&sql.discard_dead, binds).await?.len()
+                }
+                Edit::DiscardPending(deliveries) => {
+                    let binds = discard_binds(deliveries);
+                    connection.rows(&sql.discard_pending, binds).await?.len()
+                }
+                Edit::RunNow(delivery) => {
+                    let binds = pending_binds(delivery, now);
+                    connection.rows(&sql.run_now, binds).await?.len()
+                }
+                Edit::GiveUp(delivery, error) => {
+                    let binds = pending_binds(delivery, now)
+                        .bind("error", error)
+                        .bind("error_id", ErrorId::of(delivery.id.handler(), error).0);
+                    connection.rows(&sql.give_up, binds).await?.len()
+                }
+                Edit::Deliver(to, ids) => deliver(sql, connection, ids, number(to), now).await?,
+                Edit::Pause(pause) => connection.rows(&sql.pause, pause_binds(pause)).await?.len(),
+                Edit::Resume(target, limited) => {
+                    let mut ended = connection.rows(&sql.resume, target_binds(target)).await?;
+                    if let Some(handler) = limited.filter(|_| sql.has_queues()) {
+                        let binds = Binds::default().bind("handler", handler.as_str());
+                        ended.extend(connection.rows(&sql.end_rate_limits, binds).await?);
+                    }
+                    ended.len().min(1)
+                }
+                Edit::HandOver(from, to, limit) => {
+                    let moved =
+                        hand_over(sql, connection, (number(from), number(to)), limit).await?;
+                    has_more |= moved != Some(0);
+                    moved.unwrap_or(0)
+                }
+                Edit::EndSession(owner) => {
+                    match sessions::end(store, connection, owner, now).await? {
+                        Some(ended) => ended,
+                        None => return Ok(None),
+                    }
+                }
+                Edit::Purge(request) => {
+                    let slack: f64 = self.slack.unwrap_or(0.0);
+                    let (purged, more) = store.purge_in(connection, request, slack).await?;
+                    has_more |= more;
+                    purged
+                }
+            };
+        }
+        Ok(Some((hits, has_more)))
     }
 }
 

@@ -4,7 +4,7 @@
 //! ends. So every transaction that has read an earlier version appears in `pg_locks`.
 
 use relaybus::event::{EventId, EventType};
-use relaybus::store::operate::{Answer, Page, Record, Step};
+use relaybus::store::operate::{Answer, Edits, Page, Record, Step};
 use relaybus::store::subscriptions::{
     EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
 };
@@ -19,7 +19,6 @@ use crate::postgres::args::{Binds, Time, decode_id};
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::statements::Statement;
-use crate::step_work::Work;
 
 const READING: &str = "read the subscriptions";
 const CHANGING: &str = "change the subscriptions";
@@ -137,7 +136,7 @@ impl SubscriptionStore for Inner {
         step: &'a Step,
         change: &'a SubscriptionChange,
     ) -> Answer<'a, Record> {
-        self.answer(step::make(self, step, Work::Subscription(change)))
+        self.answer(step::apply(self, Edits::of_subscription(step, change)))
     }
 }
 

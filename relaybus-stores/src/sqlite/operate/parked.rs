@@ -14,7 +14,7 @@
 //! Release 0.2.0 deletes a dead letter without its marker. Such a marker is shown as a pending delivery that is never
 //! due, so that an operator can find it and use `run-now` or `give-up`.
 
-use relaybus::store::operate::{Change, Delivery, Page};
+use relaybus::store::operate::{Delivery, Page};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::sqlite::SqliteConnection;
 
@@ -43,17 +43,12 @@ pub(super) async fn page(
     Ok(page_of(LIST, rows.await?, limit))
 }
 
-/// Deletes the markers of the dead letters that `change` requeues or discards, and gives their keys new heads.
+/// Deletes the markers of dead letters that are about to be requeued or discarded, and gives their keys new heads.
 pub(super) async fn release(
     store: &Inner,
     connection: &mut SqliteConnection,
-    change: &Change,
+    mut letters: Vec<&Delivery>,
 ) -> sqlx::Result<()> {
-    let mut letters: Vec<&Delivery> = match change {
-        Change::Requeue(letters) => letters.iter().map(|(letter, _)| letter).collect(),
-        Change::Discard(letters) => letters.iter().collect(),
-        _ => Vec::new(),
-    };
     letters.retain(|letter| letter.is_parked);
     if letters.is_empty() {
         return Ok(());

@@ -4,7 +4,7 @@
 //! Advancing the version needs the same lock, so afterwards no open transaction has read an earlier version.
 
 use relaybus::event::{EventId, EventType};
-use relaybus::store::operate::{Answer, Page, Record, Step};
+use relaybus::store::operate::{Answer, Edits, Page, Record, Step};
 use relaybus::store::subscriptions::{
     EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
 };
@@ -14,13 +14,12 @@ use sqlx::sqlite::SqliteRow;
 
 use super::cursor::{Cursor, page_of, rows_for};
 use super::rows::handlers;
-use super::step::step;
+use super::step::apply;
 use crate::ids::decode_id;
 use crate::sqlite::args::{Binds, JsonText, integer, json_array};
 use crate::sqlite::connection::call::{first_row, rows};
 use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
-use crate::step_work::Work;
 
 const CHANGING: &str = "change the subscriptions";
 /// The beginning of a subscription's name in `meta`. An event type has no spaces.
@@ -110,10 +109,10 @@ impl SubscriptionStore for Inner {
 
     fn apply_change<'a>(
         &'a self,
-        own: &'a Step,
+        step: &'a Step,
         change: &'a SubscriptionChange,
     ) -> Answer<'a, Record> {
-        Box::pin(step(self, own, Work::Subscription(change)))
+        Box::pin(apply(self, Edits::of_subscription(step, change)))
     }
 }
 

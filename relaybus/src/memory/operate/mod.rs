@@ -1,9 +1,8 @@
-//! The side of the in-memory store that operators use: the reference for
-//! [`crate::store::operate`].
+//! The admin queries and actions of the in-memory store, which is the reference for [`crate::store::operate`].
 //!
-//! Each question and each step is one critical section, so a step and its record are one change,
-//! and it meets a claim, a verdict or its own repetition only before or after. Lists walk the
-//! events: they are written to be plainly right, and do not keep the bound of stores with indexes.
+//! Each query and each step is one critical section. A step and its audit log entry therefore change together, and a
+//! claim, a settlement or a duplicate of the step runs entirely before or after it. Listings scan all events: they are
+//! written to be obviously correct, and are not bounded like those of the stores with indexes.
 
 mod page;
 mod queries;
@@ -19,7 +18,7 @@ use crate::error::Result;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::store::operate::{
-    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery,
+    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery, Edits,
     EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
     Session, Step, StoredEvent,
 };
@@ -106,7 +105,7 @@ impl AdminStore for MemoryStore {
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        self.make_step(step, None)
+        self.apply_step(Edits::of(step))
     }
 
     fn step_each<'a>(
@@ -114,7 +113,7 @@ impl AdminStore for MemoryStore {
         step: &'a Step,
         changes: &'a [(Change, Timestamp)],
     ) -> Answer<'a, Record> {
-        self.make_step(step, Some(changes))
+        self.apply_step(Edits::each(step, changes))
     }
 
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
@@ -175,27 +174,6 @@ impl AdminStore for MemoryStore {
 }
 
 impl MemoryStore {
-    fn make_step<'a>(
-        &'a self,
-        step: &'a Step,
-        each: Option<&'a [(Change, Timestamp)]>,
-    ) -> Answer<'a, Record> {
-        Box::pin(async move {
-            let record: Record = self.shared.lock().step(step, |state| match each {
-                Some(changes) => (
-                    changes
-                        .iter()
-                        .map(|(change, at)| state.change(change, *at).0)
-                        .sum(),
-                    false,
-                ),
-                None => state.change(&step.change, step.now),
-            });
-            self.shared.watchers.wake();
-            Ok(record)
-        })
-    }
-
     pub(super) fn answer<'a, T>(
         &'a self,
         ask: impl FnOnce(&mut State) -> Result<T> + Send + 'a,

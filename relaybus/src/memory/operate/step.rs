@@ -1,102 +1,77 @@
-//! One step of an operator's action: the change, and its record with it.
+//! One step of an admin action: applies its changes and updates its audit log entry.
 
 use crate::clock::Timestamp;
+use crate::event::EventId;
 use crate::handler_id::HandlerId;
+use crate::memory::MemoryStore;
 use crate::memory::admin::public_status;
 use crate::memory::state::{Place, State, Status};
-use crate::store::operate::{Change, Delivery, ErrorId, Pause, PauseTarget, Record, Step};
-use crate::store::subscriptions::SubscriptionChange;
-use crate::store::{DeliveryId, DeliveryStatus};
+use crate::store::DeliveryStatus;
+use crate::store::operate::{Answer, Delivery, Edit, Edits, ErrorId, Pause, PauseTarget, Record};
 
 /// Whether a change found its row.
 type Hit = Option<()>;
 
+impl MemoryStore {
+    pub(in crate::memory) fn apply_step<'a>(&'a self, edits: Edits<'a>) -> Answer<'a, Record> {
+        Box::pin(async move {
+            let record: Record = self.shared.lock().step(&edits);
+            self.shared.watchers.wake();
+            Ok(record)
+        })
+    }
+}
+
 impl State {
-    /// Unless the step must be skipped, calls `apply`, which returns the hits and whether there is more to do.
-    pub(in crate::memory) fn step(
-        &mut self,
-        step: &Step,
-        apply: impl FnOnce(&mut Self) -> (u64, bool),
-    ) -> Record {
-        let mut record = self.records.remove(&step.plan).unwrap_or_else(|| Record {
+    fn step(&mut self, edits: &Edits<'_>) -> Record {
+        let plan: &String = &edits.step.plan;
+        let mut record = self.records.remove(plan).unwrap_or_else(|| Record {
             number: self.records.len() as u64 + 1,
             body: String::new(),
             steps: 0,
             count: 0,
             is_finished: false,
         });
-        if !record.is_finished && record.steps == step.steps_before {
-            let (hits, has_more) = apply(self);
-            record.count += hits;
-            record.steps = record.steps.saturating_add(1);
-            record.body.clone_from(&step.body);
-            record.is_finished = step.is_last && !has_more;
+        if edits.follows(&record) {
+            let (hits, has_more) = self.apply(edits);
+            edits.add_to(&mut record, hits, has_more);
         }
-        self.records.insert(step.plan.clone(), record.clone());
+        self.records.insert(plan.clone(), record.clone());
         record
     }
 
-    /// Returns the hits, and whether there is more to do.
-    pub(super) fn change(&mut self, change: &Change, now: Timestamp) -> (u64, bool) {
-        let hit = match change {
-            Change::Requeue(dead) => {
-                let hits = dead.iter().filter_map(|(seen, at)| self.revive(seen, *at));
-                return (hits.count() as u64, false);
-            }
-            Change::Discard(dead) => {
-                let hits = dead.iter().filter_map(|seen| self.discard(seen));
-                return (hits.count() as u64, false);
-            }
-            Change::HandOver { from, to, limit } => {
-                if self
-                    .sessions
-                    .values()
-                    .any(|own| own.handlers.contains(from))
-                {
-                    return (0, true);
+    /// Returns the number of affected rows, and whether work is left for another step.
+    fn apply(&mut self, edits: &Edits<'_>) -> (u64, bool) {
+        let (mut hits, mut has_more): (u64, bool) = (0, false);
+        for &(edit, now) in &edits.list {
+            hits += match edit {
+                Edit::Requeue(all) => count(all, |(seen, at)| self.revive(seen, *at)),
+                Edit::Discard(all) => count(all, |seen| self.discard(seen, DeliveryStatus::Dead)),
+                Edit::DiscardPending(all) => {
+                    count(all, |seen| self.discard(seen, DeliveryStatus::Pending))
                 }
-                let hits = self.hand_over(from, to, *limit);
-                return (hits, hits > 0);
-            }
-            Change::Purge(request) => {
-                let purged = self.purge(request);
-                return (purged.events + purged.dead, purged.more);
-            }
-            Change::RunNow(seen) => self.run_now(seen, now),
-            Change::GiveUp(seen, error) => self.give_up(seen, error, now),
-            Change::Deliver(id) => self.deliver(id, now),
-            Change::Pause(pause) => self.pause(pause),
-            Change::Resume(target) => self.resume(target),
-            Change::EndSession(owner) => self.end_session(owner, now),
-        };
-        (u64::from(hit.is_some()), false)
+                Edit::RunNow(seen) => self.run_now(seen, now).is_some().into(),
+                Edit::GiveUp(seen, error) => self.give_up(seen, error, now).is_some().into(),
+                Edit::Deliver(handler, all) => count(all, |id| self.deliver(handler, id, now)),
+                Edit::Pause(pause) => self.pause(pause).is_some().into(),
+                Edit::Resume(target, limited) => self.resume(target, limited).into(),
+                Edit::EndSession(owner) => self.end_session(owner, now).is_some().into(),
+                Edit::HandOver(from, to, limit) => {
+                    let moved: Option<u64> = self.hand_over(from, to, limit);
+                    has_more |= moved != Some(0);
+                    moved.unwrap_or(0)
+                }
+                Edit::Purge(request) => {
+                    let purged = self.purge(request);
+                    has_more |= purged.more;
+                    purged.events + purged.dead
+                }
+            };
+        }
+        (hits, has_more)
     }
 
-    pub(in crate::memory) fn change_for_subscription(
-        &mut self,
-        change: &SubscriptionChange,
-        now: Timestamp,
-    ) -> u64 {
-        let hits = match change {
-            SubscriptionChange::Deliver(handler, events) => events
-                .iter()
-                .filter_map(|event| {
-                    self.deliver(&DeliveryId::new(handler.clone(), event.clone()), now)
-                })
-                .count(),
-            SubscriptionChange::DiscardPending(deliveries) => deliveries
-                .iter()
-                .filter_map(|seen| {
-                    let place = self.as_seen(seen, DeliveryStatus::Pending)?;
-                    self.set_status(place, None, |_| {});
-                    Some(())
-                })
-                .count(),
-        };
-        hits as u64
-    }
-
-    /// Where a delivery is that has this status and has not changed since it was read.
+    /// Finds a delivery, provided that it has this status and has not changed since it was read.
     fn as_seen(&self, seen: &Delivery, status: DeliveryStatus) -> Option<Place> {
         let place = self.place_of(&seen.id)?;
         let (_, delivery) = self.delivery(place)?;
@@ -118,8 +93,8 @@ impl State {
         Some(())
     }
 
-    fn discard(&mut self, seen: &Delivery) -> Hit {
-        let place = self.as_seen(seen, DeliveryStatus::Dead)?;
+    fn discard(&mut self, seen: &Delivery, status: DeliveryStatus) -> Hit {
+        let place = self.as_seen(seen, status)?;
         self.set_status(place, None, |_| {});
         Some(())
     }
@@ -149,12 +124,12 @@ impl State {
         Some(())
     }
 
-    fn deliver(&mut self, id: &DeliveryId, now: Timestamp) -> Hit {
-        let position = *self.ids.get(id.event_id())?;
+    fn deliver(&mut self, handler: &HandlerId, event: &EventId, now: Timestamp) -> Hit {
+        let position = *self.ids.get(event)?;
         let row = self.events.get(&position)?;
         let is_delayed = row.due_at > row.stored_at;
         let due_at = if is_delayed { row.due_at.max(now) } else { now };
-        let queue = self.queue_of(id.handler());
+        let queue = self.queue_of(handler);
         self.add_unless_had(Place { queue, position }, due_at)
     }
 
@@ -172,11 +147,11 @@ impl State {
         Some(())
     }
 
-    fn resume(&mut self, target: &PauseTarget) -> Hit {
-        let was_limited = target.key.is_none() && self.rate_limits.end(&target.handler);
+    fn resume(&mut self, target: &PauseTarget, limited: Option<&HandlerId>) -> bool {
+        let was_limited = limited.is_some_and(|handler| self.rate_limits.end(handler));
         let was_paused = self.pauses.remove(target).is_some();
         self.paused = self.pauses.keys().cloned().collect();
-        (was_limited || was_paused).then_some(())
+        was_limited || was_paused
     }
 
     fn end_session(&mut self, owner: &str, now: Timestamp) -> Hit {
@@ -185,9 +160,13 @@ impl State {
         Some(())
     }
 
-    fn hand_over(&mut self, from: &HandlerId, to: &HandlerId, limit: usize) -> u64 {
+    /// Returns the number of moved deliveries, or `None` while a session runs `from`.
+    fn hand_over(&mut self, from: &HandlerId, to: &HandlerId, limit: usize) -> Option<u64> {
+        if self.sessions.values().any(|s| s.handlers.contains(from)) {
+            return None;
+        }
         if from == to {
-            return 0;
+            return Some(0);
         }
         let free = self.deliveries_of(from).filter(|(_, _, delivery)| {
             matches!(delivery.status, Status::Pending | Status::Dead { .. })
@@ -208,6 +187,11 @@ impl State {
                 self.set_status(place, Some(old.status), |new| *new = old);
             }
         }
-        hits
+        Some(hits)
     }
+}
+
+/// Applies `change` to each item, and counts the hits.
+fn count<T>(items: &[T], change: impl FnMut(&T) -> Hit) -> u64 {
+    items.iter().filter_map(change).count() as u64
 }

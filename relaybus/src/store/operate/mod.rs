@@ -20,6 +20,7 @@
 
 mod count;
 mod delivery;
+mod edits;
 mod error_id;
 mod queries;
 mod reports;
@@ -27,6 +28,8 @@ mod step;
 
 pub use count::{COUNTED, Count, Counting};
 pub use delivery::{Chain, Delivery, FAILURES_KEPT, Failure, Located, StoredEvent};
+#[doc(hidden)]
+pub use edits::{Edit, Edits};
 pub use error_id::ErrorId;
 pub(crate) use error_id::pattern_of;
 pub use queries::{
