@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::access::{Actor, Level};
-use super::action::{Action, DeadLetters};
+use super::action::Action;
 use super::handle::Admin;
 use super::next_change::{NOTHING, NextChange};
 use super::plan::Plan;
@@ -18,7 +18,7 @@ use super::subscriptions::Retired;
 use crate::clock::Timestamp;
 use crate::error::{Error, ErrorInfo, Result};
 use crate::handler_id::HandlerId;
-use crate::store::operate::{Change, Count, Delivery, Pause, Record, Step};
+use crate::store::operate::{Change, Count, Delivery, Page, Pause, Record, Step};
 use crate::store::{DeliveryId, DeliveryStatus, PurgeRequest};
 use crate::text::ascii_json;
 
@@ -178,11 +178,13 @@ impl Admin {
             Action::Requeue {
                 selection, spread, ..
             } => {
-                let deliveries = self.next_selected(progress, &selection).await?;
+                let page = self.selected(&selection, progress.place.as_deref()).await?;
+                let deliveries: Vec<Delivery> = progress.select(page);
                 requeue(progress, deliveries, spread.unwrap_or_default())
             }
             Action::Discard { selection } => {
-                Change::Discard(self.next_selected(progress, &selection).await?)
+                let page = self.selected(&selection, progress.place.as_deref()).await?;
+                Change::Discard(progress.select(page))
             }
             Action::RunNow { delivery } => self
                 .pending(&delivery)
@@ -254,21 +256,6 @@ impl Admin {
         Ok(Change::HandOver { from, to, limit })
     }
 
-    /// Returns the next batch. In total it never selects more deliveries than the operator confirmed.
-    async fn next_selected(
-        &self,
-        progress: &mut Progress,
-        selection: &DeadLetters,
-    ) -> Result<Vec<Delivery>> {
-        let mut page = self.selected(selection, progress.place.as_deref()).await?;
-        let left = progress.planned.saturating_sub(progress.selected);
-        page.items
-            .truncate(usize::try_from(left).unwrap_or(usize::MAX));
-        progress.selected += page.items.len() as u64;
-        progress.place = page.next.filter(|_| progress.selected < progress.planned);
-        Ok(page.items)
-    }
-
     async fn pending(&self, id: &DeliveryId) -> Result<Option<Box<Delivery>>> {
         let delivery = self.located(id).await?;
         Ok(delivery
@@ -301,6 +288,16 @@ impl Progress {
             uncounted: 0,
             pass_began_at: None,
         }
+    }
+
+    /// Takes the deliveries of the next step from `page`. In total it never selects more than the operator confirmed.
+    pub(super) fn select(&mut self, page: Page<Delivery>) -> Vec<Delivery> {
+        let Page { mut items, next } = page;
+        let left: u64 = self.planned.saturating_sub(self.selected);
+        items.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+        self.selected += items.len() as u64;
+        self.place = next.filter(|_| self.selected < self.planned);
+        items
     }
 
     /// Returns when the next delivery of an action that is spread over `spread` becomes due.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::filters::{Retries, has_message};
+use super::filters::{Filter, Retries, filter_of, has_message};
 use super::words::shell_word;
 use crate::clock::Timestamp;
 use crate::duration::seconds;
@@ -292,6 +292,15 @@ impl Command {
         Self(format!("{} {}", self.0, shell_word(&value.to_string())))
     }
 
+    fn filter(self, filter: Filter<'_>) -> Self {
+        self.option("error", filter.error)
+            .option("message", filter.message)
+            .option("type", filter.event_type)
+            .option("key", filter.key)
+            .option("since", filter.since)
+            .option("until", filter.until)
+    }
+
     fn flag(self, name: &str, is_set: bool) -> Self {
         if is_set {
             Self(format!("{} --{name}", self.0))
@@ -383,11 +392,7 @@ impl DeadLetters {
 
     /// The part of the selection that a store has an index for.
     pub(super) fn range(&self) -> DeadRange {
-        DeadRange {
-            handler: self.handler.clone(),
-            error_id: self.error,
-            died: self.since.unwrap_or(Timestamp::EPOCH)..=self.until.unwrap_or(Timestamp::MAX),
-        }
+        filter_of!(self).range(self.handler.clone())
     }
 
     pub(super) fn is_its_range(&self) -> bool {
@@ -406,19 +411,8 @@ impl DeadLetters {
     pub(super) fn has_apart_from_message(&self, delivery: &Delivery) -> bool {
         delivery.status == DeliveryStatus::Dead
             && *delivery.id.handler() == self.handler
-            && delivery
-                .died_at
-                .is_some_and(|at| self.range().died.contains(&at))
-            && (self.error.is_none() || self.error == delivery.error_id)
-            && (self.key.is_none() || self.key == delivery.key)
-            && self
-                .event
-                .as_ref()
-                .is_none_or(|event| event == delivery.id.event_id())
-            && self
-                .event_type
-                .as_ref()
-                .is_none_or(|name| *name == delivery.event_type)
+            && self.event.iter().all(|id| id == delivery.id.event_id())
+            && filter_of!(self).has(delivery)
     }
 
     /// Whether the selection could have matched a dead letter of this event, judging by the event alone.
@@ -436,25 +430,13 @@ impl DeadLetters {
             Some(event) => command.argument(DeliveryId::new(self.handler.clone(), event.clone())),
             None => command.argument(&self.handler),
         };
-        command
-            .option("error", self.error)
-            .option("message", self.message.as_ref())
-            .option("type", self.event_type.as_ref())
-            .option("key", self.key.as_ref())
-            .option("since", self.since)
-            .option("until", self.until)
+        command.filter(filter_of!(self))
     }
 }
 
 impl Retries {
     fn command(&self, name: &str) -> Command {
-        Command::new(name)
-            .argument(&self.handler)
-            .option("error", self.error)
-            .option("message", self.message.as_ref())
-            .option("type", self.event_type.as_ref())
-            .option("key", self.key.as_ref())
-            .option("since", self.since)
-            .option("until", self.until)
+        let command = Command::new(name).argument(&self.handler);
+        command.filter(filter_of!(self))
     }
 }

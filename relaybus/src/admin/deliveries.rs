@@ -7,8 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::access::Level;
-use super::action::DeadLetters;
-use super::filters::{has_message, is_retry};
+use super::filters::{filter_of, has_message, is_retry};
 use super::handle::Admin;
 use super::redaction::Secrets;
 use super::words::without_passwords;
@@ -63,16 +62,7 @@ pub struct Deliveries {
 impl Deliveries {
     fn listing(&self, handler: HandlerId) -> Listing {
         if self.status == Some(DeliveryStatus::Dead) || self.error.is_some() && !self.retrying {
-            let (error, since, until) = (self.error, self.since, self.until);
-            return Listing::Dead(
-                DeadLetters {
-                    error,
-                    since,
-                    until,
-                    ..DeadLetters::of(handler)
-                }
-                .range(),
-            );
+            return Listing::Dead(filter_of!(self).range(handler));
         }
         match &self.key {
             Some(key) => Listing::Key(handler, key.clone()),
@@ -82,16 +72,9 @@ impl Deliveries {
 
     /// Checks all filters except the message, which must be redacted first.
     pub(super) fn has(&self, delivery: &Delivery) -> bool {
-        let at = delivery.died_at.unwrap_or(delivery.stored_at);
-        (self.key.is_none() || self.key == delivery.key)
-            && (!self.retrying || is_retry(delivery, self.error))
+        filter_of!(self).has(delivery)
+            && (!self.retrying || is_retry(delivery))
             && self.status.is_none_or(|status| status == delivery.status)
-            && self
-                .event_type
-                .as_ref()
-                .is_none_or(|name| *name == delivery.event_type)
-            && self.since.is_none_or(|since| since <= at)
-            && self.until.is_none_or(|until| at <= until)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Selects deliveries by whether they wait for a retry, and by their last error.
+//! The selection of retries, and the filter that all selections of deliveries share.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::clock::Timestamp;
 use crate::event::{EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::DeliveryStatus;
-use crate::store::operate::{Delivery, ErrorId};
+use crate::store::operate::{DeadRange, Delivery, ErrorId};
 
 /// A filter that selects the pending deliveries of one handler that have failed at least once. A field that is `None`
 /// matches every such delivery. An action skips a delivery that fails again after the action was planned.
@@ -46,39 +46,83 @@ impl Retries {
             until: None,
         }
     }
+}
 
-    pub(super) fn notes(&self, now: Timestamp) -> impl Iterator<Item = String> {
-        let notes: [Option<String>; 6] = [
-            self.error.map(|id| format!("only error group {id}")),
+/// The conditions that `DeadLetters`, `Retries` and `Deliveries` share. `since` and `until` apply to the time at which a
+/// dead letter was dead-lettered, and to the time at which any other delivery was stored.
+#[derive(Clone, Copy)]
+pub(super) struct Filter<'a> {
+    pub(super) error: Option<ErrorId>,
+    pub(super) message: Option<&'a str>,
+    pub(super) event_type: Option<&'a EventType>,
+    pub(super) key: Option<&'a OrderingKey>,
+    pub(super) since: Option<Timestamp>,
+    pub(super) until: Option<Timestamp>,
+}
+
+/// Borrows the [`Filter`] of a `DeadLetters`, a `Retries` or a `Deliveries`.
+macro_rules! filter_of {
+    ($selection:expr) => {
+        $crate::admin::filters::Filter {
+            error: $selection.error,
+            message: $selection.message.as_deref(),
+            event_type: $selection.event_type.as_ref(),
+            key: $selection.key.as_ref(),
+            since: $selection.since,
+            until: $selection.until,
+        }
+    };
+}
+pub(super) use filter_of;
+
+impl Filter<'_> {
+    /// Checks a delivery that is not redacted yet. The message is not checked, because it must be redacted first.
+    pub(super) fn has(self, delivery: &Delivery) -> bool {
+        let at: Timestamp = delivery.died_at.unwrap_or(delivery.stored_at);
+        (self.key.is_none() || self.key == delivery.key.as_ref())
+            && self.event_type.is_none_or(|of| *of == delivery.event_type)
+            && self.since.is_none_or(|since| since <= at)
+            && self.until.is_none_or(|until| at <= until)
+            && (self.error.is_none() || self.error == error_group(delivery))
+    }
+
+    /// The dead letters of `handler` that a store can select with an index.
+    pub(super) fn range(self, handler: HandlerId) -> DeadRange {
+        DeadRange {
+            handler,
+            error_id: self.error,
+            died: self.since.unwrap_or(Timestamp::EPOCH)..=self.until.unwrap_or(Timestamp::MAX),
+        }
+    }
+
+    /// Describes the conditions other than the error group. `timed` names what the times apply to.
+    pub(super) fn notes(self, timed: &str, now: Timestamp) -> Vec<String> {
+        let bound =
+            |side: &str, at: Timestamp| format!("only {timed} at or {side} {}", time(at, now));
+        let notes: [Option<String>; 5] = [
             self.message
-                .as_ref()
                 .map(|text| format!("only errors that contain “{text}”")),
             self.event_type
-                .as_ref()
                 .map(|name| format!("only events of type {name}")),
-            self.key
-                .as_ref()
-                .map(|key| format!("only events with key {key}")),
-            self.since
-                .map(|at| format!("only events stored at or after {}", time(at, now))),
-            self.until
-                .map(|at| format!("only events stored at or before {}", time(at, now))),
+            self.key.map(|key| format!("only events with key {key}")),
+            self.since.map(|at| bound("after", at)),
+            self.until.map(|at| bound("before", at)),
         ];
-        notes.into_iter().flatten()
+        notes.into_iter().flatten().collect()
     }
 }
 
-/// Whether a delivery, which must not be redacted yet, is a retry whose last error is in the group `error`.
-pub(super) fn is_retry(delivery: &Delivery, error: Option<ErrorId>) -> bool {
-    let own = || {
-        Some(ErrorId::of(
-            delivery.id.handler(),
-            &delivery.error.as_ref()?.to_json(),
-        ))
-    };
-    delivery.status == DeliveryStatus::Pending
-        && delivery.attempts > 0
-        && (error.is_none() || error == own())
+/// The group of a delivery's last error. A store records it only for dead letters.
+fn error_group(delivery: &Delivery) -> Option<ErrorId> {
+    if delivery.died_at.is_some() {
+        return delivery.error_id;
+    }
+    let error: String = delivery.error.as_ref()?.to_json();
+    Some(ErrorId::of(delivery.id.handler(), &error))
+}
+
+pub(super) fn is_retry(delivery: &Delivery) -> bool {
+    delivery.status == DeliveryStatus::Pending && delivery.attempts > 0
 }
 
 /// Whether the last error message contains `text`, in any case. Every delivery matches `None`.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::action::{Action, DeadLetters, to_type};
 use super::errors::pattern_in;
+use super::filters::filter_of;
 use super::handle::Admin;
 use super::subscriptions::Retired;
 use super::why::Why;
@@ -66,6 +67,16 @@ impl Plan {
             notes: Vec::new(),
             warnings: Vec::new(),
         }
+    }
+
+    /// Sets and returns the count of an action that is limited to the `first` of `all` items, and begins the summary.
+    pub(super) fn count_first(&mut self, first: Option<u64>, all: u64) -> u64 {
+        let count: u64 = first.map_or(all, |first| first.min(all));
+        self.count = Some(Count::Exact(count));
+        if count < all {
+            self.summary = format!("The first {} of ", number(count));
+        }
+        count
     }
 
     fn has_nothing_to_do(&mut self, why: impl Into<String>) {
@@ -172,11 +183,7 @@ impl Admin {
         first: Option<u64>,
     ) -> Result<u64> {
         let all = self.count_selected(selection).await?;
-        let count = first.map_or(all, |first| first.min(all));
-        plan.count = Some(Count::Exact(count));
-        if count < all {
-            plan.summary = format!("The first {} of ", number(count));
-        }
+        let count: u64 = plan.count_first(first, all);
         let letters = counted(Count::Exact(all), "dead letter", "dead letters");
         plan.summary += &format!("{letters} of {}", selection.handler);
         if selection.error.is_some() {
@@ -192,37 +199,9 @@ impl Admin {
                     .map(|newest| format!(": {}", pattern_in(newest))),
             );
         }
-        let only = [
-            selection
-                .message
-                .as_ref()
-                .map(|text| format!("only errors that contain “{text}”")),
-            selection
-                .event
-                .as_ref()
-                .map(|event| format!("only event {event}")),
-            selection
-                .event_type
-                .as_ref()
-                .map(|name| format!("only events of type {name}")),
-            selection
-                .key
-                .as_ref()
-                .map(|key| format!("only events with key {key}")),
-            selection.since.map(|since| {
-                format!(
-                    "only deliveries dead-lettered at or after {}",
-                    time(since, plan.at)
-                )
-            }),
-            selection.until.map(|until| {
-                format!(
-                    "only deliveries dead-lettered at or before {}",
-                    time(until, plan.at)
-                )
-            }),
-        ];
-        plan.notes.extend(only.into_iter().flatten());
+        let event = selection.event.iter().map(|id| format!("only event {id}"));
+        let others = filter_of!(selection).notes("deliveries dead-lettered", plan.at);
+        plan.notes.extend(event.chain(others));
         Ok(count)
     }
 

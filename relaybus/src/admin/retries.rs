@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::act::{TRIED, give_up};
 use super::deliveries::Deliveries;
-use super::filters::Retries;
+use super::filters::{Retries, filter_of};
 use super::handle::Admin;
 use super::next_change::NextChange;
 use super::plan::{Plan, pace};
 use super::records::Progress;
-use super::words::{counted, number};
+use super::words::counted;
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::store::MAX_PAGE;
@@ -73,25 +73,13 @@ impl Admin {
                 break;
             }
         }
-        let count: u64 = first.map_or(all, |first| first.min(all));
-        plan.count = Some(Count::Exact(count));
-        if count < all {
-            plan.summary = format!("The first {} of ", number(count));
-        }
-        plan.summary += &format!(
-            "{} of {}",
-            counted(
-                if after.is_some() {
-                    Count::AtLeast(all)
-                } else {
-                    Count::Exact(all)
-                },
-                "retry",
-                "retries"
-            ),
-            selection.handler
-        );
-        plan.notes.extend(selection.notes(plan.at));
+        plan.count_first(first, all);
+        let found: Count = after.map_or(Count::Exact(all), |_| Count::AtLeast(all));
+        let retries: String = counted(found, "retry", "retries");
+        plan.summary += &format!("{retries} of {}", selection.handler);
+        let group = selection.error.map(|id| format!("only error group {id}"));
+        let others = filter_of!(selection).notes("events stored", plan.at);
+        plan.notes.extend(group.into_iter().chain(others));
         plan.notes
             .push("deliveries that have never failed are left alone".into());
         Ok(keyed)
@@ -134,28 +122,16 @@ impl Admin {
         Ok(())
     }
 
-    /// Returns the next batch. In total it never selects more retries than the operator confirmed.
     async fn next_retries(
         &self,
         progress: &mut Progress,
         selection: &Retries,
         due_after: Option<Timestamp>,
     ) -> Result<Vec<Delivery>> {
-        let mut page: Page<Delivery> = self
-            .retries(
-                selection,
-                progress.place.take(),
-                BATCH,
-                progress.planned_at,
-                due_after,
-            )
-            .await?;
-        let left: u64 = progress.planned.saturating_sub(progress.selected);
-        page.items
-            .truncate(usize::try_from(left).unwrap_or(usize::MAX));
-        progress.selected += page.items.len() as u64;
-        progress.place = page.next.filter(|_| progress.selected < progress.planned);
-        Ok(page.items)
+        let after: Option<String> = progress.place.take();
+        let page = self.retries(selection, after, BATCH, progress.planned_at, due_after);
+        let page: Page<Delivery> = page.await?;
+        Ok(progress.select(page))
     }
 
     pub(super) async fn next_run_retries(
