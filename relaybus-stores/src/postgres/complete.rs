@@ -18,21 +18,34 @@
 use std::fmt::{Display, Write as _};
 use std::sync::atomic::Ordering;
 
-use relaybus::store::{CommitRequest, Lease};
+use relaybus::store::{CommitRequest, CompletionError, EventStore, Lease};
 use relaybus::{Error, Result};
 
 use super::args::{Time, claims_column};
+use super::connection::commit::{Commits, commit_after};
 use super::inner::Inner;
 
 /// The function's SQLSTATE for a delivery that the worker no longer holds.
 pub(super) const LEASE_LOST: &str = "RB002";
 
+/// Implements [`EventStore::complete_and_commit`] for both stores.
+pub(super) async fn complete_and_commit<S: EventStore<Transaction: Commits>>(
+    store: &S,
+    inner: &Inner,
+    transaction: S::Transaction,
+    request: &CommitRequest<'_>,
+) -> Result<Option<S::Transaction>, CompletionError> {
+    let call = inner.completion_call(request).await;
+    let Some(call) = call.map_err(CompletionError::rolled_back)? else {
+        return request.in_two_steps(store, transaction).await;
+    };
+    let committed = commit_after(transaction, &call, request.chains).await;
+    committed.map_err(CompletionError::Commit)
+}
+
 impl Inner {
     /// The statement that completes the request's deliveries or fails, or `None` if the function is not available.
-    pub(super) async fn completion_call(
-        &self,
-        request: &CommitRequest<'_>,
-    ) -> Result<Option<String>> {
+    async fn completion_call(&self, request: &CommitRequest<'_>) -> Result<Option<String>> {
         let mut leases: Vec<&Lease> = request.completed.iter().map(|one| &one.lease).collect();
         let is_available = self.has_complete_function.load(Ordering::Relaxed);
         let Some(first) = leases.first().filter(|_| is_available) else {

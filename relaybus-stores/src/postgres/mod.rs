@@ -340,14 +340,7 @@ impl EventStore for PostgresStore {
         transaction: PgTransaction,
         request: &CommitRequest<'_>,
     ) -> Result<Option<PgTransaction>, CompletionError> {
-        let call = self.inner.completion_call(request).await;
-        match call.map_err(CompletionError::rolled_back)? {
-            Some(call) => {
-                let committed = transaction.commit_after(&call, request.chains).await;
-                committed.map_err(CompletionError::Commit)
-            }
-            None => request.in_two_steps(self, transaction).await,
-        }
+        complete::complete_and_commit(self, &self.inner, transaction, request).await
     }
 
     async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {

@@ -15,6 +15,7 @@ use sqlx::AssertSqlSafe;
 
 use super::pool::PgClientPool;
 use super::transaction::ClientTransaction;
+use crate::postgres::complete::complete_and_commit;
 use crate::postgres::connection::handle::RunError;
 use crate::postgres::connection::shares::Shares;
 use crate::postgres::error::{fault_of_code, store_error};
@@ -178,14 +179,7 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
         transaction: ClientTransaction<P>,
         request: &CommitRequest<'_>,
     ) -> Result<Option<ClientTransaction<P>>, CompletionError> {
-        let call = self.store.inner.completion_call(request).await;
-        match call.map_err(CompletionError::rolled_back)? {
-            Some(call) => {
-                let committed = transaction.commit_after(&call, request.chains).await;
-                committed.map_err(CompletionError::Commit)
-            }
-            None => request.in_two_steps(self, transaction).await,
-        }
+        complete_and_commit(self, &self.store.inner, transaction, request).await
     }
 
     forward_store!(store, except capabilities, handles, is_serialization_failure, fault_in, setup, verify, begin, complete_in);

@@ -1,6 +1,6 @@
 //! Transactions that the store opens with another client.
 //!
-//! They follow the rules of `connection/transaction`, including its marker and its commit in one message. That message
+//! They follow the rules of `connection/transaction`, including its marker, and share `connection/commit`. The commit
 //! chains an empty transaction, which the client then rolls back, so the client's own view of the connection stays true.
 //!
 //! Unlike sqlx 0.9, these clients do not report which statement of a message failed. An error that could have come
@@ -10,7 +10,6 @@ use std::any::{Any, TypeId};
 use std::borrow::{Borrow, BorrowMut};
 use std::fmt;
 use std::ops::{Deref, DerefMut};
-use std::sync::Arc;
 
 use relaybus::store::{
     CommitError, Database, HandleOf, Lends, StoreTransaction, TransactionOptions,
@@ -20,15 +19,12 @@ use relaybus::{Error, Result};
 use super::pool::PgClientPool;
 use crate::lent::Lent;
 use crate::postgres::background::to_its_end;
-use crate::postgres::connection::handle::{Kind, Marks, PgClient, PgHandle, PostgreSql, RunError};
-use crate::postgres::connection::read_only::Uncommitted;
+use crate::postgres::connection::commit::{CHECK, Commits, Sent, TransactionState, commit_after};
+use crate::postgres::connection::handle::{Kind, PgClient, PgHandle, PostgreSql, RunError};
 use crate::postgres::connection::shares::Share;
-use crate::postgres::connection::transaction::{
-    CHECK, commit_error, isolation_text, runtime_ended, settings_text, unusable,
-};
+use crate::postgres::connection::transaction::{isolation_text, runtime_ended, settings_text};
 use crate::postgres::error::ends_connection;
 use crate::postgres::inner::Inner;
-use crate::postgres::wakeups::Wakeups;
 
 /// A transaction of a [`ClientStore`](super::ClientStore). It dereferences to the client's own type, so you can run
 /// your queries in it. Dropping it rolls it back.
@@ -36,13 +32,7 @@ pub struct ClientTransaction<P: PgClientPool> {
     open: Lent<P::Transaction>,
     /// Whether the client tracks its transactions, and so notices when it ends this one.
     is_tracked: bool,
-    /// The statements that followed its `BEGIN`.
-    settings: String,
-    marks: Marks,
-    wakeups: Arc<Wakeups>,
-    end: Uncommitted,
-    /// A handler's share of the pool. It is declared last, so that it is released after the connection.
-    _share: Option<Share>,
+    state: TransactionState,
 }
 
 impl<P: PgClientPool> ClientTransaction<P> {
@@ -61,11 +51,7 @@ impl<P: PgClientPool> ClientTransaction<P> {
         Ok(Self {
             is_tracked: BorrowMut::<P::Handle>::borrow_mut(&mut open).knows_transaction_is_open(),
             open: Lent::new(open, Borrow::<P::Handle>::borrow),
-            settings,
-            marks: Marks::new(&inner.own_locks, options.budget),
-            wakeups: Arc::clone(&inner.wakeups),
-            end: Uncommitted(Some(Arc::clone(&inner.way))),
-            _share: share,
+            state: TransactionState::new(inner, options, settings, share),
         })
     }
 
@@ -75,44 +61,28 @@ impl<P: PgClientPool> ClientTransaction<P> {
     pub fn connection(&mut self) -> &mut P::Handle {
         (*self.open).borrow_mut()
     }
+}
 
-    /// Runs `check` and, unless it fails, commits. Returns the next transaction if `chains` is set.
-    pub(super) async fn commit_after(
-        mut self,
-        check: &str,
-        chains: bool,
-    ) -> Result<Option<Self>, CommitError> {
-        if self.marks.running {
-            return Err(CommitError::RolledBack(unusable()));
-        }
-        let settings: &str = if chains { &self.settings } else { "" };
-        let text: String = format!("{check}; COMMIT AND CHAIN; {settings}");
-        if let Err(error) = P::execute_batch(&mut self.open, &text).await {
-            let is_in_doubt: bool = match error.sqlstate.as_deref() {
-                Some(code) => ends_connection(code) || chains && can_interrupt_settings(code),
-                None => true,
-            };
-            let error = commit_error(
-                RunError::Foreign(error),
-                check,
-                self.marks.budget,
-                is_in_doubt,
-            );
-            // The caller may inspect or settle the deliveries next, so this must not leave them locked.
-            P::roll_back(self.open.into_inner()).await;
-            return Err(error);
-        }
-        if self.marks.published {
-            self.wakeups.published();
-        }
-        if chains {
-            self.marks = self.marks.next();
-            return Ok(Some(self));
-        }
-        self.end.committed();
-        drop(self.marks);
+impl<P: PgClientPool> Commits for ClientTransaction<P> {
+    fn state(&mut self) -> &mut TransactionState {
+        &mut self.state
+    }
+
+    async fn send(&mut self, text: String, chains: bool) -> Sent {
+        let Err(error) = P::execute_batch(&mut self.open, &text).await else {
+            return Sent::Committed { is_usable: true };
+        };
+        let is_in_doubt: bool = match error.sqlstate.as_deref() {
+            Some(code) => ends_connection(code) || chains && can_interrupt_settings(code),
+            None => true,
+        };
+        let error = RunError::Foreign(error);
+        Sent::Failed { error, is_in_doubt }
+    }
+
+    async fn release(self, _is_usable: bool) {
+        drop(self.state.marks);
         P::roll_back(self.open.into_inner()).await;
-        Ok(None)
     }
 }
 
@@ -126,7 +96,7 @@ fn can_interrupt_settings(code: &str) -> bool {
 impl<P: PgClientPool> fmt::Debug for ClientTransaction<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientTransaction")
-            .field("published", &self.marks.published)
+            .field("published", &self.state.marks.published)
             .finish_non_exhaustive()
     }
 }
@@ -148,7 +118,7 @@ impl<P: PgClientPool> DerefMut for ClientTransaction<P> {
 impl<P: PgClientPool> HandleOf<PostgreSql> for ClientTransaction<P> {
     fn handle(&mut self) -> PgHandle<'_> {
         let client: &mut P::Handle = (*self.open).borrow_mut();
-        PgHandle(Kind::OwnForeign(client, &mut self.marks))
+        PgHandle(Kind::OwnForeign(client, &mut self.state.marks))
     }
 }
 
@@ -156,7 +126,7 @@ impl<P: PgClientPool> Lends<ClientTransaction<P>> for PostgreSql {}
 
 impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
     async fn commit(self) -> Result<(), CommitError> {
-        self.commit_after(CHECK, false).await.map(drop)
+        commit_after(self, CHECK, false).await.map(drop)
     }
 
     async fn rollback(self) -> Result<()> {
@@ -175,7 +145,7 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
     }
 
     fn is_lost(&self) -> bool {
-        self.marks.lost
+        self.state.marks.lost
     }
 
     async fn check_open(&mut self) -> Result<()> {
@@ -187,11 +157,11 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
         }
         let checked = P::execute_batch(&mut self.open, CHECK).await;
         checked.map_err(|error| {
-            RunError::Foreign(error).into_error_within("use a transaction", self.marks.budget)
+            RunError::Foreign(error).into_error_within("use a transaction", self.state.marks.budget)
         })
     }
 
     fn database(&self) -> Option<&Database> {
-        Some(&self.marks.holder.transaction)
+        Some(&self.state.marks.holder.transaction)
     }
 }

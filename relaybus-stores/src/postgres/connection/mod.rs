@@ -2,7 +2,7 @@
 //!
 //! | Connections | Purpose | Module |
 //! | --- | --- | --- |
-//! | The pool | Transactions; handlers never use the whole pool | `transaction`, `shares` |
+//! | The pool | Transactions; handlers never use the whole pool | `transaction`, `commit`, `shares` |
 //! | Two | Publishing without a transaction | `append/shared_connections` |
 //! | One per dispatcher | The dispatcher's session | `session_connection` |
 //! | Up to four | Lists, lookups and purges | `own_statements` |
@@ -10,6 +10,7 @@
 //!
 //! The store's internal work never waits for the pool. All connections use the pool's credentials (`login`).
 
+pub(super) mod commit;
 pub(super) mod handle;
 pub(super) mod kept;
 pub(super) mod login;

@@ -89,7 +89,7 @@ pub(crate) fn is_refusal(error: &sqlx::Error) -> bool {
 pub(crate) struct Uncommitted(pub(crate) Option<Arc<Way>>);
 
 impl Uncommitted {
-    pub(crate) fn committed(mut self) {
+    pub(crate) fn committed(&mut self) {
         self.0 = None;
     }
 }

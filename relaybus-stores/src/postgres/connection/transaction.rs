@@ -18,16 +18,11 @@
 //! - *The client's machine loses power or its network.* By default the server would keep the transaction and its
 //!   locks for two hours, so the store enables TCP keepalives ([`KEEPALIVES`]): for the session when it takes a
 //!   connection from its own pool, and otherwise in each transaction.
-//!
-//! The commit takes one round trip, together with the completion of a handler's deliveries. It chains another
-//! transaction, because sqlx still considers one to be open. That transaction serves the handler's next delivery, or
-//! stays empty until the connection is reused (`kept`) or returned to the pool.
 
 use std::any::{Any, TypeId};
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::StreamExt;
 use relaybus::store::{
@@ -37,28 +32,22 @@ use relaybus::{Error, Result};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection};
 
-use super::handle::{Kind, Marks, PgHandle, PostgreSql, RunError};
+pub(crate) use super::commit::unusable;
+use super::commit::{CHECK, Commits, Sent, TransactionState, commit_after};
+use super::handle::{Kind, PgHandle, PostgreSql, RunError};
 use super::kept::{Kept, Taken};
-use super::read_only::Uncommitted;
-use super::shares::Share;
 use crate::lent::Lent;
 use crate::postgres::background::{instant, to_its_end};
-use crate::postgres::complete::LEASE_LOST;
-use crate::postgres::error::{COMPLETING, store_error};
+use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
-use crate::postgres::wakeups::Wakeups;
 
-/// Marks the transaction. It goes with its end, whoever ends it; no savepoint undoes it, for it
-/// is older than all.
+/// Sets the marker, which disappears however the transaction ends. No savepoint can undo it, because it is set first.
 pub(crate) const MARK: &str = "SET LOCAL relaybus.transaction = 'open'";
 /// The server detects a lost client after 19 seconds, before the lease of its worker has ended.
 const KEEPALIVES: &str = "SET LOCAL tcp_keepalives_idle = 10; SET LOCAL tcp_keepalives_interval = 3; SET LOCAL tcp_keepalives_count = 3";
 const SESSION_KEEPALIVES: &str =
     "SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 3; SET tcp_keepalives_count = 3";
-/// Fails in a transaction that has failed or lacks the mark.
-pub(crate) const CHECK: &str = "SELECT CASE WHEN current_setting('relaybus.transaction', true) IS DISTINCT FROM 'open' \
-    THEN current_setting('relaybus.transaction_has_ended') END";
-/// First version whose `transaction_timeout` ends a whole transaction.
+/// The first server version that has `transaction_timeout`.
 const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 
 /// A transaction of a [`PostgresStore`](crate::PostgresStore). It dereferences to a sqlx `PgConnection`, so you can
@@ -67,19 +56,13 @@ pub struct PgTransaction {
     taken: Taken,
     /// Where the connection goes after the commit, unless that is the pool.
     kept: Option<Arc<Kept>>,
-    /// The statements that followed its `BEGIN`.
-    settings: String,
-    marks: Marks,
-    wakeups: Arc<Wakeups>,
-    end: Uncommitted,
-    /// A handler's share of the pool: given back behind its connection.
-    _share: Option<Share>,
+    state: TransactionState,
 }
 
 impl fmt::Debug for PgTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PgTransaction")
-            .field("published", &self.marks.published)
+            .field("published", &self.state.marks.published)
             .finish_non_exhaustive()
     }
 }
@@ -100,7 +83,10 @@ impl DerefMut for PgTransaction {
 
 impl HandleOf<PostgreSql> for PgTransaction {
     fn handle(&mut self) -> PgHandle<'_> {
-        PgHandle(Kind::Own(&mut self.taken.transaction, &mut self.marks))
+        PgHandle(Kind::Own(
+            &mut self.taken.transaction,
+            &mut self.state.marks,
+        ))
     }
 }
 
@@ -133,11 +119,7 @@ impl Inner {
                 None => self.begin_on_pool(text).await?,
             },
             kept: is_own_session.then(|| Arc::clone(&self.kept)),
-            settings,
-            marks: Marks::new(&self.own_locks, options.budget),
-            wakeups: Arc::clone(&self.wakeups),
-            end: Uncommitted(Some(Arc::clone(&self.way))),
-            _share: share,
+            state: TransactionState::new(self, options, settings, share),
         })
     }
 
@@ -206,84 +188,43 @@ impl PgTransaction {
     pub fn connection(&mut self) -> &mut PgConnection {
         &mut self.taken.transaction
     }
+}
 
-    /// Runs `check` and, unless it fails, commits. Returns the next transaction if `chains` is set.
-    pub(crate) async fn commit_after(
-        mut self,
-        check: &str,
-        chains: bool,
-    ) -> Result<Option<Self>, CommitError> {
-        if self.marks.running {
-            return Err(CommitError::RolledBack(unusable()));
-        }
-        let settings = if chains { &*self.settings } else { "" };
-        let text = AssertSqlSafe(format!("{check}; COMMIT AND CHAIN; {settings}"));
-        let (mut finished, mut failure) = (0_usize, None);
-        let mut results = sqlx::raw_sql(text).execute_many(&mut **self.taken.transaction);
+impl Commits for PgTransaction {
+    fn state(&mut self) -> &mut TransactionState {
+        &mut self.state
+    }
+
+    async fn send(&mut self, text: String, _chains: bool) -> Sent {
+        let (mut finished, mut failure): (usize, Option<RunError>) = (0, None);
+        let mut results = sqlx::raw_sql(AssertSqlSafe(text)).execute_many(self.connection());
         while let Some(result) = results.next().await {
             match result {
                 Ok(_) => finished += 1,
-                Err(error) => failure = Some(error),
+                Err(error) => failure = Some(RunError::Sqlx(error)),
             }
         }
-        drop(results);
-        let is_committed = finished >= 2;
-        if let Some(error) = failure.take_if(|_| !is_committed) {
-            let error = RunError::Sqlx(error);
-            let is_in_doubt = error.is_connection_lost();
-            let error = commit_error(error, check, self.marks.budget, is_in_doubt);
-            // The caller may inspect or settle the deliveries next, so this must not leave them locked.
-            drop(self.rollback().await);
-            return Err(error);
+        let is_usable: bool = failure.is_none();
+        match failure {
+            // The commit is the second statement.
+            Some(error) if finished < 2 => {
+                let is_in_doubt: bool = error.is_connection_lost();
+                Sent::Failed { error, is_in_doubt }
+            }
+            _ => Sent::Committed { is_usable },
         }
-        if self.marks.published {
-            self.wakeups.published();
-        }
-        if chains && failure.is_none() {
-            self.marks = self.marks.next();
-            return Ok(Some(self));
-        }
-        self.end.committed();
-        if let Some(kept) = self.kept.filter(|_| failure.is_none()) {
+    }
+
+    async fn release(self, is_usable: bool) {
+        if let Some(kept) = self.kept.filter(|_| is_usable) {
             kept.put(self.taken);
         }
-        Ok(None)
     }
-}
-
-/// Converts the error of a message that runs `check` and commits.
-pub(crate) fn commit_error(
-    error: RunError,
-    check: &str,
-    budget: Option<Duration>,
-    is_in_doubt: bool,
-) -> CommitError {
-    if error.code().as_deref() == Some(LEASE_LOST) {
-        return CommitError::RolledBack(Error::LeaseLost);
-    }
-    let what: &str = if check == CHECK {
-        "commit a transaction"
-    } else {
-        COMPLETING
-    };
-    let error: Error = error.into_error_within(what, budget);
-    if is_in_doubt {
-        CommitError::InDoubt(error)
-    } else {
-        CommitError::RolledBack(error)
-    }
-}
-
-pub(crate) fn unusable() -> Error {
-    Error::store(
-        "the transaction was rolled back, because a call on it was dropped before it finished: await every call on the transaction",
-        None,
-    )
 }
 
 impl StoreTransaction for PgTransaction {
     async fn commit(self) -> std::result::Result<(), CommitError> {
-        self.commit_after(CHECK, false).await.map(drop)
+        commit_after(self, CHECK, false).await.map(drop)
     }
 
     async fn rollback(mut self) -> Result<()> {
@@ -291,8 +232,7 @@ impl StoreTransaction for PgTransaction {
             // sqlx has ended the transaction, but application code may have begun another one with SQL.
             drop(sqlx::raw_sql("ROLLBACK").execute(self.connection()).await);
         }
-        // When the server has ended it, nothing is left to undo; a connection in doubt is
-        // closed by the pool.
+        // An error needs no handling: either the server has ended the transaction, or the pool closes the connection.
         let _ = self.taken.transaction.into_inner().rollback().await;
         Ok(())
     }
@@ -309,7 +249,7 @@ impl StoreTransaction for PgTransaction {
     }
 
     fn is_lost(&self) -> bool {
-        self.marks.lost
+        self.state.marks.lost
     }
 
     async fn check_open(&mut self) -> Result<()> {
@@ -319,14 +259,16 @@ impl StoreTransaction for PgTransaction {
         Err(Error::transaction_ended(None))
     }
 
-    /// Its own: what it holds is refused to other publishes of the code inside it.
+    /// Identifies this transaction, so that code inside it cannot wait for its locks through another publish.
     fn database(&self) -> Option<&Database> {
-        Some(&self.marks.holder.transaction)
+        Some(&self.state.marks.holder.transaction)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
