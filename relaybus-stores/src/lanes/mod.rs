@@ -14,8 +14,9 @@
 
 pub(crate) mod ended_sessions;
 mod mask;
-pub(crate) mod sharing;
 #[cfg(feature = "postgres")]
+pub(crate) mod rejoining;
+pub(crate) mod sharing;
 pub(crate) mod takeover;
 
 pub(crate) use mask::Mask;

@@ -189,6 +189,12 @@ impl Inner {
         for one in settlements {
             verdicts.push((&one.lease, &one.verdict));
             verdicts.extend(one.rest.iter().map(|behind| (behind, &Verdict::Release)));
+            if let Some(last) = one.rest.last()
+                && let (Some(key), Some(handler)) =
+                    (&last.key, session.handlers.get_mut(&last.handler))
+            {
+                handler.rejoining.released(key.clone(), last.position);
+            }
         }
         let changes: Vec<(Document, Document)> = verdicts
             .iter()

@@ -117,6 +117,13 @@ impl Inner {
                 let tid = self.place(session, lease).await?;
                 endings.push(Ending::of(lease, tid, &Verdict::Release));
             }
+            if let Some(last) = settlement.rest.last()
+                && let Some(key) = session
+                    .holds(last)
+                    .and_then(|held| Some((held.handler, held.key?)))
+            {
+                session.rejoining.released(key, last.position);
+            }
             leases.extend(std::iter::once(&settlement.lease).chain(&settlement.rest));
         }
         let ended = endings.iter().filter(|ending| ending.held);

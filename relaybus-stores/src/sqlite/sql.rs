@@ -54,6 +54,7 @@ statements! {
         look_at_others;
         open_session;
         orphans;
+        mark_followers;
         paused;
         purge_busy;
         purge_candidates;

@@ -4,6 +4,7 @@ mod fake_clock;
 mod fault;
 mod in_memory_transport;
 mod memory;
+mod memory_details;
 mod planted_faults;
 mod suite_table;
 mod transports;

@@ -5,8 +5,10 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 
+use super::blame::Progress;
 use super::guarded::{Interrupted, guarded};
 use super::outcome::Ending;
+use super::run::Runner;
 use crate::cancel::Cancel;
 use crate::cause;
 use crate::context::HandlerContext;
@@ -17,30 +19,64 @@ use crate::registry::States;
 use crate::store::{AnyTransaction, Claimed};
 use crate::trace::TraceSpan;
 
-/// A local handler's attempt.
-pub(super) struct Attempt<'a> {
+/// One call of a local handler.
+pub(super) struct Call<'a> {
     pub(super) engine: &'a Engine,
     pub(super) states: &'a Arc<States>,
     pub(super) spec: &'a Arc<HandlerSpec>,
-    pub(super) claimed: &'a Claimed,
-    /// The other deliveries of the call, if the handler takes a batch.
-    pub(super) others: &'a [Claimed],
-    pub(super) context: &'a HandlerContext,
     pub(super) cancel: &'a Cancel,
-    pub(super) span: Option<&'a dyn TraceSpan>,
+    claimed: &'a Claimed,
+    /// The other deliveries of the call, if the handler takes a batch.
+    others: &'a [Claimed],
+    pub(super) context: HandlerContext,
+    span: Option<&'a dyn TraceSpan>,
 }
 
-impl Attempt<'_> {
+impl<'a> Call<'a> {
+    /// Prepares the call for `deliveries`, which must be the last that `progress` has recorded.
+    pub(super) fn new(
+        runner: &Runner<'a>,
+        deliveries: &'a [Claimed],
+        progress: &'a Progress,
+    ) -> Self {
+        let Runner {
+            engine,
+            states,
+            spec,
+            cancel,
+        } = *runner;
+        let (claimed, others) = (&deliveries[0], &deliveries[1..]);
+        let context =
+            HandlerContext::new(claimed, spec.retry.attempts, cancel.clone(), states.clone());
+        Self {
+            engine,
+            states,
+            spec,
+            cancel,
+            claimed,
+            others,
+            context: if others.is_empty() {
+                context
+            } else {
+                context.with_others(others)
+            },
+            span: progress
+                .spans
+                .get(progress.given - deliveries.len())
+                .map(Box::as_ref),
+        }
+    }
+
     pub(super) async fn run(&self) -> Ending<Error> {
         let mut slot = match guarded_sync(|| self.decode_unless_layered()) {
             Ok(slot) => slot,
             Err(error) => return Ending::Failed(error),
         };
         let future = match &self.engine.middleware {
-            None => call(self.spec, slot.as_mut(), self.context, self.states, None),
+            None => call(self.spec, slot.as_mut(), &self.context, self.states, None),
             Some(layers) => layers.call(self.layered_call(None).0),
         };
-        ending_of(self.guard(future).await, self.context, self.cancel)
+        ending_of(self.guard(future).await, &self.context, self.cancel)
     }
 
     /// Decodes the event, unless there is middleware. In that case the innermost service decodes it.
@@ -86,7 +122,7 @@ impl Attempt<'_> {
         match self.guard(waiting).await {
             // The handler was never called.
             Err(Interrupted::Cancelled) => Err(Ending::Stopped),
-            answer => match ending_of(answer, self.context, self.cancel) {
+            answer => match ending_of(answer, &self.context, self.cancel) {
                 Ending::Succeeded => Ok(ready),
                 ending => Err(ending),
             },

@@ -1,10 +1,10 @@
-//! Runs one attempt of a delivery and decides what happens to the delivery next.
+//! Runs attempts and decides what happens to their deliveries next.
 //!
-//! `run` drives the attempt of a local handler, using `handler`, `guarded` and `transactional`. `batch` does the same
-//! for several deliveries at once, and `send` for routes. All produce an [`Ending`], which `verdict` turns into a
-//! completion, a retry, a dead letter or a release.
+//! `run` is the one path of every attempt. It calls a local handler through `handler` and `transactional`, or a route's
+//! transport through `send`. Each attempt produces an [`Ending`], which `verdict` turns into a completion, a retry, a dead
+//! letter or a release. When several deliveries ran together, `blame` first decides whose attempts have ended.
 
-mod batch;
+mod blame;
 mod commit;
 mod guarded;
 mod handler;
@@ -16,10 +16,8 @@ mod transactional;
 mod uncharged;
 mod verdict;
 
-pub(crate) use batch::{Batch, Tried};
 pub(crate) use outcome::{Ending, Outcome};
-pub(crate) use run::run_delivery;
-pub(crate) use send::{Sent, send_run};
+pub(crate) use run::{Member, Runner, Tried};
 pub(crate) use transactional::Chain;
 pub(crate) use uncharged::Uncharged;
 pub(crate) use verdict::{Decision, Judge, Judgement, Standing, Trouble, held_back};

@@ -151,6 +151,17 @@ impl<F> Ending<F> {
 }
 
 impl Ending {
+    /// The same ending for another delivery. Endings that cannot be copied never apply to more than one.
+    pub(super) fn copy(&self) -> Option<Self> {
+        match self {
+            Self::Succeeded => Some(Self::Succeeded),
+            Self::Committed => Some(Self::Committed),
+            Self::FoundGone => Some(Self::FoundGone),
+            Self::Failed(failure) => Some(Self::Failed(failure.clone())),
+            Self::Impossible(_) | Self::Broken(_) | Self::Stopped | Self::LeaseLost => None,
+        }
+    }
+
     /// Whether the next delivery of the same handler cannot succeed either, because the store is unavailable or the
     /// whole handler is rate limited.
     pub(crate) fn affects_handler(&self) -> bool {

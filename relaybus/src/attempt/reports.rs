@@ -15,33 +15,12 @@ pub(super) struct Started {
     weight: u64,
 }
 
-/// Reports that the attempts of these deliveries are starting.
+/// Reports that the attempts of these deliveries start now, or started at the monotonic time `began`.
 pub(super) fn started(
     engine: &Engine,
     spec: &HandlerSpec,
     deliveries: &[Claimed],
-) -> Option<Started> {
-    started_ago(engine, spec, deliveries, Duration::ZERO)
-}
-
-/// Reports both the start and the end of an attempt in a batch, which took `duration`. Only the end of a batch shows
-/// which of its deliveries had an attempt.
-pub(super) fn attempted(
-    engine: &Engine,
-    spec: &HandlerSpec,
-    claimed: &Claimed,
-    duration: Duration,
-    error: Option<&Error>,
-) {
-    let started = started_ago(engine, spec, std::slice::from_ref(claimed), duration);
-    finished(engine, spec, claimed, started, error);
-}
-
-fn started_ago(
-    engine: &Engine,
-    spec: &HandlerSpec,
-    deliveries: &[Claimed],
-    ago: Duration,
+    began: Option<Duration>,
 ) -> Option<Started> {
     let weight = if engine.options.reports {
         spec.meter.start()
@@ -51,6 +30,9 @@ fn started_ago(
     if weight == 0 && !engine.observers.want(Interest::HANDLER) {
         return None;
     }
+    let ago: Duration = began.map_or(Duration::ZERO, |began| {
+        engine.clock.monotonic().saturating_sub(began)
+    });
     let now = engine.now().before(ago);
     for claimed in deliveries {
         spec.meter.waited(now.since(claimed.lease.due_at), weight);
@@ -70,7 +52,7 @@ fn started_ago(
         });
     }
     Some(Started {
-        at: engine.clock.monotonic().saturating_sub(ago),
+        at: began.unwrap_or_else(|| engine.clock.monotonic()),
         weight,
     })
 }

@@ -1,87 +1,216 @@
-//! Runs one attempt of a local handler for a claimed delivery.
+//! The one path of an attempt: admits deliveries, calls their handler or transport, and reports the result.
+//!
+//! An ordinary handler's attempt is a batch of one delivery.
 
+use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use smallvec::{SmallVec, smallvec};
 use tracing::Instrument;
 
-use super::handler::Attempt;
+use super::blame::{Effect, Progress, effect};
+use super::handler::Call;
 use super::outcome::{Ending, Failure};
-use super::reports;
-use super::transactional::{Chain, run_in_transaction};
+use super::transactional::Chain;
 use super::verdict::{exhausted, misdirected};
+use super::{reports, send, transactional};
 use crate::cancel::Cancel;
-use crate::context::HandlerContext;
-use crate::engine::{Engine, HandlerSpec};
-use crate::panics::panicked;
+use crate::engine::{Engine, HandlerSpec, Kind};
+use crate::error::Error;
+use crate::panics::{dropped, guarded_sync, panicked};
 use crate::registry::States;
-use crate::store::{Claimed, RunPart};
+use crate::store::Claimed;
 use crate::trace;
 
-/// Runs one attempt in its own tracing span. The handler's future has been dropped when this returns.
-pub(crate) async fn run_delivery(
-    engine: &Engine,
-    states: &Arc<States>,
-    spec: &Arc<HandlerSpec>,
-    claimed: &Claimed,
-    part: RunPart,
-    chain: &mut Chain,
-    cancel: &Cancel,
-) -> Ending {
-    let event_type = &claimed.event.event_type;
-    if let Some(error) = misdirected(spec, event_type) {
-        let lookup = Box::pin(engine.has_successor(&spec.id, event_type));
+/// A delivery in a slot. The members of one run are adjacent and in order.
+#[derive(Debug)]
+pub(crate) struct Member {
+    /// The run's index among the dispatcher's in-flight runs.
+    pub(crate) run: usize,
+    pub(crate) claimed: Claimed,
+}
+
+/// The result of trying a batch.
+#[derive(Debug)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a box would cost each delivery an allocation"
+)]
+pub(crate) enum Tried {
+    /// The attempts of the first deliveries have ended, one for each ending. The others have not had one.
+    Ended(SmallVec<[Ending; 1]>),
+    /// No attempt has ended. The slot must try again with only this many deliveries.
+    Shorten(usize),
+}
+
+/// Runs the attempts of one handler or route.
+pub(crate) struct Runner<'a> {
+    pub(crate) engine: &'a Engine,
+    pub(crate) states: &'a Arc<States>,
+    pub(crate) spec: &'a Arc<HandlerSpec>,
+    pub(crate) cancel: &'a Cancel,
+}
+
+impl Runner<'_> {
+    /// Tries the first `count` members together. The handler's future has been dropped when this returns.
+    pub(crate) async fn run(&self, members: &[Member], count: usize, chain: &mut Chain) -> Tried {
+        let deliveries: Cow<'_, [Claimed]> = match self.admit(&members[..count]) {
+            Ok(deliveries) => deliveries,
+            Err(error) => {
+                let failure: Failure = Box::pin(self.rejection(&members[0].claimed, error)).await;
+                return Tried::Ended(smallvec![Ending::Failed(failure)]);
+            }
+        };
+        let batching = self.spec.batch.as_ref().filter(|_| deliveries.len() > 1);
+        let _serial = match batching {
+            None => None,
+            Some(batching) => tokio::select! {
+                biased;
+                () = self.cancel.token.cancelled() => return Tried::Ended(smallvec![Ending::Stopped]),
+                guard = batching.wait_if_serial(self.engine.clock.monotonic()) => guard,
+            },
+        };
+        // Pin first: the futures are kilobytes in size, and each wrapper would otherwise copy them for every delivery.
+        let attempt = pin!(self.observed(members, &deliveries, batching.is_some(), chain));
+        // Each event of a shared transaction has its own span.
+        let is_shared: bool = batching.is_some_and(|batching| !batching.is_one_call);
+        let span = if is_shared {
+            tracing::Span::none()
+        } else {
+            deliveries[0].info().span()
+        };
+        attempt.instrument(span).await
+    }
+
+    /// The deliveries with readable payloads, up to the first that cannot run. Fails if that is the very first.
+    fn admit<'m>(&self, members: &'m [Member]) -> Result<Cow<'m, [Claimed]>, Error> {
+        let readable = |member: &'m Member| {
+            let claimed: &Claimed = &member.claimed;
+            let rejection: Option<Error> = misdirected(self.spec, &claimed.event.event_type)
+                .or_else(|| exhausted(self.spec, claimed.attempts));
+            rejection.map_or_else(|| self.engine.readable(claimed), Err)
+        };
+        Ok(match readable(&members[0])? {
+            Cow::Borrowed(first) if members.len() == 1 => {
+                Cow::Borrowed(std::slice::from_ref(first))
+            }
+            first => {
+                let others = members[1..]
+                    .iter()
+                    .map_while(|member| readable(member).ok());
+                std::iter::once(first)
+                    .chain(others)
+                    .map(Cow::into_owned)
+                    .collect()
+            }
+        })
+    }
+
+    async fn rejection(&self, claimed: &Claimed, error: Error) -> Failure {
+        let event_type = &claimed.event.event_type;
         // If the store cannot tell, the delivery waits too: a later attempt can still dead-letter it.
-        return Ending::Failed(match lookup.await {
-            Ok(false) => Failure::of(&error),
-            Ok(true) | Err(_) => Failure::for_successor(event_type),
-        });
+        if matches!(error, Error::EventTypeMismatch { .. })
+            && self
+                .engine
+                .has_successor(&self.spec.id, event_type)
+                .await
+                .unwrap_or(true)
+        {
+            return Failure::for_successor(event_type);
+        }
+        Failure::kept(error, &self.engine.store)
     }
-    if let Some(error) = exhausted(spec, claimed.attempts) {
-        return Ending::Failed(Failure::of(&error));
-    }
-    let readable = match engine.readable(claimed) {
-        Ok(readable) => readable,
-        Err(error) => return Ending::Failed(Failure::kept(error, &engine.store)),
-    };
-    let claimed: &Claimed = &readable;
-    let info = claimed.info();
-    let attempt = async {
-        let context =
-            HandlerContext::new(claimed, spec.retry.attempts, cancel.clone(), states.clone());
-        let started = reports::started(engine, spec, std::slice::from_ref(claimed));
-        let mut span = None;
+
+    /// Makes the call, and tells the observers and the tracer. Only its end shows which deliveries of a `batch` had an
+    /// attempt, so their start is reported late.
+    async fn observed(
+        &self,
+        members: &[Member],
+        deliveries: &[Claimed],
+        is_batch: bool,
+        chain: &mut Chain,
+    ) -> Tried {
+        let (engine, spec) = (self.engine, self.spec);
+        let began = is_batch.then(|| engine.clock.monotonic());
+        let mut started = (!is_batch)
+            .then(|| reports::started(engine, spec, deliveries, None))
+            .flatten();
+        let mut progress: Progress = Progress::default();
         let ending = {
-            let work = pin!(async {
-                let tracer = engine.tracer.as_ref();
-                span = tracer.map(|tracer| tracer.process(&spec.id, info.number, &claimed.event));
-                let attempt = Attempt {
-                    engine,
-                    states,
-                    spec,
-                    claimed,
-                    others: &[],
-                    context: &context,
-                    cancel,
-                    span: span.as_deref(),
-                };
-                if spec.transactional {
-                    run_in_transaction(&attempt, part, chain).await
-                } else {
-                    attempt.run().await
-                }
-            });
+            let call = pin!(self.call(members, deliveries, chain, &mut progress));
             // The handler's own panics are caught where it is polled. This catches panics in the tracer and in
             // destructors of the handler's future, which must not end the slot either.
-            AssertUnwindSafe(work).catch_unwind().await
+            AssertUnwindSafe(call).catch_unwind().await
         };
-        let ending = ending.unwrap_or_else(|panic| Ending::Failed(panicked(panic)));
-        trace::finish(span, ending.error());
-        reports::finished(engine, spec, claimed, started, ending.error());
-        ending.kept(&engine.store)
-    };
-    // Pin first: the futures are kilobytes in size, and each wrapper would otherwise copy them for every delivery.
-    pin!(attempt).instrument(info.span()).await
+        let ending: Ending<Error> = ending.unwrap_or_else(|panic| Ending::Failed(panicked(panic)));
+        let confirmed: usize = progress.sent.confirmed().min(deliveries.len());
+        let error_of = |index: usize| ending.error().filter(|_| index >= confirmed);
+        for (index, span) in progress.spans.drain(..).enumerate() {
+            trace::finish(Some(span), error_of(index));
+        }
+        let count: usize = match effect(self, &ending, &progress, deliveries) {
+            Effect::Ends(count) => count,
+            Effect::RetriesWith(shorter) => {
+                self.report_split(&deliveries[0], ending, progress.given);
+                return Tried::Shorten(shorter);
+            }
+        };
+        for (index, claimed) in deliveries[..count].iter().enumerate() {
+            if is_batch {
+                // The deliveries behind an unsuccessful one of their key are released without an attempt.
+                if index > 0 && !ending.is_success() && members[index - 1].run == members[index].run
+                {
+                    continue;
+                }
+                started = reports::started(engine, spec, std::slice::from_ref(claimed), began);
+            }
+            send::report(self, claimed, progress.sent_at, error_of(index));
+            reports::finished(engine, spec, claimed, started, error_of(index));
+        }
+        let mut endings: SmallVec<[Ending; 1]> =
+            (0..confirmed).map(|_| Ending::Succeeded).collect();
+        let ending: Ending = ending.kept(&engine.store);
+        if confirmed < count {
+            endings.extend((confirmed + 1..count).map_while(|_| ending.copy()));
+            endings.push(ending);
+        }
+        Tried::Ended(endings)
+    }
+
+    async fn call(
+        &self,
+        members: &[Member],
+        deliveries: &[Claimed],
+        chain: &mut Chain,
+        progress: &mut Progress,
+    ) -> Ending<Error> {
+        if let Kind::Route(route) = &self.spec.kind {
+            return send::send(self, route, deliveries, progress).await;
+        }
+        if self.spec.transactional {
+            return transactional::run(self, members, deliveries, chain, progress).await;
+        }
+        progress.give(self, deliveries);
+        Call::new(self, deliveries, progress).run().await
+    }
+
+    /// Reports the error of a batch that is split, which no attempt would otherwise show.
+    fn report_split(&self, first: &Claimed, ending: Ending<Error>, size: usize) {
+        if let Some(error) = ending
+            .error()
+            .filter(|_| !transactional::is_conflict(self.engine, &ending))
+        {
+            // Formatting the error runs user code.
+            drop(guarded_sync(|| {
+                self.engine
+                    .observers
+                    .batch_failure(first.info(), error, size);
+                Ok(())
+            }));
+        }
+        dropped(ending);
+    }
 }

@@ -1,7 +1,7 @@
-//! Runs one attempt of a transactional handler. The handler's writes and the delivery's completion commit together or
+//! Calls a transactional handler. The handler's writes and the completions of its deliveries commit together or
 //! not at all: see `commit`.
 //!
-//! After a serialization failure or a deadlock, the handler runs again within the same attempt, with a growing backoff,
+//! After a serialization failure or a deadlock, a single delivery runs again within the same attempt, with a growing backoff,
 //! because most conflicts end within milliseconds. If it still conflicts after [`MAX_RUNS`] runs, it frees its slot and the
 //! attempt is treated like any other database failure.
 
@@ -9,19 +9,29 @@ use std::any::Any;
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use smallvec::SmallVec;
+use tracing::Instrument;
+
+use super::blame::Progress;
 use super::commit::commit;
-use super::handler::{Attempt, ending_of};
+use super::handler::{Call, ending_of};
 use super::outcome::{Ending, fault_of};
+use super::run::{Member, Runner};
+use crate::clock::Timestamp;
 use crate::engine::{Engine, ReadyLayers, call};
 use crate::error::Error;
 use crate::panics::{dropped, guarded_sync};
 use crate::store::{
-    AnyTransaction, CommitRequest, Completed, EventStore, RunPart, StoreFault, StoreTransaction,
-    TransactionOptions, inside,
+    AnyTransaction, Claimed, CommitRequest, Completed, EventStore, RunPart, StoreFault,
+    StoreTransaction, TransactionOptions, inside,
 };
 
 /// The maximum number of times that a handler runs within one attempt.
 const MAX_RUNS: u32 = 10;
+/// A shared transaction that has been open this long takes no further event, so that slow handlers do not hold their
+/// locks for a whole batch.
+const MAX_OPEN_TIME: Duration = Duration::from_secs(1);
 /// How long a cancelled attempt waits for its rollback.
 const ROLLBACK_GRACE: Duration = Duration::from_millis(50);
 
@@ -31,30 +41,54 @@ const ROLLBACK_GRACE: Duration = Duration::from_millis(50);
 /// event was committed, and the database's transaction timestamps follow the order of each key.
 #[derive(Debug, Default)]
 pub(crate) struct Chain {
-    /// Whether the slot runs another delivery right after the current one.
-    pub(crate) continues: bool,
     next: Option<AnyTransaction>,
 }
 
-pub(super) async fn run_in_transaction(
-    attempt: &Attempt<'_>,
-    part: RunPart,
+/// Runs `deliveries`, which are those of the first `members`, in one transaction.
+pub(super) async fn run(
+    runner: &Runner<'_>,
+    members: &[Member],
+    deliveries: &[Claimed],
     chain: &mut Chain,
+    progress: &mut Progress,
 ) -> Ending<Error> {
-    for run in 1..MAX_RUNS {
-        let ending = run_once(attempt, part, chain).await;
-        if !is_conflict(attempt.engine, &ending) {
+    let Runner {
+        engine,
+        spec,
+        cancel,
+        ..
+    } = *runner;
+    let is_one_call: bool = deliveries.len() == 1 || spec.takes_batch();
+    if is_one_call {
+        progress.give(runner, deliveries);
+    }
+    let mut runs: u32 = 0;
+    loop {
+        runs += 1;
+        let called = if is_one_call {
+            let call: Call<'_> = Call::new(runner, deliveries, progress);
+            call.call_first(chain.next.take(), spec.timeout).await
+        } else {
+            Box::pin(call_for_each(runner, deliveries, progress)).await
+        };
+        let ending: Ending<Error> = match called {
+            Ok(transaction) => {
+                progress.is_committing = true;
+                complete(runner, transaction, members, progress.given, chain).await
+            }
+            Err(ending) => ending,
+        };
+        // After a conflict, a batch is split instead.
+        if deliveries.len() > 1 || runs == MAX_RUNS || !is_conflict(engine, &ending) {
             return ending;
         }
         dropped(ending);
-        let pause = attempt.engine.pause_after_conflict(run);
         tokio::select! {
             biased;
-            () = attempt.cancel.token.cancelled() => return Ending::of_cancelled(attempt.cancel),
-            () = pause => {}
+            () = cancel.token.cancelled() => return Ending::of_cancelled(cancel),
+            () = engine.pause_after_conflict(runs) => {}
         }
     }
-    run_once(attempt, part, chain).await
 }
 
 /// Whether the transaction was rolled back because it conflicted with another.
@@ -66,29 +100,97 @@ pub(super) fn is_conflict(engine: &Engine, ending: &Ending<Error>) -> bool {
     matches!(fault, Ok(Some(StoreFault::Conflict)))
 }
 
-async fn run_once(attempt: &Attempt<'_>, part: RunPart, chain: &mut Chain) -> Ending<Error> {
-    let engine = attempt.engine;
-    let called = attempt.call_first(chain.next.take(), attempt.spec.timeout);
-    let transaction = match called.await {
-        Ok(transaction) => transaction,
-        Err(ending) => return ending,
+/// Completes the first `count` members and commits.
+async fn complete(
+    runner: &Runner<'_>,
+    transaction: AnyTransaction,
+    members: &[Member],
+    count: usize,
+    chain: &mut Chain,
+) -> Ending<Error> {
+    let completion = |(index, member): (usize, &Member)| {
+        let continues: bool = members
+            .get(index + 1)
+            .is_some_and(|next| next.run == member.run);
+        let part: RunPart = if continues {
+            RunPart::Continues
+        } else {
+            RunPart::Last
+        };
+        Completed::new(member.claimed.lease.clone(), part)
     };
-    let completed = [Completed::new(attempt.claimed.lease.clone(), part)];
+    let completed: SmallVec<[Completed; 1]> = members[..count]
+        .iter()
+        .enumerate()
+        .map(completion)
+        .collect();
+    let oldest = members[..count]
+        .iter()
+        .map(|member| member.claimed.stored_at)
+        .min();
     let request = CommitRequest {
-        stored_since: attempt.claimed.stored_at,
-        // Middleware may make the next call wait, which must not happen inside a transaction.
-        chains: chain.continues && engine.middleware.is_none(),
-        ..CommitRequest::new(&completed, engine.now())
+        stored_since: oldest.unwrap_or(Timestamp::EPOCH),
+        // Middleware and other batches may make the next call wait, which must not happen inside a transaction.
+        chains: count < members.len()
+            && runner.spec.batch.is_none()
+            && runner.engine.middleware.is_none(),
+        ..CommitRequest::new(&completed, runner.engine.now())
     };
-    let (ending, next) = commit(engine, attempt.cancel, transaction, &request).await;
+    let (ending, next) = commit(runner.engine, runner.cancel, transaction, &request).await;
     chain.next = next;
     ending
 }
 
-impl Attempt<'_> {
+/// Calls the handler for one delivery after another in a shared transaction, and returns that transaction.
+async fn call_for_each(
+    runner: &Runner<'_>,
+    deliveries: &[Claimed],
+    progress: &mut Progress,
+) -> Result<AnyTransaction, Ending<Error>> {
+    let engine: &Engine = runner.engine;
+    let budget: Option<Duration> = runner
+        .spec
+        .timeout
+        .map(|one| one.saturating_add(MAX_OPEN_TIME));
+    let closes_at: Duration = engine.clock.monotonic() + MAX_OPEN_TIME;
+    let mut open: Option<AnyTransaction> = None;
+    for one in deliveries.chunks(1) {
+        // Waiting for middleware inside a transaction could block the handlers that the middleware waits for.
+        let layers: Option<ReadyLayers> = match &engine.middleware {
+            Some(layers) if open.is_some() => match layers.ready().now_or_never() {
+                Some(Ok(ready)) => Some(ready),
+                Some(Err(_)) | None => break,
+            },
+            _ => None,
+        };
+        progress.give(runner, one);
+        progress.is_in_last = true;
+        let call: Call<'_> = Call::new(runner, one, progress);
+        let called = async {
+            let Some(transaction) = open.take() else {
+                return call.call_first(None, budget).await;
+            };
+            let decoded = guarded_sync(|| call.decode_unless_layered()).map_err(Ending::Failed)?;
+            call.call_in(transaction, decoded, layers).await
+        };
+        let mut transaction: AnyTransaction = called.instrument(one[0].info().span()).await?;
+        if let Some(error) = call.check_open(&mut transaction).await {
+            call.roll_back(transaction).await;
+            return Err(Ending::Failed(error));
+        }
+        open = Some(transaction);
+        progress.is_in_last = false;
+        if engine.clock.monotonic() >= closes_at || runner.cancel.token.is_cancelled() {
+            break;
+        }
+    }
+    open.ok_or(Ending::Stopped)
+}
+
+impl Call<'_> {
     /// Calls the handler in `unused`, or in a new transaction with the timeout `budget`. Returns the transaction if the
     /// handler succeeded.
-    pub(super) async fn call_first(
+    async fn call_first(
         &self,
         unused: Option<AnyTransaction>,
         budget: Option<Duration>,
@@ -117,7 +219,7 @@ impl Attempt<'_> {
 
     /// Calls the handler in an open transaction. Returns the transaction if the handler succeeded, and rolls it back
     /// otherwise.
-    pub(super) async fn call_in(
+    async fn call_in(
         &self,
         mut transaction: AnyTransaction,
         mut decoded: Box<dyn Any + Send>,
@@ -135,7 +237,7 @@ impl Attempt<'_> {
                 .take()
             else {
                 // The handler was dropped half-way and its transaction with it.
-                return Err(match ending_of(answer, self.context, self.cancel) {
+                return Err(match ending_of(answer, &self.context, self.cancel) {
                     Ending::Succeeded => Ending::Failed(lost_transaction()),
                     ending => ending,
                 });
@@ -144,10 +246,16 @@ impl Attempt<'_> {
             answer
         } else {
             let lent = Some(&mut transaction);
-            let future = call(self.spec, decoded.as_mut(), self.context, self.states, lent);
+            let future = call(
+                self.spec,
+                decoded.as_mut(),
+                &self.context,
+                self.states,
+                lent,
+            );
             inside(database, self.guard(future)).await
         };
-        match ending_of(answer, self.context, self.cancel) {
+        match ending_of(answer, &self.context, self.cancel) {
             Ending::Succeeded => Ok(transaction),
             Ending::Failed(error) => {
                 let error: Error = self.explained(error, &mut transaction).await;
@@ -175,7 +283,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the error of a transaction that is known to be unusable. A cancelled attempt does not wait for the answer.
-    pub(super) async fn check_open(&self, transaction: &mut AnyTransaction) -> Option<Error> {
+    async fn check_open(&self, transaction: &mut AnyTransaction) -> Option<Error> {
         tokio::select! {
             biased;
             checked = transaction.check_open() => checked.err(),
@@ -187,7 +295,7 @@ impl Attempt<'_> {
     ///
     /// A rollback waits for a statement that is still running. A cancelled attempt therefore drops the transaction after
     /// [`ROLLBACK_GRACE`], so that a shutdown can still release the delivery.
-    pub(super) async fn roll_back(&self, transaction: AnyTransaction) {
+    async fn roll_back(&self, transaction: AnyTransaction) {
         let given_up = async {
             self.cancel.token.cancelled().await;
             self.engine.clock.sleep(ROLLBACK_GRACE).await;

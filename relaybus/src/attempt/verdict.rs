@@ -19,9 +19,8 @@ use std::time::Duration;
 use super::outcome::{Ending, Failure};
 use super::uncharged::Uncharged;
 use crate::clock::Timestamp;
-use crate::engine::HandlerSpec;
-use crate::error::Wait;
-use crate::error::{Error, ErrorInfo};
+use crate::engine::{HandlerSpec, Kind};
+use crate::error::{Error, ErrorInfo, Wait};
 use crate::event::{EventType, Scheduling};
 use crate::store::queues::QueueId;
 use crate::store::{Claimed, Lease, RateLimit, StoreFault, Verdict};
@@ -257,12 +256,14 @@ fn released(claimed: &Claimed, trouble: Option<Trouble>) -> Judgement {
     }
 }
 
-/// Returns an error if the handler does not accept the delivery's event type.
+/// Returns an error if a local handler does not accept the delivery's event type. A route can send any type.
 pub(super) fn misdirected(spec: &HandlerSpec, event_type: &EventType) -> Option<Error> {
-    (!spec.types.has(event_type)).then(|| Error::EventTypeMismatch {
-        handler: spec.id.clone(),
-        takes: spec.types.present().cloned().collect(),
-        event_type: event_type.clone(),
+    (!matches!(spec.kind, Kind::Route(_)) && !spec.types.has(event_type)).then(|| {
+        Error::EventTypeMismatch {
+            handler: spec.id.clone(),
+            takes: spec.types.present().cloned().collect(),
+            event_type: event_type.clone(),
+        }
     })
 }
 
@@ -273,15 +274,17 @@ pub(crate) enum Standing {
     Free,
     /// Crashes used up the attempts. The delivery gets one last attempt in isolation.
     LastRun,
-    /// The delivery crashed its worker even in isolation, or is limited to one attempt. It is dead-lettered without
+    /// The delivery crashed its worker even in isolation, or may start only once. It is dead-lettered without
     /// running.
     UsedUp,
 }
 
 impl Standing {
     pub(crate) fn of(spec: &HandlerSpec, attempts: u32) -> Self {
+        // A batch cannot promise at most one start, and most of its deliveries had not started when it crashed.
+        let starts_once = |most: u32| most <= 1 && spec.batch.is_none();
         match spec.retry.attempts {
-            Some(most) if attempts > most || (attempts == most && most <= 1) => Self::UsedUp,
+            Some(most) if attempts > most || attempts == most && starts_once(most) => Self::UsedUp,
             Some(most) if attempts == most => Self::LastRun,
             _ => Self::Free,
         }

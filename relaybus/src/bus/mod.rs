@@ -47,7 +47,7 @@ use futures_util::future::BoxFuture;
 
 use crate::admin::Admin;
 use crate::catalog::{Catalog, CatalogView};
-use crate::dispatch::{Until, run_batches};
+use crate::dispatch::{Until, run_manually};
 use crate::engine::Engine;
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
@@ -257,7 +257,7 @@ impl<S: EventStore> RelayBus<S> {
     /// Dropping the future cancels the running handlers. Their deliveries then become due again, and the cancelled
     /// attempts do not count toward the attempt limit.
     pub fn run_once(&self) -> BoxFuture<'_, Result<usize>> {
-        Box::pin(self.run_batches(Until::OneBatch))
+        Box::pin(self.run_manually(Until::OneRound))
     }
 
     /// Runs batches of deliveries until none are due, and returns the number of attempts that finished.
@@ -269,12 +269,12 @@ impl<S: EventStore> RelayBus<S> {
     /// # Cancel safety
     /// Dropping the future has the same effect as for [`RelayBus::run_once`].
     pub fn drain(&self) -> BoxFuture<'_, Result<usize>> {
-        Box::pin(self.run_batches(Until::NothingDue))
+        Box::pin(self.run_manually(Until::NothingDue))
     }
 
-    async fn run_batches(&self, until: Until) -> Result<usize> {
+    async fn run_manually(&self, until: Until) -> Result<usize> {
         let lifecycle = &self.lifecycle;
-        run_batches(
+        run_manually(
             &self.engine,
             lifecycle.states(),
             &lifecycle.dispatchers,

@@ -13,7 +13,7 @@ use futures_util::future::{join, join_all};
 
 use super::lifecycle::{Lifecycle, Running, StopOf};
 use super::supervise::Dispatcher;
-use crate::dispatch::{Batches, Phase};
+use crate::dispatch::{ManualRuns, Phase};
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::observe::Stage;
@@ -110,13 +110,13 @@ impl Stop {
             reporting,
         } = std::mem::take(&mut self.running);
         drop((background, watch));
-        let (abandoned, batches_ended) = join(
+        let (abandoned, manual_runs_ended) = join(
             join_all(
                 dispatchers
                     .into_iter()
                     .map(|one| end_dispatcher(engine, one, times)),
             ),
-            end_batches(engine, &lifecycle.dispatchers.batches, times),
+            end_manual_runs(engine, &lifecycle.dispatchers.manual_runs, times),
         )
         .await;
         if let Some(reporting) = reporting {
@@ -136,7 +136,7 @@ impl Stop {
             .await;
         }
         let closed = close(&lifecycle, times).await;
-        self.result.graceful = abandoned.iter().all(Option::is_none) && batches_ended && closed;
+        self.result.graceful = abandoned.iter().all(Option::is_none) && manual_runs_ended && closed;
         self.result.abandoned_deliveries = abandoned.iter().flatten().sum();
         self.result.duration = engine.clock.monotonic().saturating_sub(times.began);
         if !self.result.graceful {
@@ -180,13 +180,13 @@ async fn end_dispatcher(
 }
 
 /// Waits for running `run_once` and `drain` calls. Returns whether all of them ended before the deadline.
-async fn end_batches(engine: &Engine, batches: &Batches, times: Times) -> bool {
-    batches.close();
-    if ended_by(engine, batches.all_ended(), times.cancel_at).await {
+async fn end_manual_runs(engine: &Engine, manual_runs: &ManualRuns, times: Times) -> bool {
+    manual_runs.close();
+    if ended_by(engine, manual_runs.all_ended(), times.cancel_at).await {
         return true;
     }
-    batches.cancel();
-    ended_by(engine, batches.all_ended(), times.deadline).await
+    manual_runs.cancel();
+    ended_by(engine, manual_runs.all_ended(), times.deadline).await
 }
 
 /// Closes transports and store, by force at the deadline. Whether that was not needed.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use super::claim_timer::{Aim, Next};
 use super::dispatch_loop::DispatchLoop;
 use super::poison::Gate;
-use super::schedule::{Aim, Next};
 
 impl DispatchLoop {
     /// The number of unoccupied slots.
@@ -49,8 +49,8 @@ impl DispatchLoop {
         match self.poison.gate(now, self.unfinished()) {
             Gate::Nothing(until) => Next::WaitUntil(until),
             Gate::One if free == 0 => Next::WaitUntil(later),
-            Gate::One => self.schedule.held(now).map_or(Next::Claim, Next::WaitUntil),
-            Gate::Everything => match self.schedule.next(now, free) {
+            Gate::One => self.timer.held(now).map_or(Next::Claim, Next::WaitUntil),
+            Gate::Everything => match self.timer.next(now, free) {
                 Next::Claim if !self.poison.may_claim_everything() => Next::WaitUntil(later),
                 next => next,
             },
@@ -60,7 +60,7 @@ impl DispatchLoop {
     /// Whether a dispatch cycle that writes completions may also claim.
     pub(super) fn claims_along(&mut self, now: Duration, free: usize) -> bool {
         self.claims_by_itself()
-            && self.schedule.claims_along(now, free)
+            && self.timer.claims_along(now, free)
             && self.poison.may_claim_everything()
     }
 
@@ -70,7 +70,7 @@ impl DispatchLoop {
         self.turn(Aim::Claim).await;
         let now = self.engine.clock.monotonic();
         if searches && self.poison.end_search(self.in_flight.active(), now) {
-            self.schedule.wake();
+            self.timer.wake();
         }
     }
 
@@ -86,7 +86,7 @@ impl DispatchLoop {
     fn waits_for_wake(&self, now: Duration, free: usize) -> bool {
         self.claims_by_itself()
             && free * 2 >= self.assignment.options.concurrency
-            && self.schedule.expects_wake(now)
+            && self.timer.expects_wake(now)
             && self.completions.iter().all(|pending| {
                 let fills = |run| self.in_flight.fills_its_handler(run);
                 pending.completed.lease.key.is_none() && !pending.waits.is_some_and(fills)

@@ -5,7 +5,7 @@
 //! deliveries to claim. When it has nothing to do, it sleeps until its next deadline or a wake-up.
 //!
 //! Its state is split into parts that each enforce their own rules: [`Completions`], [`Failures`], [`LeaseDeadline`],
-//! [`Backoff`], [`Schedule`], [`InFlight`] and [`PoisonIsolation`]. The methods that combine them are in `claiming`, `turn`,
+//! [`Backoff`], [`ClaimTimer`], [`InFlight`] and [`PoisonIsolation`]. The methods that combine them are in `claiming`, `turn`,
 //! `key_order`, `outcomes`, `settling` and `lease`.
 //!
 //! # Invariants
@@ -31,17 +31,17 @@ use tokio_util::sync::CancellationToken;
 use super::Phase;
 use super::assignment::Assignment;
 use super::backoff::{self, Backoff};
-use super::batch_claims::BatchClaims;
+use super::claim_timer::{Aim, ClaimTimer, Next};
 use super::completions::Completions;
 use super::failures::Failures;
-use super::in_flight::{Ending, InFlight, Running};
+use super::in_flight::{Freed, InFlight, Running};
 use super::lease_deadline::LeaseDeadline;
+use super::manual::Round;
 use super::overdue;
+use super::planner::Planner;
 use super::poison::PoisonIsolation;
 use super::process_dispatchers::{Activity, ProcessDispatchers};
 use super::rate_limits::KnownLimits;
-use super::schedule::{Aim, Left, Next, Schedule};
-use super::scheduler::Scheduler;
 use super::shared::Shared;
 use super::slots::{Report, Slots};
 use crate::cancel::Cancel;
@@ -64,9 +64,8 @@ pub(crate) struct DispatchLoop {
     pub(super) lease_deadline: LeaseDeadline,
     /// Cancels the handlers of the current session.
     pub(super) cancel: Cancel,
-    pub(super) schedule: Schedule,
-    pub(super) scheduler: Scheduler,
-    pub(super) batch_claims: BatchClaims,
+    pub(super) timer: ClaimTimer,
+    pub(super) planner: Planner,
     /// Whether the store keeps rate limits.
     pub(super) stores_rate_limits: bool,
     pub(super) poison: PoisonIsolation,
@@ -75,7 +74,7 @@ pub(crate) struct DispatchLoop {
     pub(super) failures: Failures,
     /// Leases that a handler's own transaction completed. The next dispatch cycle reports them to the store.
     pub(super) finished: Vec<Lease>,
-    /// Claimed runs that are waiting for an orphan with the same key to end.
+    /// Claimed runs that are waiting for an orphan with the same key to end, or for suspects to be released.
     pub(super) held: Vec<Run>,
     /// The backoff after a failed store call.
     pub(super) store: Backoff,
@@ -87,26 +86,15 @@ pub(crate) struct DispatchLoop {
     is_overdue: bool,
     /// Whether the dispatcher claims and continues runs. It becomes false at shutdown.
     pub(super) claiming: bool,
-    /// The progress of a manual run. While it is set, the schedule does not drive claiming.
-    pub(super) manual_run: Option<ManualRun>,
+    /// The progress of a manual run. While it is set, the timer does not drive claiming.
+    pub(super) manual_run: Option<Round>,
     flights: Option<watch::Sender<usize>>,
     /// Cancelled when a shutdown has waited long enough for the handlers.
     pub(super) stop_now: CancellationToken,
     // Buffers that are reused to avoid allocations.
     pub(super) reports: Vec<Report>,
     pub(super) claimable: Vec<HandlerSlots>,
-    pub(super) ending: Ending,
-}
-
-/// The progress of one batch of `run_once` or `drain`.
-#[derive(Debug, Default)]
-pub(super) struct ManualRun {
-    /// The number of attempts that have finished.
-    pub(super) ended: usize,
-    /// Whether more deliveries may be due after the batch's claim.
-    pub(super) left: Left,
-    /// The error that ends the batch.
-    pub(super) fault: Option<Error>,
+    pub(super) freed: Freed,
 }
 
 impl DispatchLoop {
@@ -128,14 +116,13 @@ impl DispatchLoop {
         };
         Self {
             slots: Slots::start(&engine, states, options.concurrency, rate_limits),
-            scheduler: Scheduler::new(&[]),
-            batch_claims: BatchClaims::new(&assignment),
+            planner: Planner::new(std::iter::empty(), Arc::default()),
             stores_rate_limits,
             in_slots: 0,
             session: None,
             lease_deadline: LeaseDeadline::new(options.lease),
             cancel: Cancel::default(),
-            schedule: Schedule::new(options.batch(), options.poll_interval),
+            timer: ClaimTimer::new(options.claim_limit(), options.poll_interval),
             poison: PoisonIsolation::new(process_dispatchers.join(wake.clone()), options.lease),
             in_flight: InFlight::new(&assignment),
             completions: Completions::new(options),
@@ -152,7 +139,7 @@ impl DispatchLoop {
             stop_now: CancellationToken::new(),
             reports: Vec::new(),
             claimable: Vec::new(),
-            ending: Ending::default(),
+            freed: Freed::default(),
             engine,
             shared,
             assignment,
@@ -202,7 +189,7 @@ impl DispatchLoop {
         let wait = until.saturating_sub(self.engine.clock.monotonic());
         tokio::select! {
             biased;
-            () = self.slots.queue.reported() => {}
+            () = self.slots.board.reported() => {}
             () = self.lease_deadline.alarm().changed() => {}
             () = self.wake.woken() => {}
             _ = phase.changed() => {}
@@ -232,7 +219,7 @@ impl DispatchLoop {
         let sweeps = self.manual_run.is_none() && now >= self.sweep_at;
         if sweeps {
             // Claim a dead worker's deliveries in the same store call as the sweep that frees them.
-            self.schedule.wake();
+            self.timer.wake();
         }
         let free = self.free_with_turn();
         let next = self.next_claim(now, free);
@@ -261,8 +248,8 @@ impl DispatchLoop {
     /// Applies the changes that do not come from a store response: wake-ups, alarms and deadlines.
     fn look_around(&mut self, now: Duration) {
         if self.wake.take() {
-            self.schedule.woken(now);
-            self.scheduler.wake();
+            self.timer.woken(now);
+            self.planner.wake();
         }
         if self.lease_deadline.is_told_something() {
             self.heed_alarm();
@@ -300,14 +287,14 @@ impl DispatchLoop {
     pub(super) fn store_failed(&mut self, stage: Stage, error: Error) {
         self.engine.observers.failure(stage, &error);
         self.engine.store_answers.failed();
-        if let Some(batch) = &mut self.manual_run {
-            batch.fault = Some(error);
+        if let Some(round) = &mut self.manual_run {
+            round.fault = Some(error);
         } else {
             self.engine.store_answers.dispatch_failed(&error);
         }
         let (now, longest) = (self.engine.clock.monotonic(), self.max_backoff());
         if let Some(until) = self.store.failed(now, longest) {
-            self.schedule.hold(until);
+            self.timer.hold(until);
         }
     }
 
@@ -332,7 +319,7 @@ impl DispatchLoop {
     pub(super) fn stop_claiming(&mut self) {
         self.claiming = false;
         self.poison.open(self.engine.clock.monotonic());
-        self.slots.queue.drain();
+        self.slots.board.drain();
         // These runs never started. Closing the session releases them.
         self.held.clear();
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::assignment::Assignment;
-use super::schedule::Left;
+use super::claim_timer::Left;
 use crate::engine::HandlerSpec;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, OrderingKey};
@@ -140,14 +140,14 @@ struct HandlerCount {
 
 /// The runs that end with the next dispatch cycle. That cycle may already claim for their slots and bytes.
 #[derive(Debug, Default)]
-pub(super) struct Ending {
+pub(super) struct Freed {
     /// The handler index of each run.
     handlers: Vec<usize>,
     bytes: usize,
 }
 
 /// The capacity that is available to a claim.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Room {
     /// The total number of runs.
     pub(super) runs: usize,
@@ -308,32 +308,32 @@ impl InFlight {
 
     /// Computes the capacity that these runs free when they end. `last` is an earlier result whose allocation is
     /// reused.
-    pub(super) fn ending(&self, runs: impl Iterator<Item = usize>, last: Ending) -> Ending {
-        let mut ending = last;
-        ending.handlers.clear();
-        ending.bytes = 0;
+    pub(super) fn freed(&self, runs: impl Iterator<Item = usize>, last: Freed) -> Freed {
+        let mut freed = last;
+        freed.handlers.clear();
+        freed.bytes = 0;
         for run in runs {
             if let Some(run) = self.runs.get(run).and_then(Option::as_ref) {
-                ending.handlers.push(run.handler);
-                ending.bytes = ending.bytes.saturating_add(run.bytes);
+                freed.handlers.push(run.handler);
+                freed.bytes = freed.bytes.saturating_add(run.bytes);
             }
         }
-        ending
+        freed
     }
 
     /// The bytes in flight once those runs have ended.
-    pub(super) fn bytes_after(&self, ending: &Ending) -> usize {
-        self.bytes.saturating_sub(ending.bytes)
+    pub(super) fn bytes_after(&self, freed: &Freed) -> usize {
+        self.bytes.saturating_sub(freed.bytes)
     }
 
-    /// Fills `into` with the handlers that have free slots once the `ending` runs have ended, and the number of runs
+    /// Fills `into` with the handlers that have free slots once the `freed` runs have ended, and the number of runs
     /// that each may claim. If the byte limit is reached, only an idle handler may claim, and only one run, so that one
     /// handler's large events cannot starve the others.
-    pub(super) fn claimable(&mut self, room: Room, ending: &Ending, into: &mut Vec<HandlerSlots>) {
+    pub(super) fn claimable(&mut self, room: Room, freed: &Freed, into: &mut Vec<HandlerSlots>) {
         into.clear();
         // A turn that claims nothing changes nothing about who waits for room.
         self.crowded &= room.runs == 0;
-        for &handler in &ending.handlers {
+        for &handler in &freed.handlers {
             self.handlers[handler].running -= 1;
         }
         for count in &mut self.handlers {
@@ -349,7 +349,7 @@ impl InFlight {
             }
         }
         // They have not ended yet.
-        for &handler in &ending.handlers {
+        for &handler in &freed.handlers {
             self.handlers[handler].running += 1;
         }
     }

@@ -7,35 +7,44 @@
 //!
 //! [`HandlerSpec::is_chained`]: crate::engine::HandlerSpec::is_chained
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 
-use super::batch_slot::Member;
 use super::dispatch_loop::DispatchLoop;
 use super::failures::PendingFailure;
 use super::in_flight::{ActiveRun, SharedSlot, Subject};
 use super::poison::Suspect;
-use super::slots::{Job, Work};
-use crate::attempt::{Standing, held_back};
+use super::slots::Work;
+use crate::attempt::{Member, Standing, held_back};
 use crate::error::{Error, ErrorInfo};
-use crate::store::{Claimed, Run, RunPart, Settlement, Verdict};
+use crate::store::{Claimed, Run, Settlement, Verdict};
 
 impl DispatchLoop {
     /// Gives claimed runs to the slots.
     pub(super) fn start(&mut self, runs: Vec<Run>) {
         let mut batched: BTreeMap<usize, Vec<(ActiveRun, Run)>> = BTreeMap::new();
+        // A run that crashes the process must not start before the suspects beside it are released.
+        let has_suspect: bool =
+            !self.poison.is_searching() && runs.iter().any(|run| self.is_suspect(run));
         for run in runs {
-            let Some((active, run, standing)) = self.admit(run) else {
+            let is_suspect: bool = self.is_suspect(&run);
+            if has_suspect && !is_suspect {
+                self.held.push(run);
+                continue;
+            }
+            let Some((active, run)) = self.admit(run, is_suspect) else {
                 continue;
             };
-            if active.spec.batch.is_some() && standing != Standing::LastRun {
+            if active.spec.batch.is_some() && !is_suspect {
                 batched
                     .entry(active.handler)
                     .or_default()
                     .push((active, run));
-            } else {
-                self.start_alone(active, run, standing);
+            } else if let Some(index) = self.start_in_slot(std::iter::once((active, run)))
+                && is_suspect
+            {
+                self.poison.runs(index, self.engine.clock.monotonic());
             }
         }
         for (handler, runs) in batched {
@@ -43,19 +52,29 @@ impl DispatchLoop {
         }
     }
 
+    fn is_suspect(&self, run: &Run) -> bool {
+        let first: Option<&Claimed> = run.deliveries.first().filter(|first| first.attempts > 0);
+        let standing = |first: &Claimed| {
+            Some(Standing::of(
+                &self.in_flight.spec(&first.lease.handler)?.1,
+                first.attempts,
+            ))
+        };
+        first.and_then(standing) == Some(Standing::LastRun)
+    }
+
     /// Returns a run that may start now. Any other run is held back or returned to the store.
-    fn admit(&mut self, run: Run) -> Option<(ActiveRun, Run, Standing)> {
+    fn admit(&mut self, run: Run, is_suspect: bool) -> Option<(ActiveRun, Run)> {
         let first = run.deliveries.first()?;
         let (handler, spec) = self.in_flight.spec(&first.lease.handler)?;
-        if let Some(limit) = self.slots.queue.rate_limits.on(first, || self.engine.now()) {
+        if let Some(limit) = self.slots.board.rate_limits.on(first, || self.engine.now()) {
             let verdict = held_back(first, &limit, self.engine.now());
             self.give_back(run, verdict);
             return None;
         }
         let subject = Subject::of(&first.lease);
         let is_blocked = self.in_flight.blocks(&subject);
-        let standing = Standing::of(&spec, first.attempts);
-        if standing == Standing::LastRun && (is_blocked || !self.poison.is_searching()) {
+        if is_suspect && (is_blocked || !self.poison.is_searching()) {
             self.run_alone_later(run);
             return None;
         }
@@ -68,81 +87,74 @@ impl DispatchLoop {
             bytes: bytes_of(&run),
             ..ActiveRun::new(spec, handler, subject)
         };
-        Some((active, run, standing))
-    }
-
-    /// Gives a run a slot of its own.
-    fn start_alone(&mut self, mut active: ActiveRun, run: Run, standing: Standing) {
-        let (spec, mut deliveries) = (active.spec.clone(), run.deliveries);
-        if !spec.is_chained() {
-            active.rest.extend(deliveries.drain(1..));
-        }
-        let followed = !active.rest.is_empty();
-        let now = self.engine.clock.monotonic();
-        active.begins(&deliveries, now);
-        let run = self.in_flight.add(active);
-        if standing == Standing::LastRun {
-            self.poison.runs(run, now);
-        }
-        self.submit(Job {
-            run,
-            spec,
-            deliveries,
-            followed,
-            cancel: self.cancel.clone(),
-        });
+        Some((active, run))
     }
 
     /// Divides the runs of a handler with `batch` among as few slots as fill its batches.
     fn start_batches(&mut self, handler: usize, runs: Vec<(ActiveRun, Run)>) {
-        let Some(spec) = runs.first().map(|(active, _)| active.spec.clone()) else {
-            return;
-        };
-        let size = spec.batch.as_ref().map_or(1, |batch| batch.size);
+        let batch = runs
+            .first()
+            .and_then(|(active, _)| active.spec.batch.as_ref());
+        let size: usize = batch.map_or(1, |batch| batch.size);
         let slots = self.free().min(self.in_flight.free_of(handler)).max(1);
         let deliveries: usize = runs.iter().map(|(_, run)| run.deliveries.len()).sum();
         let share = size.max(deliveries.div_ceil(slots));
-        let now = self.engine.clock.monotonic();
         let mut runs = runs.into_iter().peekable();
         for slots_left in (0..slots).rev() {
-            let (slot, mut members) = (SharedSlot::default(), VecDeque::<Member>::new());
-            while let Some((mut active, run)) = runs.next_if(|(_, run)| {
-                slots_left == 0
-                    || members.is_empty()
-                    || members.len() + run.deliveries.len() <= share
-            }) {
-                active.begins(&run.deliveries, now);
-                active.is_waiting = !members.is_empty();
-                let (index, length) = (self.in_flight.add_to(&slot, active), run.deliveries.len());
-                if let Some(before) = members
-                    .back()
-                    .and_then(|last| self.in_flight.get_mut(last.run))
-                {
-                    before.next_in_slot = Some(index);
-                }
-                self.in_slots += 1;
-                members.extend((1..).zip(run.deliveries).map(|(number, claimed)| Member {
-                    run: index,
-                    claimed,
-                    is_first: number == 1,
-                    part: if number == length {
-                        RunPart::Last
-                    } else {
-                        RunPart::Continues
-                    },
-                }));
-            }
-            if members.is_empty() {
-                return;
-            }
-            let work = Work::Batches(spec.clone(), members, self.cancel.clone());
-            self.slots.queue.submit(work);
+            let mut taken: usize = 0;
+            self.start_in_slot(std::iter::from_fn(|| {
+                let fits = |(_, run): &(ActiveRun, Run)| {
+                    slots_left == 0 || taken == 0 || taken + run.deliveries.len() <= share
+                };
+                runs.next_if(fits)
+                    .inspect(|(_, run)| taken += run.deliveries.len())
+            }));
         }
     }
 
-    fn submit(&mut self, job: Job) {
-        self.in_slots += 1;
-        self.slots.queue.submit(Work::Run(job));
+    /// Gives runs of one handler to one slot. Returns the index of the last.
+    fn start_in_slot(&mut self, runs: impl Iterator<Item = (ActiveRun, Run)>) -> Option<usize> {
+        let now = self.engine.clock.monotonic();
+        let mut members: SmallVec<[Member; 1]> = SmallVec::new();
+        let mut slot: Option<SharedSlot> = None;
+        for (mut active, Run { mut deliveries }) in runs {
+            if !active.spec.is_chained() {
+                active.rest.extend(deliveries.drain(1..));
+            }
+            active.begins(&deliveries, now);
+            active.is_waiting = !members.is_empty();
+            let run: usize = match active.spec.batch {
+                Some(_) => self.in_flight.add_to(slot.get_or_insert_default(), active),
+                None => self.in_flight.add(active),
+            };
+            if let Some(before) = members
+                .last()
+                .and_then(|last| self.in_flight.get_mut(last.run))
+            {
+                before.next_in_slot = Some(run);
+            }
+            self.in_slots += 1;
+            members.extend(
+                deliveries
+                    .into_iter()
+                    .map(|claimed| Member { run, claimed }),
+            );
+        }
+        self.submit(members)
+    }
+
+    fn submit(&mut self, members: SmallVec<[Member; 1]>) -> Option<usize> {
+        let last: usize = members.last()?.run;
+        let (spec, cancel) = (
+            self.in_flight.get_mut(last)?.spec.clone(),
+            self.cancel.clone(),
+        );
+        self.slots.board.submit(Work {
+            spec,
+            members,
+            cancel,
+        });
+        Some(last)
     }
 
     /// Starts the next delivery of a strict run, now that the previous completion is durable.
@@ -153,7 +165,7 @@ impl DispatchLoop {
         if active
             .rest
             .front()
-            .is_some_and(|next| self.slots.queue.is_paused(&self.engine, next))
+            .is_some_and(|next| self.slots.board.is_paused(&self.engine, next))
         {
             return self.break_off(run);
         }
@@ -162,14 +174,8 @@ impl DispatchLoop {
             return self.end_run(run);
         };
         active.begins(std::slice::from_ref(&next), self.engine.clock.monotonic());
-        let job = Job {
-            run,
-            spec: active.spec.clone(),
-            followed: !active.rest.is_empty(),
-            deliveries: SmallVec::from_buf([next]),
-            cancel: self.cancel.clone(),
-        };
-        self.submit(job);
+        self.in_slots += 1;
+        self.submit(smallvec![Member { run, claimed: next }]);
     }
 
     /// Ends a run, which frees its slot and its key.
@@ -180,14 +186,14 @@ impl DispatchLoop {
         };
         if matches!(ended.subject, Subject::Key(..)) {
             // The key's next delivery may be in a queue.
-            self.scheduler.wake();
+            self.planner.wake();
         }
         if self.in_flight.makes_room(&ended) {
-            self.schedule.made_room();
+            self.timer.made_room();
         }
         if self.poison.ended(run, || self.engine.clock.monotonic()) {
             // Much may have come meanwhile.
-            self.schedule.wake();
+            self.timer.wake();
         }
         // The runs of a shared slot unblock their keys together, so that the held runs can share a slot too.
         if !self.held.is_empty() && self.in_flight.occupied() < occupied {
@@ -200,7 +206,7 @@ impl DispatchLoop {
     fn run_alone_later(&mut self, run: Run) {
         if let Some(first) = run.deliveries.first() {
             let now = self.engine.clock.monotonic();
-            // A manual run pauses only its own batch, so the cooldown does not apply.
+            // A manual run pauses only its own claims, so the cooldown does not apply.
             if self.manual_run.is_none()
                 && let Some(wait) = self.poison.rests_for(now)
             {
@@ -213,8 +219,8 @@ impl DispatchLoop {
                 };
                 return self.give_back(run, verdict);
             }
-            let batch = self.assignment.options.batch();
-            if self.poison.wait_for(Suspect::of(first), now, batch) {
+            let claims: usize = self.assignment.options.claim_limit();
+            if self.poison.wait_for(Suspect::of(first), now, claims) {
                 tracing::warn!(
                     handler = %first.lease.handler,
                     event = %first.lease.event_id,

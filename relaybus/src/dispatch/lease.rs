@@ -16,8 +16,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::dispatch_loop::DispatchLoop;
+use super::planner::{Planner, wide_limits};
 use super::reports;
-use super::scheduler::Scheduler;
 use crate::cancel::Cancel;
 use crate::clock::Timestamp;
 use crate::handler_id::HandlerId;
@@ -26,6 +26,25 @@ use crate::reports::session_owner;
 use crate::store::{AfterCrash, EventStore, SessionRequest};
 
 impl DispatchLoop {
+    /// The rules for the deliveries that this dispatcher takes over.
+    fn after_crash(&self) -> AfterCrash {
+        let (engine, options) = (self.engine.clone(), &self.assignment.options);
+        let delay = move |handler: &HandlerId, attempts| engine.after_crash(handler, attempts);
+        let mut rules: AfterCrash = AfterCrash::new(delay);
+        for spec in self.engine.handlers.by_id.values() {
+            let (longest, room): (usize, usize) = match &spec.batch {
+                Some(batch) => wide_limits(batch.size, options.bytes_in_flight),
+                // Only these start a delivery before the previous completion is durable.
+                None if spec.is_chained() && !spec.transactional => {
+                    (options.run_length, usize::MAX)
+                }
+                None => (0, 0),
+            };
+            rules = rules.with_handler(spec.id.clone(), spec.retry.attempts, longest, room);
+        }
+        rules
+    }
+
     /// Cancels the running handlers once the local deadline has passed, because another worker may now own their
     /// deliveries.
     pub(super) fn expire(&mut self, now: Duration) {
@@ -89,15 +108,20 @@ impl DispatchLoop {
         let handlers = self.assignment.handlers.iter();
         let handlers = handlers.map(|(spec, _)| spec.id.clone()).collect();
         let owner = session_owner(self.engine.worker_id(), self.engine.chance.bits());
-        let engine = self.engine.clone();
-        let delay = move |handler: &HandlerId, attempts| engine.after_crash(handler, attempts);
         let mut request = SessionRequest::new(owner, handlers, options.lease, now)
-            .after_crash(AfterCrash::new(delay));
+            .after_crash(self.after_crash());
         request.steady = Timestamp::EPOCH.after(sent);
         let specs = self.assignment.handlers.iter().map(|(spec, _)| spec);
         let scheduled = specs.clone().filter(|spec| spec.is_scheduled());
         request.scheduled = scheduled.map(|spec| spec.id.clone()).collect();
-        self.scheduler = Scheduler::new(&request.scheduled);
+        let planned = specs.clone().map(|spec| {
+            (
+                spec.id.clone(),
+                spec.is_scheduled(),
+                spec.batch.as_ref().map(|batch| batch.size),
+            )
+        });
+        self.planner = Planner::new(planned, self.slots.board.paused.clone());
         let transactional = specs.clone().filter(|spec| spec.transactional);
         request.transactional = transactional.map(|spec| spec.id.clone()).collect();
         request.sweep_interval = self.manual_run.is_none().then_some(options.poll_interval);
@@ -116,7 +140,7 @@ impl DispatchLoop {
             Ok(session) => {
                 self.session = Some(session);
                 self.renewed(sent, 0);
-                self.schedule.wake();
+                self.timer.wake();
                 self.store.succeeded();
             }
             Err(error) => self.store_failed(Stage::Claim, error),
@@ -127,7 +151,7 @@ impl DispatchLoop {
     pub(super) fn renewed(&mut self, sent: Duration, rings: u64) {
         self.lease_deadline.renewed(sent, rings);
         self.slots
-            .queue
+            .board
             .set_valid_until(self.lease_deadline.valid_until());
     }
 
@@ -136,7 +160,7 @@ impl DispatchLoop {
         self.lease_deadline
             .heed_alarm(self.engine.clock.monotonic());
         self.slots
-            .queue
+            .board
             .set_valid_until(self.lease_deadline.valid_until());
     }
 

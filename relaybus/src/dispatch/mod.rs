@@ -11,9 +11,8 @@
 //!
 //! [`dispatch_loop`] is the only task of a dispatcher that uses its session, and it owns the other parts:
 //!
-//! - [`schedule`] decides when to claim.
-//! - [`scheduler`] decides which handlers and queues a claim reads.
-//! - [`batch_claims`] decides how much a claim takes for a handler with `batch`.
+//! - [`claim_timer`] decides when to claim.
+//! - [`planner`] decides which handlers and queues a claim reads, and how much it takes.
 //! - [`turn`] makes one dispatch cycle: a single store call that completes, renews and claims.
 //! - [`in_flight`] tracks the claimed runs.
 //! - [`lease_deadline`] computes how long the session's lease is certainly valid.
@@ -24,37 +23,33 @@
 
 mod assignment;
 mod backoff;
-mod batch_claims;
-mod batch_slot;
-mod batches;
 mod bus_sessions;
+mod claim_timer;
 mod claiming;
 mod completions;
 mod dispatch_loop;
-mod drain;
 mod failures;
 mod in_flight;
 mod key_order;
 mod lease;
 mod lease_deadline;
+mod manual;
 mod outcomes;
 mod overdue;
+mod planner;
 mod poison;
 mod process_dispatchers;
 mod rate_limits;
 mod reports;
-mod schedule;
-mod scheduler;
 mod settling;
 mod shared;
 mod slots;
 mod turn;
 
 pub(crate) use assignment::Assignment;
-pub(crate) use batches::Batches;
 pub(crate) use dispatch_loop::DispatchLoop;
-pub(crate) use drain::{Until, run_batches};
 pub(crate) use in_flight::Running;
+pub(crate) use manual::{ManualRuns, Until, run_manually};
 pub(crate) use process_dispatchers::ProcessDispatchers;
 pub(crate) use shared::Shared;
 

@@ -13,7 +13,7 @@ impl DispatchLoop {
     /// Processes all reports from the slots.
     pub(super) fn collect(&mut self) {
         let mut reports = std::mem::take(&mut self.reports);
-        self.slots.queue.collect(&mut reports);
+        self.slots.board.collect(&mut reports);
         for report in reports.drain(..) {
             self.take_in(report);
         }
@@ -21,8 +21,8 @@ impl DispatchLoop {
     }
 
     fn take_in(&mut self, report: Report) {
-        if let Some(batch) = &mut self.manual_run {
-            batch.ended += 1;
+        if let Some(round) = &mut self.manual_run {
+            round.ended += 1;
         }
         if report.last {
             self.in_slots -= 1;
@@ -123,7 +123,7 @@ impl DispatchLoop {
         let mut rate_limit = None;
         match judgement.trouble {
             Some(Trouble::RateLimited(limit)) => {
-                self.slots.queue.rate_limits.lock().add(&limit);
+                self.slots.board.rate_limits.lock().add(&limit);
                 rate_limit = Some(limit).filter(|_| self.stores_rate_limits);
             }
             Some(Trouble::LeaseLost) => reports::lost(&self.engine.observers, claimed.info()),
@@ -151,12 +151,12 @@ impl DispatchLoop {
         self.engine
             .observers
             .failure_of(attempt, Stage::Dispatch, &error);
-        if let Some(batch) = &mut self.manual_run {
-            batch.fault = Some(error);
+        if let Some(round) = &mut self.manual_run {
+            round.fault = Some(error);
         }
         let (now, longest) = (self.engine.clock.monotonic(), self.max_backoff());
         if let Some(until) = self.transactions.failed(now, longest) {
-            self.schedule.hold(until);
+            self.timer.hold(until);
         }
     }
 }

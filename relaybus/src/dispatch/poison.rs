@@ -4,7 +4,8 @@
 //! uses up the attempts of the deliveries that run beside it too. When those attempts are gone, the dispatcher cannot
 //! know which delivery caused the crashes. It therefore gives each one a last attempt in isolation, while nothing else
 //! runs in the process. A delivery that crashes the process even then is dead-lettered without running again. A handler
-//! with a limit of one attempt never gets the extra attempt, because that limit promises at most one start.
+//! with a limit of one attempt never gets the extra attempt, because that limit promises at most one start, unless it has
+//! `batch`.
 //!
 //! # Steps
 //!
@@ -12,21 +13,26 @@
 //!    claiming and waits for the running handlers to finish.
 //! 2. The dispatcher claims a single delivery of the suspect's handler. That claim also records in the store that the
 //!    session holds nothing else, so a crash counts against this delivery only.
-//! 3. The dispatcher claims nothing else until that delivery has finished.
+//! 3. The dispatcher claims nothing else until that delivery has finished. It repeats steps 2 and 3 for each other suspect
+//!    that it has released, so the work is linear in their number.
 //!
 //! # Edge cases
 //!
 //! - *The process dies while it waits*: no session holds the suspect, so no attempt is counted for it.
+//! - *The process dies before the release*: the session held more than the suspect, so [`AfterCrash::counts`] spares it.
 //! - *A handler runs for a long time*: neither the wait nor the isolated attempt pauses claiming for longer than one
 //!   lease duration. After that, the suspect and other deliveries run side by side.
 //! - *There are many suspects, or slow ones*: after a long pause in claiming, the whole process claims normally for an
 //!   equally long time. Suspects that are found meanwhile are postponed to the end of that period. Claiming therefore
 //!   continues for at least half of the time.
-//! - *Other deliveries of the handler are ahead of the suspect*: they run one at a time, up to one batch of them.
+//! - *Other deliveries of the handler are ahead of the suspect*: they run one at a time, up to one claim's worth.
 //!   Normal claiming then resumes, and the next claim that finds the suspect starts again at step 1.
 //! - *Another worker claims the suspect meanwhile*: that worker isolates it instead.
 //! - *The process has several dispatchers*: see `process_dispatchers`.
+//!
+//! [`AfterCrash::counts`]: crate::store::AfterCrash::counts
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::process_dispatchers::{Activity, Member};
@@ -57,10 +63,10 @@ enum State {
     Open,
     /// A suspect was released, and the dispatcher is waiting for all other deliveries to finish.
     Waiting {
-        suspect: Suspect,
         /// When claiming was paused.
         since: Duration,
         until: Duration,
+        /// How many more single claims may miss the suspect.
         claims: usize,
     },
     /// The suspect is running.
@@ -75,6 +81,8 @@ enum State {
 #[derive(Debug)]
 pub(super) struct PoisonIsolation {
     state: State,
+    /// The suspects that were released during this pause and have not run yet.
+    suspects: VecDeque<Suspect>,
     /// The claim in progress is the single-delivery claim for the suspect.
     is_search: bool,
     member: Member,
@@ -99,6 +107,7 @@ impl PoisonIsolation {
     pub(super) fn new(member: Member, lease: Duration) -> Self {
         Self {
             state: State::Open,
+            suspects: VecDeque::new(),
             is_search: false,
             member,
             longest: lease,
@@ -107,10 +116,9 @@ impl PoisonIsolation {
 
     /// The suspect, while the single-delivery claim for it is in progress.
     pub(super) fn sought(&self) -> Option<&Suspect> {
-        match &self.state {
-            State::Waiting { suspect, .. } if self.is_search => Some(suspect),
-            _ => None,
-        }
+        self.suspects
+            .front()
+            .filter(|_| self.is_search && self.waits())
     }
 
     /// Returns what may be claimed, given the number of deliveries that this dispatcher has in flight.
@@ -158,6 +166,7 @@ impl PoisonIsolation {
                 self.member.rest(now.saturating_add(lasted));
             }
             self.state = State::Open;
+            self.suspects.clear();
             self.member.leave();
         }
     }
@@ -174,11 +183,13 @@ impl PoisonIsolation {
         let enters = matches!(self.state, State::Open) && self.member.enter();
         if enters {
             self.state = State::Waiting {
-                suspect,
                 since: now,
                 until: now + self.longest,
                 claims,
             };
+        }
+        if !matches!(self.state, State::Open) {
+            self.suspects.push_back(suspect);
         }
         enters
     }
@@ -220,6 +231,7 @@ impl PoisonIsolation {
             State::Waiting { since, .. } | State::Running { since, .. } => since,
             State::Open => now,
         };
+        self.suspects.pop_front();
         self.state = State::Running {
             run,
             since,
@@ -229,11 +241,23 @@ impl PoisonIsolation {
 
     /// Records that a run has ended. Returns whether it was the isolated one.
     pub(super) fn ended(&mut self, ended: usize, now: impl FnOnce() -> Duration) -> bool {
-        let was_alone = matches!(self.state, State::Running { run, .. } if run == ended);
-        if was_alone {
-            self.open(now());
+        let since: Duration = match self.state {
+            State::Running { run, since, .. } if run == ended => since,
+            _ => return false,
+        };
+        let (now, until): (Duration, Duration) = (now(), since + self.longest);
+        if self.suspects.is_empty() || now >= until {
+            self.open(now);
+        } else {
+            // Finding the suspects again would cost this many releases, so as many misses are worth it.
+            let claims: usize = self.suspects.len() + 1;
+            self.state = State::Waiting {
+                since,
+                until,
+                claims,
+            };
         }
-        was_alone
+        true
     }
 }
 
@@ -263,7 +287,6 @@ mod tests {
         assert!(poison.member.enter());
         let until = Duration::from_secs(30);
         poison.state = State::Waiting {
-            suspect: culprit(),
             since: Duration::ZERO,
             until,
             claims: 10,

@@ -42,10 +42,8 @@ impl DispatchLoop {
 
     fn settled(&mut self, failure: PendingFailure, answer: Settled) {
         match failure.settlement.verdict {
-            Verdict::Release => self
-                .scheduler
-                .rewind(Some(&failure.settlement.lease.handler)),
-            _ => self.scheduler.wake(),
+            Verdict::Release => self.planner.rewind(Some(&failure.settlement.lease.handler)),
+            _ => self.planner.wake(),
         }
         match answer {
             Settled::Applied => reports::failed(&self.engine, &failure),

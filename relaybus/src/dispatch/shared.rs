@@ -1,7 +1,7 @@
 //! The state that all dispatchers of one bus share, including the temporary dispatchers of `run_once` and `drain`.
 
-use super::batches::Batches;
 use super::bus_sessions::BusSessions;
+use super::manual::ManualRuns;
 use super::overdue::Overdue;
 use super::process_dispatchers::ProcessDispatchers;
 use super::rate_limits::KnownLimits;
@@ -20,7 +20,7 @@ pub(crate) struct Shared {
     /// Handlers that have been running for longer than the lease duration.
     pub(crate) overdue: Overdue,
     /// The running `run_once` and `drain` calls.
-    pub(crate) batches: Batches,
+    pub(crate) manual_runs: ManualRuns,
 }
 
 impl Shared {
@@ -31,7 +31,7 @@ impl Shared {
             uncharged: Uncharged::default(),
             rate_limits: KnownLimits::default(),
             overdue: Overdue::default(),
-            batches: Batches::default(),
+            manual_runs: ManualRuns::default(),
         }
     }
 }

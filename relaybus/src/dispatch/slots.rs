@@ -1,6 +1,6 @@
 //! Slots: the long-lived tasks that run handlers. A dispatcher has one slot per unit of concurrency.
 //!
-//! Each slot takes jobs from a shared queue, so no task is spawned per delivery. A slot checks the lease's local
+//! Each slot takes its work from a shared board, so no task is spawned per delivery. A slot checks the lease's local
 //! deadline just before it starts a delivery, because after that deadline another worker may own the delivery.
 
 use std::collections::VecDeque;
@@ -8,41 +8,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use smallvec::SmallVec;
+use smallvec::{IntoIter, SmallVec, smallvec};
 use tokio::sync::{Notify, Semaphore};
 
-use super::batch_slot::{Member, run_in_batches};
 use super::rate_limits::KnownLimits;
-use crate::attempt::{Chain, Ending, Outcome, Sent, run_delivery, send_run};
+use crate::attempt::{Chain, Ending, Member, Outcome, Runner, Tried};
 use crate::cancel::Cancel;
-use crate::engine::{Engine, HandlerSpec, Kind};
+use crate::engine::{Engine, HandlerSpec};
 use crate::registry::States;
-use crate::store::operate::PauseTarget;
-use crate::store::{Claimed, PauseSet, RunPart};
+use crate::store::{Claimed, PauseSet};
 use crate::task::{self, AbortOnDrop};
 
-/// Deliveries of one run for one slot, to be run in order.
+/// The task of a slot: deliveries of one run, or of several runs of a handler with `batch`.
 #[derive(Debug)]
-pub(super) struct Job {
-    /// The run's index among the dispatcher's in-flight runs.
-    pub(super) run: usize,
+pub(super) struct Work {
     pub(super) spec: Arc<HandlerSpec>,
-    pub(super) deliveries: SmallVec<[Claimed; 1]>,
-    /// Whether the session holds later deliveries of the same run.
-    pub(super) followed: bool,
+    pub(super) members: SmallVec<[Member; 1]>,
     pub(super) cancel: Cancel,
-}
-
-/// The next task of a slot.
-#[derive(Debug)]
-#[allow(
-    clippy::large_enum_variant,
-    reason = "a box would cost each delivery an allocation"
-)]
-pub(super) enum Work {
-    Run(Job),
-    /// The deliveries of several runs, for a handler with `batch`.
-    Batches(Arc<HandlerSpec>, VecDeque<Member>, Cancel),
 }
 
 /// What a slot reports after each delivery.
@@ -50,16 +32,16 @@ pub(super) enum Work {
 pub(super) struct Report {
     pub(super) run: usize,
     pub(super) outcome: Outcome,
-    /// Deliveries of the job that were not started because this one did not succeed.
+    /// Deliveries of the run that were not started because this one did not succeed.
     pub(super) unstarted: SmallVec<[Claimed; 1]>,
-    /// Whether the slot is done with the job.
+    /// Whether the slot is done with the run.
     pub(super) last: bool,
 }
 
-/// The queue of jobs for the slots, and the reports that the slots send back.
+/// The work for the slots, and the reports that the slots send back.
 #[derive(Debug, Default)]
-pub(super) struct JobQueue {
-    jobs: Mutex<VecDeque<Work>>,
+pub(super) struct Board {
+    work: Mutex<VecDeque<Work>>,
     available: Option<Semaphore>,
     reports: Mutex<Vec<Report>>,
     reported: Notify,
@@ -70,11 +52,11 @@ pub(super) struct JobQueue {
     /// The paused handlers and keys, whose runs are not continued. The first delivery of a newly claimed run starts
     /// regardless. The store may learn of a resume before this list does, and would otherwise return the same delivery
     /// again and again.
-    paused: Mutex<PauseSet>,
+    pub(super) paused: Arc<Mutex<PauseSet>>,
     pub(super) rate_limits: KnownLimits,
 }
 
-impl JobQueue {
+impl Board {
     fn new(rate_limits: KnownLimits) -> Self {
         Self {
             rate_limits,
@@ -84,7 +66,7 @@ impl JobQueue {
     }
 
     pub(super) fn submit(&self, work: Work) {
-        lock(&self.jobs).push_back(work);
+        lock(&self.work).push_back(work);
         if let Some(available) = &self.available {
             available.add_permits(1);
         }
@@ -107,12 +89,8 @@ impl JobQueue {
         micros(now) < self.valid_until.load(Ordering::Acquire)
     }
 
-    pub(super) fn may_start(&self, engine: &Engine, cancel: &Cancel) -> bool {
+    fn may_start(&self, engine: &Engine, cancel: &Cancel) -> bool {
         !cancel.token.is_cancelled() && self.is_valid(engine.clock.monotonic())
-    }
-
-    pub(super) fn set_paused(&self, paused: Vec<PauseTarget>) {
-        *lock(&self.paused) = paused.into_iter().collect();
     }
 
     /// Whether a pause or a rate limit ends a run before this delivery.
@@ -123,7 +101,7 @@ impl JobQueue {
     }
 
     /// Whether a slot that has begun its work must stop before this delivery.
-    pub(super) fn halts(&self, engine: &Engine, claimed: &Claimed) -> bool {
+    fn halts(&self, engine: &Engine, claimed: &Claimed) -> bool {
         self.draining.load(Ordering::Acquire) || self.is_paused(engine, claimed)
     }
 
@@ -131,7 +109,7 @@ impl JobQueue {
         self.draining.store(true, Ordering::Release);
     }
 
-    pub(super) fn report(&self, reports: impl IntoIterator<Item = Report>) {
+    fn report(&self, reports: impl IntoIterator<Item = Report>) {
         lock(&self.reports).extend(reports);
         self.reported.notify_one();
     }
@@ -139,7 +117,7 @@ impl JobQueue {
     async fn next(&self) -> Option<Work> {
         let permit = self.available.as_ref()?.acquire().await.ok()?;
         permit.forget();
-        lock(&self.jobs).pop_front()
+        lock(&self.work).pop_front()
     }
 }
 
@@ -147,14 +125,14 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The slots of a dispatcher. Dropping this value aborts the running handlers.
 #[derive(Debug)]
 pub(super) struct Slots {
-    pub(super) queue: Arc<JobQueue>,
+    pub(super) board: Arc<Board>,
     _tasks: Vec<AbortOnDrop>,
 }
 
@@ -165,110 +143,92 @@ impl Slots {
         count: usize,
         rate_limits: KnownLimits,
     ) -> Self {
-        let queue = Arc::new(JobQueue::new(rate_limits));
+        let board = Arc::new(Board::new(rate_limits));
         let tasks = (0..count)
             .map(|_| {
                 AbortOnDrop(task::spawn(slot(
                     engine.clone(),
                     states.clone(),
-                    queue.clone(),
+                    board.clone(),
                 )))
             })
             .collect();
         Self {
-            queue,
+            board,
             _tasks: tasks,
         }
     }
 }
 
-async fn slot(engine: Arc<Engine>, states: Arc<States>, queue: Arc<JobQueue>) {
-    while let Some(work) = queue.next().await {
-        let job = match work {
-            Work::Run(job) => job,
-            Work::Batches(spec, members, cancel) => {
-                // Boxed, so that the slots of a bus without batches stay small.
-                Box::pin(run_in_batches(
-                    &engine, &states, &queue, &spec, members, &cancel,
-                ))
-                .await;
-                continue;
-            }
+async fn slot(engine: Arc<Engine>, states: Arc<States>, board: Arc<Board>) {
+    while let Some(work) = board.next().await {
+        let runner = Runner {
+            engine: &engine,
+            states: &states,
+            spec: &work.spec,
+            cancel: &work.cancel,
         };
-        let Kind::Route(route) = &job.spec.kind else {
-            run_job(&engine, &states, &queue, job).await;
-            continue;
-        };
-        let sent = if queue.may_start(&engine, &job.cancel) {
-            let _slot = job.spec.meter.occupy();
-            send_run(&engine, &job.spec, route, &job.deliveries, &job.cancel).await
-        } else {
-            Sent::nothing(Ending::Stopped)
-        };
-        queue.report(reports_of(job, sent));
+        run_members(&runner, &board, work.members.into_iter()).await;
     }
 }
 
-/// Creates a report for each delivery that the broker confirmed, and one for the first unconfirmed delivery that
-/// includes all later ones.
-fn reports_of(job: Job, mut sent: Sent) -> impl Iterator<Item = Report> {
-    let mut rest = job.deliveries.into_iter().enumerate();
-    std::iter::from_fn(move || {
-        let (index, claimed) = rest.next()?;
-        let (ending, unstarted) = match sent.next.take_if(|_| index == sent.confirmed) {
-            Some(ending) => (ending, rest.by_ref().map(|(_, behind)| behind).collect()),
-            None => (Ending::Succeeded, SmallVec::new()),
+/// Runs the members in batches, and reports each delivery as if it had run alone.
+///
+/// Every batch is taken from the front, so it never holds a delivery without the earlier ones of its key. After a failure
+/// the batch shrinks as `attempt::blame` says, and after each success it doubles again. An outage thus costs about one call
+/// per event, and a single poison event about two calls per halving.
+async fn run_members(runner: &Runner<'_>, board: &Board, mut rest: IntoIter<[Member; 1]>) {
+    let (engine, spec) = (runner.engine, runner.spec);
+    let _slot = spec.meter.occupy();
+    let (mut size, mut has_begun, mut must_stop) = (usize::MAX, false, false);
+    let mut chain: Chain = Chain::default();
+    while rest.len() > 0 {
+        let members: &[Member] = rest.as_slice();
+        size = size.min(spec.batch_size(|| engine.clock.monotonic()));
+        let may_run = |&index: &usize| {
+            let begins_run: bool = index == 0 || members[index - 1].run != members[index].run;
+            begins_run && !has_begun || !board.halts(engine, &members[index].claimed)
         };
+        let count: usize = (0..size.min(members.len())).take_while(may_run).count();
+        let tried: Tried = if count == 0 || must_stop || !board.may_start(engine, runner.cancel) {
+            // The delivery never started, so it is released unchanged.
+            Tried::Ended(smallvec![Ending::Stopped])
+        } else {
+            runner.run(members, count, &mut chain).await
+        };
+        match tried {
+            Tried::Shorten(shorter) => size = shorter,
+            Tried::Ended(endings) => {
+                has_begun = true;
+                must_stop |= endings.iter().any(Ending::affects_handler);
+                if endings.iter().all(Ending::is_success) {
+                    size = size.saturating_mul(2);
+                }
+                board.report(reports_of(&mut rest, endings.into_iter()));
+            }
+        }
+    }
+}
+
+/// Removes the deliveries whose attempts have ended, and with an unsuccessful one the rest of its run.
+fn reports_of(
+    rest: &mut IntoIter<[Member; 1]>,
+    mut endings: impl Iterator<Item = Ending>,
+) -> impl Iterator<Item = Report> {
+    std::iter::from_fn(move || {
+        let (ending, Member { run, claimed }) = (endings.next()?, rest.next()?);
+        let is_behind = |next: &&Member| !ending.is_success() && next.run == run;
+        let behind: usize = rest.as_slice().iter().take_while(is_behind).count();
+        endings.by_ref().take(behind).for_each(drop);
         Some(Report {
-            run: job.run,
+            run,
+            unstarted: rest
+                .by_ref()
+                .take(behind)
+                .map(|next| next.claimed)
+                .collect(),
+            last: rest.as_slice().first().is_none_or(|next| next.run != run),
             outcome: Outcome { claimed, ending },
-            unstarted,
-            last: rest.len() == 0,
         })
     })
-}
-
-async fn run_job(engine: &Engine, states: &Arc<States>, queue: &JobQueue, job: Job) {
-    let Job {
-        run,
-        spec,
-        deliveries,
-        followed,
-        cancel,
-    } = job;
-    let _slot = spec.meter.occupy();
-    let mut rest = deliveries.into_iter();
-    let mut began_before = false;
-    let mut chain = Chain::default();
-    while let Some(claimed) = rest.next() {
-        let last_here = rest.len() == 0;
-        let part = if last_here && !followed {
-            RunPart::Last
-        } else {
-            RunPart::Continues
-        };
-        chain.continues = !last_here;
-        let halts = began_before && queue.halts(engine, &claimed);
-        let ending = if !halts && queue.may_start(engine, &cancel) {
-            run_delivery(engine, states, &spec, &claimed, part, &mut chain, &cancel).await
-        } else {
-            // The delivery never started, so it is released unchanged. If its lease is gone, the store has already
-            // released it.
-            Ending::Stopped
-        };
-        began_before = true;
-        let goes_on = ending.is_success();
-        let unstarted = if goes_on {
-            SmallVec::new()
-        } else {
-            rest.by_ref().collect()
-        };
-        let outcome = Outcome { claimed, ending };
-        queue.report([Report {
-            run,
-            outcome,
-            unstarted,
-            last: last_here || !goes_on,
-        }]);
-    }
 }

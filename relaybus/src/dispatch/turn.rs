@@ -3,18 +3,18 @@
 
 use std::time::Duration;
 
+use super::claim_timer::{Aim, Left};
 use super::dispatch_loop::DispatchLoop;
-use super::in_flight::Room;
+use super::in_flight::{Freed, Room};
 use super::key_order::bytes_of;
+use super::poison::Suspect;
 use super::reports;
-use super::schedule::{Aim, Left};
-use super::scheduler::Scheduler;
 use crate::clock::Timestamp;
 use crate::engine::DispatcherOptions;
 use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
 use crate::observe::{ClaimFinished, Interest, Stage};
-use crate::store::queues::{QueueClaim, QueueSearch};
+use crate::store::queues::{QueueClaim, QueueRead, QueueSearch};
 use crate::store::{ClaimRequest, Completed, EventStore, Lease, Settled, Turn, TurnRequest};
 
 /// What a dispatch cycle requested, and when it was sent.
@@ -30,6 +30,14 @@ struct Sent {
     rings: u64,
     /// The number of completions in the request.
     count: usize,
+}
+
+/// What a dispatch cycle asks the store to find.
+#[derive(Default)]
+struct Plan {
+    room: Room,
+    searches: Vec<QueueSearch>,
+    queues: Option<QueueClaim>,
 }
 
 impl Sent {
@@ -82,25 +90,23 @@ impl DispatchLoop {
         let group = self.completions.group().iter();
         let completed: Vec<Completed> = group.map(|pending| pending.completed.clone()).collect();
         let finished = std::mem::take(&mut self.finished);
-        let (limit, room) = self.ask(aim);
-        let (searches, queues) = self.plan(&sent);
+        let plan: Plan = self.plan(&sent);
         let claimable = std::mem::take(&mut self.claimable);
         let options = &self.assignment.options;
-        let claim = claimable.first().map(|first| {
-            let limit = if queues.is_some() { first.limit } else { limit };
-            let mut claim =
-                ClaimRequest::new(&claimable, limit, options.run_length).bytes(room.max(1));
-            claim.queues = queues.as_ref();
-            self.batch_claims.fit(&mut claim);
+        let claim = (!claimable.is_empty()).then(|| {
+            let mut claim = ClaimRequest::new(&claimable, plan.room.runs, options.run_length)
+                .bytes(plan.room.bytes.max(1));
+            claim.queues = plan.queues.as_ref();
+            self.planner.fit(&mut claim);
             claim
         });
         let living = self.shared.bus_sessions.beside(self.assignment.number);
         let mut request = sent.request(options, &completed, &finished, claim);
         request.living = &living;
-        request.searches = &searches;
+        request.searches = &plan.searches;
         if is_empty(&request) && !self.failures.are_doubted() {
             // Every handler is at its own limit, or there is no room: there is nothing to ask for.
-            self.schedule.claimed(sent.at, Left::Nothing);
+            self.timer.claimed(sent.at, Left::Nothing);
             self.claimable = claimable;
             self.session = Some(session);
             return;
@@ -154,79 +160,61 @@ impl DispatchLoop {
         }
     }
 
-    /// Records which handlers the claim includes and how many runs each may get. Returns the total limits for runs and
-    /// bytes.
-    fn ask(&mut self, aim: Aim) -> (usize, usize) {
+    /// Plans the claim, and leaves its handlers in `claimable`.
+    fn plan(&mut self, sent: &Sent) -> Plan {
         self.claimable.clear();
-        if aim == Aim::Settle {
-            return (0, 0);
+        let mut plan: Plan = Plan::default();
+        if sent.aim == Aim::Claim {
+            let options = &self.assignment.options;
+            let reused: Freed = std::mem::take(&mut self.freed);
+            let freed: Freed = self.in_flight.freed(self.completions.ending_runs(), reused);
+            let held: usize = self.held.iter().map(bytes_of).sum();
+            let taken: usize = self.in_flight.bytes_after(&freed).saturating_add(held);
+            plan.room.bytes = options.bytes_in_flight.saturating_sub(taken);
+            plan.room.runs = match self.poison.sought() {
+                Some(_) => 1,
+                None => self.free_with_turn().min(options.claim_limit()),
+            };
+            self.in_flight
+                .claimable(plan.room, &freed, &mut self.claimable);
+            self.freed = freed;
+        } else if !sent.sweeps {
+            return plan;
         }
-        let options = &self.assignment.options;
-        let last = std::mem::take(&mut self.ending);
-        let ending = self.in_flight.ending(self.completions.ending_runs(), last);
-        let held: usize = self.held.iter().map(bytes_of).sum();
-        let taken = self.in_flight.bytes_after(&ending).saturating_add(held);
-        let room = options.bytes_in_flight.saturating_sub(taken);
-        let sought = self.poison.sought();
-        let limit = match sought {
-            Some(_) => 1,
-            None => self.free_with_turn().min(options.batch()),
-        };
-        let asked = Room {
-            runs: limit,
-            bytes: room,
-        };
-        self.in_flight
-            .claimable(asked, &ending, &mut self.claimable);
-        if let Some(suspect) = sought {
-            self.claimable
-                .retain(|slots| slots.handler == suspect.handler);
-        } else {
-            self.batch_claims.widen(&mut self.claimable, room);
-        }
-        self.ending = ending;
-        (limit, room)
-    }
-
-    /// Narrows the claim to what the scheduler allows. Returns the searches, and the queues of a queued claim.
-    fn plan(&mut self, sent: &Sent) -> (Vec<QueueSearch>, Option<QueueClaim>) {
-        let mut limits = self.slots.queue.rate_limits.lock();
+        let mut limits = self.slots.board.rate_limits.lock();
         if sent.sweeps {
             limits.forget_expired(sent.now);
-            self.scheduler.rewind(None);
-        } else if sent.aim == Aim::Settle {
-            return (Vec::new(), None);
+            self.planner.rewind(None);
         }
-        let searches = self.scheduler.searches();
-        let queues = match self.poison.sought() {
-            Some(suspect) => suspect
-                .queue
-                .as_ref()
-                .map(|queue| Scheduler::first_of(&suspect.handler, queue)),
-            None => self
-                .scheduler
-                .plan(&mut self.claimable, &limits, sent.sweeps, sent.now),
+        plan.searches = self.planner.searches();
+        plan.queues = match self.poison.sought() {
+            Some(Suspect { handler, queue }) => {
+                self.claimable.retain(|slots| slots.handler == *handler);
+                let read = queue.clone().map(|queue| vec![QueueRead::new(queue, 1)]);
+                read.map(|read| QueueClaim::new(handler.clone(), read))
+            }
+            None => self.planner.plan(
+                &mut self.claimable,
+                plan.room.bytes,
+                &limits,
+                sent.sweeps,
+                sent.now,
+            ),
         };
-        if queues.is_none() {
-            self.batch_claims.narrow(&mut self.claimable, sent.sweeps);
-        }
-        (searches, queues)
+        plan
     }
 
-    /// Takes the rate limits from the store's response, and passes the response to the scheduler.
+    /// Takes the rate limits from the store's response, and passes the response to the planner.
     fn learn(&mut self, request: &TurnRequest<'_>, turn: &mut Turn) {
-        let mut limits = self.slots.queue.rate_limits.lock();
+        let mut limits = self.slots.board.rate_limits.lock();
         // A wrapper may hide the scheduling of its store, which then does not get this bus's limits.
         let stored = turn.rate_limits.take();
         if let Some(stored) = stored.filter(|_| self.stores_rate_limits) {
             *limits = stored.iter().chain(self.failures.rate_limits()).collect();
             limits.forget_expired(request.now);
         }
-        if let Some(claim) = &request.claim {
-            let is_running = |handler: &HandlerId| self.in_flight.is_running(handler);
-            self.batch_claims.learn(claim, turn, is_running);
-        }
-        self.scheduler.learn(request, turn, &limits);
+        let is_running = |handler: &HandlerId| self.in_flight.is_running(handler);
+        self.planner.learn(request, turn, &limits, is_running);
     }
 
     fn turned(&mut self, sent: &Sent, turn: Turn) {
@@ -244,9 +232,6 @@ impl DispatchLoop {
         if let Some(wait) = turn.look_again {
             self.sweep_at = self.sweep_at.min(answered + wait);
         }
-        if let Some(paused) = turn.paused {
-            self.slots.queue.set_paused(paused);
-        }
         self.store_answered();
         for failure in self.failures.resolved() {
             reports::failed(&self.engine, &failure);
@@ -260,16 +245,16 @@ impl DispatchLoop {
             // This comes after the completions, because the claim covered their slots too. A full session has more due
             // deliveries, but cannot claim them until a run ends, and that end triggers the next claim.
             let left = if turn.more { Left::More } else { Left::Nothing };
-            self.schedule.claimed(sent.at, left);
-            self.schedule.answered(sent.at, answered);
+            self.timer.claimed(sent.at, left);
+            self.timer.answered(sent.at, answered);
         }
         let is_set = turn
             .store_time
             .is_some_and(|told| self.engine.store_time.learn(sent.at, told, answered));
         if turn.taken_over > 0 || is_set {
             // What is due by the store's new time does not wait for another poll.
-            self.schedule.wake();
-            self.scheduler.rewind(None);
+            self.timer.wake();
+            self.planner.rewind(None);
         }
         let left = if turn.more || turn.full {
             Left::More
@@ -279,8 +264,8 @@ impl DispatchLoop {
         self.start(turn.runs);
         if sent.aim == Aim::Claim {
             self.in_flight.claim_ended(left);
-            if let Some(batch) = &mut self.manual_run {
-                batch.left = left;
+            if let Some(round) = &mut self.manual_run {
+                round.left = left;
             }
         }
     }
@@ -306,8 +291,8 @@ impl DispatchLoop {
                 Some(run) => self.break_off(run),
                 // The slot of a chained run was free before; its key is free now.
                 None if pending.frees_its_key() => {
-                    self.schedule.made_room();
-                    self.scheduler.wake();
+                    self.timer.made_room();
+                    self.planner.wake();
                 }
                 None => {}
             }

@@ -81,6 +81,15 @@ impl HandlerSpec {
         self.transactional || self.order == Order::Replay || self.batch.is_some()
     }
 
+    /// The most deliveries that may run together at the monotonic time `now`.
+    pub(crate) fn batch_size(&self, now: impl FnOnce() -> Duration) -> usize {
+        match (&self.kind, &self.batch) {
+            (Kind::Route(_), _) => usize::MAX,
+            (_, Some(batch)) if batch.may_share(now()) => batch.size,
+            _ => 1,
+        }
+    }
+
     /// Whether one call of the handler takes several events.
     pub(crate) fn takes_batch(&self) -> bool {
         self.batch.as_ref().is_some_and(|batch| batch.is_one_call)

@@ -22,7 +22,6 @@ mod subscribers;
 mod wake;
 
 pub(crate) use appending::Appending;
-pub(crate) use batching::Batching;
 pub(crate) use forgotten::{is_left_out, unknown_names};
 pub use handlers::HandlerInfo;
 pub(crate) use handlers::{DynCall, HandlerSpec, Handlers, Kind, RouteTarget};

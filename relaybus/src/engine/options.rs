@@ -223,7 +223,7 @@ impl DispatcherOptions {
         })
     }
 
-    pub(crate) fn batch(&self) -> usize {
+    pub(crate) fn claim_limit(&self) -> usize {
         self.batch_size
             .unwrap_or(self.concurrency)
             .min(self.concurrency)

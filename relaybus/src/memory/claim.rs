@@ -197,9 +197,9 @@ impl State {
     }
 
     fn followers(&self, head: Place, most: usize, now: Timestamp) -> SmallVec<[i64; 8]> {
-        let never_claimed = |place| {
+        let may_join = |place| {
             self.delivery(place)
-                .is_some_and(|(_, delivery)| delivery.claims == 0)
+                .is_some_and(|(_, delivery)| delivery.claims == 0 || delivery.rejoins)
         };
         let key = self
             .events
@@ -208,7 +208,7 @@ impl State {
         let queue = &self.queues[head.queue];
         let Some(chain) = key
             .and_then(|key| queue.keys.get(key))
-            .filter(|_| never_claimed(head))
+            .filter(|_| may_join(head))
         else {
             return SmallVec::new();
         };
@@ -217,7 +217,7 @@ impl State {
             .take_while(|&(&position, &due_at)| {
                 due_at <= now
                     && !chain.is_blocked_at(position)
-                    && never_claimed(Place { position, ..head })
+                    && may_join(Place { position, ..head })
             })
             .map(|(&position, _)| position)
             .collect()

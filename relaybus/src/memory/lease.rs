@@ -15,7 +15,7 @@
 //! each unkeyed delivery it held, and the first of each run. The followers of a run go back
 //! uncharged, but their tokens end too. What was charged may have to wait before it is due again.
 
-use super::state::{Place, SessionRow, State, Status};
+use super::state::{Delivery, Place, SessionRow, State, Status};
 use crate::clock::Timestamp;
 use crate::store::{
     AfterCrash, Lease, LeaseState, LeaseToken, SessionRequest, Settled, TurnRequest,
@@ -122,7 +122,13 @@ impl State {
         let held = self.held_by(victim);
         let started: Vec<bool> = held
             .iter()
-            .map(|&place| self.may_have_started(place))
+            .map(|&place| {
+                let handler = &self.queues[place.queue].handler;
+                let counts = |(_, one): (_, &Delivery)| {
+                    after_crash.counts(handler, one.attempts, one.claims, held.len())
+                };
+                self.may_have_started(place) && self.delivery(place).is_some_and(counts)
+            })
             .collect();
         for (place, started) in held.into_iter().zip(started) {
             if started {
@@ -164,9 +170,15 @@ impl State {
     /// Ends a claim that did not complete: the delivery is pending again, due as before, also when
     /// the clock went back since.
     pub(super) fn give_back(&mut self, place: Place) {
+        self.release(place, false);
+    }
+
+    /// Like [`State::give_back`]. `rejoins` is whether a living worker released it from behind another delivery.
+    pub(super) fn release(&mut self, place: Place, rejoins: bool) {
         let now = self.now.unwrap_or(Timestamp::MAX);
         self.set_status(place, Some(Status::Pending), |delivery| {
             delivery.claims += 1;
+            delivery.rejoins = rejoins;
             delivery.due_at = delivery.due_at.min(now);
         });
     }
@@ -178,6 +190,7 @@ impl State {
         self.set_status(place, Some(Status::Pending), |delivery| {
             delivery.claims += 1;
             delivery.attempts = delivery.attempts.saturating_add(1);
+            delivery.rejoins = false;
             let waits_until = after_crash.due_at(&handler, delivery.attempts, now);
             delivery.due_at = waits_until.unwrap_or(delivery.due_at.min(at_once));
         });

@@ -67,7 +67,7 @@ impl State {
         for lease in &settlement.rest {
             if let Ok(place) = self.fence_for(session, lease) {
                 self.drop_behind(place);
-                self.give_back(place);
+                self.release(place, true);
             }
         }
         settled
@@ -96,6 +96,7 @@ impl State {
         };
         self.set_status(place, Some(status), |delivery| {
             delivery.claims += 1;
+            delivery.rejoins = false;
             delivery.attempts = delivery.attempts.saturating_add(charge);
             delivery.due_at = due_at.unwrap_or(delivery.due_at);
             delivery.last_error = Some(error.clone());
@@ -121,7 +122,7 @@ impl State {
             return;
         };
         for position in behind {
-            self.give_back(Place { position, ..place });
+            self.release(Place { position, ..place }, true);
         }
     }
 }

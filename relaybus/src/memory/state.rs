@@ -58,6 +58,8 @@ pub(super) struct Delivery {
     pub(super) attempts: u32,
     /// Claims that ended without completing the delivery: the last part of its token.
     pub(super) claims: i64,
+    /// Whether it may be part of a run although it was claimed before.
+    pub(super) rejoins: bool,
     pub(super) last_error: Option<String>,
     /// The kind of its error; it counts only while the delivery is dead.
     pub(super) error_id: Option<ErrorId>,
@@ -344,6 +346,7 @@ impl State {
             due_at,
             attempts: 0,
             claims: 0,
+            rejoins: false,
             last_error: None,
             error_id: None,
             failures: Vec::new(),

@@ -227,6 +227,16 @@ impl Observers {
         });
     }
 
+    /// Reports the error of a batch of `size` deliveries that is run again in smaller parts. `attempt` is its first.
+    pub(crate) fn batch_failure(&self, attempt: AttemptInfo<'_>, error: &Error, size: usize) {
+        log_attempt!(warn, attempt, size, error = %ErrorInfo::of(error).message, "a batch failed and is split, without counting an attempt");
+        self.tell_failure(&FailureCaught {
+            stage: Stage::Dispatch,
+            error,
+            attempt: Some(attempt),
+        });
+    }
+
     fn tell_failure(&self, report: &FailureCaught<'_>) {
         self.call(Interest::FAILURE, |observer| observer.failure(report));
     }

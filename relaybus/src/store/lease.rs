@@ -1,6 +1,7 @@
 //! Sessions, leases and fencing tokens. A lease identifies a claimed delivery, and its token guards every write to
 //! that delivery.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,14 +91,26 @@ impl SessionRequest {
     }
 }
 
-/// The retry delay for a delivery whose worker crashed while running it.
+/// The rules for a delivery whose worker crashed while running it: whether the attempt counts, and its retry delay.
 ///
 /// If the crash happened on the first attempt, the delivery is retried immediately, because the worker was most likely
 /// killed for an unrelated reason. A crash on a later attempt suggests a poison message (an event that crashes its
 /// worker). The retry is then delayed with the same backoff as after a handler error, so that the event does not crash
 /// one worker after another.
 #[derive(Clone, Default)]
-pub struct AfterCrash(Option<Arc<Delay>>);
+pub struct AfterCrash(Option<Arc<Delay>>, Arc<HashMap<HandlerId, Limits>>);
+
+/// What [`AfterCrash::with_handler`] was given.
+#[derive(Clone, Copy)]
+struct Limits {
+    attempts: Option<u32>,
+    longest_run: usize,
+    most_held: usize,
+}
+
+/// A poison message that is too slow to stay isolated would crash workers forever. So every crash counts once a delivery
+/// has had this many claims without an attempt.
+const MAX_SPARED_CLAIMS: i64 = 32;
 
 type Delay = dyn Fn(&HandlerId, u32) -> Duration + Send + Sync;
 
@@ -107,7 +120,48 @@ impl AfterCrash {
     /// The function receives the handler's id and the number of attempts so far, including the one that crashed. It is
     /// not called after a crash on the first attempt, because that delivery is retried immediately.
     pub fn new(delay: impl Fn(&HandlerId, u32) -> Duration + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(delay)))
+        Self(Some(Arc::new(delay)), Arc::default())
+    }
+
+    /// Describes a handler: its attempt limit, the length of its runs if a delivery can start before the previous one is
+    /// completed in the store, and how many of its deliveries a session holds at most.
+    #[must_use]
+    pub fn with_handler(
+        mut self,
+        handler: HandlerId,
+        attempts: Option<u32>,
+        longest_run: usize,
+        most_held: usize,
+    ) -> Self {
+        Arc::make_mut(&mut self.1).insert(
+            handler,
+            Limits {
+                attempts,
+                longest_run,
+                most_held,
+            },
+        );
+        self
+    }
+
+    /// Returns whether a takeover counts an attempt for a delivery that may have started. `attempts` and `claims` are its
+    /// counts so far, and `held` is the number of deliveries that the dead session held.
+    ///
+    /// A delivery that has reached its limit runs only in isolation. If its session held others too, it had not started.
+    #[must_use]
+    pub fn counts(&self, handler: &HandlerId, attempts: u32, claims: i64, held: usize) -> bool {
+        let limit: Option<u32> = self.1.get(handler).and_then(|limits| limits.attempts);
+        held == 1
+            || limit.is_none_or(|limit| attempts < limit)
+            || claims > i64::from(attempts) + MAX_SPARED_CLAIMS
+    }
+
+    /// Returns how many deliveries behind the head of each of a dead session's `runs` runs may have started. A store that
+    /// does not record them must end their claims too, so that each runs alone and a poison message among them is found.
+    #[must_use]
+    pub fn followers(&self, handler: &HandlerId, runs: usize) -> usize {
+        let length = |limits: &Limits| limits.longest_run.min(limits.most_held / runs.max(1));
+        self.1.get(handler).map_or(0, length).saturating_sub(1)
     }
 
     /// Returns the retry time for a delivery whose worker crashed. Returns `None` if the retry is not delayed, in which

@@ -274,3 +274,30 @@ async fn many_long_last_runs_leave_the_others_half_of_the_time() {
     assert_eq!(long.all(), [4; 6]);
     bus.stop().await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_is_held_when_its_session_is_lost_does_not_start() {
+    let (memory, clock) = (MemoryStore::new(), VirtualClock::starting_at(start_time()));
+    let (store, seen): (Probe, Seen) = (Probe::new(memory.clone()), Seen::default());
+    let keep: Seen = seen.clone();
+    let handler = Handler::new(
+        "h",
+        move |event: Envelope<Note>, context: HandlerContext| {
+            keep.handled(format!("{} {}", event.payload.text, context.attempt()))
+        },
+    );
+    let builder = RelayBus::builder(store.clone()).clock(clock).retry(soon(3));
+    let bus: RelayBus<Probe> = builder.handler(handler).build().unwrap();
+    bus.publish_detached(note("suspect")).await.unwrap();
+    crash(&memory, &clock, "h", 3).await;
+    crash(&memory, &clock, "other", 1).await;
+    bus.publish_detached(note("held")).await.unwrap();
+    // The held run waits for the suspect's release, which finds the session gone.
+    store.once("settle", Fault::SessionLost);
+    bus.start().await.unwrap();
+    pass(secs(120)).await;
+    let mut started: Vec<String> = seen.all();
+    started.sort();
+    assert_eq!(started, ["held 2", "suspect 4"]);
+    bus.stop().await.unwrap();
+}

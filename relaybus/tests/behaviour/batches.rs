@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use relaybus::bus::RelayBusBuilder;
 use relaybus::memory::MemoryTransaction;
-use relaybus::observe::{HandlerFinished, HandlerOverdue, Interest, Observer};
+use relaybus::observe::{FailureCaught, HandlerFinished, HandlerOverdue, Interest, Observer};
 use relaybus::registry::HandlerCall;
 use relaybus::store::DeliveryStatus;
 use relaybus::{Error, EventBatch, MemoryStore, RelayBus, State, consumer, handlers};
 use tower::util::MapRequestLayer;
 
-use crate::kit::{Placed, Seen, deliveries, memory, ms, pass, placed, secs};
+use crate::kit::{
+    Fault, Logged, Placed, Probe, Seen, builder, deliveries, memory, ms, pass, placed, secs,
+};
 
 const HANGS: u32 = 100;
 const PANICS: u32 = 101;
@@ -193,5 +195,69 @@ async fn events_that_wait_in_a_slot_are_not_reported_as_stuck() {
     bus.publish_all_detached(events).await.unwrap();
     pass(secs(200)).await;
     assert_eq!(overdue.all(), ["70"]);
+    bus.stop().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_batch_is_released_without_an_attempt() {
+    let builder = memory().handlers(handlers![slow]);
+    let bus: RelayBus<MemoryStore> = builder.build().unwrap();
+    bus.start().await.unwrap();
+    let events: EventBatch = (70..75).map(|n| placed(&n.to_string(), n)).collect();
+    bus.publish_all_detached(events).await.unwrap();
+    pass(secs(1)).await;
+    assert_eq!(
+        bus.stop_within(secs(5)).await.unwrap().abandoned_deliveries,
+        0
+    );
+    let left: Vec<(DeliveryStatus, u32)> = deliveries(&bus)
+        .await
+        .iter()
+        .map(|one| (one.status, one.attempts))
+        .collect();
+    assert_eq!(left, [(DeliveryStatus::Pending, 0); 5]);
+}
+
+#[consumer(Placed, id = "counted", transactional, batch = 8, retry(attempts = 1))]
+async fn counted(events: &[Placed], _tx: &mut MemoryTransaction, calls: State<Seen<usize>>) {
+    calls.push(events.len());
+}
+
+/// Records the failures that are no attempt's own.
+struct Failures(Seen);
+
+impl Observer for Failures {
+    fn interest(&self) -> Interest {
+        Interest::ALL
+    }
+
+    fn failure(&self, report: &FailureCaught<'_>) {
+        self.0.push(report.error.to_string());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retryable_commit_error_halves_the_batch_and_is_reported() {
+    let (store, log): (Probe, Logged) = (Probe::new(MemoryStore::new()), Logged::capture());
+    let (calls, failures): (Seen<usize>, Seen) = Default::default();
+    let builder = builder(store.clone())
+        .handlers(handlers![counted])
+        .provide(calls.clone());
+    let bus: RelayBus<Probe> = builder
+        .observer(Arc::new(Failures(failures.clone())))
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    store.once("complete_in", Fault::Fail);
+    let events: EventBatch = (0..8).map(|n| placed("k", n)).collect();
+    bus.publish_all_detached(events).await.unwrap();
+    pass(secs(10)).await;
+    assert_eq!((calls.all(), failures.count()), (vec![8, 4, 4], 1));
+    let lines: Vec<String> = log.with("a batch failed");
+    assert!(
+        matches!(&lines[..], [line] if line.contains("size=8") && line.contains(&failures.all()[0])),
+        "{lines:?}"
+    );
+    assert!(deliveries(&bus).await.is_empty());
     bus.stop().await.unwrap();
 }

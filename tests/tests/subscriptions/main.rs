@@ -11,6 +11,7 @@
 mod at_rest;
 mod batches;
 mod place;
+mod poison;
 mod processes;
 mod scenarios;
 mod scheduling;
@@ -44,6 +45,9 @@ on! { memory:
     batches::a_plain_batch_is_split_around_a_poison_event
     batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
     batches::a_postponed_batch_is_not_split
+    poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
+    poison::a_crash_spares_suspects_that_were_not_isolated
+    poison::a_rate_limit_does_not_unbatch_a_busy_key
 }
 
 on! { sqlite:
@@ -61,6 +65,9 @@ on! { sqlite:
     batches::a_plain_batch_is_split_around_a_poison_event
     batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
     batches::a_postponed_batch_is_not_split
+    poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
+    poison::a_crash_spares_suspects_that_were_not_isolated
+    poison::a_rate_limit_does_not_unbatch_a_busy_key
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }
@@ -82,6 +89,9 @@ on! { postgres:
     batches::a_plain_batch_is_split_around_a_poison_event
     batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
     batches::a_postponed_batch_is_not_split
+    poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
+    poison::a_crash_spares_suspects_that_were_not_isolated
+    poison::a_rate_limit_does_not_unbatch_a_busy_key
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }
@@ -102,6 +112,9 @@ on! { mongodb:
     batches::a_plain_batch_is_split_around_a_poison_event
     batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
     batches::a_postponed_batch_is_not_split
+    poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
+    poison::a_crash_spares_suspects_that_were_not_isolated
+    poison::a_rate_limit_does_not_unbatch_a_busy_key
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }

@@ -13,7 +13,7 @@ use super::wanted::Wanted;
 use crate::mongodb::connection::commands::{Query, rows};
 use crate::mongodb::documents::{Row, bucket_of};
 use crate::mongodb::inner::Inner;
-use crate::mongodb::lease::session::MongoSession;
+use crate::mongodb::lease::session::{Handler, MongoSession};
 
 /// Keys of one query; each may have 64 KiB.
 const KEYS_OF_A_QUERY: usize = 100;
@@ -63,7 +63,10 @@ impl Inner {
             mut limit,
         } in probes
         {
-            let Some(search) = session.handlers.get_mut(handler).map(|own| &mut own.search) else {
+            let Some(Handler {
+                search, rejoining, ..
+            }) = session.handlers.get_mut(handler)
+            else {
                 continue;
             };
             for Candidate { key, due, .. } in keys {
@@ -74,8 +77,11 @@ impl Inner {
                 limit = limit.saturating_sub(rows.len());
                 match rows.first() {
                     Some(head) if head.due > wanted.now => search.block(key, head.due),
-                    Some(_) => {
-                        let length = run_length(&rows, wanted);
+                    Some(head) => {
+                        let rejoins: bool = rejoining.0.contains_key(&key);
+                        let length =
+                            run_length(&rows, if rejoins { head.claims } else { 0 }, wanted);
+                        rejoining.claimed(&key, head.position);
                         let is_all = limit > 0 && length == rows.len();
                         rows.truncate(length);
                         found.push(Found { rows, is_all });
@@ -98,12 +104,12 @@ impl Inner {
     }
 }
 
-/// A run ends before what is not due. What was claimed before runs alone: if it ends its process
-/// again, no other is charged.
-fn run_length(rows: &[Row], wanted: &Wanted<'_>) -> usize {
+/// A run ends before what is not due. A delivery with other `claims` or with attempts runs alone, so that it is
+/// the only one charged if it crashes its worker again.
+fn run_length(rows: &[Row], claims: i64, wanted: &Wanted<'_>) -> usize {
     let fresh = rows
         .iter()
-        .take_while(|row| row.claims == 0 && row.due <= wanted.now);
+        .take_while(|row| row.claims == claims && row.attempts == 0 && row.due <= wanted.now);
     fresh.count().clamp(1, wanted.run_length)
 }
 

@@ -14,6 +14,7 @@ use relaybus::store::{AfterCrash, DeliveryId, Lease, RateLimit, SessionRequest};
 use super::document::{epoch_of, pair};
 use super::silence::Heartbeat;
 use crate::lanes::Mask;
+use crate::lanes::rejoining::Rejoining;
 use crate::lanes::sharing::Owned;
 use crate::mongodb::claim::paused::Paused;
 use crate::mongodb::claim::search::Search;
@@ -66,6 +67,7 @@ pub(crate) struct Handler {
     pub(crate) buckets: Owned<BUCKETS>,
     pub(crate) wants: bool,
     pub(crate) held: Held,
+    pub(crate) rejoining: Rejoining<OrderingKey>,
     pub(crate) search: Search,
 }
 
@@ -242,9 +244,9 @@ impl MongoSession {
                     .entry(lease.token.claims)
                     .or_default()
                     .push(id_of(lease)),
-                // What was claimed before runs alone.
+                // The deliveries of a run have the same count of claims.
                 run => groups.push(
-                    doc! { "c": 0_i64, "r": true, "i": run.iter().map(id_of).collect::<Vec<_>>() },
+                    doc! { "c": run.first().map_or(0, |first| first.token.claims), "r": true, "i": run.iter().map(id_of).collect::<Vec<_>>() },
                 ),
             }
         }

@@ -234,7 +234,16 @@ impl Inner {
             return Ok(false);
         };
         let ended = Peer::read(&RawDocumentBuf::try_from(document).map_err(malformed)?);
-        let held = ended.in_flight(commands).await?;
+        let mut held = ended.in_flight(commands).await?;
+        let count: usize = held.len();
+        for InFlight {
+            row,
+            may_have_started,
+        } in &mut held
+        {
+            let counts = |handler: &_| after_crash.counts(handler, row.attempts, row.claims, count);
+            *may_have_started &= row.handler.as_ref().is_none_or(counts);
+        }
         let changes = held
             .into_iter()
             .map(|held| freed(held, &ended, after_crash, takeover))

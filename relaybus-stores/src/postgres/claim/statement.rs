@@ -275,6 +275,15 @@ fn claim_binds(
             busy.iter().map(|(_, key)| *key).collect::<Vec<i64>>(),
         )
         .bind(
+            "rejoining",
+            session
+                .rejoining
+                .0
+                .keys()
+                .map(|(_, key)| *key)
+                .collect::<Vec<i64>>(),
+        )
+        .bind(
             "on_handlers",
             goes_on
                 .iter()

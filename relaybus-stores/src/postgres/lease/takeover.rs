@@ -11,7 +11,7 @@
 //! 3. Lock the deliveries that the session may have been running. If one is already locked, its handler's
 //!    transaction may still commit. In that case roll back, retry later, and continue with the next dead session.
 //! 4. Increment `claims` on these deliveries, which invalidates their tokens. Count an attempt for each delivery
-//!    that may have started: every delivery without a key, and the first of each key. From its second attempt on,
+//!    that may have started: every delivery without a key, and the first of each key, unless `AfterCrash` spares it. From its second attempt on,
 //!    such a delivery backs off as it would after a failure.
 //! 5. Free the session's lanes and delete its row, which frees its session number.
 //!
@@ -81,6 +81,7 @@ pub(crate) struct HeldRow {
     sequence: i64,
     pub(crate) lane: i16,
     attempts: i32,
+    claims: i32,
 }
 
 impl HeldRow {
@@ -93,6 +94,7 @@ impl HeldRow {
             sequence: row.try_get_unchecked::<Option<i64>, _>(4)?.unwrap_or(0),
             lane: row.try_get_unchecked(5)?,
             attempts: row.try_get_unchecked(6)?,
+            claims: row.try_get_unchecked(7)?,
         })
     }
 }
@@ -125,11 +127,23 @@ impl<'a> Freeing<'a> {
         }
     }
 
-    /// When a delivery that is charged is due; none keeps its time.
-    fn due_at(&self, handler: &HandlerId, row: &HeldRow) -> Option<Time> {
-        let attempts = u32::try_from(row.attempts).unwrap_or(0).saturating_add(1);
-        let due_at = self.crash?.due_at(handler, attempts, self.now);
-        due_at.map(Time::from)
+    /// The attempts to add to a delivery that may have started, and its new due time if it has one.
+    fn charge(
+        &self,
+        handler: &HandlerId,
+        row: &HeldRow,
+        held: usize,
+    ) -> Option<(i32, Option<Time>)> {
+        let attempts: u32 = u32::try_from(row.attempts).unwrap_or(0);
+        let rules: &AfterCrash = self
+            .crash
+            .filter(|rules| rules.counts(handler, attempts, row.claims.into(), held))?;
+        Some((
+            1,
+            rules
+                .due_at(handler, attempts.saturating_add(1), self.now)
+                .map(Time::from),
+        ))
     }
 }
 
@@ -293,22 +307,23 @@ impl Inner {
             let rows = connection.rows(&self.sql.lock_held_waiting, binds());
             read_held(&rows.await?, pairs)?
         };
-        let started = match freeing.crash {
-            Some(_) => may_have_started(&held.iter().map(HeldRow::in_its_key).collect::<Vec<_>>()),
-            None => vec![false; held.len()],
+        let started = may_have_started(&held.iter().map(HeldRow::in_its_key).collect::<Vec<_>>());
+        let charge = |(row, started): (&HeldRow, bool)| {
+            let pairs = pairs
+                .iter()
+                .find(|pairs| started && pairs.handler == row.handler)?;
+            freeing.charge(&pairs.name, row, held.len())
         };
-        let due = |(row, started): (&HeldRow, &bool)| {
-            let pairs = pairs.iter().find(|pairs| pairs.handler == row.handler)?;
-            freeing.due_at(&pairs.name, row).filter(|_| *started)
-        };
-        let dues: Vec<Option<Time>> = held.iter().zip(&started).map(due).collect();
+        let (charges, dues): (Vec<i32>, Vec<Option<Time>>) = held
+            .iter()
+            .zip(started)
+            .map(charge)
+            .map(Option::unwrap_or_default)
+            .unzip();
         let binds = Binds::default()
             .bind("at", held.iter().map(|row| row.tid).collect::<Vec<Tid>>())
             .bind("ids", held.iter().map(|row| row.id).collect::<Vec<i64>>())
-            .bind(
-                "charges",
-                started.into_iter().map(i32::from).collect::<Vec<i32>>(),
-            )
+            .bind("charges", charges)
             .bind("due", dues)
             .bind("now", Time::from(freeing.now));
         connection.rows(&self.sql.free_held, binds).await?;

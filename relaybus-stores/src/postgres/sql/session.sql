@@ -143,12 +143,12 @@ WHERE position(set_byte(decode('00', 'hex'), 0, :no::smallint::int) IN owners) >
 -- Deliveries that a session may be running. One scan an index: a condition on both would read neither.
 -- binds: handlers scan_to in_flight
 WITH a AS MATERIALIZED (
-  SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts FROM {deliveries} d
+  SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims FROM {deliveries} d
   WHERE d.handler = ANY(:handlers::smallint[]) AND NOT d.dead AND d.key IS NULL
     AND d.available_at <= :scan_to::timestamptz AND d.id IN (SELECT unnest(:in_flight::bigint[]))
   {#lock}FOR UPDATE{/lock}{#skip} SKIP LOCKED{/skip}
 ), b AS MATERIALIZED (
-  SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts FROM {deliveries} d
+  SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims FROM {deliveries} d
   WHERE d.handler = ANY(:handlers::smallint[]) AND NOT d.dead AND d.key IS NOT NULL
     AND d.available_at <= :scan_to::timestamptz AND d.id IN (SELECT unnest(:in_flight::bigint[]))
   {#lock}FOR UPDATE{/lock}{#skip} SKIP LOCKED{/skip}

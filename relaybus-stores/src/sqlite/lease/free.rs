@@ -15,7 +15,7 @@ use crate::statements::Statement;
 /// Rows that one call frees.
 const ROWS_A_CALL: usize = 64;
 /// Binds of one of them.
-const BINDS_A_ROW: usize = 6;
+const BINDS_A_ROW: usize = 7;
 
 /// A row of `ready` that a session holds.
 #[derive(Debug)]
@@ -29,15 +29,30 @@ pub(crate) struct HeldRow {
     attempts: i64,
     /// When it is due once it is free; none keeps its time.
     free_at: Option<i64>,
+    is_charged: bool,
+    /// How many deliveries behind it may have been running with it.
+    followers: i64,
 }
 
 impl HeldRow {
-    /// It is freed after a crash that was noticed at `now`.
-    pub(super) fn crashed(mut self, after_crash: &AfterCrash, now: Timestamp) -> Self {
-        let attempts = u32::try_from(self.attempts + 1).unwrap_or(u32::MAX);
-        let due_at = after_crash.due_at(&HandlerId::stored(self.handler.clone()), attempts, now);
-        self.free_at = due_at.map(Timestamp::as_micros);
-        self
+    /// Applies the rules for a crash that was noticed at `now` to the rows of dead sessions.
+    pub(super) fn crashed(rows: &mut [Self], after_crash: &AfterCrash, now: Timestamp) {
+        rows.sort_by_key(|row| row.session);
+        for of_session in rows.chunk_by_mut(|one, next| one.session == next.session) {
+            let held: usize = of_session.len();
+            for row in of_session {
+                let handler: HandlerId = HandlerId::stored(row.handler.clone());
+                let attempts: u32 = u32::try_from(row.attempts).unwrap_or(u32::MAX);
+                row.is_charged = after_crash.counts(&handler, attempts, row.claims, held);
+                let due_at = after_crash.due_at(&handler, attempts.saturating_add(1), now);
+                row.free_at = due_at.filter(|_| row.is_charged).map(Timestamp::as_micros);
+                // A head that was claimed before has no followers.
+                if row.claims == 0 && row.key.is_some() {
+                    row.followers =
+                        i64::try_from(after_crash.followers(&handler, held)).unwrap_or(i64::MAX);
+                }
+            }
+        }
     }
 
     pub(crate) fn of(head: &Candidate, session: i64) -> Self {
@@ -50,6 +65,8 @@ impl HeldRow {
             key: head.key.as_ref().map(|key| key.as_str().to_owned()),
             attempts: 0,
             free_at: None,
+            is_charged: false,
+            followers: 0,
         }
     }
 }
@@ -59,10 +76,8 @@ impl HeldRow {
 pub(crate) enum Freeing {
     /// Their session lives and has not started them.
     Unstarted,
-    /// This session ends, and has told so.
-    Closed(i64),
-    /// This session died: each of the rows may have been started, which costs an attempt.
-    Died(i64),
+    /// This session was closed or has died.
+    Ended(i64),
 }
 
 impl Inner {
@@ -99,6 +114,13 @@ impl Inner {
     ) -> Result<bool> {
         let sql = &self.sql.fixed;
         let mut calls = vec![Call::new(&sql.begin, Binds::default())];
+        for row in rows.iter().filter(|row| row.followers > 0) {
+            let binds = Binds::default()
+                .with("handler", row.handler.as_str())
+                .with("key", row.key.as_deref())
+                .with("followers", row.followers);
+            calls.push(Call::new(&sql.mark_followers, binds));
+        }
         calls.extend(
             rows.chunks(ROWS_A_CALL)
                 .map(|rows| self.free_call(rows, why, now)),
@@ -110,7 +132,7 @@ impl Inner {
         calls.extend(self.reorder_calls(&keyed));
         calls.push(match why {
             Freeing::Unstarted => Call::new(&sql.commit, Binds::default()),
-            Freeing::Closed(session) | Freeing::Died(session) => {
+            Freeing::Ended(session) => {
                 let binds = Binds::default().with("session", session);
                 Call::new(&sql.delete_session, binds)
             }
@@ -122,12 +144,10 @@ impl Inner {
 
     fn free_call(&self, rows: &[HeldRow], why: Freeing, now: Timestamp) -> Call {
         let room = rows.len().next_power_of_two();
-        let charge = i64::from(matches!(why, Freeing::Died(_)));
-        let mut binds = Binds::with_capacity(2 + room * BINDS_A_ROW)
-            .with("charge", charge)
-            .with("now", now.as_micros());
+        let mut binds = Binds::with_capacity(1 + room * BINDS_A_ROW).with("now", now.as_micros());
         for row in rows {
             binds.push("rows.free_at", row.free_at);
+            binds.push("rows.charge", i64::from(row.is_charged));
             binds.push("rows.handler", row.handler.as_str());
             binds.push("rows.due_at", row.due_at);
             binds.push("rows.seq", row.position);
@@ -184,5 +204,7 @@ fn held_row(row: &SqliteRow) -> Result<HeldRow, sqlx::Error> {
         key: row.try_get_unchecked(5)?,
         attempts: row.try_get_unchecked(6)?,
         free_at: None,
+        is_charged: false,
+        followers: 0,
     })
 }

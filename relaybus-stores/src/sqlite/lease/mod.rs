@@ -155,7 +155,7 @@ impl Inner {
         }
         self.fence(session.id, i64::MAX).await?;
         let rows = self.rows_of(session.id).await?;
-        self.free(&rows, Freeing::Closed(session.id), now).await?;
+        self.free(&rows, Freeing::Ended(session.id), now).await?;
         self.signs.end(session.id);
         self.held().retain(|(id, _, _), _| *id != session.id);
         if !held.is_empty() || !rows.is_empty() {

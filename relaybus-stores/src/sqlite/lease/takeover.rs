@@ -109,14 +109,11 @@ impl Inner {
         }
         // It has expired for everybody now: the sign says nothing more.
         self.signs.remove(&dead.owner);
-        let rows = self
+        let mut rows: Vec<HeldRow> = self
             .read_rows(&self.sql.fixed.orphans, Binds::default())
             .await?;
-        let rows: Vec<HeldRow> = rows
-            .into_iter()
-            .map(|row| row.crashed(waits, now))
-            .collect();
-        let has_ended = self.free(&rows, Freeing::Died(dead.id), now).await?;
+        HeldRow::crashed(&mut rows, waits, now);
+        let has_ended = self.free(&rows, Freeing::Ended(dead.id), now).await?;
         self.held().retain(|(id, _, _), _| *id != dead.id);
         self.watchers.wake();
         let held = rows.iter().any(|row| row.session == dead.id);

@@ -56,12 +56,17 @@ SELECT handler, due_at, seq, claims, session, key, attempts FROM {ready} WHERE s
 
 -- name: free
 -- Frees rows of a session that has ended; with the part `own`, rows of one that lives.
--- binds: charge now rows
+-- binds: now rows
 {#rows}UPDATE {ready} SET session = NULL, due_at = coalesce(:rows.free_at, min(due_at, :now)), claims = claims + 1,
-  attempts = min(attempts + :charge, 2147483647)
+  attempts = min(attempts + :rows.charge, 2147483647)
 WHERE handler = :rows.handler AND due_at = :rows.due_at AND seq = :rows.seq AND claims = :rows.claims AND session = :rows.session{^own}
   AND NOT EXISTS (SELECT 1 FROM {sessions} WHERE id = :rows.session AND expires_at >= 0){/own};
 {/rows}
+
+-- name: mark_followers
+-- Ends the claims of the deliveries that may have been running behind a dead session's head, so that each runs alone.
+UPDATE {waiting} SET claims = 1 WHERE handler = :handler AND key = :key AND claims = 0
+  AND seq IN (SELECT seq FROM {waiting} WHERE handler = :handler AND key = :key ORDER BY seq LIMIT :followers + 0);
 
 -- name: reorder
 {#keys}{>put_in_order}

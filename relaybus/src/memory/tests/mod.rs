@@ -3,6 +3,7 @@
 
 mod clock;
 mod commit;
+mod limits;
 mod random;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};

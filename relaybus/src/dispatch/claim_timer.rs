@@ -58,7 +58,7 @@ pub(crate) enum Left {
 
 /// The state of the rules. Times are monotonic.
 #[derive(Debug)]
-pub(crate) struct Schedule {
+pub(crate) struct ClaimTimer {
     batch: usize,
     poll_interval: Duration,
     last_claim: Option<Duration>,
@@ -75,7 +75,7 @@ pub(crate) struct Schedule {
     held_until: Duration,
 }
 
-impl Schedule {
+impl ClaimTimer {
     pub(crate) fn new(batch: usize, poll_interval: Duration) -> Self {
         Self {
             batch,
@@ -185,15 +185,15 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    fn after_claim(left: Left) -> Schedule {
-        let mut schedule = Schedule::new(10, ms(1000));
+    fn after_claim(left: Left) -> ClaimTimer {
+        let mut schedule = ClaimTimer::new(10, ms(1000));
         schedule.claimed(ms(100), left);
         schedule
     }
 
     #[test]
     fn the_first_claim_is_at_once() {
-        assert_eq!(Schedule::new(10, ms(1000)).next(ms(0), 10), Next::Claim);
+        assert_eq!(ClaimTimer::new(10, ms(1000)).next(ms(0), 10), Next::Claim);
     }
 
     #[test]

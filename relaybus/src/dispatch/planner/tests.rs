@@ -1,4 +1,4 @@
-//! Properties of the scheduler, over random histories on the in-memory store.
+//! Properties of the planner, over random histories on the in-memory store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
-use super::Scheduler;
+use super::Planner;
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, EventType, Headers, Priority, Scheduling};
@@ -32,11 +32,11 @@ struct Started {
     tenant: String,
 }
 
-/// What a dispatcher does around the scheduler, without slots or completions.
+/// What a dispatcher does around the planner, without slots or completions.
 struct World {
     store: MemoryStore,
     session: MemorySession,
-    scheduler: Scheduler,
+    planner: Planner,
     limits: RateLimits,
     /// The pauses that the store reports at a sweep.
     paused: Vec<PauseTarget>,
@@ -47,6 +47,11 @@ struct World {
 
 impl World {
     fn new() -> Self {
+        Self::with_batches(None)
+    }
+
+    /// `size` is the batch size of `MAIL` and `PLAIN`.
+    fn with_batches(size: Option<usize>) -> Self {
         let (store, now) = (MemoryStore::new(), Timestamp::from_micros(1 << 50));
         let mut request = SessionRequest::new(
             "worker",
@@ -61,7 +66,10 @@ impl World {
                 .now_or_never()
                 .unwrap()
                 .unwrap(),
-            scheduler: Scheduler::new(&request.scheduled),
+            planner: Planner::new(
+                [(MAIL, true, size), (SMS, true, None), (PLAIN, false, size)].into_iter(),
+                Arc::default(),
+            ),
             limits: RateLimits::default(),
             paused: Vec::new(),
             published: 0,
@@ -95,22 +103,23 @@ impl World {
             .unwrap()
             .unwrap();
         self.published += count;
-        self.scheduler.wake();
+        self.planner.wake();
     }
 
     /// One dispatch cycle. Returns what it claimed, and whether the dispatcher would claim again at once.
     fn claim(&mut self, slots: usize, sweeps: bool) -> (Vec<Started>, bool) {
-        let (scheduler, now) = (&mut self.scheduler, self.now);
+        let (planner, now) = (&mut self.planner, self.now);
         if sweeps {
-            scheduler.rewind(None);
+            planner.rewind(None);
         }
-        let searches = scheduler.searches();
+        let searches = planner.searches();
         let mut claimable = [MAIL, SMS, PLAIN]
             .map(|id| HandlerSlots::new(id, slots))
             .to_vec();
-        let queues = scheduler.plan(&mut claimable, &self.limits, sweeps, now);
+        let queues = planner.plan(&mut claimable, usize::MAX, &self.limits, sweeps, now);
         let mut claim = ClaimRequest::new(&claimable, slots, 1);
         claim.queues = queues.as_ref();
+        planner.fit(&mut claim);
         let mut request = TurnRequest::new(now).claiming(claim);
         request.searches = &searches;
         let mut turn = self
@@ -120,9 +129,9 @@ impl World {
             .unwrap()
             .unwrap();
         turn.paused = sweeps.then(|| self.paused.clone());
-        scheduler.learn(&request, &mut turn, &self.limits);
+        planner.learn(&request, &mut turn, &self.limits, |_| false);
         self.claims += 1;
-        assert!(turn.runs.len() <= slots);
+        assert!(turn.runs.len() <= claim.limit);
         let started = turn.runs.iter().map(|run| {
             let claimed = &run.deliveries[0];
             let scheduling = Scheduling::of(&claimed.event.headers);
@@ -350,7 +359,7 @@ fn a_sweep_without_free_slots_makes_the_next_claim_plain() {
     world.take(1, 1);
     world.publish(PLAIN, Priority::Normal, "", 1);
     world
-        .scheduler
+        .planner
         .plan(&mut Vec::new(), &world.limits, true, world.now);
     assert_eq!(world.take(1, 1)[0].handler, PLAIN);
 }
@@ -386,4 +395,28 @@ fn tenants_share_the_slots_that_high_priority_leaves() {
     let counts =
         ["a", "b", "c"].map(|tenant| started.iter().filter(|one| one.tenant == tenant).count());
     assert_eq!(counts, [10, 10, 10]);
+}
+
+#[test]
+fn handlers_with_batches_and_tenants_take_turns_and_fill_their_batches() {
+    let mut world: World = World::with_batches(Some(10));
+    for tenant in ["a", "b"] {
+        world.publish(MAIL, Priority::Normal, tenant, 500);
+    }
+    world.publish(SMS, Priority::Normal, "a", 500);
+    world.publish(PLAIN, Priority::Normal, "", 1_000);
+    let claims: Vec<Vec<Started>> = (0..13)
+        .map(|number| world.claim(2, number == 0).0)
+        .collect();
+    let count = |handler: &HandlerId, tenant: &str| {
+        let all = claims.iter().flatten();
+        all.filter(|one| one.handler == *handler && one.tenant == tenant)
+            .count()
+    };
+    // Seven ordinary claims alternate with two narrow ones for each handler.
+    assert_eq!((count(&MAIL, "a"), count(&MAIL, "b")), (20, 20));
+    assert_eq!(
+        (count(&SMS, "a"), count(&PLAIN, "")),
+        (2 * 2, 7 * 2 + 2 * 20)
+    );
 }

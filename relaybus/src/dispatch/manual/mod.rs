@@ -4,7 +4,9 @@
 //! in that future, its session would stay in the store until the lease expired and block other workers from its
 //! deliveries. The work therefore runs in a separate task. When the caller drops the future, the task cancels the
 //! handlers, waits for them to end, and closes the session. The bus's next manual run and its shutdown both wait for
-//! that; see `batches`.
+//! that; see `running`.
+
+mod running;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,11 +15,12 @@ use std::task::{Context, Poll};
 
 use tokio::task::JoinHandle;
 
+use self::running::ManualRun;
+pub(crate) use self::running::ManualRuns;
 use super::assignment::Assignment;
-use super::batches::Batch;
-use super::dispatch_loop::{DispatchLoop, ManualRun};
+use super::claim_timer::{Aim, Left};
+use super::dispatch_loop::DispatchLoop;
 use super::process_dispatchers::ProcessDispatchers;
-use super::schedule::{Aim, Left};
 use super::shared::Shared;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
@@ -25,31 +28,42 @@ use crate::registry::States;
 use crate::store::with_marks;
 use crate::task;
 
+/// The progress of one round of a manual run, which is one claim and the attempts of its deliveries.
+#[derive(Debug, Default)]
+pub(super) struct Round {
+    /// The number of attempts that have finished.
+    pub(super) ended: usize,
+    /// Whether more deliveries may be due after the round's claim.
+    pub(super) left: Left,
+    /// The error that ends the round.
+    pub(super) fault: Option<Error>,
+}
+
 /// When a manual run ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Until {
-    /// One batch has ended.
-    OneBatch,
+    /// One round has ended.
+    OneRound,
     /// Nothing is due any more.
     NothingDue,
 }
 
-/// The maximum number of batches in a `drain`. It also limits consecutive claims that return nothing but report that
+/// The maximum number of rounds in a `drain`. It also limits consecutive claims that return nothing but report that
 /// more deliveries may be due.
-const MAX_BATCHES: usize = 10_000;
+const MAX_ROUNDS: usize = 10_000;
 
-/// Runs batches of due deliveries and returns the number of attempts that finished.
+/// Runs rounds of due deliveries and returns the number of attempts that finished.
 ///
 /// # Errors
 /// Returns the store's error, a lifecycle error if the bus is stopping, or `RELAYBUS_DRAIN_INCOMPLETE` if deliveries
-/// are still due after [`MAX_BATCHES`] batches.
-pub(crate) async fn run_batches(
+/// are still due after [`MAX_ROUNDS`] rounds.
+pub(crate) async fn run_manually(
     engine: &Arc<Engine>,
     states: Arc<States>,
     shared: &Arc<Shared>,
     until: Until,
 ) -> Result<usize> {
-    shared.batches.abandoned_ended(engine).await;
+    shared.manual_runs.abandoned_ended(engine).await;
     // A manual run isolates poison messages only from its own deliveries. A handler may call `drain`, and must not end
     // up waiting for itself to finish.
     let dispatch_loop = DispatchLoop::new(
@@ -59,33 +73,33 @@ pub(crate) async fn run_batches(
         &ProcessDispatchers::default(),
         Arc::new(Assignment::everything(engine)),
     );
-    let batch = shared.batches.begin(dispatch_loop.stop_now())?;
+    let run = shared.manual_runs.begin(dispatch_loop.stop_now())?;
     let listed = Listed {
         shared: shared.clone(),
-        batch: batch.clone(),
+        run: run.clone(),
     };
     let work = task::spawn(with_marks(async move {
         let listed = listed;
         run_to_the_end(dispatch_loop, until, &listed.shared).await
     }));
-    Attended { batch, work }.await
+    Attended { run, work }.await
 }
 
-/// Removes the batch from the list of running batches when dropped.
+/// Removes the run from the list when dropped.
 struct Listed {
     shared: Arc<Shared>,
-    batch: Arc<Batch>,
+    run: Arc<ManualRun>,
 }
 
 impl Drop for Listed {
     fn drop(&mut self) {
-        self.shared.batches.ended(&self.batch);
+        self.shared.manual_runs.ended(&self.run);
     }
 }
 
-/// The future that the caller awaits. Dropping it abandons the batch, which then cleans up in its own task.
+/// The future that the caller awaits. Dropping it abandons the run, which then cleans up in its own task.
 struct Attended {
-    batch: Arc<Batch>,
+    run: Arc<ManualRun>,
     work: JoinHandle<Result<usize>>,
 }
 
@@ -109,7 +123,7 @@ impl Future for Attended {
 impl Drop for Attended {
     fn drop(&mut self) {
         if !self.work.is_finished() {
-            self.batch.abandon();
+            self.run.abandon();
         }
     }
 }
@@ -121,25 +135,25 @@ async fn run_to_the_end(
 ) -> Result<usize> {
     let mut ended = 0;
     let batches = match until {
-        Until::OneBatch => 1,
-        Until::NothingDue => MAX_BATCHES,
+        Until::OneRound => 1,
+        Until::NothingDue => MAX_ROUNDS,
     };
     for number in 0..batches {
         if number > 0
-            && let Err(stopped) = shared.batches.check_open()
+            && let Err(stopped) = shared.manual_runs.check_open()
         {
             dispatch_loop.close().await;
             return Err(stopped);
         }
-        let in_batch = dispatch_loop.run_batch().await;
-        match in_batch {
+        let in_round = dispatch_loop.run_round().await;
+        match in_round {
             Ok(0) => {
                 dispatch_loop.close().await;
                 return Ok(ended);
             }
             Ok(count) => ended += count,
             Err(error) => {
-                dispatch_loop.abandon_batch().await;
+                dispatch_loop.abandon_round().await;
                 dispatch_loop.close().await;
                 return Err(error);
             }
@@ -147,7 +161,7 @@ async fn run_to_the_end(
     }
     dispatch_loop.close().await;
     match until {
-        Until::OneBatch => Ok(ended),
+        Until::OneRound => Ok(ended),
         Until::NothingDue => Err(Error::DrainIncomplete { batches }),
     }
 }
@@ -157,11 +171,11 @@ impl DispatchLoop {
     /// attempts that finished.
     ///
     /// # Errors
-    /// Returns the store's error. The caller must then clean up with [`DispatchLoop::abandon_batch`].
-    async fn run_batch(&mut self) -> Result<usize> {
-        // A manual run hears no wake-ups, and the last batch may have published events.
-        self.scheduler.wake();
-        for _ in 0..MAX_BATCHES {
+    /// Returns the store's error. The caller must then clean up with [`DispatchLoop::abandon_round`].
+    async fn run_round(&mut self) -> Result<usize> {
+        // A manual run hears no wake-ups, and the last round may have published events.
+        self.planner.wake();
+        for _ in 0..MAX_ROUNDS {
             let ended = self.run_claim().await?;
             // A store may scan many deliveries before it finds one that can run. An empty result also proves nothing if
             // the session was lost.
@@ -171,13 +185,13 @@ impl DispatchLoop {
             }
         }
         Err(Error::DrainIncomplete {
-            batches: MAX_BATCHES,
+            batches: MAX_ROUNDS,
         })
     }
 
     /// Claims once and runs all claimed deliveries to completion, including whole runs of a key.
     async fn run_claim(&mut self) -> Result<usize> {
-        self.manual_run = Some(ManualRun::default());
+        self.manual_run = Some(Round::default());
         if self.session.is_none() {
             self.open_session().await;
         }
@@ -186,11 +200,11 @@ impl DispatchLoop {
         }
         loop {
             self.collect();
-            let batch = self.manual_run.get_or_insert_default();
-            if let Some(error) = batch.fault.take() {
+            let round = self.manual_run.get_or_insert_default();
+            if let Some(error) = round.fault.take() {
                 return Err(error);
             }
-            let ended = batch.ended;
+            let ended = round.ended;
             if self.unfinished() == 0 {
                 if !self.poison.waits() {
                     return Ok(ended);
@@ -210,7 +224,7 @@ impl DispatchLoop {
     /// Cleans up after a store failure: cancels the handlers, waits for them, and tries once more to write their
     /// results. The session must not close while one of its handlers is running, or that delivery could run twice at
     /// the same time.
-    async fn abandon_batch(&mut self) {
+    async fn abandon_round(&mut self) {
         self.stop_claiming();
         self.cancel_for_stop();
         loop {
@@ -220,7 +234,7 @@ impl DispatchLoop {
             }
             self.step_manually().await;
         }
-        self.manual_run = Some(ManualRun::default());
+        self.manual_run = Some(Round::default());
         while self.unfinished() > 0
             && self
                 .manual_run
@@ -241,7 +255,7 @@ impl DispatchLoop {
         tokio::select! {
             biased;
             () = stop.cancelled(), if !is_stopped => {}
-            () = self.slots.queue.reported() => {}
+            () = self.slots.board.reported() => {}
             () = self.lease_deadline.alarm().changed() => {}
             () = self.engine.clock.sleep(wait) => {}
         }

@@ -1,7 +1,7 @@
-//! Tracks the batches that `run_once` and `drain` are running.
+//! Tracks the runs that `run_once` and `drain` are running.
 //!
-//! A shutdown ends these batches as it ends the dispatcher, because it is about to close the store. A new batch first
-//! waits for earlier batches whose callers dropped their futures to release their deliveries.
+//! A shutdown ends these runs as it ends the dispatcher, because it is about to close the store. A new run first
+//! waits for earlier runs whose callers dropped their futures to release their deliveries.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,55 +12,55 @@ use tokio_util::sync::CancellationToken;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 
-/// The running batches. A batch stays listed until it has released all of its deliveries.
+/// The running runs. A run stays listed until it has released all of its deliveries.
 #[derive(Debug, Default)]
-pub(crate) struct Batches {
-    running: Mutex<Vec<Arc<Batch>>>,
-    /// Set when the bus begins to shut down. No batch can start after that.
+pub(crate) struct ManualRuns {
+    running: Mutex<Vec<Arc<ManualRun>>>,
+    /// Set when the bus begins to shut down. No run can start after that.
     is_closed: AtomicBool,
     one_ended: Notify,
 }
 
 /// One `run_once` or `drain` call.
 #[derive(Debug)]
-pub(super) struct Batch {
-    /// Cancels the batch's handlers.
+pub(super) struct ManualRun {
+    /// Cancels the run's handlers.
     stop: CancellationToken,
     /// Set when the caller has dropped its future.
     is_abandoned: AtomicBool,
 }
 
-impl Batch {
-    /// Cancels the batch's handlers because the caller has dropped its future.
+impl ManualRun {
+    /// Cancels the run's handlers because the caller has dropped its future.
     pub(super) fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::SeqCst);
         self.stop.cancel();
     }
 }
 
-impl Batches {
-    fn running(&self) -> MutexGuard<'_, Vec<Arc<Batch>>> {
+impl ManualRuns {
+    fn running(&self) -> MutexGuard<'_, Vec<Arc<ManualRun>>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a new batch. `stop` cancels its handlers.
-    pub(super) fn begin(&self, stop: CancellationToken) -> Result<Arc<Batch>> {
-        let batch = Arc::new(Batch {
+    /// Registers a new run. `stop` cancels its handlers.
+    pub(super) fn begin(&self, stop: CancellationToken) -> Result<Arc<ManualRun>> {
+        let run = Arc::new(ManualRun {
             stop,
             is_abandoned: AtomicBool::new(false),
         });
         let mut running = self.running();
         self.check_open()?;
-        running.push(batch.clone());
-        Ok(batch)
+        running.push(run.clone());
+        Ok(run)
     }
 
-    pub(super) fn ended(&self, batch: &Arc<Batch>) {
-        self.running().retain(|other| !Arc::ptr_eq(other, batch));
+    pub(super) fn ended(&self, run: &Arc<ManualRun>) {
+        self.running().retain(|other| !Arc::ptr_eq(other, run));
         self.one_ended.notify_waiters();
     }
 
-    /// Whether another batch may be claimed.
+    /// Whether another run may be claimed.
     pub(super) fn check_open(&self) -> Result<()> {
         if self.is_closed.load(Ordering::SeqCst) {
             return Err(Error::lifecycle(
@@ -70,26 +70,26 @@ impl Batches {
         Ok(())
     }
 
-    /// Prevents new batches at shutdown. Running batches finish the deliveries that they have claimed.
+    /// Prevents new runs at shutdown. Running runs finish the deliveries that they have claimed.
     pub(crate) fn close(&self) {
         // Under the lock, so that one that begins is either listed or refused.
         let _running = self.running();
         self.is_closed.store(true, Ordering::SeqCst);
     }
 
-    /// Cancels the handlers of all running batches.
+    /// Cancels the handlers of all running runs.
     pub(crate) fn cancel(&self) {
-        self.running().iter().for_each(|batch| batch.stop.cancel());
+        self.running().iter().for_each(|run| run.stop.cancel());
     }
 
     pub(crate) async fn all_ended(&self) {
         self.none_left(|_| true).await;
     }
 
-    /// Waits until abandoned batches have released their deliveries. It waits for at most one poll interval, because a
+    /// Waits until abandoned runs have released their deliveries. It waits for at most one poll interval, because a
     /// handler that blocks its thread cannot be cancelled.
     pub(super) async fn abandoned_ended(&self, engine: &Engine) {
-        let is_abandoned = |batch: &Batch| batch.is_abandoned.load(Ordering::SeqCst);
+        let is_abandoned = |run: &ManualRun| run.is_abandoned.load(Ordering::SeqCst);
         tokio::select! {
             biased;
             () = self.none_left(is_abandoned) => {}
@@ -97,11 +97,11 @@ impl Batches {
         }
     }
 
-    async fn none_left(&self, of: impl Fn(&Batch) -> bool) {
+    async fn none_left(&self, of: impl Fn(&ManualRun) -> bool) {
         loop {
             // Asked for before the list is looked at, so that an end between the two is not missed.
             let one_ended = self.one_ended.notified();
-            if !self.running().iter().any(|batch| of(batch)) {
+            if !self.running().iter().any(|run| of(run)) {
                 return;
             }
             one_ended.await;

@@ -1,0 +1,115 @@
+//! Decides whose attempts have ended after several deliveries ran together.
+//!
+//! **A delivery is charged only for a failure of its own**, which means that no other event came before it in the
+//! transaction or was part of the call. After any other failure the slot tries again with fewer deliveries.
+//!
+//! | What happened | What the slot does next |
+//! | --- | --- |
+//! | The handler failed on a later event of a shared transaction | Runs the events before it again, and then that event first |
+//! | A call for several events failed, or the commit did | Runs the first half |
+//! | The transaction conflicted with another | Runs the first half, one batch at a time: see `Batching` |
+//! | A call for several events was postponed, or rate limited for all of their tenants | Applies that to all of them, because smaller calls would not help |
+//! | A shared transaction ended early | Runs one event per transaction for a while: see `Batching` |
+//! | A route's request failed | Charges the first event that the broker has not confirmed |
+
+use std::time::Duration;
+
+use super::outcome::Ending;
+use super::run::Runner;
+use super::transactional::is_conflict;
+use crate::error::{Error, Wait};
+use crate::event::TENANT_HEADER;
+use crate::panics::guarded_sync;
+use crate::store::{Claimed, EventStore};
+use crate::trace::TraceSpan;
+use crate::transport;
+
+/// How far a call has come.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The number of deliveries that the handler was given.
+    pub(super) given: usize,
+    /// Whether the handler is running for the last of them, in a shared transaction.
+    pub(super) is_in_last: bool,
+    /// Whether the handler has succeeded for all of them.
+    pub(super) is_committing: bool,
+    /// What a route's broker has confirmed.
+    pub(super) sent: transport::Progress,
+    /// When a route began to send, if an observer wants to know.
+    pub(super) sent_at: Option<Duration>,
+    /// One span for each given delivery, if there is a tracer.
+    pub(super) spans: Vec<Box<dyn TraceSpan>>,
+}
+
+impl Progress {
+    /// Records that a local handler is given these further deliveries.
+    pub(super) fn give(&mut self, runner: &Runner<'_>, deliveries: &[Claimed]) {
+        self.given += deliveries.len();
+        if let Some(tracer) = &runner.engine.tracer {
+            let span =
+                |one: &Claimed| tracer.process(&runner.spec.id, one.info().number, &one.event);
+            self.spans.extend(deliveries.iter().map(span));
+        }
+    }
+}
+
+/// What the end of a call means for its deliveries.
+pub(super) enum Effect {
+    /// It ends the attempts of this many.
+    Ends(usize),
+    /// It ends no attempt, and the slot tries again with this many.
+    RetriesWith(usize),
+}
+
+pub(super) fn effect(
+    runner: &Runner<'_>,
+    ending: &Ending<Error>,
+    progress: &Progress,
+    deliveries: &[Claimed],
+) -> Effect {
+    let (engine, handler) = (runner.engine, &runner.spec.id);
+    let Some(batching) = runner.spec.batch.as_ref().filter(|_| deliveries.len() > 1) else {
+        return Effect::Ends(deliveries.len());
+    };
+    let given: usize = progress.given.max(1);
+    let half: usize = (given / 2).max(1);
+    if is_conflict(engine, ending) {
+        if batching.conflicted(engine.clock.monotonic()) {
+            tracing::info!(%handler, "a batch conflicted with another transaction, so this handler's batches now run one at a time");
+        }
+        return Effect::RetriesWith(half);
+    }
+    match ending {
+        Ending::Succeeded | Ending::Committed | Ending::FoundGone => Effect::Ends(given),
+        _ if given == 1 => Effect::Ends(1),
+        // The size of the batch may be what made the commit fail.
+        Ending::Impossible(_) if progress.is_committing => Effect::RetriesWith(half),
+        Ending::Stopped | Ending::Impossible(_) => Effect::Ends(1),
+        Ending::Failed(Error::TransactionEnded { .. })
+            if !batching.is_one_call && !engine.store.capabilities().rejects_stray_writes =>
+        {
+            batching.stop_sharing(engine.clock.monotonic());
+            tracing::warn!(
+                %handler,
+                "a transaction that several events shared has ended early, so each event gets its own transaction for the next ten minutes; \
+                 if the handler ran `COMMIT` or `ROLLBACK`, writes of the other events may be applied twice"
+            );
+            Effect::RetriesWith(1)
+        }
+        Ending::Failed(_) if progress.is_in_last => Effect::RetriesWith(given - 1),
+        Ending::Failed(error) if delays_all(error, deliveries) => Effect::Ends(given),
+        Ending::Failed(_) | Ending::Broken(_) | Ending::LeaseLost => Effect::RetriesWith(half),
+    }
+}
+
+/// Whether the handler asked to run all of these deliveries later.
+fn delays_all(error: &Error, deliveries: &[Claimed]) -> bool {
+    match guarded_sync(|| Ok(Wait::of(error))) {
+        Ok(Some(Wait::RateLimited {
+            of_tenant: true, ..
+        })) => deliveries.windows(2).all(|pair| {
+            pair[0].event.headers.get(TENANT_HEADER) == pair[1].event.headers.get(TENANT_HEADER)
+        }),
+        wait => matches!(wait, Ok(Some(_))),
+    }
+}

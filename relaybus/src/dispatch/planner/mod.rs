@@ -1,0 +1,255 @@
+//! Plans each claim: which handlers and queues it reads, and how much it takes. This is pure state without I/O; the stores
+//! only fetch.
+//!
+//! An *ordinary* claim takes the deliveries of all handlers in due order. A *narrow* claim is for one handler. It reads that
+//! handler's [queues](crate::store::queues), which `queues` chooses, or fills its batches as `width` says, or both.
+//!
+//! # Rules
+//!
+//! 1. No claim includes a handler that is rate limited as a whole, and no claim reads the queues of a paused handler. The
+//!    stores leave out the other paused deliveries, by the same [`PauseSet`].
+//! 2. Ordinary and narrow claims alternate, and handlers with due queues or a backlog for batches take turns.
+//! 3. While ordinary claims find nothing, fifteen claims from queues may come between two of them. A sweep brings the next
+//!    ordinary claim forward, but never ahead of the one claim from queues that may follow each ordinary one.
+//! 4. A narrow claim is always followed by another claim, so the dispatcher rests only after an ordinary one.
+//!
+//! Without scheduling and batches, every claim is ordinary and there are no searches.
+
+mod queues;
+#[cfg(test)]
+mod tests;
+mod width;
+
+use std::sync::{Arc, Mutex};
+
+pub(super) use self::width::wide_limits;
+use super::slots::lock;
+use crate::clock::Timestamp;
+use crate::handler_id::HandlerId;
+use crate::store::queues::{QueueClaim, QueueSearch};
+use crate::store::{ClaimRequest, HandlerSlots, PauseSet, RateLimits, Turn, TurnRequest};
+use queues::{Queues, Staleness};
+use width::Width;
+
+/// While ordinary claims find nothing, this many claims from queues come between two of them.
+const QUEUED_IN_A_ROW: u32 = 15;
+
+/// A handler that can get narrow claims.
+#[derive(Debug)]
+struct Candidate {
+    id: HandlerId,
+    queues: Option<Queues>,
+    width: Option<Width>,
+}
+
+#[derive(Debug)]
+pub(super) struct Planner {
+    /// In the order of their turns.
+    candidates: Vec<Candidate>,
+    /// How many narrow claims may come before the next ordinary one.
+    narrow_left: u32,
+    /// Whether the latest claim was narrow.
+    is_narrow: bool,
+    /// Shared with the slots.
+    paused: Arc<Mutex<PauseSet>>,
+}
+
+impl Planner {
+    /// `handlers` has each handler's id, whether it is scheduled, and its batch size.
+    pub(super) fn new(
+        handlers: impl Iterator<Item = (HandlerId, bool, Option<usize>)>,
+        paused: Arc<Mutex<PauseSet>>,
+    ) -> Self {
+        let candidates = handlers.map(|(id, is_scheduled, size)| Candidate {
+            id,
+            queues: is_scheduled.then(Queues::new),
+            width: size.map(Width::new),
+        });
+        Self {
+            candidates: candidates
+                .filter(|one| one.queues.is_some() || one.width.is_some())
+                .collect(),
+            narrow_left: 0,
+            is_narrow: false,
+            paused,
+        }
+    }
+
+    fn scheduled(&mut self) -> impl Iterator<Item = (&HandlerId, &mut Queues)> {
+        self.candidates
+            .iter_mut()
+            .filter_map(|one| Some((&one.id, one.queues.as_mut()?)))
+    }
+
+    fn width(&self, handler: &HandlerId) -> Option<&Width> {
+        self.candidates
+            .iter()
+            .find(|one| one.id == *handler)?
+            .width
+            .as_ref()
+    }
+
+    /// Records that new deliveries may be due.
+    pub(super) fn wake(&mut self) {
+        self.scheduled()
+            .for_each(|(_, queues)| queues.mark(Staleness::Woken));
+    }
+
+    /// Records that deliveries may be due anywhere, even behind a cursor. `handler` is `None` for all handlers.
+    pub(super) fn rewind(&mut self, handler: Option<&HandlerId>) {
+        for (id, queues) in self.scheduled() {
+            if handler.is_none_or(|handler| handler == id) {
+                queues.mark(Staleness::Swept);
+            }
+        }
+    }
+
+    /// The searches for the next dispatch cycle.
+    pub(super) fn searches(&mut self) -> Vec<QueueSearch> {
+        let search = |(id, queues): (&HandlerId, &mut Queues)| {
+            Some(QueueSearch::new(id.clone(), queues.search()?.after()))
+        };
+        self.scheduled().filter_map(search).collect()
+    }
+
+    /// Turns the handlers' free slots into the runs that the next claim asks for, and returns its queues if it reads any.
+    /// `bytes` is the room for events.
+    pub(super) fn plan(
+        &mut self,
+        claimable: &mut Vec<HandlerSlots>,
+        bytes: usize,
+        limits: &RateLimits,
+        sweeps: bool,
+        now: Timestamp,
+    ) -> Option<QueueClaim> {
+        claimable.retain(|slots| limits.on(&slots.handler, None, now).is_none());
+        if claimable.is_empty() {
+            return None;
+        }
+        for slots in claimable.iter_mut() {
+            if let Some(width) = self.width(&slots.handler) {
+                slots.limit = width.runs(slots.limit, bytes);
+            }
+        }
+        let follows_ordinary: bool = !std::mem::take(&mut self.is_narrow);
+        if sweeps {
+            self.narrow_left = self.narrow_left.min(u32::from(follows_ordinary));
+        }
+        if self.narrow_left == 0 {
+            return None;
+        }
+        // A claim that can only go to one handler is wide anyway.
+        let may_widen: bool = follows_ordinary && !sweeps && claimable.len() > 1;
+        let (place, queues) = self
+            .candidates
+            .iter_mut()
+            .enumerate()
+            .find_map(|(place, one)| {
+                let runs: usize = runs_of(&one.id, claimable, &self.paused)?;
+                let queues: Option<QueueClaim> = one.queues.as_mut().and_then(|queues| {
+                    let skipped_tenants = limits.tenants(&one.id, now);
+                    queues.forget_tenants(&skipped_tenants);
+                    let (handler, reads) = (one.id.clone(), queues.reads(runs, now));
+                    (!reads.is_empty()).then_some(QueueClaim {
+                        handler,
+                        reads,
+                        skipped_tenants,
+                    })
+                });
+                let widens: bool =
+                    may_widen && one.width.as_ref().is_some_and(|width| width.has_backlog);
+                (queues.is_some() || widens).then_some((place, queues))
+            })?;
+        claimable.retain(|slots| slots.handler == self.candidates[place].id);
+        self.candidates.rotate_left(place + 1);
+        self.narrow_left -= 1;
+        self.is_narrow = true;
+        queues
+    }
+
+    /// Sets the limits of a claim that has a single handler.
+    pub(super) fn fit(&self, claim: &mut ClaimRequest<'_>) {
+        let [slots] = claim.handlers else { return };
+        match self.width(&slots.handler) {
+            Some(width) => width.fit(claim, slots.limit),
+            None if claim.queues.is_some() => claim.limit = slots.limit,
+            None => {}
+        }
+    }
+
+    /// Records the store's response, and sets `turn.more` if another claim is needed. `is_running` tells whether a handler
+    /// has runs in flight.
+    pub(super) fn learn(
+        &mut self,
+        request: &TurnRequest<'_>,
+        turn: &mut Turn,
+        limits: &RateLimits,
+        is_running: impl Fn(&HandlerId) -> bool,
+    ) {
+        if let Some(paused) = turn.paused.take() {
+            *lock(&self.paused) = paused.into_iter().collect();
+        }
+        if let Some(claim) = &request.claim {
+            for one in &mut self.candidates {
+                if let Some(width) = &mut one.width {
+                    width.learn(&one.id, claim, turn, is_running(&one.id));
+                }
+                if let (Some(queues), Some(read)) = (&mut one.queues, claim.queues)
+                    && read.handler == one.id
+                {
+                    claimed_queues(queues, read, claim.limit, turn, request.now);
+                }
+            }
+            if self.is_narrow || claim.queues.is_some() {
+                turn.more = !turn.full;
+            } else {
+                let found_work: bool = turn.more || !turn.runs.is_empty();
+                self.narrow_left = if found_work { 1 } else { QUEUED_IN_A_ROW };
+            }
+        }
+        let mut found = std::mem::take(&mut turn.found).into_iter();
+        for search in request.searches {
+            if let Some((_, queues)) = self.scheduled().find(|(id, _)| **id == search.handler) {
+                queues.found(found.next().unwrap_or_default(), request.now);
+            }
+        }
+        let claimable: &[HandlerSlots] = request.claim.map_or(&[], |claim| claim.handlers);
+        for Candidate { id, queues, .. } in &mut self.candidates {
+            if let Some(queues) = queues {
+                queues.forget_tenants(&limits.tenants(id, request.now));
+                turn.more |= !turn.full
+                    && queues.has_work()
+                    && runs_of(id, claimable, &self.paused).is_some();
+            }
+        }
+    }
+}
+
+/// Records the result of a claim from queues for up to `limit` runs.
+fn claimed_queues(
+    queues: &mut Queues,
+    claim: &QueueClaim,
+    limit: usize,
+    turn: &Turn,
+    now: Timestamp,
+) {
+    let heads = turn.runs.iter().filter_map(|run| run.deliveries.first());
+    let runs = heads.filter_map(|head| {
+        Some((
+            head.queue.as_ref()?,
+            (head.lease.due_at, head.lease.position),
+        ))
+    });
+    let is_filled = turn.runs.len() >= limit;
+    queues.claimed(&claim.reads, runs, is_filled || turn.more || turn.full, now);
+    if turn.more && !is_filled {
+        // The store may have dropped unreadable deliveries, which makes their queues look empty.
+        queues.mark(Staleness::Woken);
+    }
+}
+
+/// The number of runs that a handler may claim, unless it has no free slot or is paused.
+fn runs_of(id: &HandlerId, claimable: &[HandlerSlots], paused: &Mutex<PauseSet>) -> Option<usize> {
+    let slots: &HandlerSlots = claimable.iter().find(|slots| slots.handler == *id)?;
+    (!lock(paused).blocks(id, None)).then_some(slots.limit)
+}

@@ -1,0 +1,167 @@
+//! Crashes and rate limits of a batch handler. A worker crashes by losing its whole Tokio runtime.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use relaybus::observe::{ClaimFinished, Interest, Observer};
+use relaybus::store::{AnyStore, DeliveryQuery, DeliveryStatus};
+use relaybus::{
+    DispatcherOptions, Error, Event, EventBatch, RelayBus, Result, State, consumer, handlers,
+};
+use relaybus_testing::fault::{Fault, FaultPlan, FaultyStore, Op};
+use serde::{Deserialize, Serialize};
+
+use crate::place::Place;
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("poison.job.v1", key = key)]
+struct Job {
+    key: String,
+    is_poison: bool,
+}
+
+#[derive(Default)]
+struct Seen {
+    has_crashed: AtomicBool,
+    /// Makes poison messages harmless.
+    is_cured: AtomicBool,
+    is_rate_limited: AtomicBool,
+    claimed: AtomicUsize,
+    calls: Mutex<Vec<usize>>,
+}
+
+impl Observer for Seen {
+    fn interest(&self) -> Interest {
+        Interest::CLAIM
+    }
+
+    fn claim_finished(&self, report: &ClaimFinished<'_>) {
+        self.claimed.fetch_add(report.claimed, SeqCst);
+    }
+}
+
+#[consumer(
+    Job,
+    id = "jobs",
+    batch = 50,
+    retry(attempts = 1, initial_delay = "1ms")
+)]
+async fn jobs(events: &[Job], seen: State<Seen>) -> Result {
+    seen.calls.lock().unwrap().push(events.len());
+    if seen.is_rate_limited.swap(false, SeqCst) {
+        return Err(Error::rate_limited(Duration::ZERO));
+    }
+    if events.iter().any(|job| job.is_poison) && !seen.is_cured.load(SeqCst) {
+        seen.has_crashed.store(true, SeqCst);
+        std::future::pending::<()>().await;
+    }
+    Ok(())
+}
+
+async fn bus(place: &Place, seen: &Arc<Seen>, plan: FaultPlan) -> RelayBus<FaultyStore<AnyStore>> {
+    let options: DispatcherOptions = DispatcherOptions::default()
+        .lease("3s")
+        .poll_interval("50ms");
+    let builder = RelayBus::builder(FaultyStore::new(place.open().await, plan)).dispatcher(options);
+    let builder = builder.handlers(handlers![jobs]).observer(seen.clone());
+    builder.provide_shared(seen.clone()).build().unwrap()
+}
+
+async fn publish(place: &Place, events: impl Iterator<Item = (usize, bool)>) {
+    let bus = bus(place, &Arc::default(), FaultPlan::new()).await;
+    relaybus::store::EventStore::setup(bus.store())
+        .await
+        .unwrap();
+    let job = |(key, is_poison): (usize, bool)| Job {
+        key: key.to_string(),
+        is_poison,
+    };
+    bus.publish_all_detached(events.map(job).collect::<EventBatch>())
+        .await
+        .unwrap();
+}
+
+/// Runs a worker until it crashes or nothing is left, and returns the keys of the dead letters unless it crashed. With
+/// `dies_in_settle`, it crashes while it sends its first settlement.
+fn work(place: &Place, seen: &Arc<Seen>, dies_in_settle: bool) -> Option<Vec<String>> {
+    let worker = async {
+        let plan: FaultPlan = FaultPlan::new();
+        let plan: FaultPlan = if dies_in_settle {
+            plan.on(Op::Settle, 1, Fault::Hang)
+        } else {
+            plan
+        };
+        let bus = bus(place, seen, plan).await;
+        bus.start().await.unwrap();
+        let began: Instant = Instant::now();
+        loop {
+            if seen.has_crashed.swap(false, SeqCst) || !bus.store().faults().met().is_empty() {
+                return None;
+            }
+            let left = bus
+                .list_deliveries(&DeliveryQuery::all().limit(10))
+                .await
+                .unwrap()
+                .deliveries;
+            if left.iter().all(|one| one.status == DeliveryStatus::Dead) {
+                bus.stop().await.unwrap();
+                return Some(
+                    left.iter()
+                        .map(|one| one.key.as_ref().unwrap().to_string())
+                        .collect(),
+                );
+            }
+            assert!(began.elapsed() < Duration::from_secs(120), "{left:?}");
+            // sleep: the bus has no signal for an empty backlog.
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let run = || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
+        runtime.block_on(worker)
+    };
+    std::thread::scope(|threads| threads.spawn(run).join().unwrap())
+}
+
+pub(crate) async fn a_poison_message_in_a_batch_dies_alone_after_three_crashes(place: &Place) {
+    let busy = (0..13).map(|position| (0, position == 12));
+    publish(place, busy.chain((1..37).map(|key| (key, false)))).await;
+    let (seen, mut crashes): (Arc<Seen>, usize) = (Arc::default(), 0);
+    let dead: Vec<String> = loop {
+        match work(place, &seen, false) {
+            Some(dead) => break dead,
+            None => crashes += 1,
+        }
+        assert!(
+            crashes <= 3,
+            "in its batch, alone in its call, and in isolation"
+        );
+    };
+    assert_eq!((dead, crashes), (vec!["0".to_owned()], 3));
+    // Finding each of the 37 suspects with a wide claim would take more than 700.
+    let claimed: usize = seen.claimed.load(SeqCst);
+    assert!(claimed < 400, "{claimed} deliveries were claimed");
+}
+
+pub(crate) async fn a_crash_spares_suspects_that_were_not_isolated(place: &Place) {
+    publish(place, [(0, true), (1, false)].into_iter()).await;
+    let seen: Arc<Seen> = Arc::default();
+    assert_eq!(work(place, &seen, false), None);
+    seen.is_cured.store(true, SeqCst);
+    assert_eq!(work(place, &seen, true), None);
+    assert_eq!(work(place, &seen, false), Some(Vec::new()));
+    assert_eq!(*seen.calls.lock().unwrap(), [2, 1, 1]);
+}
+
+pub(crate) async fn a_rate_limit_does_not_unbatch_a_busy_key(place: &Place) {
+    publish(place, (0..200).map(|_| (0, false))).await;
+    let seen: Arc<Seen> = Arc::default();
+    seen.is_rate_limited.store(true, SeqCst);
+    assert_eq!(work(place, &seen, false), Some(Vec::new()));
+    let calls: Vec<usize> = seen.calls.lock().unwrap().clone();
+    assert!(calls.len() <= 8, "{calls:?}");
+}
