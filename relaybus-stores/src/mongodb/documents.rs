@@ -40,7 +40,7 @@ use relaybus::event::{EventId, EventType, Headers, OrderingKey, Priority, RawPay
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::ErrorId;
 use relaybus::store::queues::QueueId;
-use relaybus::store::{DeliveryId, Lease, LeaseToken, StoredCopy, lane_of};
+use relaybus::store::{DeliveryId, ERASED_HEADERS, Lease, LeaseToken, StoredCopy, lane_of};
 
 use crate::ids::{uuid_bytes, uuid_text};
 
@@ -172,7 +172,7 @@ pub(crate) struct Row {
     correlation: Option<String>,
     causation: Option<String>,
     payload: Option<RawPayload>,
-    headers: Option<String>,
+    pub(super) headers: Option<String>,
 }
 
 impl Row {
@@ -225,6 +225,11 @@ impl Row {
     /// Whether it has a delivery that is pending, processing or dead.
     pub(super) fn is_unfinished(&self) -> bool {
         self.bucket.is_some() || self.died_at.is_some()
+    }
+
+    /// Whether the event is erased, provided that its headers were read.
+    pub(super) fn is_erased(&self) -> bool {
+        self.headers.as_deref() == Some(ERASED_HEADERS)
     }
 
     pub(super) fn is_parked(&self) -> bool {

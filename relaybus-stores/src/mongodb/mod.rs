@@ -217,6 +217,7 @@ impl EventStore for MongoStore {
         capabilities.parks_keys = true;
         capabilities.scheduling = self.inner.options.scheduling;
         capabilities.erases_payloads = true;
+        capabilities.ends_pauses_alone = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.options.history;
         capabilities.concurrent_writers = true;

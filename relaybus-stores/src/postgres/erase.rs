@@ -3,7 +3,7 @@
 //! Invariant: an event with a pending or processing delivery keeps its payload.
 //!
 //! - *A publish or an operator adds a delivery meanwhile.* Both lock the event's row, as the first statement here does.
-//!   The second statement sees a delivery that was added before the lock. One that is added later finds the event erased.
+//!   The second statement sees a delivery that was added before the lock. After the lock, the event is erased and gets none.
 //! - *A hand-over or a requeue runs meanwhile.* It changes the delivery's row in place, so every snapshot has the row.
 //! - *Another worker erases the same events.* Locked rows are skipped. If that worker saw this worker's delivery as
 //!   unfinished, neither erases the event, and the next purge does.

@@ -251,6 +251,7 @@ impl EventStore for PostgresStore {
         capabilities.parks_keys = true;
         capabilities.scheduling = self.inner.builder.scheduling;
         capabilities.erases_payloads = true;
+        capabilities.ends_pauses_alone = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.builder.history;
         capabilities.concurrent_writers = true;

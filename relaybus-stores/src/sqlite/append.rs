@@ -16,7 +16,7 @@
 use std::sync::Arc;
 
 use relaybus::event::{EventId, EventType};
-use relaybus::store::{AppendBatch, AppendOutcome, Appended, NewEvent, StoredCopy};
+use relaybus::store::{AppendBatch, AppendOutcome, Appended, ERASED_HEADERS, NewEvent, StoredCopy};
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::sqlite::SqliteConnection;
@@ -256,7 +256,7 @@ fn known_call(
     frame: Frame,
 ) -> Call {
     let [begin, commit] = frame.parts();
-    let mut binds = Binds::with_capacity(BINDS_AN_EVENT + 3);
+    let mut binds = Binds::with_capacity(BINDS_AN_EVENT + 4);
     binds.push("version", batch.subscriptions_version);
     bind_event(
         &mut binds,
@@ -267,6 +267,7 @@ fn known_call(
     let others = event.other_names.iter().map(EventType::as_str);
     binds.push("other_names", json_list(others));
     binds.push("alias", alias.map(|alias| encode_id(alias.as_str())));
+    binds.push("erased", ERASED_HEADERS);
     Call::new(&sql.shaped("receive", &[begin, ("rows", 1), commit]), binds)
 }
 

@@ -341,6 +341,7 @@ impl EventStore for SqliteStore {
         capabilities.parks_keys = true;
         capabilities.scheduling = self.inner.builder.scheduling;
         capabilities.erases_payloads = true;
+        capabilities.ends_pauses_alone = true;
         capabilities.rejects_stray_writes = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.sql.history();

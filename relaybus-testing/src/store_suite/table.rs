@@ -287,7 +287,9 @@ macro_rules! store_cases {
                 a_skipped_tenant_blocks_no_other_in_the_high_queue
                 searches_find_every_queue
                 a_rate_limit_is_shared_until_a_resume
+                the_end_of_a_backfill_keeps_rate_limits
                 only_finished_events_are_erased
+                an_erased_event_gets_no_delivery
                 every_unerased_event_is_listed_once
                 erasing_races_with_a_new_delivery
                 a_parked_key_waits_until_its_dead_letter_is_requeued
@@ -305,6 +307,8 @@ macro_rules! store_cases {
                 steps_at_once_change_each_row_once
                 a_dropped_step_may_be_repeated
                 a_step_wakes_workers
+                one_step_changes_many_retries
+                only_later_retries_are_counted
                 reports_are_kept_by_kind_time_and_name
             }
             dropped {

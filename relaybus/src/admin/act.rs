@@ -286,6 +286,7 @@ impl Progress {
             types: Vec::new(),
             owns_pause: false,
             uncounted: 0,
+            skipped: 0,
             pass_began_at: None,
         }
     }

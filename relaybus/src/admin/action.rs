@@ -52,6 +52,7 @@ pub enum Action {
         delivery: DeliveryId,
     },
     /// Delivers a stored event to a handler that it was not published for. A delayed event keeps its due time.
+    /// An erased event is not delivered.
     Deliver {
         /// The id of the new delivery, which names the handler and the event.
         delivery: DeliveryId,
@@ -96,7 +97,7 @@ pub enum Action {
         discard: bool,
     },
     /// Delivers the stored events of a subscribed handler's types that the handler never had. The handler is paused
-    /// meanwhile, so that events with the same ordering key run in order.
+    /// meanwhile, so that events with the same ordering key run in order. Erased events are skipped.
     #[doc(alias = "catch up")]
     Backfill {
         /// The handler. It must have a durable subscription, and must not be a route.

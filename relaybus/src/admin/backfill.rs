@@ -9,6 +9,7 @@
 //!   event already has its delivery.
 //! - *A worker has not yet noticed the pause.* The scan waits for two of its poll intervals.
 //! - *An operator resumes the handler.* That is rejected until the backfill has finished or has been abandoned.
+//! - *An operator pauses the handler.* That is rejected too if the backfill owns the pause, because its end removes it.
 //! - *The process dies.* The cursor is in the action's record, and any worker with the handler continues from there.
 
 use std::time::Duration;
@@ -28,7 +29,7 @@ use crate::handler_id::HandlerId;
 use crate::reports::{HOUR, INTERVAL};
 use crate::store::operate::{Change, Pause, PauseTarget, Record};
 use crate::store::subscriptions::{EventSummary, Subscription, SubscriptionChange};
-use crate::store::{MAX_PAGE, announce, stable_hash};
+use crate::store::{EventStore, MAX_PAGE, announce, stable_hash};
 
 /// The longest wait for workers to notice the pause.
 const MAX_PAUSE_WAIT: Duration = Duration::from_secs(30);
@@ -93,12 +94,25 @@ impl Admin {
         Ok(())
     }
 
-    /// The number of the handler's unfinished backfill, if it has one.
-    pub(super) async fn unfinished_backfill(&self, handler: &HandlerId) -> Result<Option<u64>> {
-        let all = self
-            .unfinished_backfills(std::slice::from_ref(handler))
-            .await?;
-        Ok(all.first().map(|(record, ..)| record.number))
+    /// Explains why an operator cannot pause or resume a whole handler now, if the reason is its backfill.
+    pub(super) async fn backfill_refusal(
+        &self,
+        action: &Action,
+        handler: &HandlerId,
+    ) -> Result<Option<Error>> {
+        let all = self.unfinished_backfills(std::slice::from_ref(handler));
+        let Some((Record { number, .. }, progress, _)) = all.await?.into_iter().next() else {
+            return Ok(None);
+        };
+        Ok(Some(Error::configuration(match action {
+            Action::Pause(_) if !progress.owns_pause => return Ok(None),
+            Action::Pause(_) => format!(
+                "cannot pause `{handler}` during its backfill, because the backfill resumes it when it ends: wait for the backfill, or run `relaybus actions abandon {number}`, which leaves the handler paused"
+            ),
+            _ => format!(
+                "cannot resume `{handler}` during its backfill, because new events would overtake past ones: wait for the backfill, or run `relaybus actions abandon {number}`"
+            ),
+        })))
     }
 
     /// Rejects a second backfill of a handler: the first to finish would resume the handler during the other's scan.
@@ -208,10 +222,14 @@ impl Admin {
             Stage::Scanned => {
                 progress.stage = Stage::None;
                 progress.uncounted += u64::from(progress.owns_pause);
-                if progress.owns_pause {
-                    Change::Resume(target)
-                } else {
+                if !progress.owns_pause {
                     NOTHING
+                } else if self.store.capabilities().ends_pauses_alone {
+                    return Ok(NextChange::Subscription(SubscriptionChange::EndPause(
+                        target,
+                    )));
+                } else {
+                    Change::Resume(target)
                 }
             }
             _ => {
@@ -277,12 +295,12 @@ impl Admin {
                 && since.is_none_or(|since| event.stored_at >= since)
                 && !event.handlers.contains(handler)
         };
-        let missing = page
-            .items
-            .into_iter()
-            .filter(is_missing)
-            .map(|event| event.id);
-        let change = SubscriptionChange::Deliver(handler.clone(), missing.collect());
+        let missing = page.items.into_iter().filter(is_missing);
+        let (erased, intact): (Vec<EventSummary>, Vec<EventSummary>) =
+            missing.partition(|event| event.is_erased);
+        progress.skipped += erased.len() as u64;
+        let ids = intact.into_iter().map(|event| event.id);
+        let change = SubscriptionChange::Deliver(handler.clone(), ids.collect());
         Ok(NextChange::Subscription(change))
     }
 

@@ -126,10 +126,12 @@ impl Admin {
             );
             remedies.clear();
         }
-        if matches!(why, Why::Dead { .. } | Why::Parked { .. })
-            && event
-                .as_ref()
-                .is_some_and(|event| is_erased(&event.envelope))
+        if matches!(
+            why,
+            Why::Dead { .. } | Why::Parked { .. } | Why::NotAddressed
+        ) && event
+            .as_ref()
+            .is_some_and(|event| is_erased(&event.envelope))
         {
             sentence += ". Its payload has been erased, so it cannot run again";
             remedies.retain(|remedy| matches!(remedy, Action::Discard { .. }));

@@ -20,7 +20,7 @@ const AT_ONCE: usize = 4;
 /// for an example. Cloning is cheap.
 #[derive(Clone)]
 pub struct Admin {
-    store: AnyStore,
+    pub(super) store: AnyStore,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) level: Level,
     pub(super) redaction: Redaction,

@@ -14,9 +14,10 @@ use super::why::Why;
 use super::words::{counted, number, span, time};
 use crate::clock::Timestamp;
 use crate::error::Result;
+use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::store::operate::{Count, Listing, PauseTarget, Queue};
-use crate::store::{DeliveryId, DeliveryStatus};
+use crate::store::{DeliveryId, DeliveryStatus, is_erased};
 use crate::task::Chance;
 
 /// A preview of an action that has not run yet. [`Admin::act`] executes a plan only once, even if you submit it
@@ -93,7 +94,8 @@ impl Admin {
     /// Returns `RELAYBUS_CONFIGURATION` if the action is unsafe or invalid. A requeue must not be spread over more than
     /// 30 days. A purge must have a minimum age. A reassignment of deliveries must name two different handlers, and no
     /// worker may still be running the source handler. A handler can be unsubscribed only if no worker runs it, and
-    /// backfilled only if it is subscribed. Returns the store's error if a query fails.
+    /// backfilled only if it is subscribed. It cannot be paused or resumed during a backfill. Returns the store's error if
+    /// a query fails.
     ///
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.
@@ -119,6 +121,7 @@ impl Admin {
             } => {
                 let count = self.plan_selection(&mut plan, selection, *first).await?;
                 plan_spread(&mut plan, count, spread.unwrap_or_default());
+                self.warn_of_erased(&mut plan, selection, count).await?;
                 self.warn_of_overtaking(&mut plan, selection, count).await?;
                 self.warn_of_standstill(&mut plan, &selection.handler)
                     .await?;
@@ -242,6 +245,17 @@ impl Admin {
                 }
             }
             (Action::Deliver { .. }, _) if is_new => {
+                let event: &[EventId] = std::slice::from_ref(id.event_id());
+                if self
+                    .count_events(event, |one| is_erased(&one.envelope))
+                    .await?
+                    > 0
+                {
+                    plan.has_nothing_to_do(
+                        "The event's payload has been erased, so it cannot be delivered",
+                    );
+                    return Ok(());
+                }
                 plan.notes
                     .push("the delivery is due immediately, unless the event's delay has not yet passed; later events with the same key may already have run".into());
                 if found.why == Why::NotAddressed && found.remedies.is_empty() {

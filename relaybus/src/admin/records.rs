@@ -39,6 +39,9 @@ pub struct ActionRecord {
     /// The number of durable subscriptions that the action removes. They are not part of `count`.
     #[serde(skip_serializing_if = "is_zero")]
     pub unsubscribed: u64,
+    /// The number of events that a backfill has skipped because their payloads were erased.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub skipped: u64,
     /// Whether the action has finished. If it has not, [`Admin::continue_action`] finishes it.
     pub is_finished: bool,
     /// An estimate of how many deliveries the action will still delete permanently if it is continued. This is 0 once
@@ -138,6 +141,8 @@ pub(super) struct Progress {
     /// How many of the changed rows were a backfill's pause rather than deliveries.
     #[serde(default)]
     pub(super) uncounted: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) skipped: u64,
     /// The number of changed rows when an unsubscribe action began its current pass over the pending deliveries.
     #[serde(default)]
     pub(super) pass_began_at: Option<u64>,
@@ -199,6 +204,7 @@ impl Progress {
             action: self.action,
             count: record.count.saturating_sub(self.uncounted),
             unsubscribed,
+            skipped: self.skipped,
             is_finished: record.is_finished,
             tried: self.tried,
         }
@@ -208,7 +214,7 @@ impl Progress {
         let count = number(record.count);
         let deliveries = |count: u64| counted(Count::Exact(count), "delivery", "deliveries");
         let removed = counted(Count::Exact(self.selected), "subscription", "subscriptions");
-        let done = match self.action {
+        let mut done = match self.action {
             Action::Backfill { .. } => format!(
                 "{} added after scanning {}",
                 deliveries(record.count.saturating_sub(self.uncounted)),
@@ -246,6 +252,11 @@ impl Progress {
             Action::Resume(_) => "Resumed".to_owned(),
             Action::EndSession { .. } => "The session has ended".to_owned(),
         };
+        if self.skipped > 0 {
+            let erased: String =
+                counted(Count::Exact(self.skipped), "erased event", "erased events");
+            done += &format!(", {erased} skipped");
+        }
         if let Some(why) = &self.stopped {
             let split = match self.action {
                 Action::HandOver { .. } => {

@@ -9,7 +9,6 @@ use super::subscriptions::Retired;
 use super::words::span;
 use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
-use crate::store::operate::PauseTarget;
 
 const MAX_SPREAD: Duration = Duration::from_secs(30 * 86_400);
 
@@ -43,8 +42,8 @@ impl Admin {
             Action::HandOver { from, to } if from == to => {
                 format!("cannot hand over deliveries from `{from}` to itself: name a different handler")
             }
-            // Two handlers would work on one key at once. A pause does not help: nobody knows when a
-            // worker has heard of it. And what a dead worker's session holds would stay behind.
+            // Two handlers would work on one key at once. A pause does not help, because it is unknown when a worker
+            // notices it. The deliveries that a dead worker's session holds would also stay behind.
             Action::HandOver { from, .. } => {
                 let workers = self.workers().await?;
                 let mut sessions = workers.iter().flat_map(|worker| &worker.sessions);
@@ -64,13 +63,8 @@ impl Admin {
             Action::Backfill { handler, .. } if handler.is_route() => format!(
                 "cannot backfill the route `{handler}`, because it would also send received events back to the broker: use `relaybus deliver` for single events"
             ),
-            Action::Resume(PauseTarget { handler, key: None }) => {
-                let Some(number) = self.unfinished_backfill(handler).await? else {
-                    return Ok(None);
-                };
-                format!(
-                    "cannot resume `{handler}` during its backfill, because new events would overtake past ones: wait for the backfill, or run `relaybus actions abandon {number}`"
-                )
+            Action::Pause(target) | Action::Resume(target) if target.key.is_none() => {
+                return self.backfill_refusal(action, &target.handler).await;
             }
             _ => return Ok(None),
         };

@@ -9,8 +9,12 @@ use super::plan::Plan;
 use super::selection::BATCH;
 use super::words::number;
 use crate::error::Result;
+use crate::event::EventId;
 use crate::handler_id::HandlerId;
-use crate::store::operate::{COUNTED, Delivery, EventSearch, Listing, PauseTarget};
+use crate::store::is_erased;
+use crate::store::operate::{
+    COUNTED, Delivery, EventSearch, Listing, Page, PauseTarget, StoredEvent,
+};
 
 impl Admin {
     pub(super) async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
@@ -110,6 +114,33 @@ impl Admin {
         Ok(())
     }
 
+    /// A dead letter whose payload was erased cannot run. Only the earliest of the `count` selected ones are checked.
+    pub(super) async fn warn_of_erased(
+        &self,
+        plan: &mut Plan,
+        selection: &DeadLetters,
+        count: u64,
+    ) -> Result {
+        let most: usize = count.min(BATCH as u64) as usize;
+        let (mut ids, mut after): (Vec<EventId>, Option<String>) = (Vec::new(), None);
+        while ids.len() < most {
+            let page: Page<Delivery> = self.selected(selection, after.as_deref()).await?;
+            ids.extend(page.items.iter().map(|one| one.id.event_id().clone()));
+            let Some(next) = page.next else { break };
+            after = Some(next);
+        }
+        ids.truncate(most);
+        let erased = self.count_events(&ids, |event| is_erased(&event.envelope));
+        if let erased @ 1.. = erased.await? {
+            plan.warnings.push(format!(
+                "{} of the first {} cannot run, because the payload was erased: such a delivery is dead-lettered again, and RELAYBUS_PAYLOAD_ERASED replaces its last error",
+                number(erased),
+                number(ids.len() as u64)
+            ));
+        }
+        Ok(())
+    }
+
     /// A hand-over deletes the deliveries of events that `to` already received, and `to` dead-letters the event
     /// types that it does not handle.
     pub(super) async fn warn_of_losses(
@@ -127,18 +158,9 @@ impl Admin {
             })
             .await?;
         }
-        for some in line.chunks(EVENTS_AT_ONCE) {
-            let ids: Vec<_> = some.iter().map(|(id, _)| id.clone()).collect();
-            let events = self
-                .store()?
-                .events(EventSearch::Ids(&ids), ids.len())
-                .await?;
-            let had = events
-                .items
-                .iter()
-                .filter(|event| event.handlers.contains(to));
-            plan.deletes += had.count() as u64;
-        }
+        let ids: Vec<EventId> = line.iter().map(|(id, _)| id.clone()).collect();
+        let was_received = |event: &StoredEvent| event.handlers.contains(to);
+        plan.deletes += self.count_events(&ids, was_received).await?;
         if plan.deletes > 0 {
             let (had, of) = (number(plan.deletes), number(line.len() as u64));
             plan.warnings.push(format!(
@@ -178,6 +200,20 @@ impl Admin {
         };
         plan.warnings.extend(lost.map(warning));
         Ok(())
+    }
+
+    /// Counts the stored events among `ids` that satisfy `counts`.
+    pub(super) async fn count_events(
+        &self,
+        ids: &[EventId],
+        counts: impl Fn(&StoredEvent) -> bool + Send,
+    ) -> Result<u64> {
+        let mut count: u64 = 0;
+        for ids in ids.chunks(EVENTS_AT_ONCE) {
+            let events = self.store()?.events(EventSearch::Ids(ids), ids.len());
+            count += events.await?.items.into_iter().filter(&counts).count() as u64;
+        }
+        Ok(count)
     }
 
     /// Passes the deliveries of a listing to `goes_on` until it returns `false` or the counting limit is

@@ -1,9 +1,7 @@
-//! Appending: an event is stored once by its id, and remembers every handler it ever
-//! had a delivery for.
+//! Appends events. An event is stored once under its id, and records every handler that ever had a delivery of it.
 //!
-//! An id that belongs to an event of another type is refused before anything of its batch is
-//! stored or staged. A transaction is asked again at its commit, because another may have stored
-//! the id meanwhile.
+//! If an id belongs to an event of another type, the batch is rejected before any of it is stored or staged. A
+//! transaction repeats that check when it commits, because another one may have stored the id meanwhile.
 
 use std::sync::Arc;
 
@@ -14,7 +12,7 @@ use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::{AppendOutcome, NewEvent, StoredCopy, lane_of};
+use crate::store::{AppendOutcome, ERASED_HEADERS, NewEvent, StoredCopy, lane_of};
 
 /// An event that is ready to be stored.
 #[derive(Debug)]
@@ -51,26 +49,18 @@ impl State {
         Some(StoredCopy::of(&row.event))
     }
 
-    /// Stores an event, or adds deliveries to the one that is stored under its id, for
-    /// handlers it never had.
-    ///
-    /// The new deliveries of a stored event get its position, so they are earlier than
-    /// every event after it.
+    /// Stores an event. If its id is already stored, adds deliveries for the handlers that the stored event accepts.
+    /// They get the stored event's position, so they come before every later event.
     pub(super) fn append(&mut self, staged: &StagedEvent) -> AppendOutcome {
         let known = self.ids.get(&staged.event.id).copied();
         let position = known.unwrap_or_else(|| self.insert_event(staged));
         let mut added = 0;
         for handler in staged.handlers.iter() {
-            let queue = self.queue_of(handler);
-            if self
-                .events
-                .get(&position)
-                .is_none_or(|row| row.handlers.contains(&queue))
-            {
-                continue;
+            if self.accepts(self.events.get(&position), handler) {
+                let queue = self.queue_of(handler);
+                self.add_pending(Place { queue, position }, staged.due_at);
+                added += 1;
             }
-            self.add_pending(Place { queue, position }, staged.due_at);
-            added += 1;
         }
         match known {
             None => AppendOutcome::Stored { deliveries: added },
@@ -99,10 +89,10 @@ impl State {
         self.last_position
     }
 
-    /// Whether the stored event of this id, if there is one, ever had a delivery for `handler`.
-    pub(super) fn had_handler(&self, row: Option<&EventRow>, handler: &HandlerId) -> bool {
-        let queue = self.names.get(handler);
-        row.zip(queue)
-            .is_some_and(|(row, queue)| row.handlers.contains(queue))
+    /// Whether an event can get a delivery for `handler`: it never had one and is not erased, or it is not stored yet.
+    pub(super) fn accepts(&self, row: Option<&EventRow>, handler: &HandlerId) -> bool {
+        let Some(row) = row else { return true };
+        let had = |queue| row.handlers.contains(queue);
+        !self.names.get(handler).is_some_and(had) && row.event.headers.as_json() != ERASED_HEADERS
     }
 }

@@ -227,6 +227,7 @@ impl EventStore for MemoryStore {
             parks_keys: true,
             scheduling: true,
             erases_payloads: true,
+            ends_pauses_alone: true,
             ..Capabilities::none()
         }
     }

@@ -59,6 +59,7 @@ impl State {
         let handlers = queues.map(|&queue| self.queues[queue].handler.clone());
         let (id, event_type) = (row.event.id.clone(), row.event.event_type.clone());
         EventSummary::new(id, event_type, row.stored_at, handlers.collect())
+            .with_headers(Some(row.event.headers.as_json()))
     }
 }
 

@@ -169,7 +169,7 @@ pub enum AppendOutcome {
         deliveries: usize,
     },
     /// An event with this id was already stored. Deliveries were added only for handlers that never had a delivery
-    /// of this event.
+    /// of this event, and only if its payload has not been erased.
     #[doc(alias = "duplicate", alias = "deduplicated")]
     Known {
         /// The number of deliveries added.

@@ -179,6 +179,9 @@ pub struct Capabilities {
     pub scheduling: bool,
     /// The store implements [`EventStore::erase_payloads`] and [`EventStore::unerased_events`].
     pub erases_payloads: bool,
+    /// The store applies [`SubscriptionChange::EndPause`](subscriptions::SubscriptionChange::EndPause). Without it, the
+    /// end of a backfill also ends the handler's rate limits.
+    pub ends_pauses_alone: bool,
     /// After one of the store's transactions has ended early, no write through it can commit.
     pub rejects_stray_writes: bool,
     /// A sentence that the bus adds to its error when a handler takes a transaction type that the store does not
@@ -209,6 +212,7 @@ impl Capabilities {
             parks_keys: false,
             scheduling: false,
             erases_payloads: false,
+            ends_pauses_alone: false,
             rejects_stray_writes: false,
             handle_advice: None,
             isolation_levels: false,
@@ -504,7 +508,7 @@ pub trait EventStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Purged>> + Send + 'a;
 
     /// Replaces the payloads and headers of finished events with [`ERASED_PAYLOAD`] and [`ERASED_HEADERS`], and returns
-    /// how many events it changed. The events stay stored for deduplication.
+    /// how many events it changed. The events stay stored for deduplication, and get no new deliveries.
     ///
     /// An event with a pending or processing delivery is never erased, even if that delivery is added concurrently.
     /// The exception is a concurrent requeue of a dead letter that the request does not keep, which may have the same

@@ -26,7 +26,7 @@
 
 use serde::Serialize;
 
-use super::operate::{Answer, Delivery, Page, Record, Step};
+use super::operate::{Answer, Delivery, Page, PauseTarget, Record, Step};
 use crate::clock::Timestamp;
 use crate::event::{EventId, EventType};
 use crate::handler_id::HandlerId;
@@ -131,6 +131,8 @@ pub struct EventSummary {
     pub stored_at: Timestamp,
     /// Every handler that has ever had a delivery of this event.
     pub handlers: Vec<HandlerId>,
+    /// Whether the event's payload has been erased. A backfill skips such an event.
+    pub is_erased: bool,
 }
 
 impl EventSummary {
@@ -147,7 +149,15 @@ impl EventSummary {
             event_type,
             stored_at,
             handlers,
+            is_erased: false,
         }
+    }
+
+    /// Sets `is_erased` from the event's stored headers, which are given as JSON text.
+    #[must_use]
+    pub fn with_headers(mut self, headers: Option<&str>) -> Self {
+        self.is_erased = headers == Some(super::ERASED_HEADERS);
+        self
     }
 }
 
@@ -160,4 +170,7 @@ pub enum SubscriptionChange {
     Deliver(HandlerId, Vec<EventId>),
     /// Deletes pending deliveries, which all belong to one handler. A delivery that a worker has claimed is skipped.
     DiscardPending(Vec<Delivery>),
+    /// Removes the pause that has exactly this target, and keeps the handler's rate limits. Only a store with
+    /// [`Capabilities::ends_pauses_alone`](super::Capabilities::ends_pauses_alone) receives this change.
+    EndPause(PauseTarget),
 }

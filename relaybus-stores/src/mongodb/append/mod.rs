@@ -237,7 +237,7 @@ impl Inner {
             .filter(|event| doubt == Doubt::AllIds || !event.fresh_id);
         let ids = doubted.flat_map(|event| std::iter::once(&event.envelope.id).chain(&event.alias));
         let (outbox, ids) = (self.server.outbox.name(), ids.map(event_id).collect());
-        let known = rows(commands.by_ids(outbox, ids, doc! { "hd": 0 }).await?)?;
+        let known = rows(commands.by_ids(outbox, ids, doc! {}).await?)?;
         let mut plan = Plan::new(batch, known, now)?;
         self.draw_positions(&mut commands, &mut plan, now).await?;
         commands.insert(&plan.documents()).await?;

@@ -28,6 +28,7 @@ pub(super) struct Plan<'b> {
 pub(super) struct Planned<'b> {
     event: &'b NewEvent,
     pub(super) is_new: bool,
+    is_erased: bool,
     pub(super) position: i64,
     pub(super) key: Option<OrderingKey>,
     loose_key: Option<OrderingKey>,
@@ -168,6 +169,7 @@ impl<'b> Planned<'b> {
         let new = Self {
             event,
             is_new: true,
+            is_erased: false,
             position: 0,
             key: event.order_key().cloned(),
             loose_key: event.envelope.key.clone().filter(|_| event.is_unordered),
@@ -181,6 +183,7 @@ impl<'b> Planned<'b> {
         };
         Self {
             is_new: false,
+            is_erased: row.is_erased(),
             position: row.position,
             key: row.key,
             loose_key: row.loose_key,
@@ -191,10 +194,10 @@ impl<'b> Planned<'b> {
         }
     }
 
-    /// Adds the handlers of a copy that it lacks; how many.
+    /// Adds the handlers of `copy` that the event lacks, unless it is erased. Returns their number.
     fn add(&mut self, copy: &'b NewEvent) -> usize {
         let before = self.added.len();
-        for handler in copy.handlers.iter() {
+        for handler in copy.handlers.iter().filter(|_| !self.is_erased) {
             if !self.had.contains(handler) && self.added.iter().all(|(added, _)| *added != handler)
             {
                 self.added.push((handler, copy.due_at));

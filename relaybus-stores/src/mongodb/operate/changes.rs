@@ -109,7 +109,8 @@ impl Inner {
             .await?
         {
             let row = Row::read(&found).map_err(malformed)?;
-            let Some(event) = row.event_id.filter(|_| !row.handlers.contains(handler)) else {
+            let accepts: bool = !row.is_erased() && !row.handlers.contains(handler);
+            let Some(event) = row.event_id.filter(|_| accepts) else {
                 continue;
             };
             let due_at = row.delayed_until.map_or(now, |due_at| due_at.max(now));

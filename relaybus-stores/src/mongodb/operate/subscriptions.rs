@@ -172,9 +172,7 @@ impl Inner {
             order: &["at", "n"],
             direction,
         };
-        let page = self
-            .page_of(vec![by_age], &["p", "hd"], after, limit)
-            .await?;
+        let page = self.page_of(vec![by_age], &["p"], after, limit).await?;
         Ok(Page {
             items: page.items.into_iter().filter_map(summary).collect(),
             next: page.next,
@@ -195,10 +193,6 @@ fn subscription(document: &RawDocument) -> Option<Subscription> {
 
 fn summary(row: Row) -> Option<EventSummary> {
     let event_type = EventType::stored(row.event_type);
-    Some(EventSummary::new(
-        row.event_id?,
-        event_type,
-        row.stored_at?,
-        row.handlers,
-    ))
+    let event = EventSummary::new(row.event_id?, event_type, row.stored_at?, row.handlers);
+    Some(event.with_headers(row.headers.as_deref()))
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 
-use relaybus::store::{AppendOutcome, StoredCopy, lane_of};
+use relaybus::store::{AppendOutcome, ERASED_HEADERS, StoredCopy, lane_of};
 use relaybus::{Error, Result, clock::Timestamp};
 
 use super::rows::Row;
@@ -14,9 +14,9 @@ use crate::postgres::error::STORING;
 use crate::postgres::inner::Inner;
 
 impl Inner {
-    /// Adds to events that are there the handlers they never had. An event that is gone meanwhile
-    /// keeps no outcome, and neither does one to which another append added. The latter needs a
-    /// transaction that ended without its client's knowledge, and so released the row locks.
+    /// Adds deliveries to the stored events that are not erased. An event that was deleted meanwhile gets no outcome,
+    /// and neither does one to which another append has added a handler. The latter happens only if the transaction
+    /// ended without its client's knowledge, and so released the row locks.
     pub(super) async fn add_handlers(
         &self,
         handle: &mut PgHandle<'_>,
@@ -35,6 +35,7 @@ impl Inner {
             PgColumn::Bytes,
             PgColumn::Int2s,
             PgColumn::Int8,
+            PgColumn::Text,
             PgColumn::Text,
             PgColumn::Text,
             PgColumn::Text,
@@ -64,7 +65,7 @@ impl Inner {
             }
             let before = added.handlers.len();
             for &handler in row.handlers {
-                if !known.handlers.contains(&handler) {
+                if !known.is_erased && !known.handlers.contains(&handler) {
                     known.handlers.push(handler);
                     added.push(row, handler, known);
                 }
@@ -99,11 +100,12 @@ impl Inner {
     }
 }
 
-/// What an event that is there has.
+/// The columns of a stored event.
 struct Known {
     handlers: Vec<i16>,
     sequence: Option<i64>,
     key: Option<String>,
+    is_erased: bool,
     event_type: String,
     source: String,
     payload: String,
@@ -117,11 +119,12 @@ impl Known {
             PgValue::Int2s(handlers),
             PgValue::Int8(sequence),
             PgValue::Text(key),
+            PgValue::Text(headers),
             PgValue::Text(Some(event_type)),
             PgValue::Text(Some(source)),
             PgValue::Text(Some(payload)),
             PgValue::Int8(occurred_at),
-        ] = <[PgValue<'static>; 8]>::try_from(row).ok()?
+        ] = <[PgValue<'static>; 9]>::try_from(row).ok()?
         else {
             return None;
         };
@@ -129,6 +132,7 @@ impl Known {
             handlers,
             sequence,
             key: key.map(Cow::into_owned),
+            is_erased: headers.as_deref() == Some(ERASED_HEADERS),
             event_type: event_type.into_owned(),
             source: source.into_owned(),
             payload: payload.into_owned(),

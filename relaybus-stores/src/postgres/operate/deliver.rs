@@ -1,7 +1,7 @@
 //! Creates deliveries of stored events for a handler that never had them, with the same statements as a duplicate
 //! publish.
 
-use relaybus::store::lane_of;
+use relaybus::store::{ERASED_HEADERS, lane_of};
 use relaybus::{clock::Timestamp, event::EventId};
 use sqlx::Row;
 
@@ -9,7 +9,7 @@ use crate::postgres::args::{Binds, Time, decode_id, encode_id, key_number};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::sql::Sql;
 
-/// Returns how many were added.
+/// Skips erased events, and returns the number of added deliveries.
 pub(super) async fn deliver(
     sql: &Sql,
     connection: &mut SessionConnection,
@@ -25,6 +25,9 @@ pub(super) async fn deliver(
     let (mut ids, mut sequences, mut keys) = (Vec::new(), Vec::new(), Vec::new());
     let (mut lanes, mut due_times) = (Vec::new(), Vec::new());
     for row in connection.rows(&sql.lock_events, found).await? {
+        if row.try_get::<Option<&str>, _>("headers")? == Some(ERASED_HEADERS) {
+            continue;
+        }
         let id: Vec<u8> = row.try_get("id")?;
         let sequence: Option<i64> = row.try_get("sequence")?;
         let key: Option<&str> = sequence.and(row.try_get("key")?);

@@ -199,5 +199,6 @@ fn summary(row: &PgRow) -> sqlx::Result<(Vec<u8>, Option<EventSummary>)> {
     let (stored_at, handlers) = (rows::time(row, "created_at")?, rows::handlers(row)?);
     let event = decode_id(&id)
         .map(|id| EventSummary::new(EventId::stored(id), event_type, stored_at, handlers));
-    Ok((id, event))
+    let headers: Option<&str> = row.try_get("headers")?;
+    Ok((id, event.map(|event| event.with_headers(headers))))
 }

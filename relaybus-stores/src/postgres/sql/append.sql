@@ -166,8 +166,9 @@ CASE WHEN :now::timestamptz IS NOT NULL THEN coalesce(due, :due::timestamptz)
 nullif(greatest(pg_column_size(:payload::json) + coalesce(pg_column_size(:headers::json), 0), 4096), 4096)
 
 -- name: lock_events
--- Events that are there. In the order of their ids, as everybody locks them. `copies` adds what tells duplicates apart.
-SELECT id, handlers, sequence, key, {#copies}type, source, payload::text,
+-- Locks stored events in id order, as every statement does. The headers show whether an event is erased. `copies` adds the
+-- columns that distinguish a duplicate from another event with the same id.
+SELECT id, handlers, sequence, key, headers::text AS headers, {#copies}type, source, payload::text,
   CASE WHEN isfinite(coalesce(occurred_at, created_at)) THEN (extract(epoch FROM coalesce(occurred_at, created_at)) * 1000000)::bigint END
   {/copies}{^copies}{^revised}NULL::timestamptz AS {/revised}due_at {/copies}FROM {events} WHERE id = ANY(:ids::bytea[]) ORDER BY id FOR UPDATE
 

@@ -45,7 +45,8 @@ WHERE locktype = 'relation' AND relation = to_regclass('{events}') AND mode = 'R
   AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
 
 -- name: event_summary
-SELECT e.id, e.type, e.created_at, ARRAY(SELECT h.name FROM {handlers} h WHERE h.id = ANY(e.handlers)) AS handlers FROM {events} e
+SELECT e.id, e.type, e.created_at, e.headers::text AS headers,
+  ARRAY(SELECT h.name FROM {handlers} h WHERE h.id = ANY(e.handlers)) AS handlers FROM {events} e
 
 -- name: scan_events
 {>event_summary} WHERE e.id > :after ORDER BY e.id LIMIT :limit

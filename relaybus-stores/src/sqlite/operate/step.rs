@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use relaybus::store::operate::{Delivery, Edit, Edits, ErrorId, Record};
-use relaybus::store::{StoreTransaction, TransactionOptions};
+use relaybus::store::{ERASED_HEADERS, StoreTransaction, TransactionOptions};
 use relaybus::{Result, event::EventId};
 use sqlx::Row;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
@@ -104,7 +104,8 @@ async fn change(
                 let binds = Binds::default()
                     .with("to", handler.as_str())
                     .with("now", now.as_micros())
-                    .with("ids", json_array(events.iter().map(quoted)));
+                    .with("ids", json_array(events.iter().map(quoted)))
+                    .with("erased", ERASED_HEADERS);
                 (vec![Call::new(&sql.deliver, binds)], 1..2)
             }
             Edit::Pause(pause) => (vec![Call::new(&sql.pause, pause_binds(pause))], 0..1),

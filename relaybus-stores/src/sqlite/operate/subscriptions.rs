@@ -147,5 +147,8 @@ fn summary(row: &SqliteRow) -> sqlx::Result<Option<EventSummary>> {
     let event_type = EventType::stored(row.try_get::<String, _>("type")?);
     let stored_at = Timestamp::from_micros(row.try_get("created_at")?);
     let (id, handlers) = (decode_id(row.try_get("id")?), handlers(row)?);
-    Ok(id.map(|id| EventSummary::new(EventId::stored(id), event_type, stored_at, handlers)))
+    let headers: Option<&str> = row.try_get("headers")?;
+    let event =
+        id.map(|id| EventSummary::new(EventId::stored(id), event_type, stored_at, handlers));
+    Ok(event.map(|event| event.with_headers(headers)))
 }

@@ -16,21 +16,21 @@ SELECT column1, CASE WHEN {>is_current} THEN column2 END, column3, column4, colu
 coalesce(:version = ({>subscriptions_version}), 1)
 
 -- name: receive
--- One event whose id may be known, unless it is that of another type of event. The first statement takes the write lock before
--- anything is read, the second tells what is there. With an `alias`, nothing is written if either id is there: the caller
--- compares the events first.
+-- Stores one event whose id may be known, unless the stored event has another type or is erased. The first statement takes the
+-- write lock before anything is read, and the second returns the stored event. With an `alias`, nothing is written if either id is
+-- stored, because the caller must compare the events first.
 -- binds: version rows.id rows.created_at rows.occurred_at rows.type rows.source rows.key rows.correlation rows.causation rows.payload
--- binds: rows.headers rows.handlers rows.due_at rows.unordered other_names alias
+-- binds: rows.headers rows.handlers rows.due_at rows.unordered other_names alias erased
 {#begin}BEGIN IMMEDIATE;
 {/begin}{#rows}DELETE FROM {sessions} WHERE id = -1;
 SELECT (SELECT count(*) FROM json_each(:rows.handlers) h
-  WHERE NOT EXISTS (SELECT 1 FROM json_each(e.handlers) k WHERE k.value = h.value)),
+  WHERE e.headers <> :erased AND NOT EXISTS (SELECT 1 FROM json_each(e.handlers) k WHERE k.value = h.value)),
   e.type, coalesce(e.source, ''), e.payload, coalesce(e.occurred_at, e.created_at), e.id IS :alias AS is_alias
 FROM {events} e WHERE e.id IN (:rows.id, :alias) ORDER BY is_alias DESC LIMIT 1;
 INSERT INTO {known_events} (id, created_at, occurred_at, type, source, key, correlation, causation, payload, headers, handlers, due_at, unordered)
 SELECT :rows.id, CASE WHEN {>is_current} THEN :rows.created_at END, :rows.occurred_at, :rows.type, :rows.source, :rows.key,
   :rows.correlation, :rows.causation, :rows.payload, :rows.headers, :rows.handlers, :rows.due_at, :rows.unordered
-WHERE NOT EXISTS (SELECT 1 FROM {events} WHERE id IN (:rows.id, :alias) AND (:alias IS NOT NULL
+WHERE NOT EXISTS (SELECT 1 FROM {events} WHERE id IN (:rows.id, :alias) AND (:alias IS NOT NULL OR headers = :erased
   OR type <> :rows.type AND type NOT IN (SELECT value FROM json_each(:other_names))));
 {/rows}{#commit}COMMIT;{/commit}
 

@@ -56,7 +56,7 @@ SELECT :to, max(:now, coalesce(due_at, :now)), seq, 0, 0, CASE WHEN unordered IS
 UPDATE {events} SET handlers = json_insert(handlers, '$[#]', :to) WHERE {>lacking};
 
 -- name: lacking
-id IN (SELECT unhex(value) FROM json_each(:ids)) AND {>never_had}
+id IN (SELECT unhex(value) FROM json_each(:ids)) AND headers <> :erased AND {>never_had}
 
 -- name: never_had
 NOT EXISTS (SELECT 1 FROM json_each(handlers) WHERE value = :to)

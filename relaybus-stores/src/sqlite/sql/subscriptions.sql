@@ -30,7 +30,8 @@ DELETE FROM {meta} WHERE name IN (SELECT j.value ->> 0 FROM json_each(:rows) j);
 COMMIT;
 
 -- name: event_summary
-SELECT e.seq, e.id, e.type, e.created_at, (SELECT group_concat(value, char(10)) FROM json_each(e.handlers)) AS handlers FROM {events} e
+SELECT e.seq, e.id, e.type, e.created_at, e.headers,
+  (SELECT group_concat(value, char(10)) FROM json_each(e.handlers)) AS handlers FROM {events} e
 
 -- name: scan_events
 {>event_summary} WHERE e.seq > :seq ORDER BY e.seq LIMIT :limit + 0;

@@ -3,12 +3,16 @@
 //! A store without the `erases_payloads` capability is only checked for rejecting the request.
 
 use relaybus::event::{EventId, Headers};
-use relaybus::store::operate::Change;
-use relaybus::store::{AppendOutcome, ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest, EventStore};
+use relaybus::store::operate::{Change, Step};
+use relaybus::store::subscriptions::SubscriptionChange;
+use relaybus::store::{
+    AppendBatch, AppendOutcome, ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest, EventStore,
+    StoreTransaction,
+};
 
-use super::desk::{delivery, event_id, sorted};
+use super::desk::{delivery, event_id, sorted, step};
 use crate::store_suite::StoreFactory;
-use crate::store_suite::kit::{Rig, Worker, at, buried, event};
+use crate::store_suite::kit::{Rig, Worker, append_in, at, batch, begin, buried, event, handler};
 
 /// Checks which states of its deliveries keep an event's payload, and that an erased event is still deduplicated.
 pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
@@ -71,6 +75,57 @@ pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
+/// Checks that neither a duplicate nor an admin action gives an erased event a delivery, and that a scan reports it.
+pub async fn an_erased_event_gets_no_delivery<F: StoreFactory>(f: &F) {
+    let Some(rig) = erasing(f).await else { return };
+    let events = || [event("plain"), event("keyed").key("k"), event("intact")];
+    rig.append(events().map(|draft| draft.to(&[])), at(0)).await;
+    let all: [EventId; 3] = ["plain", "keyed", "intact"].map(event_id);
+    let request = EraseRequest::new(&all[..2]);
+    assert_eq!(rig.store().erase_payloads(&request).await.unwrap(), 2);
+
+    let expected: [AppendOutcome; 3] = [0, 0, 1].map(|added| AppendOutcome::Known { added });
+    for (mut draft, outcome) in events().into_iter().zip(expected) {
+        assert_eq!(
+            rig.append([draft.clone().to(&["single"])], at(1)).await,
+            [outcome]
+        );
+        draft = draft.to(&["aliased"]);
+        let mut aliased: AppendBatch = batch([draft], at(1));
+        aliased.events[0].alias = Some(event_id("alias"));
+        let appended = rig.store().append_alone(&aliased).await.unwrap();
+        assert_eq!(appended.outcomes, [outcome]);
+    }
+    let mut transaction = begin(&**rig.store()).await;
+    let drafts = events().map(|draft| draft.to(&["batched"]));
+    let outcomes = append_in(&**rig.store(), &mut transaction, drafts, at(1));
+    assert_eq!(outcomes.await, expected);
+    transaction.commit().await.unwrap();
+    for (id, hits) in [("plain", 0), ("keyed", 0), ("intact", 1)] {
+        let deliver = Change::Deliver(delivery("delivered", id));
+        assert_eq!(rig.change(deliver, at(1)).await, hits, "{id}");
+    }
+    if let Some(store) = rig.store().subscription_store() {
+        let backfill = SubscriptionChange::Deliver(handler("backfilled"), all.to_vec());
+        let step: Step = step(Change::Discard(Vec::new()), at(1));
+        assert_eq!(store.apply_change(&step, &backfill).await.unwrap().count, 1);
+        let scanned = store.scan_events(None, 10).await.unwrap().items;
+        let erased = scanned.iter().filter(|event| event.is_erased);
+        assert_eq!(
+            sorted(erased.map(|event| event.id.as_str()).collect()),
+            ["keyed", "plain"]
+        );
+    }
+    for id in ["plain", "keyed"] {
+        let located = rig.locate(id).await.unwrap();
+        assert!(
+            located.deliveries.is_empty() && located.event.handlers.is_empty(),
+            "{located:?}"
+        );
+    }
+    rig.close().await;
+}
+
 /// Checks that the pages of unerased events cover a large store once.
 pub async fn every_unerased_event_is_listed_once<F: StoreFactory>(f: &F) {
     let Some(rig) = erasing(f).await else { return };
@@ -89,8 +144,8 @@ pub async fn every_unerased_event_is_listed_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks adding a delivery while its event is being erased. If the event still has its payload after the delivery was
-/// added, it must keep it.
+/// Checks adding a delivery while its event is being erased. Either the event gets the delivery and keeps its payload,
+/// or it is erased and gets none.
 pub async fn erasing_races_with_a_new_delivery<F: StoreFactory>(f: &F) {
     let Some(mut rig) = erasing(f).await else {
         return;
@@ -101,14 +156,7 @@ pub async fn erasing_races_with_a_new_delivery<F: StoreFactory>(f: &F) {
         rig.append([event(&name).to(&[])], at(0)).await;
         let ids = [event_id(&name)];
         let payload = async || rig.locate(&name).await.unwrap().event.envelope.payload;
-        let adding = async {
-            assert_eq!(
-                rig.change(Change::Deliver(delivery("h", &name)), at(1))
-                    .await,
-                1
-            );
-            payload().await
-        };
+        let adding = rig.change(Change::Deliver(delivery("h", &name)), at(1));
         let erasing = async {
             // The erase starts at another point of the delivery's transaction in each round.
             for _ in 0..round % 5 {
@@ -119,12 +167,9 @@ pub async fn erasing_races_with_a_new_delivery<F: StoreFactory>(f: &F) {
                 .await
                 .unwrap()
         };
-        let (seen, _) = tokio::join!(adding, erasing);
-        assert_eq!(
-            payload().await.as_str(),
-            seen.as_str(),
-            "a pending delivery lost its payload"
-        );
+        let (added, erased): (u64, u64) = tokio::join!(adding, erasing);
+        assert_eq!(added + erased, 1, "{added} added and {erased} erased");
+        assert_eq!(payload().await.as_str() == ERASED_PAYLOAD, added == 0);
     }
     rig.close().await;
 }

@@ -15,6 +15,7 @@ mod pauses;
 mod questions;
 mod queues;
 mod records;
+mod retries;
 
 pub use changes::*;
 pub use erase::*;
@@ -26,3 +27,4 @@ pub use pauses::*;
 pub use questions::*;
 pub use queues::*;
 pub use records::*;
+pub use retries::*;

@@ -4,16 +4,17 @@
 
 use relaybus::clock::Timestamp;
 use relaybus::event::{Headers, PRIORITY_HEADER, TENANT_HEADER};
-use relaybus::store::operate::Change;
+use relaybus::store::operate::{Change, Step};
 use relaybus::store::queues::{
     QueueClaim, QueueEntry, QueueId, QueueRead, QueueSearch, SEARCH_STEP,
 };
+use relaybus::store::subscriptions::SubscriptionChange;
 use relaybus::store::{
     ClaimRequest, Claimed, EventStore, HandlerSlots, RateLimit, Settled, Settlement, Turn,
     TurnRequest, Verdict,
 };
 
-use super::desk::{delivery, hand_over, keyed, pause, requeue, sorted, target};
+use super::desk::{delivery, hand_over, keyed, pause, requeue, sorted, step, target};
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{
     Draft, LEASE, Rig, Worker, after_the_lease, again, at, buried, event, handler, ids, sorted_ids,
@@ -343,6 +344,34 @@ pub async fn a_rate_limit_is_shared_until_a_resume<F: StoreFactory>(f: &F) {
         0
     );
     assert_eq!(sweep().await, expected[2..]);
+    rig.close().await;
+}
+
+/// Checks that the change with which a backfill ends its pause keeps the handler's rate limits and paused keys.
+pub async fn the_end_of_a_backfill_keeps_rate_limits<F: StoreFactory>(f: &F) {
+    let Some(rig) = scheduling(f).await else {
+        return;
+    };
+    let is_supported: bool = rig.store().capabilities().ends_pauses_alone;
+    if let Some(store) = rig.store().subscription_store().filter(|_| is_supported) {
+        rig.append([event("e")], at(0)).await;
+        let mut worker = rig.worker(&["h"], at(0)).await;
+        let limit = RateLimit::new(handler("h"), "", at(3_600));
+        let lease = worker.claim_event("e", at(0)).await.lease;
+        let mut settlement = Settlement::new(lease, Verdict::Release);
+        settlement.rate_limit = Some(limit.clone());
+        worker.settle_many(&[settlement], at(0)).await;
+        for key in [None, Some("k")] {
+            rig.change(Change::Pause(pause("h", key)), at(1)).await;
+        }
+        for hits in [1, 0] {
+            let step: Step = step(Change::Discard(Vec::new()), at(2));
+            let end = SubscriptionChange::EndPause(target("h", None));
+            assert_eq!(store.apply_change(&step, &end).await.unwrap().count, hits);
+        }
+        assert_eq!(rig.admin().pauses().await.unwrap(), [pause("h", Some("k"))]);
+        assert_eq!(rig.admin().rate_limits().await.unwrap(), [limit]);
+    }
     rig.close().await;
 }
 

@@ -38,4 +38,5 @@ faults! {
     ChangesBeforeItRecords RepeatsSteps ReplacesEveryReport DeletesTheEndOfARange OverrulesWorkers
     GivesUpWithoutAWord PausesWholeHandlers ResumesWholeHandlers CutsPausedKeys HandsOverWithoutEnd EndsNoSession HidesPauses
     IgnoresPriorities LosesTheDefaultQueue SkipsNoTenant HidesLowQueues DropsRateLimits ChargesRateLimits KeepsRateLimits ErasesThePending
+    CountsDueRetries RunsRetriesAtOnce
 }

@@ -182,6 +182,8 @@ planted_faults! {
     it_charges_rate_limits: ChargesRateLimits => operate::a_rate_limit_is_shared_until_a_resume;
     it_keeps_rate_limits_after_a_resume: KeepsRateLimits => operate::a_rate_limit_is_shared_until_a_resume;
     it_erases_pending_payloads: ErasesThePending => operate::only_finished_events_are_erased;
+    it_counts_due_retries: CountsDueRetries => operate::only_later_retries_are_counted;
+    it_runs_retries_at_once: RunsRetriesAtOnce => operate::one_step_changes_many_retries;
     it_hides_pauses: HidesPauses => operate::next_is_what_a_free_worker_takes;
     it_claims_less_than_is_explained: LosesClaims => operate::next_is_what_a_free_worker_takes;
 }

@@ -160,7 +160,24 @@ impl AdminStore for Mutant {
         step: &'a Step,
         changes: &'a [(Change, Timestamp)],
     ) -> Answer<'a, Record> {
-        self.inner.step_each(step, changes)
+        let timed = |(change, at): &(Change, Timestamp)| {
+            (
+                change.clone(),
+                self.unless(Fault::RunsRetriesAtOnce, *at, step.now),
+            )
+        };
+        let changes: Vec<(Change, Timestamp)> = changes.iter().map(timed).collect();
+        Box::pin(async move { self.inner.step_each(step, &changes).await })
+    }
+
+    fn count_retries<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Timestamp,
+        counting: Counting,
+    ) -> Answer<'a, Count> {
+        let after: Timestamp = self.unless(Fault::CountsDueRetries, after, Timestamp::EPOCH);
+        self.inner.count_retries(handler, after, counting)
     }
 
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {

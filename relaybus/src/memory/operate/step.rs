@@ -129,13 +129,10 @@ impl State {
         let row = self.events.get(&position)?;
         let is_delayed = row.due_at > row.stored_at;
         let due_at = if is_delayed { row.due_at.max(now) } else { now };
-        let queue = self.queue_of(handler);
-        self.add_unless_had(Place { queue, position }, due_at)
-    }
-
-    fn add_unless_had(&mut self, place: Place, due_at: Timestamp) -> Hit {
-        let had = &self.events.get(&place.position)?.handlers;
-        (!had.contains(&place.queue)).then(|| self.add_pending(place, due_at))
+        self.accepts(Some(row), handler).then(|| {
+            let queue = self.queue_of(handler);
+            self.add_pending(Place { queue, position }, due_at);
+        })
     }
 
     fn pause(&mut self, pause: &Pause) -> Hit {
@@ -178,11 +175,13 @@ impl State {
         let (hits, queue) = (moved.len() as u64, self.queue_of(to));
         for (place, mut old) in moved {
             self.set_status(place, None, |_| {});
-            if let Some(row) = self.events.get_mut(&place.position) {
-                row.handlers.retain(|had| *had != place.queue);
-            }
-            let place = Place { queue, ..place };
-            if self.add_unless_had(place, old.due_at).is_some() {
+            let Some(row) = self.events.get_mut(&place.position) else {
+                continue;
+            };
+            row.handlers.retain(|had| *had != place.queue);
+            if !row.handlers.contains(&queue) {
+                let place = Place { queue, ..place };
+                self.add_pending(place, old.due_at);
                 old.queue = queue;
                 self.set_status(place, Some(old.status), |new| *new = old);
             }

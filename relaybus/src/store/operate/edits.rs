@@ -59,6 +59,7 @@ impl<'a> Edits<'a> {
         let edit: Edit<'a> = match change {
             SubscriptionChange::Deliver(handler, events) => Edit::Deliver(handler, events),
             SubscriptionChange::DiscardPending(deliveries) => Edit::DiscardPending(deliveries),
+            SubscriptionChange::EndPause(target) => Edit::Resume(target, None),
         };
         let list = vec![(edit, step.now)];
         Self { step, list }

@@ -54,7 +54,7 @@ pub enum Change {
     #[doc(alias = "dead-letter")]
     GiveUp(Box<Delivery>, String),
     /// Creates a delivery of a stored event for a handler that never had one. The delivery is due immediately,
-    /// unless the event was published with a delay that has not yet passed.
+    /// unless the event was published with a delay that has not yet passed. An erased event gets no delivery.
     Deliver(DeliveryId),
     /// Pauses a handler or key, even if the handler has no deliveries yet. If the target is already paused, the
     /// existing pause is kept and no row counts as affected.

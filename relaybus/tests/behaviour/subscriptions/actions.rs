@@ -1,8 +1,12 @@
 //! Unsubscribing, handing over and backfilling.
 
-use relaybus::admin::{Action, Actor, NeedKind, PauseTarget};
+use relaybus::admin::{
+    Action, ActionRecord, Actor, DeadLetters, DeliveryId, NeedKind, PauseTarget,
+};
+use relaybus::bus::{RetainPayloads, RetentionOptions};
 use relaybus::event::EventType;
-use relaybus::{Backfill, EventBatch};
+use relaybus::store::RateLimit;
+use relaybus::{Backfill, Error, EventBatch, Handler, OnDead};
 
 use super::{PLACED, SHIPPED, Service, id, recording, started};
 use crate::kit::{pass, placed, secs, shipped};
@@ -199,7 +203,11 @@ async fn an_unfinished_backfill_waits_for_workers_and_holds_its_pause() {
         plan.id = format!("{number:032x}");
         admin.act(plan, &Actor::new("maria"), "").await.unwrap();
     }
-    for action in [Action::Resume(whole("h")), backfill("h")] {
+    for action in [
+        Action::Pause(whole("h")),
+        Action::Resume(whole("h")),
+        backfill("h"),
+    ] {
         let error = service.act(action).await.unwrap_err();
         assert!(
             error.to_string().contains("relaybus actions abandon 1"),
@@ -214,13 +222,98 @@ async fn an_unfinished_backfill_waits_for_workers_and_holds_its_pause() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pause_from_before_a_backfill_can_be_repeated_and_lasts() {
+    let service = Service::new();
+    let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
+    pass(secs(1)).await;
+    service.act(Action::Pause(whole("h"))).await.unwrap();
+    let (done, paused) = tokio::join!(service.act(backfill("h")), async {
+        pass(secs(1)).await;
+        service.act(Action::Pause(whole("h"))).await
+    });
+    assert!(done.unwrap().number < paused.unwrap().number);
+    assert_eq!(service.api().admin().pauses().await.unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backfill_keeps_the_rate_limits_of_its_handler() {
+    let service = Service::new();
+    let limited = Handler::raw("h", [PLACED], |_, _| async {
+        Err::<(), _>(Error::rate_limited(secs(3_600)))
+    });
+    let worker = started(service.durable().handler(limited)).await;
+    worker.publish_detached(placed("o", 1)).await.unwrap();
+    pass(secs(2)).await;
+    let limits: Vec<RateLimit> = worker.admin().rate_limits().await.unwrap();
+    assert_eq!(limits.len(), 1);
+    service.act(backfill("h")).await.unwrap();
+    assert_eq!(worker.admin().pauses().await.unwrap(), []);
+    assert_eq!(worker.admin().rate_limits().await.unwrap(), limits);
+}
+
+#[tokio::test(start_paused = true)]
+async fn erased_events_are_skipped_by_a_backfill_and_named_in_plans() {
+    let service = Service::new();
+    let failing = Handler::raw("old", [PLACED], |_, _| async {
+        Err::<(), _>(Error::non_retryable("no"))
+    });
+    let erasing = RetentionOptions::default().payloads(RetainPayloads::None);
+    let old = service
+        .builder()
+        .retention(erasing)
+        .handler(failing)
+        .build()
+        .unwrap();
+    let erased = old
+        .publish_all_detached([0, 1].map(|number| placed("o", number)))
+        .await
+        .unwrap();
+    old.drain().await.unwrap();
+    let (admin, requeue) = (old.admin(), Action::requeue(DeadLetters::of(id("old"))));
+    let warnings = async |action: &Action| -> String {
+        admin.plan(action.clone()).await.unwrap().warnings.concat()
+    };
+    assert!(!warnings(&requeue).await.contains("erased"));
+    old.purge_expired().await.unwrap();
+    old.publish_detached(placed("o", 2)).await.unwrap();
+    assert!(
+        warnings(&requeue)
+            .await
+            .contains("2 of the first 2 cannot run")
+    );
+    assert!(
+        warnings(&requeue.first(1))
+            .await
+            .contains("1 of the first 1 cannot run")
+    );
+
+    let (handler, handled) = recording("h", &[PLACED]);
+    let parking: Handler = handler.backfill(Backfill::All).on_dead(OnDead::Park);
+    let worker = started(service.durable().handler(parking)).await;
+    worker.publish_detached(placed("o", 3)).await.unwrap();
+    pass(secs(30)).await;
+    assert_eq!(handled.count(), 2);
+    let done: ActionRecord = admin.actions(None, 1).await.unwrap().remove(0);
+    assert_eq!((done.count, done.skipped), (1, 2));
+    assert!(
+        done.outcome.ends_with("events, 2 erased events skipped"),
+        "{done:?}"
+    );
+
+    let delivery = DeliveryId::new(id("h"), erased[0].id.clone());
+    assert_eq!(admin.explain(&delivery).await.unwrap().remedies, []);
+    let deliver = Action::Deliver { delivery };
+    assert!(warnings(&deliver).await.ends_with("cannot be delivered"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_delivery_is_suggested_for_a_type_that_the_handler_does_not_take() {
     let service = Service::new();
     let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
     pass(secs(1)).await;
     let (api, admin) = (service.api(), service.api().admin());
     let event = api.publish_detached(shipped("o")).await.unwrap().id;
-    let delivery = relaybus::admin::DeliveryId::new(id("h"), event);
+    let delivery = DeliveryId::new(id("h"), event);
     let explained = admin.explain(&delivery).await.unwrap();
     assert_eq!(
         explained.sentence,
@@ -237,22 +330,17 @@ async fn no_delivery_is_suggested_for_a_type_that_the_handler_does_not_take() {
 #[tokio::test(start_paused = true)]
 async fn plans_say_what_happens_to_a_parked_key() {
     let service = Service::new();
-    let failing = relaybus::Handler::raw("h", [PLACED], |_, _| async {
-        Err::<(), _>(relaybus::Error::non_retryable("no"))
+    let failing = Handler::raw("h", [PLACED], |_, _| async {
+        Err::<(), _>(Error::non_retryable("no"))
     });
-    let worker = started(
-        service
-            .builder()
-            .handler(failing.on_dead(relaybus::OnDead::Park)),
-    )
-    .await;
+    let worker = started(service.builder().handler(failing.on_dead(OnDead::Park))).await;
     let receipts = worker
         .publish_all_detached([0, 1, 2].map(|number| placed("o", number)))
         .await
         .unwrap();
     pass(secs(2)).await;
-    let (admin, letters) = (worker.admin(), relaybus::admin::DeadLetters::of(id("h")));
-    let delivery = relaybus::admin::DeliveryId::new(id("h"), receipts[1].id.clone());
+    let (admin, letters) = (worker.admin(), DeadLetters::of(id("h")));
+    let delivery = DeliveryId::new(id("h"), receipts[1].id.clone());
     let give_up = admin.plan(Action::GiveUp { delivery }).await.unwrap();
     assert!(
         matches!(&give_up.warnings[..], [only] if only.contains("stays blocked")),
