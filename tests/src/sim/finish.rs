@@ -3,24 +3,43 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use relaybus::store::{DeliveryQuery, DeliveryStatus, EventStore};
+use relaybus::store::{DeliveryId, DeliveryQuery, DeliveryStatus, EventStore};
 
 use super::model::{Delivery, Name, Status};
+use super::plan::Batching;
 use super::process::millis;
 use super::world::World;
 
 /// Waits until every delivery has ended. One that does not is stuck.
 pub(super) async fn until_quiet(world: &Arc<World>) {
     let plan = &world.plan;
+    // Each crash by a poison message costs a lease, and an interrupted backfill is continued after 20 seconds.
+    let leases: u64 = 4 + 20 * plan.poison.len() as u64;
     let bound =
-        world.now() + millis(60_000 + plan.lease * 4 + plan.longest_hang() + plan.poll * 20);
+        world.now() + millis(90_000 + plan.lease * leases + plan.longest_hang() + plan.poll * 200);
     while world.now() < bound {
         tokio::time::sleep(millis(50)).await;
+        requeue_parked(world).await;
         let published = world.publishing.load(Ordering::SeqCst) == 0;
-        if published && world.model(|model| model.unfinished().is_empty()) {
+        if published
+            && world.model(|model| model.unfinished().is_empty())
+            && is_backfilled(world).await
+        {
             world.say("--", format_args!("quiet: every delivery has ended"));
             return;
         }
+    }
+    if !is_backfilled(world).await {
+        let name: Name = world
+            .model(|model| model.missing_backfill())
+            .unwrap_or_default();
+        world.model(|model| {
+            model.broke(
+                "a backfill ends",
+                &name,
+                "missing, or its handler is still paused",
+            )
+        });
     }
     let left: Vec<(Name, String)> = world.model(|model| {
         let left = model.unfinished();
@@ -46,6 +65,37 @@ pub(super) async fn until_quiet(world: &Arc<World>) {
             );
         }
     }
+}
+
+/// An operator requeues the dead letters that park their keys.
+async fn requeue_parked(world: &World) {
+    let parked: Vec<Name> = world.model(|model| {
+        let unfinished = model.unfinished().into_iter();
+        let dead = unfinished.filter(|(_, delivery)| delivery.status == Status::Dead);
+        dead.map(|(name, _)| name.clone()).collect()
+    });
+    for name in parked {
+        let id: DeliveryId = format!("{}#{}", name.0, name.1)
+            .parse()
+            .expect("a delivery id");
+        world.say("--", format_args!("requeues {id}"));
+        world
+            .store
+            .requeue(&[id], world.wall())
+            .await
+            .expect("the in-memory store");
+        world.model(|model| model.requeued(&name));
+    }
+}
+
+/// Whether the backfill, if there is one, has added every delivery and has resumed its handler.
+async fn is_backfilled(world: &World) -> bool {
+    if !world.plan.features.backfill {
+        return true;
+    }
+    let admin = world.store.operate().expect("the in-memory store");
+    world.model(|model| model.subscribed.contains("late") && model.missing_backfill().is_none())
+        && admin.pauses().await.is_ok_and(|pauses| pauses.is_empty())
 }
 
 /// An event of a calm time is handled within the poll interval, whether or not a wake-up arrives.
@@ -145,7 +195,8 @@ fn check_deliveries(world: &World) {
         // What used up its attempts by crashes runs once more, unless it was
         // promised a single start.
         let most = plan.attempts + u32::from(plan.attempts > 1) + delivery.uncharged;
-        if !replayed && delivery.starts > most {
+        // A handler with `batch` can be called several times within one attempt.
+        if !replayed && plan.batching == Batching::None && delivery.starts > most {
             let text = format!(
                 "started {} times with {} attempts: {delivery:?}",
                 delivery.starts, plan.attempts

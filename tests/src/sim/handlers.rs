@@ -7,13 +7,14 @@ use std::time::Duration;
 use acts::{Act, End};
 use relaybus::store::LeaseToken;
 use relaybus::{
-    AnyTransaction, BoxError, Envelope, Error, Event, Handler, HandlerContext,
+    AnyTransaction, Backfill, BoxError, Envelope, Error, Event, Handler, HandlerContext, OnDead,
     retry::{Attempts, RetryOverrides},
 };
 use serde::{Deserialize, Serialize};
 
+use super::features::request_to_wait;
 use super::model::Name;
-use super::plan::HandlerPlan;
+use super::plan::{Batching, HandlerPlan};
 use super::process::{Process, millis};
 use super::transaction::SimTransaction;
 
@@ -22,6 +23,7 @@ use super::transaction::SimTransaction;
 #[event("sim.alpha.v1")]
 pub(crate) struct Alpha {
     pub(crate) number: u32,
+    pub(crate) is_poison: bool,
 }
 
 /// An event of the second type, also published by handlers of the first.
@@ -29,6 +31,58 @@ pub(crate) struct Alpha {
 #[event("sim.beta.v1")]
 pub(crate) struct Beta {
     pub(crate) number: u32,
+    pub(crate) is_poison: bool,
+}
+
+/// [`Alpha`] for the handlers that use scheduling. The publishers set the priority and the tenant as headers.
+#[derive(Clone, Debug, Event, Serialize, Deserialize)]
+#[event("sim.alpha.v1", tenant = number)]
+pub(crate) struct ScheduledAlpha {
+    number: u32,
+    is_poison: bool,
+}
+
+/// The fields that all event types have.
+pub(super) trait SimEvent: Event {
+    fn fields(&self) -> (u32, bool);
+}
+
+impl SimEvent for Alpha {
+    fn fields(&self) -> (u32, bool) {
+        (self.number, self.is_poison)
+    }
+}
+
+impl SimEvent for Beta {
+    fn fields(&self) -> (u32, bool) {
+        (self.number, self.is_poison)
+    }
+}
+
+impl SimEvent for ScheduledAlpha {
+    fn fields(&self) -> (u32, bool) {
+        (self.number, self.is_poison)
+    }
+}
+
+/// One event of a handler call.
+pub(super) struct Input {
+    id: String,
+    key: Option<String>,
+    number: u32,
+    is_poison: bool,
+}
+
+impl Input {
+    pub(super) fn of<E: SimEvent>(event: &Envelope<E>) -> Self {
+        let (number, is_poison): (u32, bool) = event.payload.fields();
+        Self {
+            id: event.id.to_string(),
+            key: event.key.as_ref().map(|key| key.as_str().to_owned()),
+            number,
+            is_poison,
+        }
+    }
 }
 
 /// What a run is going to do.
@@ -43,6 +97,8 @@ mod acts {
         Panic,
         /// Never ends by itself; only where there is a timeout.
         Hang,
+        /// Postpones the delivery or reports a rate limit.
+        Wait,
     }
 
     #[derive(Clone, Copy, Debug)]
@@ -70,6 +126,12 @@ mod acts {
                 }
                 if rng.u32(..40) == 0 {
                     takes = rng.u64(0..lease * 2);
+                }
+                if world.plan.features.rate_limits && rng.u32(..12) == 0 {
+                    return Self {
+                        end: End::Wait,
+                        takes,
+                    };
                 }
                 if rng.u32(..100) >= plan.failing {
                     return Self {
@@ -105,16 +167,21 @@ impl Run {
         process: &Arc<Process>,
         plan: &HandlerPlan,
         context: &HandlerContext,
-        act: Act,
+        input: &Input,
+        (call, act): (u64, Act),
     ) -> Self {
-        let name = (
-            context.handler().to_string(),
-            context.event_id().to_string(),
-        );
-        let token = context.fencing_token();
-        let key = context
-            .key()
-            .map(|key| format!("[{}]", key.as_str()))
+        let name: Name = (plan.id.clone(), input.id.clone());
+        let token: LeaseToken = if context.event_id().as_str() == input.id {
+            context.fencing_token()
+        } else {
+            process
+                .world
+                .model(|model| model.tokens[&(process.name.clone(), name.clone())])
+        };
+        let key: String = input
+            .key
+            .as_ref()
+            .map(|key| format!("[{key}]"))
             .unwrap_or_default();
         process.say(format_args!(
             "RUN   {}{key}#{} ({token}) attempt {}: {:?} after {} ms",
@@ -126,7 +193,7 @@ impl Run {
         ));
         let world = &process.world;
         world.model(|model| {
-            model.started(&name, token, &process.name, &|process| {
+            model.started(&name, token, call, &process.name, &|process| {
                 world.is_stunned(process)
             })
         });
@@ -186,88 +253,102 @@ impl Drop for Run {
     }
 }
 
-async fn perform(run: &mut Run, act: Act) -> Result<(), BoxError> {
-    if act.takes > 0 {
-        tokio::time::sleep(millis(act.takes)).await;
-        run.process.gate.open().await;
-    }
-    match act.end {
-        End::Succeed => Ok(()),
-        End::Fail => {
-            run.end(false);
-            Err("simulated failure".into())
-        }
-        End::Refuse => {
-            run.end(false);
-            Err(Error::non_retryable("simulated refusal").into())
-        }
-        End::Panic => {
-            run.end(false);
-            // Without the panic hook, which would print it.
-            std::panic::resume_unwind(Box::new("simulated panic"))
-        }
-        End::Hang => std::future::pending().await,
-    }
-}
-
-async fn plain(
-    process: Arc<Process>,
-    plan: HandlerPlan,
-    context: HandlerContext,
+/// One call of any handler, with one event or with a batch.
+pub(super) async fn call(
+    process: &Arc<Process>,
+    inputs: Vec<Input>,
+    mut tx: Option<&mut AnyTransaction>,
+    context: &HandlerContext,
 ) -> Result<(), BoxError> {
     let body = async {
-        let act = Act::draw(&process, &plan);
-        let mut run = Run::start(&process, &plan, &context, act);
-        perform(&mut run, act).await?;
-        run.end(true);
-        Ok(())
+        let mut plans = process.world.plan.handlers.iter();
+        let plan: &HandlerPlan = plans
+            .find(|plan| plan.id == context.handler().as_str())
+            .expect("a planned handler");
+        let act: Act = Act::draw(process, plan);
+        let call: u64 = process.world.model(|model| model.step);
+        let start = |input: &Input| Run::start(process, plan, context, input, (call, act));
+        let mut runs: Vec<Run> = inputs.iter().map(start).collect();
+        for (input, run) in inputs.iter().zip(&runs) {
+            // The operator who requeues a poison message has fixed the handler first.
+            let is_fixed = || {
+                process.world.model(|model| {
+                    model
+                        .deliveries
+                        .get(&run.name)
+                        .is_some_and(|own| own.requeues > 0)
+                })
+            };
+            if plan.crashes && input.is_poison && !is_fixed() {
+                process.world.model(|model| {
+                    model
+                        .poisoned
+                        .insert(process.name.clone(), run.name.clone())
+                });
+                process.die(format_args!(
+                    "by the poison message {}#{}",
+                    plan.id, input.id
+                ));
+                return std::future::pending().await;
+            }
+            if let Some(tx) = tx.as_deref_mut() {
+                write(process, plan, tx, input).await?;
+            }
+        }
+        perform(process, &mut runs, act).await
     };
     process.gate.behind(body).await
 }
 
-async fn transactional(
-    process: &Arc<Process>,
+async fn perform(process: &Process, runs: &mut [Run], act: Act) -> Result<(), BoxError> {
+    if act.takes > 0 {
+        tokio::time::sleep(millis(act.takes)).await;
+        process.gate.open().await;
+    }
+    if act.end != End::Hang {
+        runs.iter_mut()
+            .for_each(|run| run.end(act.end == End::Succeed));
+    }
+    match act.end {
+        End::Succeed => Ok(()),
+        End::Fail => Err("simulated failure".into()),
+        End::Refuse => Err(Error::non_retryable("simulated refusal").into()),
+        // Without the panic hook, which would print it.
+        End::Panic => std::panic::resume_unwind(Box::new("simulated panic")),
+        End::Hang => std::future::pending().await,
+        End::Wait => Err(process.world.chance(request_to_wait).into()),
+    }
+}
+
+/// Writes the effect of one event. Some events also make the handler publish another.
+async fn write(
+    process: &Process,
     plan: &HandlerPlan,
     tx: &mut AnyTransaction,
-    context: &HandlerContext,
-    number: u32,
+    input: &Input,
 ) -> Result<(), BoxError> {
-    let act = Act::draw(process, plan);
-    let mut run = Run::start(process, plan, context, act);
-    let name = run.name.clone();
+    let name: Name = (plan.id.clone(), input.id.clone());
     let ours = tx
         .downcast_mut::<SimTransaction>()
         .expect("the simulated store's transaction");
     let world = process.world.clone();
-    ours.on_commit(move || {
-        world.model(|model| {
-            if let Some(delivery) = model.deliveries.get_mut(&name) {
-                delivery.effects += 1;
-            }
-        });
-    });
-    if !plan.beta && number.is_multiple_of(3) {
-        publish_child(process, tx, context, number).await?;
-    }
-    perform(&mut run, act).await?;
-    run.end(true);
-    Ok(())
-}
-
-async fn publish_child(
-    process: &Process,
-    tx: &mut AnyTransaction,
-    context: &HandlerContext,
-    number: u32,
-) -> Result<(), BoxError> {
-    let Some(bus) = process.bus() else {
+    ours.on_commit(move || world.model(|model| model.wrote(&name)));
+    let Some(bus) = process
+        .bus()
+        .filter(|_| !plan.beta && input.number.is_multiple_of(3))
+    else {
         return Ok(());
     };
-    let id = format!("{}/{}", context.event_id(), context.handler());
     let bus = bus.any();
-    let child = bus.publish(tx, Beta { number }).id(id);
-    let child = match context.key() {
-        Some(key) => child.key(key.as_str()),
+    let child: Beta = Beta {
+        number: input.number,
+        is_poison: false,
+    };
+    let child = bus
+        .publish(tx, child)
+        .id(format!("{}/{}", input.id, plan.id));
+    let child = match &input.key {
+        Some(key) => child.key(key),
         None => child.without_key(),
     };
     child.await?;
@@ -276,12 +357,20 @@ async fn publish_child(
 
 /// The subscription of a planned handler.
 pub(crate) fn subscribe(process: &Arc<Process>, plan: &HandlerPlan) -> Handler {
-    let subscribe = match (plan.beta, plan.transactional) {
-        (false, false) => subscribe_plain::<Alpha>(process, plan),
-        (true, false) => subscribe_plain::<Beta>(process, plan),
-        (false, true) => subscribe_transactional::<Alpha>(process, plan, |event| event.number),
-        (true, true) => subscribe_transactional::<Beta>(process, plan, |event| event.number),
+    let mut subscribe: Handler = match (plan.beta, plan.is_scheduled) {
+        (true, _) => closure::<Beta>(process, plan),
+        (false, true) => closure::<ScheduledAlpha>(process, plan),
+        (false, false) => closure::<Alpha>(process, plan),
     };
+    if plan.batching == Batching::SharedTransaction {
+        subscribe = subscribe.batch(4);
+    }
+    if plan.parks {
+        subscribe = subscribe.on_dead(OnDead::Park);
+    }
+    if plan.backfills {
+        subscribe = subscribe.backfill(Backfill::All);
+    }
     let subscribe = subscribe.order(plan.order).retry(RetryOverrides {
         attempts: Some(Attempts::Limited(plan.attempts)),
         ..RetryOverrides::NONE
@@ -296,30 +385,25 @@ pub(crate) fn subscribe(process: &Arc<Process>, plan: &HandlerPlan) -> Handler {
     }
 }
 
-fn subscribe_plain<E: Event>(process: &Arc<Process>, plan: &HandlerPlan) -> Handler {
-    let (process, handler) = (process.clone(), plan.clone());
+fn closure<E: SimEvent>(process: &Arc<Process>, plan: &HandlerPlan) -> Handler {
+    let process: Arc<Process> = process.clone();
+    if plan.transactional {
+        return Handler::transactional(plan.id.clone(), move |event: Envelope<E>, tx, context| {
+            let (process, input): (Arc<Process>, Input) = (process.clone(), Input::of(&event));
+            boxed(async move {
+                call(&process, vec![input], Some(tx), context)
+                    .await
+                    .map_err(into_error)
+            })
+        });
+    }
     Handler::new(
         plan.id.clone(),
-        move |_: Envelope<E>, context: HandlerContext| {
-            plain(process.clone(), handler.clone(), context)
+        move |event: Envelope<E>, context: HandlerContext| {
+            let (process, input): (Arc<Process>, Input) = (process.clone(), Input::of(&event));
+            async move { call(&process, vec![input], None, &context).await }
         },
     )
-}
-
-fn subscribe_transactional<E: Event>(
-    process: &Arc<Process>,
-    plan: &HandlerPlan,
-    number: fn(&E) -> u32,
-) -> Handler {
-    let (process, handler) = (process.clone(), plan.clone());
-    Handler::transactional(plan.id.clone(), move |event: Envelope<E>, tx, context| {
-        let (process, handler) = (process.clone(), handler.clone());
-        let number = number(&event.payload);
-        boxed(async move {
-            let body = transactional(&process, &handler, tx, context, number);
-            process.gate.behind(body).await.map_err(into_error)
-        })
-    })
 }
 
 fn boxed<'a, T>(

@@ -5,9 +5,14 @@
 //! again. After a while everything heals, and when nothing is left to do the guarantees are
 //! checked. Many are checked while it runs, as soon as they break.
 //!
+//! Each seed enables a random subset of the optional features, and some seeds publish poison messages.
+//!
 //! The same seed gives the same story, byte for byte.
 
+mod batch_handlers;
+mod combinations;
 mod fault;
+pub(crate) mod features;
 mod finish;
 mod gate;
 mod handlers;
@@ -18,6 +23,7 @@ mod process;
 mod publisher;
 mod running;
 mod store;
+mod subscriptions;
 mod transaction;
 mod world;
 
@@ -53,11 +59,13 @@ pub enum Mutation {
     DropPublishes,
     /// A rollback commits.
     RollbackCommits,
+    /// Dead letters do not park their keys.
+    ForgetParking,
 }
 
 impl Mutation {
     /// Every planted fault.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::DropCompletions,
         Self::DropSettlements,
         Self::ClaimWithoutOrder,
@@ -67,6 +75,7 @@ impl Mutation {
         Self::ChargeNothing,
         Self::DropPublishes,
         Self::RollbackCommits,
+        Self::ForgetParking,
     ];
 }
 
@@ -167,9 +176,12 @@ async fn drive(world: &Arc<World>) {
     world
         .publishing
         .store((plan.processes * plan.publishers) as u64, Ordering::SeqCst);
-    let slots: Vec<_> = (0..plan.processes)
+    let slots: Vec<_> = (0..plan.slots())
         .map(|slot| tokio::spawn(live(world.clone(), slot)))
         .collect();
+    if plan.features.erasing {
+        drop(tokio::spawn(erase_regularly(world.clone())));
+    }
     tokio::time::sleep(millis(plan.heal_at)).await;
     world.heal();
     finish::until_quiet(world).await;
@@ -188,11 +200,25 @@ async fn drive(world: &Arc<World>) {
     finish::check(world).await;
 }
 
+/// Erases far more often than a bus does by itself, so that erasing meets repeated publishes and backfills.
+async fn erase_regularly(world: Arc<World>) {
+    while !world.is_healed() {
+        if let Some(bus) = world.running_process().and_then(|process| process.bus()) {
+            drop(tokio::spawn(async move { drop(bus.purge_expired().await) }));
+        }
+        tokio::time::sleep(millis(700)).await;
+    }
+}
+
 /// The lives of the processes in one slot: each is started again when it ended.
 async fn live(world: Arc<World>, slot: usize) {
     let mut mishaps = world.plan.mishaps.clone();
     mishaps.retain(|mishap| mishap.slot == slot);
     let mut mishaps = mishaps.into_iter().peekable();
+    let is_late: bool = slot == world.plan.processes;
+    if is_late {
+        tokio::time::sleep(millis(world.plan.deploy_at)).await;
+    }
     for life in 0.. {
         let process = Process::new(&world, slot, life);
         let starting = tokio::spawn({
@@ -200,7 +226,7 @@ async fn live(world: Arc<World>, slot: usize) {
             async move { process.gate.behind(process.start()).await }
         });
         tokio::task::yield_now().await;
-        if life == 0 {
+        if life == 0 && !is_late {
             for writer in 0..world.plan.publishers {
                 process.publish(writer);
             }

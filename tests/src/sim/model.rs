@@ -4,7 +4,7 @@
 //! answer arrives, and by the handlers when they begin and end. It knows nothing of how the bus
 //! or the store work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use relaybus::clock::Timestamp;
@@ -12,6 +12,7 @@ use relaybus::store::{
     Claimed, Lease, LeaseToken, NewEvent, RunPart, Settled, Settlement, Verdict,
 };
 
+use super::features::{Features, is_erased};
 use super::plan::HandlerPlan;
 
 /// A delivery: handler and event.
@@ -76,6 +77,18 @@ pub(crate) struct Session {
 pub(crate) struct Active {
     pub(crate) process: String,
     pub(crate) event: String,
+    /// The number of the handler call, which the events of a batch handler share.
+    pub(crate) call: u64,
+}
+
+/// An event that has been committed.
+#[derive(Clone, Debug)]
+pub(crate) struct StoredEvent {
+    /// Its position in the order of commits.
+    order: i64,
+    key: Option<String>,
+    pub(crate) is_beta: bool,
+    pub(crate) is_erased: bool,
 }
 
 /// What is known of everything.
@@ -85,8 +98,14 @@ pub(crate) struct Model {
     pub(crate) deliveries: BTreeMap<Name, Delivery>,
     /// The deliveries of each handler and key, in the order of their events' commits.
     chains: BTreeMap<(String, String), Vec<String>>,
-    /// Events by id: their order of commit, and their key.
-    pub(crate) events: BTreeMap<String, (i64, Option<String>)>,
+    pub(crate) events: BTreeMap<String, StoredEvent>,
+    pub(crate) features: Features,
+    /// The handlers whose durable subscriptions are in effect.
+    pub(crate) subscribed: BTreeSet<String>,
+    /// The poison message that crashed each of these processes.
+    pub(crate) poisoned: BTreeMap<String, Name>,
+    /// The token of each process's latest claim of a delivery. A batch handler is given only its first event's token.
+    pub(crate) tokens: BTreeMap<(String, Name), LeaseToken>,
     pub(crate) sessions: Vec<Session>,
     /// Runs under way, by handler and key (or event).
     pub(crate) active: BTreeMap<Name, Vec<Active>>,
@@ -117,36 +136,43 @@ impl Model {
         for event in events {
             self.step += 1;
             let id = event.envelope.id.to_string();
-            let next = i64::try_from(self.events.len()).unwrap_or(i64::MAX) + 1;
-            let key = event
-                .envelope
-                .key
-                .as_ref()
-                .map(|key| key.as_str().to_owned());
-            let (order, key) = self.events.entry(id.clone()).or_insert((next, key)).clone();
+            if !self.events.contains_key(&id) {
+                let stored: StoredEvent = StoredEvent {
+                    order: i64::try_from(self.events.len()).unwrap_or(i64::MAX) + 1,
+                    key: event.order_key().map(|key| key.as_str().to_owned()),
+                    is_beta: event.envelope.event_type.as_str() == "sim.beta.v1",
+                    is_erased: false,
+                };
+                self.check_new_event(event, stored.is_beta);
+                self.events.insert(id.clone(), stored);
+            }
             for handler in event.handlers.iter() {
                 let name = (handler.to_string(), id.clone());
-                if self.deliveries.contains_key(&name) {
-                    continue;
+                if !self.deliveries.contains_key(&name) && !self.events[&id].is_erased {
+                    self.add_delivery(&name);
                 }
-                if let Some(key) = &key {
-                    let chain = self
-                        .chains
-                        .entry((name.0.clone(), key.clone()))
-                        .or_default();
-                    chain.push(id.clone());
-                    let events = &self.events;
-                    chain.sort_by_key(|id| events.get(id).map(|(order, _)| *order));
-                }
-                self.deliveries
-                    .insert(name, Delivery::new(key.clone(), order, self.step));
             }
         }
     }
 
+    pub(super) fn add_delivery(&mut self, name: &Name) {
+        let StoredEvent { order, key, .. } = self.events[&name.1].clone();
+        if let Some(key) = &key {
+            let chain = self
+                .chains
+                .entry((name.0.clone(), key.clone()))
+                .or_default();
+            chain.push(name.1.clone());
+            let events = &self.events;
+            chain.sort_by_key(|id| events.get(id).map(|event| event.order));
+        }
+        self.deliveries
+            .insert(name.clone(), Delivery::new(key, order, self.step));
+    }
+
     /// The store took over what had expired at `steady`: what may have run there is
     /// charged an attempt.
-    pub(crate) fn took_over(&mut self, own: usize, steady: Timestamp) {
+    pub(crate) fn took_over(&mut self, own: usize, slot: usize, steady: Timestamp) {
         self.step += 1;
         let expired: Vec<usize> = (0..self.sessions.len())
             .filter(|&session| {
@@ -155,17 +181,18 @@ impl Model {
             })
             .collect();
         for session in expired {
-            self.end_session(session, "taken over", 1);
+            self.end_session(session, "taken over", Some(slot));
         }
     }
 
     /// The session gave back all it held.
     pub(crate) fn closed(&mut self, session: usize) {
         self.step += 1;
-        self.end_session(session, "closed", 0);
+        self.end_session(session, "closed", None);
     }
 
-    fn end_session(&mut self, session: usize, how: &'static str, charge: u32) {
+    /// `taken_by` is the slot of the process that took the session over.
+    fn end_session(&mut self, session: usize, how: &'static str, taken_by: Option<usize>) {
         self.sessions[session].ended = Some(how);
         let held = |delivery: &Delivery| matches!(&delivery.status, Status::Held(hold) if hold.session == session);
         let names: Vec<Name> = self
@@ -188,7 +215,9 @@ impl Model {
             })
             .collect();
         for (name, head) in names.iter().zip(heads) {
-            self.release(name, if head { charge } else { 0 });
+            let counts: bool = head
+                && taken_by.is_some_and(|slot| self.crash_counts(name, session, names.len(), slot));
+            self.release(name, u32::from(counts));
         }
     }
 
@@ -223,6 +252,12 @@ impl Model {
     pub(crate) fn claimed(&mut self, session: usize, place: usize, claimed: &Claimed) {
         self.step += 1;
         let name = name_of(&claimed.lease);
+        if is_erased(&claimed.event) {
+            return self.broke("no delivery of an erased event", &name, "claimed");
+        }
+        let process: String = self.sessions[session].process.clone();
+        self.tokens
+            .insert((process, name.clone()), claimed.lease.token);
         let Some(delivery) = self.deliveries.get(&name).cloned() else {
             return self.broke(
                 "only what was committed is delivered",
@@ -274,7 +309,7 @@ impl Model {
         let earlier = self
             .earlier(name)
             .into_iter()
-            .find(|(_, delivery)| !delivery.has_ended());
+            .find(|(_, delivery)| self.blocks_key(&name.0, delivery));
         if let Some((other, delivery)) = earlier {
             let status = delivery.status.clone();
             let text = format!(
@@ -282,6 +317,15 @@ impl Model {
                 other.1
             );
             self.broke("order of a key", name, text);
+        }
+    }
+
+    /// Whether the later deliveries of its key must wait for this delivery.
+    pub(super) fn blocks_key(&self, handler: &str, delivery: &Delivery) -> bool {
+        match delivery.status {
+            Status::Pending | Status::Held(_) => true,
+            Status::Dead => self.handlers[handler].parks && delivery.key.is_some(),
+            Status::Completed => false,
         }
     }
 
@@ -398,6 +442,9 @@ impl Model {
                 name,
                 format!("charged without a run: {error}"),
             );
+        }
+        if error.contains("RELAYBUS_ATTEMPTS_EXHAUSTED") {
+            self.check_exhausted(name);
         }
         if error.contains("RELAYBUS_DISPATCHER_STOPPED") {
             self.broke(

@@ -5,11 +5,18 @@ use std::fmt;
 use fastrand::Rng;
 use relaybus::registry::Order;
 
+use super::features::Features;
+
 /// What a seed decides. Times are milliseconds of the simulation.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
+    pub(crate) features: Features,
+    /// The processes that publish. With a backfill, one more process starts at `deploy_at` and brings the new handler.
     pub(crate) processes: usize,
+    pub(crate) deploy_at: u64,
+    /// The numbers of the first publisher's events that are poison messages.
+    pub(crate) poison: Vec<u32>,
     pub(crate) poll: u64,
     pub(crate) lease: u64,
     pub(crate) shutdown: u64,
@@ -71,6 +78,21 @@ pub(crate) struct HandlerPlan {
     pub(crate) slow: u64,
     /// The processes that have it.
     pub(crate) on: Vec<bool>,
+    pub(crate) batching: Batching,
+    pub(crate) parks: bool,
+    /// Whether it takes its events as a type with a tenant, so that its deliveries are claimed from queues.
+    pub(crate) is_scheduled: bool,
+    pub(crate) backfills: bool,
+    /// Whether a poison message makes it crash its process.
+    pub(crate) crashes: bool,
+}
+
+/// How a handler uses `batch`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Batching {
+    None,
+    SharedTransaction,
+    OneCall,
 }
 
 /// Something that happens to a process.
@@ -110,7 +132,10 @@ impl Plan {
         let heal_at = rng.u64(5_000..25_000);
         let mut plan = Self {
             seed,
+            features: Features::draw(seed, 50),
             processes,
+            deploy_at: rng.u64(100..3_000),
+            poison: Vec::new(),
             poll: pick(rng, &[20, 100, 500, 1000]),
             lease,
             shutdown: pick(rng, &[500, 2000, 8000]),
@@ -130,10 +155,9 @@ impl Plan {
             mishaps: Vec::new(),
             heal_at,
         };
-        let handlers = rng.usize(1..=4);
-        plan.handlers = (0..handlers)
-            .map(|number| handler(rng, number, processes, lease))
-            .collect();
+        plan.handlers = handlers(rng, &plan);
+        let poison: usize = pick(rng, &[0, 0, 1, 2]);
+        plan.poison = (0..poison).map(|_| rng.u32(..plan.events)).collect();
         if rng.u32(..3) == 0 {
             let from = rng.u64(..heal_at);
             let to = from + rng.u64(100..lease * 2);
@@ -147,10 +171,15 @@ impl Plan {
         }
         let mishaps = pick(rng, &[0, 0, 1, 2, 4, 8]);
         plan.mishaps = (0..mishaps)
-            .map(|_| mishap(rng, processes, heal_at, lease))
+            .map(|_| mishap(rng, plan.slots(), heal_at, lease))
             .collect();
         plan.mishaps.sort_by_key(|mishap| mishap.at);
         plan
+    }
+
+    /// The number of processes, including the one that brings a backfill.
+    pub(crate) fn slots(&self) -> usize {
+        self.processes + usize::from(self.features.backfill)
     }
 
     /// Longest wait of a call that hangs.
@@ -190,7 +219,48 @@ fn faults(rng: &mut Rng) -> Faults {
     }
 }
 
-fn handler(rng: &mut Rng, number: usize, processes: usize, lease: u64) -> HandlerPlan {
+/// One handler for each drawn feature that needs its own, and ordinary handlers for the rest.
+fn handlers(rng: &mut Rng, plan: &Plan) -> Vec<HandlerPlan> {
+    let features: Features = plan.features;
+    let mut handlers: Vec<HandlerPlan> = Vec::new();
+    if features.shared_transactions {
+        handlers.push(HandlerPlan {
+            id: "shared".to_owned(),
+            transactional: true,
+            order: Order::Strict,
+            batching: Batching::SharedTransaction,
+            ..handler(rng, 0, plan)
+        });
+    }
+    if features.batch_handlers {
+        handlers.push(HandlerPlan {
+            id: "bulk".to_owned(),
+            beta: false,
+            order: Order::Strict,
+            concurrency: None,
+            batching: Batching::OneCall,
+            ..handler(rng, 0, plan)
+        });
+    }
+    if features.backfill {
+        handlers.push(HandlerPlan {
+            id: "late".to_owned(),
+            on: (0..plan.slots())
+                .map(|slot| slot == plan.processes)
+                .collect(),
+            backfills: true,
+            ..handler(rng, 0, plan)
+        });
+    }
+    for number in handlers.len()..rng.usize(1..=4) {
+        handlers.push(handler(rng, number, plan));
+    }
+    let crashing: usize = rng.usize(..handlers.len());
+    handlers[crashing].crashes = true;
+    handlers
+}
+
+fn handler(rng: &mut Rng, number: usize, plan: &Plan) -> HandlerPlan {
     let transactional = rng.u32(..5) < 2;
     HandlerPlan {
         id: format!("{}{number}", if transactional { "tx" } else { "h" }),
@@ -202,14 +272,19 @@ fn handler(rng: &mut Rng, number: usize, processes: usize, lease: u64) -> Handle
             Order::Strict
         },
         concurrency: pick(rng, &[None, None, Some(1), Some(2)]),
-        timeout: rng.bool().then(|| rng.u64(50..lease * 2)),
-        attempts: rng.u32(1..=6),
+        timeout: rng.bool().then(|| rng.u64(50..plan.lease * 2)),
+        attempts: pick(rng, &[1, 2, 2, 3, 6]),
         failing: pick(rng, &[0, 10, 40]),
         slow: pick(rng, &[0, 10, 100]),
         // The first process has them all, so that nothing is left for nobody.
-        on: (0..processes)
+        on: (0..plan.slots())
             .map(|slot| slot == 0 || rng.u32(..4) > 0)
             .collect(),
+        batching: Batching::None,
+        parks: plan.features.parking && rng.u32(..4) > 0,
+        is_scheduled: plan.features.scheduling && rng.u32(..4) > 0,
+        backfills: false,
+        crashes: false,
     }
 }
 
@@ -240,10 +315,14 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "seed {}: {} processes; poll {} ms, lease {} ms, shutdown {} ms, concurrency {}, batch {}, completion window {} ms, \
+            "seed {}: {}, poison messages {:?}",
+            self.seed, self.features, self.poison
+        )?;
+        writeln!(
+            f,
+            "{} processes; poll {} ms, lease {} ms, shutdown {} ms, concurrency {}, batch {}, completion window {} ms, \
              run length {}; history {}, wake-ups {} %",
-            self.seed,
-            self.processes,
+            self.slots(),
             self.poll,
             self.lease,
             self.shutdown,

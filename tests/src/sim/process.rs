@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use relaybus::store::{DeliveryQuery, DeliveryStatus};
@@ -16,10 +16,10 @@ use tokio::sync::Notify;
 
 use super::gate::Gate;
 use super::observer::SimObserver;
-use super::plan::HandlerPlan;
+use super::plan::{Batching, HandlerPlan};
 use super::store::SimStore;
 use super::world::{World, lock};
-use super::{handlers, publisher};
+use super::{batch_handlers, handlers, publisher};
 
 /// A process from its start to its end. A restart is another process in the same slot.
 pub(crate) struct Process {
@@ -31,6 +31,8 @@ pub(crate) struct Process {
     pub(super) crash_in_call: Mutex<Option<(u64, bool)>>,
     pub(super) ids: AtomicU64,
     bus: Mutex<Option<RelayBus<SimStore>>>,
+    /// The names of its transactions. A transaction is open while its name exists.
+    transactions: Mutex<Vec<Weak<String>>>,
     pub(super) ended: Notify,
     started: AtomicBool,
     stopping: AtomicBool,
@@ -62,6 +64,7 @@ impl Process {
             crash_in_call: Mutex::default(),
             ids: AtomicU64::new(0),
             bus: Mutex::default(),
+            transactions: Mutex::default(),
             ended: Notify::new(),
             started: false.into(),
             stopping: false.into(),
@@ -104,8 +107,7 @@ impl Process {
         self.ended.notify_one();
     }
 
-    /// Builds and starts the bus, as often as the store's faults make it necessary.
-    pub(crate) async fn start(self: &Arc<Self>) {
+    fn build_bus(self: &Arc<Self>) -> RelayBus<SimStore> {
         let plan = &self.world.plan;
         let options = DispatcherOptions::default()
             .concurrency(plan.concurrency)
@@ -122,7 +124,7 @@ impl Process {
                 .map(|process| format!("{}-{}", process.name, process.next_id()));
             EventId::new(id.unwrap_or_default()).expect("a short id")
         };
-        let retry = RetryPolicy {
+        let mut retry = RetryPolicy {
             initial_delay: millis(50),
             max_delay: millis(2000),
             ..RetryPolicy::default()
@@ -133,13 +135,28 @@ impl Process {
             .seed(self.world.chance(|rng| rng.u64(..)))
             .clock(SimClock(self.clone()))
             .event_ids(make_id)
-            .retry(retry)
             .observer(Arc::new(SimObserver(self.clone())))
+            .provide(self.clone())
             .dispatcher(options);
         for handler in self.plans() {
-            builder = builder.handler(handlers::subscribe(self, &handler));
+            if handler.batching != Batching::OneCall {
+                builder = builder.handler(handlers::subscribe(self, &handler));
+                continue;
+            }
+            // Every other handler overrides these two defaults.
+            retry.attempts = Some(handler.attempts);
+            if let Some(timeout) = handler.timeout {
+                builder = builder.handler_timeout(millis(timeout));
+            }
+            builder = builder.handlers(batch_handlers::list(&handler));
         }
-        let bus = builder.build().expect("the options are valid");
+        let builder = plan.features.configure(builder.retry(retry));
+        builder.build().expect("the options are valid")
+    }
+
+    /// Builds and starts the bus, as often as the store's faults make it necessary.
+    pub(crate) async fn start(self: &Arc<Self>) {
+        let bus: RelayBus<SimStore> = self.build_bus();
         *lock(&self.bus) = Some(bus.clone());
         self.say(format_args!(
             "starts with {:?}",
@@ -154,6 +171,27 @@ impl Process {
         }
         self.started.store(true, Ordering::SeqCst);
         self.say(format_args!("runs"));
+        if self.world.plan.features.subscriptions {
+            let ids = self.plans().into_iter().map(|handler| handler.id);
+            self.world.model(|model| model.subscribed.extend(ids));
+        }
+    }
+
+    /// Lists a transaction as open until the returned name is dropped.
+    pub(super) fn open_transaction(&self) -> Arc<String> {
+        let mut transactions = lock(&self.transactions);
+        let name: Arc<String> = Arc::new(format!("{}/{}", self.name, transactions.len()));
+        transactions.push(Arc::downgrade(&name));
+        name
+    }
+
+    pub(super) fn open_transactions(&self) -> Vec<String> {
+        if self.gate.is_dead() {
+            return Vec::new();
+        }
+        let transactions = lock(&self.transactions);
+        let open = transactions.iter().filter_map(Weak::upgrade);
+        open.map(|name| name.to_string()).collect()
     }
 
     pub(crate) fn is_started(&self) -> bool {
@@ -211,8 +249,16 @@ impl Process {
         let Some(bus) = self.bus() else { return };
         self.say(format_args!("publishes a probe"));
         for result in [
-            bus.publish_detached(handlers::Alpha { number: 1 }).await,
-            bus.publish_detached(handlers::Beta { number: 1 }).await,
+            bus.publish_detached(handlers::Alpha {
+                number: 1,
+                is_poison: false,
+            })
+            .await,
+            bus.publish_detached(handlers::Beta {
+                number: 1,
+                is_poison: false,
+            })
+            .await,
         ] {
             drop(result);
         }

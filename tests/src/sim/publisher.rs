@@ -16,6 +16,8 @@ use super::store::SimStore;
 struct Draft {
     number: u32,
     beta: bool,
+    is_poison: bool,
+    headers: Vec<(&'static str, &'static str)>,
     key: Option<String>,
     delay: Option<Duration>,
     id: Option<String>,
@@ -75,6 +77,8 @@ fn draw(process: &Process, writer: usize, number: u32) -> Draft {
         let key = shared.unwrap_or(key);
         Draft {
             number,
+            is_poison: (process.slot, writer) == (0, 0) && plan.poison.contains(&number),
+            headers: plan.features.headers(number),
             beta: if let Some(shared) = shared {
                 shared % 4 == 0
             } else {
@@ -123,6 +127,9 @@ macro_rules! settings {
             Some(key) => publish.key(key.clone()),
             None => publish.without_key(),
         };
+        for (name, value) in &$draft.headers {
+            publish = publish.header(*name, *value);
+        }
         if let Some(delay) = $draft.delay {
             publish = publish.delay(delay).in_order();
         }
@@ -134,11 +141,11 @@ macro_rules! settings {
 }
 
 async fn detached(bus: &RelayBus<SimStore>, draft: &Draft) -> Result<(), Error> {
-    let number = draft.number;
+    let (number, is_poison): (u32, bool) = (draft.number, draft.is_poison);
     if draft.beta {
-        settings!(bus.publish_detached(Beta { number }), draft)?;
+        settings!(bus.publish_detached(Beta { number, is_poison }), draft)?;
     } else {
-        settings!(bus.publish_detached(Alpha { number }), draft)?;
+        settings!(bus.publish_detached(Alpha { number, is_poison }), draft)?;
     }
     Ok(())
 }
@@ -183,11 +190,11 @@ async fn write(
     tx: &mut super::transaction::SimTransaction,
     draft: &Draft,
 ) -> Result<(), Error> {
-    let number = draft.number;
+    let (number, is_poison): (u32, bool) = (draft.number, draft.is_poison);
     let receipt = if draft.beta {
-        settings!(bus.publish(tx, Beta { number }), draft)?
+        settings!(bus.publish(tx, Beta { number, is_poison }), draft)?
     } else {
-        settings!(bus.publish(tx, Alpha { number }), draft)?
+        settings!(bus.publish(tx, Alpha { number, is_poison }), draft)?
     };
     let world = process.world.clone();
     tx.on_commit(move || {

@@ -1,10 +1,13 @@
 //! What the model checks while handlers run: leases, order, overlap, limits, and what
 //! observers are told.
 
+use std::collections::BTreeSet;
+
 use relaybus::registry::Order;
 use relaybus::store::LeaseToken;
 
 use super::model::{Active, Delivery, Hold, Model, Name, Status};
+use super::plan::Batching;
 
 impl Model {
     /// A handler begins. `stunned` when its process was paused since, and cannot know yet.
@@ -12,6 +15,7 @@ impl Model {
         &mut self,
         name: &Name,
         token: LeaseToken,
+        call: u64,
         process: &str,
         stunned: &dyn Fn(&str) -> bool,
     ) {
@@ -39,26 +43,28 @@ impl Model {
                 );
                 self.broke("starts only under its lease", name, text);
             }
-            return self.begin(name, key, process, stunned);
+            return self.begin(name, key, call, process, stunned);
         };
-        self.check_order(name, &hold, process);
-        self.begin(name, key, process, stunned);
+        self.check_order(name, &hold, call, process);
+        self.begin(name, key, call, process, stunned);
     }
 
-    fn check_order(&mut self, name: &Name, hold: &Hold, process: &str) {
-        let replay = self
-            .handlers
-            .get(&name.0)
-            .is_some_and(|plan| plan.order == Order::Replay && !plan.transactional);
+    fn check_order(&mut self, name: &Name, hold: &Hold, call: u64, process: &str) {
+        // These handlers start an event before the previous completion is durable.
+        let runs_ahead: bool = self.handlers.get(&name.0).is_some_and(|plan| {
+            plan.batching != Batching::None || (plan.order == Order::Replay && !plan.transactional)
+        });
         for (other, delivery) in self.earlier(name) {
-            if delivery.has_ended() || delivery.since > hold.step {
+            let mut runs = self.active.values().flatten();
+            let is_in_call: bool = runs.any(|run| run.call == call && run.event == other.1);
+            if is_in_call || !self.blocks_key(&name.0, &delivery) || delivery.since > hold.step {
                 continue;
             }
             let ran_here = delivery.succeeded.iter().any(|(by, token)| {
                 by == process
                     && matches!(&delivery.status, Status::Held(held) if held.token == *token)
             });
-            if replay && ran_here {
+            if runs_ahead && ran_here {
                 continue;
             }
             let text = format!(
@@ -69,10 +75,33 @@ impl Model {
         }
     }
 
+    /// A handler's write has committed. It must not overtake the write of an earlier event of its key.
+    pub(crate) fn wrote(&mut self, name: &Name) {
+        let Some(delivery) = self.deliveries.get_mut(name) else {
+            return;
+        };
+        delivery.effects += 1;
+        let Status::Held(Hold { step, .. }) = delivery.status else {
+            return;
+        };
+        let overtaken: Option<(Name, Delivery)> =
+            self.earlier(name).into_iter().find(|(_, other)| {
+                other.effects == 0 && other.since <= step && self.blocks_key(&name.0, other)
+            });
+        if let Some((other, _)) = overtaken {
+            self.broke(
+                "order of a key",
+                name,
+                format!("its write committed before that of {}", other.1),
+            );
+        }
+    }
+
     fn begin(
         &mut self,
         name: &Name,
         key: Option<String>,
+        call: u64,
         process: &str,
         stunned: &dyn Fn(&str) -> bool,
     ) {
@@ -81,6 +110,7 @@ impl Model {
         let plan = self.handlers.get(&name.0).and_then(|plan| plan.concurrency);
         let clash = others
             .iter()
+            .filter(|other| other.call != call)
             .find(|other| {
                 other.process == process || !(stunned(&other.process) || stunned(process))
             })
@@ -88,6 +118,7 @@ impl Model {
         others.push(Active {
             process: process.to_owned(),
             event: name.1.clone(),
+            call,
         });
         if let Some(other) = clash {
             let text = format!(
@@ -106,20 +137,17 @@ impl Model {
         }
     }
 
-    /// Runs of a handler, and of all handlers, in a process.
+    /// The number of running calls of a handler, and of all handlers, in a process.
     fn running(&self, handler: &str, process: &str) -> (usize, usize) {
-        let of = |name: &Name, active: &Vec<Active>| {
-            let count = active.iter().filter(|run| run.process == process).count();
-            if name.0 == handler {
-                (count, count)
-            } else {
-                (0, count)
-            }
-        };
-        self.active
-            .iter()
-            .map(|(name, active)| of(name, active))
-            .fold((0, 0), |sum, more| (sum.0 + more.0, sum.1 + more.1))
+        let mut calls: BTreeSet<(u64, bool)> = BTreeSet::new();
+        for (name, runs) in &self.active {
+            let here = runs.iter().filter(|run| run.process == process);
+            calls.extend(here.map(|run| (run.call, name.0 == handler)));
+        }
+        (
+            calls.iter().filter(|(_, is_own)| *is_own).count(),
+            calls.len(),
+        )
     }
 
     pub(crate) fn ended(&mut self, name: &Name, token: LeaseToken, process: &str, succeeded: bool) {
@@ -184,10 +212,11 @@ impl Model {
         }
     }
 
+    /// The deliveries that have not ended, and the dead letters that park their keys.
     pub(crate) fn unfinished(&self) -> Vec<(&Name, &Delivery)> {
         self.deliveries
             .iter()
-            .filter(|(_, delivery)| !delivery.has_ended())
+            .filter(|(name, delivery)| self.blocks_key(&name.0, delivery))
             .collect()
     }
 }

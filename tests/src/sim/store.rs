@@ -8,10 +8,11 @@
 use std::sync::Arc;
 
 use relaybus::memory::MemorySession;
+use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
-    AppendBatch, Appended, Capabilities, Completed, DeliveryId, EventStore, Lease, LeaseState,
-    Requeued, SessionRequest, Settled, Settlement, TransactionOptions, Turn, TurnRequest, TypeRef,
-    Verdict, WakeUp, WatchGuard, forward_store,
+    AppendBatch, Appended, Capabilities, Completed, DeliveryId, EraseRequest, EventStore, Lease,
+    LeaseState, Requeued, SessionRequest, Settled, Settlement, TransactionOptions, Turn,
+    TurnRequest, TypeRef, Verdict, WakeUp, WatchGuard, forward_store,
 };
 use relaybus::{MemoryStore, Result, clock::Timestamp};
 
@@ -152,7 +153,7 @@ impl SimStore {
             self.say(format_args!("takes over {} sessions", turn.taken_over));
             process
                 .world
-                .model(|model| model.took_over(number, request.steady));
+                .model(|model| model.took_over(number, process.slot, request.steady));
         }
         for run in &turn.runs {
             let names: Vec<String> = run
@@ -170,7 +171,11 @@ impl SimStore {
         }
     }
 
-    async fn call<T>(&self, what: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+    pub(super) async fn call<T>(
+        &self,
+        what: &str,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         let fate = self.process.send(what).await?;
         self.answer(what, fate, work.await).await
     }
@@ -260,6 +265,7 @@ impl EventStore for SimStore {
             process: self.process.clone(),
             events: Vec::new(),
             completed: Vec::new(),
+            name: self.process.open_transaction(),
         };
         self.answer("begin", fate, Ok(transaction)).await
     }
@@ -271,7 +277,9 @@ impl EventStore for SimStore {
     ) -> Result<Appended> {
         let fate = self.process.send("append").await?;
         let answer = self.inner.append(&mut transaction.inner, batch).await;
-        transaction.events.extend(batch.events.iter().cloned());
+        if answer.is_ok() {
+            transaction.events.extend(batch.events.iter().cloned());
+        }
         self.answer("append", fate, answer).await
     }
 
@@ -281,6 +289,9 @@ impl EventStore for SimStore {
             Mutation::DropPublishes => Ok(Appended::default()),
             _ => self.inner.append_alone(batch).await,
         };
+        if answer.is_err() {
+            return self.answer("append alone", fate, answer).await;
+        }
         self.process
             .world
             .model(|model| model.appended(&batch.events));
@@ -295,7 +306,11 @@ impl EventStore for SimStore {
 
     async fn open_session(&self, request: &SessionRequest) -> Result<SimSession> {
         let fate = self.process.send("open session").await?;
-        let inner = self.inner.open_session(request).await?;
+        let mut request: SessionRequest = request.clone();
+        if self.mutation() == Mutation::ForgetParking {
+            request.parking = Default::default();
+        }
+        let inner = self.inner.open_session(&request).await?;
         let process = self.process.name.clone();
         let number = self.process.world.model(|model| {
             let expires_at = request.steady.after(request.lease);
@@ -402,6 +417,22 @@ impl EventStore for SimStore {
         self.answer("watch", fate, guard).await
     }
 
+    async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
+        let erase = async {
+            let count: u64 = self.inner.erase_payloads(request).await?;
+            self.say(format_args!("erases {count} events"));
+            self.process
+                .world
+                .model(|model| model.erased(request, count));
+            Ok(count)
+        };
+        self.call("erase", erase).await
+    }
+
+    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
+        Some(self)
+    }
+
     fn force_close(&self) {
         self.say(format_args!("closes the store by force"));
     }
@@ -410,6 +441,6 @@ impl EventStore for SimStore {
         inner,
         through call,
         except name, capabilities, handles, begin, append, append_alone, open_session, turn, settle,
-        complete_in, inspect, close_session, requeue, watch, server_time, force_close
+        complete_in, inspect, close_session, requeue, watch, server_time, erase_payloads, subscription_store, force_close
     );
 }

@@ -25,6 +25,8 @@ pub(crate) struct SimTransaction {
     pub(super) process: Arc<Process>,
     pub(super) events: Vec<NewEvent>,
     pub(super) completed: Vec<Completed>,
+    /// Keeps the transaction listed as open.
+    pub(super) name: Arc<String>,
 }
 
 impl SimTransaction {
@@ -47,6 +49,7 @@ impl StoreTransaction for SimTransaction {
             process,
             events,
             completed,
+            name: _name,
         } = self;
         let fate = process
             .send("commit")
@@ -89,6 +92,7 @@ impl StoreTransaction for SimTransaction {
             process,
             events,
             completed,
+            name: _name,
         } = self;
         if process.world.mutation == Mutation::RollbackCommits && !events.is_empty() {
             drop(inner.commit().await);

@@ -50,6 +50,7 @@ impl World {
             .map(|handler| (handler.id.clone(), handler.clone()))
             .collect();
         model.concurrency = plan.concurrency;
+        model.features = plan.features;
         Self {
             store: MemoryStore::new()
                 .completion_history(plan.history)
@@ -159,6 +160,13 @@ impl World {
 
     pub(crate) fn processes(&self) -> Vec<Arc<Process>> {
         lock(&self.processes).values().cloned().collect()
+    }
+
+    /// A process that has started and is neither paused nor dead.
+    pub(crate) fn running_process(&self) -> Option<Arc<Process>> {
+        let processes = lock(&self.processes);
+        let is_running = |process: &&Arc<Process>| process.is_started() && process.gate.is_open();
+        processes.values().find(is_running).cloned()
     }
 
     /// Whether a process is, or was a moment ago, in a pause.

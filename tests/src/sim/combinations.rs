@@ -1,0 +1,141 @@
+//! The model's rules for subscriptions, backfills, sealing, erasing and poison messages.
+
+use relaybus::store::{EraseRequest, NewEvent};
+
+use super::features::is_plaintext;
+use super::model::{Delivery, Model, Name, Status};
+use super::plan::{Batching, HandlerPlan};
+
+/// After this many claims without an attempt, the store counts every crash, so that no poison message runs forever.
+const MAX_SPARED_CLAIMS: i64 = 32;
+
+impl Model {
+    /// Whether the crash of a session that held `held` deliveries counts toward this delivery's attempt limit. Only a crash
+    /// during its own isolated attempt takes a delivery past the limit.
+    ///
+    /// The process in `slot` performs the takeover. It knows only its own handlers' limits, and counts every crash for others.
+    pub(super) fn crash_counts(
+        &mut self,
+        name: &Name,
+        session: usize,
+        held: usize,
+        slot: usize,
+    ) -> bool {
+        let delivery: &Delivery = &self.deliveries[name];
+        let most_claims: i64 = i64::from(delivery.attempts) + MAX_SPARED_CLAIMS;
+        let plan: &HandlerPlan = &self.handlers[&name.0];
+        if delivery.attempts < plan.attempts
+            || !plan.on[slot]
+            || matches!(&delivery.status, Status::Held(hold) if hold.token.claims > most_claims)
+        {
+            return true;
+        }
+        let poison: Option<&Name> = self.poisoned.get(&self.sessions[session].process);
+        if let Some((handler, event)) = poison.filter(|poison| held == 1 && *poison != name) {
+            let text: String =
+                format!("{handler}#{event} crashed the process during its last attempt");
+            self.broke("a poison message harms no other event", name, text);
+        }
+        held == 1
+    }
+
+    /// A delivery is being dead-lettered because of crashes. It must have had its isolated attempt, unless its handler
+    /// promises at most one start.
+    pub(super) fn check_exhausted(&mut self, name: &Name) {
+        let plan: &HandlerPlan = &self.handlers[&name.0];
+        let is_isolated: bool = plan.attempts > 1 || plan.batching != Batching::None;
+        let attempts: u32 = self.deliveries[name].attempts;
+        if attempts < plan.attempts + u32::from(is_isolated) {
+            self.broke(
+                "a suspect gets its isolated attempt",
+                name,
+                format!("dead-lettered after {attempts} attempts"),
+            );
+        }
+    }
+
+    /// Checks an event that is being stored for the first time.
+    pub(super) fn check_new_event(&mut self, event: &NewEvent, is_beta: bool) {
+        let id: String = event.envelope.id.to_string();
+        if self.features.sealing && is_plaintext(&event.envelope) {
+            let text: String = format!("stored as {}", event.envelope.payload.as_str());
+            self.broke("no plaintext is stored", &(String::new(), id.clone()), text);
+        }
+        let missed: Option<&String> = self.subscribed.iter().find(|&handler| {
+            self.handlers[handler].beta == is_beta
+                && !event.handlers.iter().any(|own| own.as_str() == handler)
+        });
+        if let Some(handler) = missed {
+            let name: Name = (handler.clone(), id);
+            self.broke(
+                "a subscriber gets every event",
+                &name,
+                "stored without this delivery",
+            );
+        }
+    }
+
+    /// A backfill step has left this delivery pending. Returns whether the delivery is new.
+    pub(super) fn backfilled(&mut self, name: &Name) -> bool {
+        if self.deliveries.contains_key(name) {
+            return false;
+        }
+        self.step += 1;
+        if self.events[&name.1].is_erased {
+            self.broke(
+                "no delivery of an erased event",
+                name,
+                "added by a backfill",
+            );
+        }
+        if self
+            .deliveries
+            .iter()
+            .any(|(other, delivery)| other.0 == name.0 && delivery.starts > 0)
+        {
+            self.broke(
+                "a backfill pauses its handler",
+                name,
+                "added after the handler had started",
+            );
+        }
+        self.add_delivery(name);
+        true
+    }
+
+    /// A delivery that a backfill has yet to add.
+    pub(super) fn missing_backfill(&self) -> Option<Name> {
+        let plan = self.handlers.values().find(|plan| plan.backfills)?;
+        let events = self.events.iter();
+        let wanted = events.filter(|(_, event)| event.is_beta == plan.beta && !event.is_erased);
+        wanted
+            .map(|(id, _)| (plan.id.clone(), id.clone()))
+            .find(|name| !self.deliveries.contains_key(name))
+    }
+
+    /// The store has erased `count` of the requested events. It must erase exactly those whose deliveries have all completed.
+    pub(super) fn erased(&mut self, request: &EraseRequest<'_>, count: u64) {
+        let mut expected: u64 = 0;
+        for id in request.events {
+            let is_finished: bool = self.handlers.keys().all(|handler| {
+                let delivery = self.deliveries.get(&(handler.clone(), id.to_string()));
+                delivery.is_none_or(|delivery| delivery.status == Status::Completed)
+            });
+            if let Some(event) = self
+                .events
+                .get_mut(id.as_str())
+                .filter(|event| is_finished && !event.is_erased)
+            {
+                event.is_erased = true;
+                expected += 1;
+            }
+        }
+        if count != expected {
+            let text: String = format!(
+                "erased {count} of {:?}, expected {expected}",
+                request.events
+            );
+            self.broke("only finished events are erased", &Name::default(), text);
+        }
+    }
+}
