@@ -3,7 +3,6 @@
 //! An append checks the version under the store's mutex. A transaction holds no lock between its append and its commit,
 //! so it is listed as open during that time, and a registration waits for it.
 
-use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::MemoryStore;
@@ -11,7 +10,7 @@ use super::state::{EventRow, State};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::store::AppendBatch;
-use crate::store::operate::{Answer, Edits, Page, Record, Step};
+use crate::store::operate::{Answer, Edits, Page, Record, Step, invalid_cursor};
 use crate::store::subscriptions::{
     EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
 };
@@ -126,13 +125,13 @@ impl SubscriptionStore for MemoryStore {
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
         self.answer(move |state| {
-            let after: i64 = after.map_or(Ok(0), str::parse).map_err(|_| {
-                Error::configuration("the cursor is not valid for this list: pass the `next` value of the previous page")
-            })?;
-            let mut rest = state.events.range((Bound::Excluded(after), Bound::Unbounded));
+            let parse = |text: &str| text.parse().map_err(|_| invalid_cursor(text));
+            let after: i64 = after.map_or(Ok(0), parse)?;
+            let mut rest = state.events.range(after.saturating_add(1)..);
             let page: Vec<(&i64, &EventRow)> = rest.by_ref().take(limit.max(1)).collect();
+            let last = rest.next().and(page.last());
             Ok(Page {
-                next: rest.next().and(page.last()).map(|(position, _)| position.to_string()),
+                next: last.map(|(position, _)| position.to_string()),
                 items: page.iter().map(|(_, row)| state.summary(row)).collect(),
             })
         })

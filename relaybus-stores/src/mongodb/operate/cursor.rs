@@ -4,9 +4,9 @@
 //! of its fields. They are read one after the other until the page is full.
 
 use mongodb::bson::{Document, RawDocument, doc};
-use relaybus::store::operate::Page;
+use relaybus::Result;
+use relaybus::store::operate::{Page, invalid_cursor};
 use relaybus::store::stable_hash;
-use relaybus::{Error, Result};
 
 use crate::mongodb::documents::{Row, number_at};
 use crate::mongodb::error::malformed;
@@ -72,12 +72,8 @@ impl Inner {
 impl Stretch {
     fn parse(&self, text: &str) -> Result<Place> {
         let place: Option<Place> = text.split('.').map(|part| part.parse().ok()).collect();
-        place.filter(|place| place.len() == self.order.len() + 1).ok_or_else(|| {
-            Error::configuration(format!(
-                "`{}` is not a valid cursor for this list: pass the `next` value of the previous page, or omit the cursor to start from the first page",
-                text.escape_debug()
-            ))
-        })
+        let place = place.filter(|place| place.len() == self.order.len() + 1);
+        place.ok_or_else(|| invalid_cursor(text))
     }
 
     /// What lies at a place or behind it, the nearest first.

@@ -1,7 +1,7 @@
 //! Queries events by id. Ids that a bus generated increase over time.
 
 use relaybus::Result;
-use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent};
+use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent, invalid_cursor};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
@@ -28,7 +28,7 @@ pub(super) async fn search(
         EventSearch::Prefix(prefix) => (&store.sql.events_between, ranges_of(prefix)),
         EventSearch::Newest(after) => {
             let before = match after {
-                Some(text) => id_at(text).ok_or_else(|| rows::not_a_place(text))?,
+                Some(text) => id_at(text).ok_or_else(|| invalid_cursor(text))?,
                 None => END.to_vec(),
             };
             (

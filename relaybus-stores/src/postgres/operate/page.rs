@@ -1,6 +1,6 @@
 //! Keyset pagination of deliveries: each page continues in its index after the last row of the previous page.
 
-use relaybus::store::operate::{Counting, Delivery, Listing, Page};
+use relaybus::store::operate::{Counting, Delivery, Listing, Page, invalid_cursor};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 
@@ -18,7 +18,7 @@ pub(super) async fn read(
     after: Option<&str>,
     limit: usize,
 ) -> Result<Page<Delivery>> {
-    let after = after.map(|text| Place::parse(text).ok_or_else(|| rows::not_a_place(text)));
+    let after = after.map(|text| Place::parse(text).ok_or_else(|| invalid_cursor(text)));
     let (statement, binds) = statement(&store.sql, listing, after.transpose()?);
     let limit = limit.max(1);
     let binds = binds.bind("limit", rows::bigint(limit.saturating_add(1)));

@@ -1,6 +1,6 @@
 //! Lists the dead letters that park their keys. A cursor holds the key's number and the sequence number.
 
-use relaybus::store::operate::{Delivery, Page};
+use relaybus::store::operate::{Delivery, Page, invalid_cursor};
 use relaybus::{Result, registry::HandlerId};
 use sqlx::Row;
 
@@ -16,7 +16,7 @@ pub(super) async fn page(
     limit: usize,
 ) -> Result<Page<Delivery>> {
     let (key, sequence) = match after {
-        Some(text) => parse(text).ok_or_else(|| rows::not_a_place(text))?,
+        Some(text) => parse(text).ok_or_else(|| invalid_cursor(text))?,
         None => (i64::MIN, i64::MIN),
     };
     if !store.sql.has_additions() {

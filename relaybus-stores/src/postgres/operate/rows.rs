@@ -3,7 +3,7 @@
 use relaybus::event::{EventId, EventType, OrderingKey};
 use relaybus::store::operate::{Count, Delivery, ErrorId, Failure};
 use relaybus::store::{DeliveryId, DeliveryStatus};
-use relaybus::{Error, clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
+use relaybus::{clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
@@ -76,11 +76,4 @@ pub(super) fn bigint(number: impl TryInto<i64>) -> i64 {
 /// What somebody typed, without the one character that the server takes in no text.
 pub(super) fn storable(text: &str) -> String {
     text.replace('\0', "\u{fffd}")
-}
-
-pub(super) fn not_a_place(text: &str) -> Error {
-    let shown: String = text.escape_debug().take(80).collect();
-    Error::configuration(format!(
-        "`{shown}` is not a valid cursor for this list: pass the `next` value of the previous page, or omit the cursor to start from the first page"
-    ))
 }

@@ -4,7 +4,7 @@
 //! ends. So every transaction that has read an earlier version appears in `pg_locks`.
 
 use relaybus::event::{EventId, EventType};
-use relaybus::store::operate::{Answer, Edits, Page, Record, Step};
+use relaybus::store::operate::{Answer, Edits, Page, Record, Step, invalid_cursor};
 use relaybus::store::subscriptions::{
     EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
 };
@@ -102,7 +102,7 @@ impl SubscriptionStore for Inner {
     ) -> Answer<'a, Page<EventSummary>> {
         self.answer(async move {
             let after: Vec<u8> = match after {
-                Some(text) => id_at(text).ok_or_else(|| rows::not_a_place(text))?,
+                Some(text) => id_at(text).ok_or_else(|| invalid_cursor(text))?,
                 None => Vec::new(),
             };
             let binds = Binds::default()

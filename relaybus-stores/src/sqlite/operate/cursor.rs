@@ -1,7 +1,7 @@
 //! Where a page ends: the place of its last row in the index that was read.
 
-use relaybus::store::operate::Page;
-use relaybus::{Error, Result};
+use relaybus::Result;
+use relaybus::store::operate::{Page, invalid_cursor};
 
 use crate::sqlite::args::integer;
 
@@ -20,12 +20,7 @@ impl Cursor {
     pub(super) fn read(list: &str, text: Option<&str>) -> Result<Option<Self>> {
         let read = |text: &str| {
             let cursor = Self::parse(text).filter(|cursor| cursor.text(list) == text);
-            cursor.ok_or_else(|| {
-                let shown: String = text.escape_debug().take(64).collect();
-                Error::configuration(format!(
-                    "`{shown}` is not a valid cursor for this list: pass the `next` value of the previous page, or omit the cursor to start from the first page"
-                ))
-            })
+            cursor.ok_or_else(|| invalid_cursor(text))
         };
         text.map(read).transpose()
     }

@@ -1,14 +1,14 @@
 //! Lists of deliveries and of events, a page at a time. A page ends with the rank of its last item.
 
 use crate::clock::Timestamp;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::error_info::ErrorInfo;
 use crate::handler_id::HandlerId;
 use crate::memory::admin::public_status;
 use crate::memory::state::{self, EventRow, Place, State, Status};
 use crate::store::DeliveryId;
 use crate::store::operate::{
-    DeadRange, Delivery, ErrorId, EventSearch, Listing, Page, StoredEvent,
+    DeadRange, Delivery, ErrorId, EventSearch, Listing, Page, StoredEvent, invalid_cursor,
 };
 
 /// What a list is sorted by.
@@ -191,10 +191,5 @@ fn page_of<R, T>(
 fn read_rank(text: &str) -> Result<Rank> {
     let numbers: Option<Vec<i64>> = text.split('.').map(|part| part.parse().ok()).collect();
     let rank = numbers.and_then(|numbers| numbers.try_into().ok());
-    rank.ok_or_else(|| {
-        Error::configuration(format!(
-            "`{}` is not a valid cursor for this list: pass the `next` value of the previous page, or omit the cursor to start from the first page",
-            text.escape_debug()
-        ))
-    })
+    rank.ok_or_else(|| invalid_cursor(text))
 }

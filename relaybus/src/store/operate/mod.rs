@@ -32,6 +32,8 @@ pub use delivery::{Chain, Delivery, FAILURES_KEPT, Failure, Located, StoredEvent
 pub use edits::{Edit, Edits};
 pub use error_id::ErrorId;
 pub(crate) use error_id::pattern_of;
+#[doc(hidden)]
+pub use queries::invalid_cursor;
 pub use queries::{
     DeadGroup, DeadRange, EventSearch, Listing, Page, Pause, PauseTarget, Queue, Session,
 };

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::count::Count;
 use super::error_id::ErrorId;
 use crate::clock::Timestamp;
+use crate::error::Error;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 
@@ -104,6 +105,15 @@ pub struct Page<T> {
     pub items: Vec<T>,
     /// The cursor for the next page, or `None` on the last page.
     pub next: Option<String>,
+}
+
+/// Not public API. The error with which the included stores reject a cursor that is not a [`Page::next`] of the list.
+#[must_use]
+pub fn invalid_cursor(text: &str) -> Error {
+    let shown: String = text.escape_debug().take(80).collect();
+    Error::configuration(format!(
+        "`{shown}` is not a valid cursor for this list: pass the `next` value of the previous page, or omit the cursor to start from the first page"
+    ))
 }
 
 /// Which events to read.
