@@ -63,7 +63,7 @@ groups:
           description: "The process was frozen or lost its connection to the store. A non-transactional handler may have applied its effects twice."
 
       - alert: RelayBusStoreFails
-        expr: sum by (service_name) (rate(relaybus_failures_total[5m])) > 0.1
+        expr: sum by (service_name) (rate(relaybus_failures_total{relaybus_failure_stage!="batch"}[5m])) > 0.1
         for: 5m
         labels: { severity: page }
         annotations:

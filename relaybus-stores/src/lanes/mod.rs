@@ -14,9 +14,9 @@
 
 pub(crate) mod ended_sessions;
 mod mask;
-#[cfg(feature = "postgres")]
 pub(crate) mod rejoining;
 pub(crate) mod sharing;
+#[cfg(feature = "postgres")]
 pub(crate) mod takeover;
 
 pub(crate) use mask::Mask;

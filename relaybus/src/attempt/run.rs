@@ -154,7 +154,7 @@ impl Runner<'_> {
         let count: usize = match effect(self, &ending, &progress, deliveries) {
             Effect::Ends(count) => count,
             Effect::RetriesWith(shorter) => {
-                self.report_split(&deliveries[0], ending, progress.given);
+                self.report_split(&deliveries[0], ending, &progress);
                 return Tried::Shorten(shorter);
             }
         };
@@ -174,7 +174,8 @@ impl Runner<'_> {
             (0..confirmed).map(|_| Ending::Succeeded).collect();
         let ending: Ending = ending.kept(&engine.store);
         if confirmed < count {
-            endings.extend((confirmed + 1..count).map_while(|_| ending.copy()));
+            // The rest of a route's run needs no endings, because it is released.
+            endings.extend((1..count).map_while(|_| ending.copy().filter(|_| is_batch)));
             endings.push(ending);
         }
         Tried::Ended(endings)
@@ -198,16 +199,17 @@ impl Runner<'_> {
     }
 
     /// Reports the error of a batch that is split, which no attempt would otherwise show.
-    fn report_split(&self, first: &Claimed, ending: Ending<Error>, size: usize) {
-        if let Some(error) = ending
-            .error()
-            .filter(|_| !transactional::is_conflict(self.engine, &ending))
-        {
+    fn report_split(&self, first: &Claimed, ending: Ending<Error>, progress: &Progress) {
+        // The last event of a shared transaction runs first next time, and then reports its own error.
+        let is_shown: bool = progress.is_in_last
+            || matches!(ending, Ending::LeaseLost)
+            || transactional::is_conflict(self.engine, &ending);
+        if let Some(error) = ending.error().filter(|_| !is_shown) {
             // Formatting the error runs user code.
             drop(guarded_sync(|| {
                 self.engine
                     .observers
-                    .batch_failure(first.info(), error, size);
+                    .batch_failure(first.info(), error, progress.given);
                 Ok(())
             }));
         }

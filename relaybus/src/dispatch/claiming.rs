@@ -35,7 +35,7 @@ impl DispatchLoop {
         self.free() + self.completions.ending_runs().count()
     }
 
-    /// Whether the schedule drives claiming. It does not during shutdown or in a manual run.
+    /// Whether the timer drives claiming. It does not during shutdown or in a manual run.
     pub(super) fn claims_by_itself(&self) -> bool {
         self.claiming && self.manual_run.is_none()
     }
@@ -64,7 +64,7 @@ impl DispatchLoop {
             && self.poison.may_claim_everything()
     }
 
-    /// Claims deliveries: a normal batch, or the single delivery that is to run in isolation.
+    /// Claims deliveries: as many as fit, or the single delivery that is to run in isolation.
     pub(super) async fn claim(&mut self) {
         let searches = self.poison.begin_search();
         self.turn(Aim::Claim).await;

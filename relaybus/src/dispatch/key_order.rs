@@ -24,7 +24,7 @@ impl DispatchLoop {
     /// Gives claimed runs to the slots.
     pub(super) fn start(&mut self, runs: Vec<Run>) {
         let mut batched: BTreeMap<usize, Vec<(ActiveRun, Run)>> = BTreeMap::new();
-        // A run that crashes the process must not start before the suspects beside it are released.
+        // Other runs wait for a slot to end, normally that of the suspects' release, because one may crash the process.
         let has_suspect: bool =
             !self.poison.is_searching() && runs.iter().any(|run| self.is_suspect(run));
         for run in runs {

@@ -33,7 +33,7 @@ impl DispatchLoop {
         let mut rules: AfterCrash = AfterCrash::new(delay);
         for spec in self.engine.handlers.by_id.values() {
             let (longest, room): (usize, usize) = match &spec.batch {
-                Some(batch) => wide_limits(batch.size, options.bytes_in_flight),
+                Some(batch) => wide_limits(batch.size, options.run_length, options.bytes_in_flight),
                 // Only these start a delivery before the previous completion is durable.
                 None if spec.is_chained() && !spec.transactional => {
                     (options.run_length, usize::MAX)

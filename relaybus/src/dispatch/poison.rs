@@ -249,7 +249,7 @@ impl PoisonIsolation {
         if self.suspects.is_empty() || now >= until {
             self.open(now);
         } else {
-            // Finding the suspects again would cost this many releases, so as many misses are worth it.
+            // Allow one miss per remaining suspect, because a normal claim would release each of them again.
             let claims: usize = self.suspects.len() + 1;
             self.state = State::Waiting {
                 since,

@@ -186,6 +186,7 @@ async fn run_members(runner: &Runner<'_>, board: &Board, mut rest: IntoIter<[Mem
         let members: &[Member] = rest.as_slice();
         size = size.min(spec.batch_size(|| engine.clock.monotonic()));
         let may_run = |&index: &usize| {
+            // See `Board::paused` for why the first delivery of a run is not checked.
             let begins_run: bool = index == 0 || members[index - 1].run != members[index].run;
             begins_run && !has_begun || !board.halts(engine, &members[index].claimed)
         };

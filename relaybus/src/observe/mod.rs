@@ -87,6 +87,8 @@ pub enum Stage {
     Observer,
     /// Shutting down.
     Stop,
+    /// Running several events together. The batch is split, and no attempt is counted.
+    Batch,
 }
 
 impl Stage {
@@ -96,6 +98,7 @@ impl Stage {
         match self {
             Self::Claim => "claim",
             Self::Dispatch => "dispatch",
+            Self::Batch => "batch",
             Self::Complete => "complete",
             Self::Settle => "settle",
             Self::Renew => "extend-lease",
@@ -231,7 +234,7 @@ impl Observers {
     pub(crate) fn batch_failure(&self, attempt: AttemptInfo<'_>, error: &Error, size: usize) {
         log_attempt!(warn, attempt, size, error = %ErrorInfo::of(error).message, "a batch failed and is split, without counting an attempt");
         self.tell_failure(&FailureCaught {
-            stage: Stage::Dispatch,
+            stage: Stage::Batch,
             error,
             attempt: Some(attempt),
         });

@@ -110,7 +110,7 @@ struct Limits {
 
 /// A poison message that is too slow to stay isolated would crash workers forever. So every crash counts once a delivery
 /// has had this many claims without an attempt.
-const MAX_SPARED_CLAIMS: i64 = 32;
+const MAX_SPARED_CLAIMS: i64 = 10;
 
 type Delay = dyn Fn(&HandlerId, u32) -> Duration + Send + Sync;
 
@@ -123,8 +123,10 @@ impl AfterCrash {
         Self(Some(Arc::new(delay)), Arc::default())
     }
 
-    /// Describes a handler: its attempt limit, the length of its runs if a delivery can start before the previous one is
-    /// completed in the store, and how many of its deliveries a session holds at most.
+    /// Describes a handler whose deliveries may be taken over.
+    ///
+    /// `attempts` is its attempt limit. `longest_run` is the length of its runs, or 0 if a delivery starts only after the
+    /// previous one is completed in the store. `most_held` is how many of its deliveries a session holds at most.
     #[must_use]
     pub fn with_handler(
         mut self,
@@ -147,7 +149,8 @@ impl AfterCrash {
     /// Returns whether a takeover counts an attempt for a delivery that may have started. `attempts` and `claims` are its
     /// counts so far, and `held` is the number of deliveries that the dead session held.
     ///
-    /// A delivery that has reached its limit runs only in isolation. If its session held others too, it had not started.
+    /// A delivery that has reached its limit runs in isolation. If its session held others too, it had not started, or
+    /// it had outlasted its isolation.
     #[must_use]
     pub fn counts(&self, handler: &HandlerId, attempts: u32, claims: i64, held: usize) -> bool {
         let limit: Option<u32> = self.1.get(handler).and_then(|limits| limits.attempts);

@@ -90,10 +90,10 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
 
 -- name: turn
 -- Everything. `on_handlers`, `on_keys` and `on_after` are keys that go on behind a sequence, `busy_*`
--- those that are in hand or paused, and `rejoining` those whose runs this session has released. The `unkeyed_*` and `keyed_*` say how many rows to read behind which cursor.
+-- those that are in hand or paused, and `rejoining_*` those whose runs this session has released. The `unkeyed_*` and `keyed_*` say how many rows to read behind which cursor.
 -- `bytes` is what the events may have together; the last one may have more.
 -- binds: owner now turn running done_at done_ids done_claims expiry always late run_length
--- binds: run_budget busy_handlers busy_keys rejoining on_handlers on_keys on_after limit handlers slots
+-- binds: run_budget busy_handlers busy_keys rejoining_handlers rejoining_keys on_handlers on_keys on_after limit handlers slots
 -- binds: masks unkeyed_rows unkeyed_at unkeyed_id keyed_rows keyed_at keyed_id keyed_limit bytes
 -- binds: row_at
 {>completed}{>kept}, own AS MATERIALIZED (
@@ -137,7 +137,8 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
       ORDER BY d.sequence LIMIT least(:run_length::int, 1 + :run_budget::int / (SELECT greatest(1, count(*))::int FROM heads))) x
     WINDOW w AS (ORDER BY x.sequence)) r
   -- One with claims may have been requeued or handed over together with earlier ones, which lie before `after`.
-  WHERE r.due AND (r.clean OR (r.pos = 1 OR r.uncharged AND h.key = ANY(:rejoining::bigint[])) AND (h.after < 0 OR r.first = (
+  WHERE r.due AND (r.clean OR (r.pos = 1 OR r.uncharged
+    AND (h.handler, h.key) IN (SELECT * FROM unnest(:rejoining_handlers::smallint[], :rejoining_keys::bigint[]))) AND (h.after < 0 OR r.first = (
     SELECT d.id FROM {deliveries} d
     WHERE d.handler = h.handler AND d.key = h.key AND NOT d.dead AND d.id <> ALL(:done_ids::bigint[]) ORDER BY d.sequence LIMIT 1)))
 ), firsts AS MATERIALIZED (

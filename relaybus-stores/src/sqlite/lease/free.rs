@@ -18,7 +18,7 @@ const ROWS_A_CALL: usize = 64;
 const BINDS_A_ROW: usize = 7;
 
 /// A row of `ready` that a session holds.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct HeldRow {
     handler: String,
     due_at: i64,
@@ -63,10 +63,7 @@ impl HeldRow {
             claims: head.claims,
             session,
             key: head.key.as_ref().map(|key| key.as_str().to_owned()),
-            attempts: 0,
-            free_at: None,
-            is_charged: false,
-            followers: 0,
+            ..Default::default()
         }
     }
 }
@@ -203,8 +200,6 @@ fn held_row(row: &SqliteRow) -> Result<HeldRow, sqlx::Error> {
         session: row.try_get_unchecked(4)?,
         key: row.try_get_unchecked(5)?,
         attempts: row.try_get_unchecked(6)?,
-        free_at: None,
-        is_charged: false,
-        followers: 0,
+        ..Default::default()
     })
 }

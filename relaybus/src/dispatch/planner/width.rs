@@ -13,9 +13,13 @@ const BATCHES_PER_RUN: usize = 4;
 const RUN_GROWTH: usize = 4;
 
 /// The longest run that a wide claim asks for, and the number of events that all runs in `bytes` may have together.
-pub(in crate::dispatch) fn wide_limits(size: usize, bytes: usize) -> (usize, usize) {
+pub(in crate::dispatch) fn wide_limits(
+    size: usize,
+    run_length: usize,
+    bytes: usize,
+) -> (usize, usize) {
     (
-        size.saturating_mul(BATCHES_PER_RUN),
+        size.saturating_mul(BATCHES_PER_RUN).max(run_length),
         (bytes / UNCOUNTED_BYTES).max(1),
     )
 }
@@ -45,9 +49,9 @@ impl Width {
 
     /// Sets the limits of a wide claim for `runs` runs. Their product fits the room for events.
     pub(super) fn fit(&self, claim: &mut ClaimRequest<'_>, runs: usize) {
-        let (longest, room): (usize, usize) = wide_limits(self.size, claim.bytes);
+        let (longest, room): (usize, usize) = wide_limits(self.size, claim.run_length, claim.bytes);
         claim.limit = runs.min(room / self.run_length).max(1);
-        claim.run_length = claim.run_length.max(longest).min(room / claim.limit);
+        claim.run_length = longest.min(room / claim.limit);
     }
 
     /// Records the store's response. `is_running` is whether the handler has runs in flight, whose keys may have more events.
