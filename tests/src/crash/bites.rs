@@ -1,5 +1,7 @@
 //! The verdict finds what is planted in the evidence of a run that went well.
 
+use super::Features;
+use super::combined::{LIMITED, batched};
 use super::evidence::{Dead, Evidence, Transaction};
 use super::journal::{Line, Start, What};
 use super::plan::{Kind, Plan};
@@ -10,6 +12,7 @@ use super::verdict::judge;
 fn well() -> Evidence {
     let mut evidence = Evidence {
         integrity: "ok".to_owned(),
+        features: Features::draw(0, 100),
         ..Evidence::default()
     };
     for number in 0..80 {
@@ -37,10 +40,14 @@ fn well() -> Evidence {
             evidence
                 .stored
                 .push(("crash.booked.v1".to_owned(), name.clone()));
-            let tallied = super::verdict::BATCHED.map(|handler| format!("{handler}/{name}"));
+            let tallied = batched(evidence.features)
+                .into_iter()
+                .map(|handler| format!("{handler}/{name}"));
             evidence.tallied.extend(tallied);
             evidence.effects.push((name.clone(), key.clone()));
-            for handler in ["ledger", "audit", "note", "flaky", "refuse", "replay"] {
+            for handler in [
+                "ledger", "audit", "note", "flaky", "refuse", "replay", LIMITED,
+            ] {
                 run(
                     &mut evidence,
                     1,
@@ -277,7 +284,7 @@ fn effects_and_deliveries_that_are_missing_or_doubled_are_found() {
 
 #[test]
 fn a_wrong_order_is_found() {
-    for handler in ["ledger", "audit", "note", "replay"] {
+    for handler in ["ledger", "audit", "note", "replay", LIMITED] {
         expect("of the key starts after", |e| {
             let (first, second) = (start_at(e, handler, 4), start_at(e, handler, 5));
             e.journal.swap(first, second);
@@ -391,5 +398,36 @@ fn dead_letters_that_are_missing_or_not_planned_are_found() {
     });
     expect("damaged", |e| {
         e.integrity = "row 1 missing from index".to_owned()
+    });
+}
+
+#[test]
+fn faults_of_the_optional_features_are_found() {
+    let dead_letter = |code: &'static str, attempts: u32| {
+        move |e: &mut Evidence| {
+            let event: String = id(LIMITED, &e.effects[0].0);
+            let code: String = code.to_owned();
+            e.dead
+                .insert((LIMITED.to_owned(), event), Dead { attempts, code });
+        }
+    };
+    expect(
+        "explain only 0",
+        dead_letter("RELAYBUS_ATTEMPTS_EXHAUSTED", 3),
+    );
+    expect(
+        "a dead letter of `limited`",
+        dead_letter("RELAYBUS_ATTEMPTS_EXHAUSTED", 2),
+    );
+    expect(
+        "a dead letter of `limited`",
+        dead_letter("RELAYBUS_PAYLOAD_ERASED", 2),
+    );
+    expect("stored as plaintext", |e| {
+        e.plaintext.push("event-0.0.0".to_owned())
+    });
+    expect("handler `limited` never succeeded", |e| {
+        let at: usize = start_at(e, LIMITED, 2);
+        e.journal.remove(at + 1);
     });
 }

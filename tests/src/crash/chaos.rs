@@ -11,7 +11,7 @@ use super::evidence::Evidence;
 use super::fleet::{Counts, Fleet, Role};
 use super::operator::{self, Deeds, Operator};
 use super::verdict::{self, Figures};
-use super::{Base, Settings, bus};
+use super::{Base, Features, Settings, bus, combined, features};
 
 const PUBLISHERS: u32 = 2;
 /// How often the parent looks at its processes.
@@ -28,6 +28,7 @@ const TOLD: usize = 8;
 /// What a run showed.
 #[derive(Debug)]
 pub struct Report {
+    features: Features,
     counts: Counts,
     figures: Figures,
     deeds: Deeds,
@@ -44,6 +45,7 @@ impl fmt::Display for Report {
             aborted,
             restarted,
         } = self.counts;
+        writeln!(f, "{}", self.features)?;
         writeln!(
             f,
             "killed {killed_workers} workers and {killed_publishers} publishers, stopped {stopped} for longer than a lease, \
@@ -81,7 +83,8 @@ pub fn run<B: Base>(settings: &Settings) -> Result<Report, BoxError> {
             let kept = folder.keep();
             let Settings { seed, duration, .. } = settings;
             Err(format!(
-                "seed {seed}, {} s of harm, files kept in `{}`: {error}",
+                "seed {seed}, {}, {} s of harm, files kept in `{}`: {error}",
+                features(*seed),
                 duration.as_secs(),
                 kept.display()
             )
@@ -94,8 +97,15 @@ async fn run_in<B: Base>(settings: &Settings, folder: &Path) -> Result<Report, B
     let mut hand = Hand::new(folder)?;
     let mut server = B::create(folder, settings).await?;
     let mut fleet = Fleet::new(settings, folder, B::NAME)?;
+    let end: Instant = Instant::now() + settings.duration;
+    if features(settings.seed).subscriptions {
+        // The publishers have no handlers, so the subscriptions must exist before the first event.
+        let bus: RelayBus<B> = observer::<B>(folder, settings.seed).await?;
+        bus.start().await?;
+        bus.stop().await?;
+    }
     let operator = Operator::start::<B>(folder, settings.seed);
-    harm::<B>(&mut fleet, &mut server, &mut hand, settings)?;
+    harm::<B>(&mut fleet, &mut server, &mut hand, settings, end)?;
     hand.rest()?;
     let counts = fleet.counts;
     let began = Instant::now();
@@ -116,6 +126,7 @@ async fn run_in<B: Base>(settings: &Settings, folder: &Path) -> Result<Report, B
         return Err(format!("{count} faults\n\n{}\n", faults.join("\n\n")).into());
     }
     Ok(Report {
+        features: evidence.features,
         counts,
         figures,
         deeds,
@@ -128,6 +139,7 @@ fn harm<B: Base>(
     server: &mut B::Server,
     hand: &mut Hand,
     settings: &Settings,
+    mut end: Instant,
 ) -> Result<(), BoxError> {
     let mut rng = fastrand::Rng::with_seed(settings.seed);
     for slot in 0..settings.workers {
@@ -136,18 +148,22 @@ fn harm<B: Base>(
     for slot in 0..PUBLISHERS {
         fleet.add(Role::Publisher, slot)?;
     }
-    let mut end = Instant::now() + settings.duration;
+    let mut must_deploy: bool = features(settings.seed).backfill;
+    let deploy_at: Instant = Instant::now() + settings.duration / 4;
     let mut next = Instant::now() + Duration::from_millis(700);
     // A few times in a run.
     let mut restart = Instant::now() + settings.duration / 4;
     let (mut written, mut spare) = (0, settings.duration);
     // Faults are chosen at random, and a run that killed no worker would prove nothing.
-    while Instant::now() < end || fleet.counts.killed_workers == 0 {
+    while Instant::now() < end || fleet.counts.killed_workers == 0 || must_deploy {
         std::thread::sleep(LOOK);
         fleet.look(Duration::from_millis(rng.u64(10..600)))?;
         fleet.let_go_on(false);
         fleet.replace(Role::Worker)?;
         fleet.replace(Role::Publisher)?;
+        if must_deploy && Instant::now() >= deploy_at {
+            must_deploy = !fleet.deploy()?;
+        }
         if Instant::now() < next {
             continue;
         }
@@ -220,10 +236,18 @@ async fn drain<B: Base>(
         fleet.look(Duration::ZERO)?;
         fleet.replace(Role::Worker)?;
         let is_mended: bool = operator.finish();
+        // A backfill adds pending deliveries, and those can become dead letters, so the checks are in this order.
+        let is_backfilled: bool = combined::is_backfilled(&bus, features(seed)).await?;
         let (pending, processing, sessions) = unfinished(&bus, folder).await?;
+        let was_parked: bool = combined::unpark(&bus, features(seed)).await?;
+        if is_mended && !is_backfilled {
+            drop(operator::continue_actions(&bus.admin()).await);
+        }
         let workers = fleet.running(Role::Worker).len();
         if is_mended
             && fleet.all_gone(Role::Publisher)
+            && is_backfilled
+            && !was_parked
             && pending + processing == 0
             && sessions <= fleet.sessions()
         {
@@ -261,6 +285,7 @@ pub(super) async fn observer<B: Base>(folder: &Path, seed: u64) -> Result<RelayB
             journal,
             process: 0,
             chance,
+            features: features(seed),
         })
         .build()?;
     // The first harm may have come before any process set the store up.

@@ -1,6 +1,6 @@
 //! The events of the crash test. A name says which publisher, transaction and place an event is of.
 
-use relaybus::Event;
+use relaybus::{AnyTransaction, Event, RelayBus, Result};
 use serde::{Deserialize, Serialize};
 
 /// What publishers publish.
@@ -11,6 +11,13 @@ pub(super) struct Moved {
     pub(super) key: Option<String>,
     /// One handler refuses it for good.
     pub(super) refused: bool,
+}
+
+/// [`Moved`] for the handlers that use scheduling. The publishers set the priority and the tenant as headers.
+#[derive(Event, Clone, Debug, Serialize, Deserialize)]
+#[event("crash.moved.v1", tenant = name)]
+pub(super) struct ScheduledMoved {
+    pub(super) name: String,
 }
 
 /// What the transactional handler publishes for each.
@@ -26,6 +33,14 @@ pub(super) struct Booked {
 #[event("crash.tallied.v1")]
 pub(super) struct Tallied {
     pub(super) name: String,
+}
+
+impl Tallied {
+    /// Publishes the event with its name as the correlation id, which remains when the payload is erased.
+    pub(super) async fn publish(name: String, tx: &mut AnyTransaction, bus: &RelayBus) -> Result {
+        let event: Self = Self { name: name.clone() };
+        bus.publish(tx, event).correlation_id(name).await.map(drop)
+    }
 }
 
 /// An event whose handler may end the process.

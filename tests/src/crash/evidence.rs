@@ -4,8 +4,8 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::time::Duration;
 
-use relaybus::store::{DeliveryQuery, DeliveryStatus};
-use relaybus::{BoxError, observe::ErrorInfo};
+use relaybus::store::{DeliveryQuery, DeliveryStatus, EventPage, EventQuery, MAX_PAGE};
+use relaybus::{BoxError, Envelope, RelayBus, observe::ErrorInfo};
 
 use super::base::Tables;
 use super::journal::{Line, Start, What, lines};
@@ -13,7 +13,8 @@ use super::operator::{CHORE, EFFECT, LITTER};
 use super::plan::Plan;
 use super::publisher::{Answer, answers, read_answers};
 use super::verdict::{BOOKED, TALLIED};
-use super::{Base, Settings};
+use super::{Base, Settings, features};
+use crate::sim::features::{Features, is_erased, is_plaintext};
 
 /// A transaction that a publisher began.
 #[derive(Debug)]
@@ -33,6 +34,8 @@ pub(super) struct Dead {
 /// Everything.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
+    pub(super) features: Features,
+    pub(super) workers: usize,
     pub(super) journal: Vec<Line>,
     pub(super) transactions: Vec<Transaction>,
     /// Names in the application's table, in the order of their commits for each key,
@@ -48,6 +51,9 @@ pub(super) struct Evidence {
     /// chores are in `stored`.
     pub(super) chore_effects: Vec<String>,
     pub(super) litter: usize,
+    /// The ids of the events that were erased, and of those whose payloads are readable in the store.
+    pub(super) erased: HashSet<String>,
+    pub(super) plaintext: Vec<String>,
     /// Dead letters by handler and event.
     pub(super) dead: HashMap<(String, String), Dead>,
     /// Names by event.
@@ -68,7 +74,11 @@ impl Evidence {
         settings: &Settings,
         publishers: u32,
     ) -> Result<Self, BoxError> {
-        let mut evidence = Self::default();
+        let mut evidence = Self {
+            features: features(settings.seed),
+            workers: usize::try_from(settings.workers)?,
+            ..Self::default()
+        };
         for line in lines(&folder.join("journal")) {
             // A torn line may have been completed by the dot of none: it does not parse, and
             // nothing was done after it.
@@ -87,14 +97,6 @@ impl Evidence {
                 });
             }
         }
-        evidence.read_dead::<B>(folder, settings.seed).await?;
-        let Tables {
-            rows,
-            effects,
-            stored,
-            left,
-            integrity,
-        } = B::tables(folder).await?;
         for line in &evidence.journal {
             if let What::Start(start) = &line.what {
                 evidence
@@ -102,22 +104,19 @@ impl Evidence {
                     .insert(start.event.clone(), start.name.clone());
             }
         }
-        let litter: usize = stored.iter().filter(|(kind, _)| kind == LITTER).count();
-        let stored = stored
-            .into_iter()
-            .filter(|(kind, _)| kind != LITTER && kind != CHORE);
-        let (tallied, stored): (Vec<_>, Vec<_>) = stored.partition(|(kind, _)| kind == TALLIED);
-        let (chore_effects, tallied) = tallied
-            .into_iter()
-            .map(|(_, name)| name)
-            .partition(|name| name.starts_with(EFFECT));
-        evidence = Self {
-            tallied,
-            chore_effects,
-            litter,
+        let bus: RelayBus<B> = super::chaos::observer::<B>(folder, settings.seed).await?;
+        evidence.read_dead(&bus).await?;
+        evidence.read_events(&bus).await?;
+        bus.stop().await?;
+        let Tables {
             rows,
             effects,
-            stored,
+            left,
+            integrity,
+        } = B::tables(folder).await?;
+        evidence = Self {
+            rows,
+            effects,
             left,
             integrity,
             longest_takeover: B::LONGEST_TAKEOVER,
@@ -127,8 +126,49 @@ impl Evidence {
         Ok(evidence)
     }
 
-    async fn read_dead<B: Base>(&mut self, folder: &Path, seed: u64) -> Result<(), BoxError> {
-        let bus = super::chaos::observer::<B>(folder, seed).await?;
+    async fn read_events<B: Base>(&mut self, bus: &RelayBus<B>) -> Result<(), BoxError> {
+        let mut query: EventQuery = EventQuery::all().limit(MAX_PAGE);
+        loop {
+            let page: EventPage = bus.list_events(&query).await?;
+            for event in page.events {
+                match event.event_type.as_str() {
+                    LITTER => self.litter += 1,
+                    CHORE => {}
+                    _ => self.add_event(bus, event)?,
+                }
+            }
+            match page.next {
+                Some(next) => query = query.after(next),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    fn add_event<B: Base>(&mut self, bus: &RelayBus<B>, event: Envelope) -> Result<(), BoxError> {
+        let (id, kind): (String, String) = (event.id.to_string(), event.event_type.to_string());
+        if is_plaintext(&event) {
+            self.plaintext.push(id.clone());
+        }
+        let name: String = if kind == TALLIED {
+            event.correlation_id.to_string()
+        } else if is_erased(&event) {
+            // Its handlers have written its name to the journal, unless it was erased before they ran.
+            self.erased.insert(id.clone());
+            self.names.get(&id).cloned().unwrap_or(id)
+        } else {
+            let payload: serde_json::Value =
+                serde_json::from_str(bus.unseal(event)?.payload.as_str())?;
+            payload["name"].as_str().unwrap_or_default().to_owned()
+        };
+        match kind.as_str() {
+            TALLIED if name.starts_with(EFFECT) => self.chore_effects.push(name),
+            TALLIED => self.tallied.push(name),
+            _ => self.stored.push((kind, name)),
+        }
+        Ok(())
+    }
+
+    async fn read_dead<B: Base>(&mut self, bus: &RelayBus<B>) -> Result<(), BoxError> {
         let mut query = DeliveryQuery::all().status(DeliveryStatus::Dead).limit(500);
         loop {
             let page = bus.list_deliveries(&query).await?;
@@ -152,8 +192,15 @@ impl Evidence {
                 None => break,
             }
         }
-        bus.stop().await?;
         Ok(())
+    }
+
+    /// The names of the events that a handler has dead-lettered.
+    pub(super) fn dead_names(&self, handler: &str) -> HashSet<&str> {
+        let own = self.dead.keys().filter(|(of, _)| of == handler);
+        own.filter_map(|(_, event)| self.names.get(event))
+            .map(String::as_str)
+            .collect()
     }
 
     /// The starts of a handler, in the order of the journal, each with the number of its line.

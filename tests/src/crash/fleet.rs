@@ -178,6 +178,17 @@ impl Fleet {
         self.places[index].mood = Mood::Killed;
     }
 
+    /// Deploys the handler with the backfill, and kills a worker so that its successor has that handler. Returns false
+    /// if no worker is running.
+    pub(super) fn deploy(&mut self) -> std::io::Result<bool> {
+        let Some(&worker) = self.running(Role::Worker).first() else {
+            return Ok(false);
+        };
+        super::combined::deploy(&self.folder)?;
+        self.kill(worker);
+        Ok(true)
+    }
+
     pub(super) fn stop(&mut self, index: usize, time: Duration) {
         self.counts.stopped += 1;
         self.signal(index, Signal::STOP, &What::Stop);

@@ -12,6 +12,7 @@ use sqlx::SqliteConnection;
 use super::base::{Base, Connection};
 use super::events::{Booked, Chore, Moved, Poison, Tallied};
 use super::journal::{DEADLOCK, Journal, Start, What};
+use crate::sim::features::{Features, request_to_wait};
 
 /// What the handlers of a process share.
 #[derive(Debug)]
@@ -19,10 +20,11 @@ pub(super) struct World {
     pub(super) journal: Journal,
     pub(super) process: u32,
     pub(super) chance: Mutex<fastrand::Rng>,
+    pub(super) features: Features,
 }
 
 impl World {
-    fn starts(&self, context: &HandlerContext, name: &str) {
+    pub(super) fn starts(&self, context: &HandlerContext, name: &str) {
         let start = Start {
             handler: context.handler().as_str().to_owned(),
             event: context.event_id().as_str().to_owned(),
@@ -34,7 +36,7 @@ impl World {
         self.journal.enter(self.process, &What::Start(start));
     }
 
-    fn succeeds(&self, context: &HandlerContext) {
+    pub(super) fn succeeds(&self, context: &HandlerContext) {
         let (handler, event) = (
             context.handler().as_str().to_owned(),
             context.event_id().as_str().to_owned(),
@@ -61,7 +63,7 @@ impl World {
         }
     }
 
-    fn one_in(&self, many: u32) -> bool {
+    pub(super) fn one_in(&self, many: u32) -> bool {
         self.chance
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -69,8 +71,18 @@ impl World {
             == 0
     }
 
+    /// If rate limits are drawn, sometimes returns an error that asks for a later attempt.
+    pub(super) fn asks_to_wait(&self) -> Result {
+        if self.features.rate_limits && self.one_in(300) {
+            return Err(request_to_wait(
+                &mut self.chance.lock().unwrap_or_else(PoisonError::into_inner),
+            ));
+        }
+        Ok(())
+    }
+
     /// Most runs are quick; some take a while, so that a kill finds them half-way.
-    async fn takes_a_while(&self) {
+    pub(super) async fn takes_a_while(&self) {
         if self.one_in(10) {
             let millis = self
                 .chance
@@ -146,46 +158,6 @@ pub(super) async fn mongodb_ledger(
     ledger::<relaybus_stores::MongoStore>(event, tx, &bus, &world, context).await
 }
 
-/// Publishes one event for each of `events`, and sometimes fails afterwards.
-async fn tally(
-    handler: &str,
-    events: &[Moved],
-    tx: &mut AnyTransaction,
-    bus: &RelayBus,
-    world: &World,
-) -> Result {
-    for event in events {
-        let name = format!("{handler}/{}", event.name);
-        bus.publish(&mut *tx, Tallied { name }).await?;
-    }
-    if world.one_in(30) {
-        return Err(Error::store_retryable("failed by chance", "after writing"));
-    }
-    Ok(())
-}
-
-/// Shares a transaction among events.
-#[consumer(Moved, id = "shared", transactional, batch = 8)]
-pub(super) async fn shared(
-    event: Moved,
-    tx: &mut AnyTransaction,
-    bus: State<RelayBus>,
-    world: State<World>,
-) -> Result {
-    tally("shared", &[event], tx, &bus, &world).await
-}
-
-/// Takes a batch in one call.
-#[consumer(Moved, id = "bulk", transactional, batch = 8)]
-pub(super) async fn bulk(
-    events: &[Moved],
-    tx: &mut AnyTransaction,
-    bus: State<RelayBus>,
-    world: State<World>,
-) -> Result {
-    tally("bulk", events, tx, &bus, &world).await
-}
-
 /// Fails after writing, and leaves it to the operator to run it again.
 #[consumer(
     Chore,
@@ -200,7 +172,7 @@ pub(super) async fn chore(
     world: State<World>,
 ) -> Result {
     let name: String = format!("chore/{}", event.name);
-    bus.publish(&mut *tx, Tallied { name }).await?;
+    Tallied::publish(name, tx, &bus).await?;
     match (world.one_in(3), world.one_in(2)) {
         (true, true) => Err(Error::non_retryable("needs an operator")),
         (true, false) => Err(Error::store_retryable("failed by chance", "after writing")),

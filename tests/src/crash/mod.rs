@@ -3,7 +3,7 @@
 //!
 //! [`run`] is the parent. It starts processes of the `crash-worker` program
 //! ([`main_of_process`]), harms them by a seed, lets the rest of the work drain, and compares
-//! what happened with what was promised.
+//! what happened with what was promised. The seed also selects a subset of the optional features.
 //!
 //! # What is known apart from the database
 //!
@@ -24,6 +24,7 @@ mod base;
 mod bites;
 mod chaos;
 mod clock;
+mod combined;
 mod events;
 mod evidence;
 mod fleet;
@@ -41,6 +42,7 @@ use std::time::Duration;
 
 use relaybus::{BoxError, DispatcherOptions, RelayBus, RetryPolicy, bus::RelayBusBuilder};
 
+use crate::sim::features::Features;
 pub use base::Base;
 pub use chaos::{Report, run};
 pub(crate) use journal::{Journal, lines};
@@ -105,9 +107,31 @@ fn number(variable: &str) -> Result<Option<u64>, BoxError> {
     Ok(Some(number))
 }
 
-/// The bus of every process here: the same handlers, so that a publisher knows whom
-/// an event is for.
+/// The features of a run. Most are enabled, because a test run has only one seed for each store.
+fn features(seed: u64) -> Features {
+    Features::draw(seed, 67)
+}
+
+/// A bus that runs nothing. It has every handler, so that a publisher knows whom an event is for.
 async fn bus<B: Base>(folder: &Path, seed: u64) -> Result<RelayBusBuilder<B>, BoxError> {
+    let builder: RelayBusBuilder<B> = B::ledger(bus_without_handlers(folder, seed).await?);
+    Ok(
+        combined::register(builder, features(seed), folder).handlers(relaybus::handlers![
+            handlers::audit,
+            handlers::chore,
+            handlers::note,
+            handlers::flaky,
+            handlers::refuse,
+            handlers::replay,
+            handlers::poison
+        ]),
+    )
+}
+
+async fn bus_without_handlers<B: Base>(
+    folder: &Path,
+    seed: u64,
+) -> Result<RelayBusBuilder<B>, BoxError> {
     let builder = RelayBus::builder(B::open(folder, seed).await?)
         .source("crash")
         .clock(clock::WallClock::of(folder))
@@ -118,17 +142,7 @@ async fn bus<B: Base>(folder: &Path, seed: u64) -> Result<RelayBusBuilder<B>, Bo
             max_delay: Duration::from_millis(200),
         })
         .dispatcher(DispatcherOptions::default().enabled(false));
-    Ok(B::ledger(builder).handlers(relaybus::handlers![
-        handlers::audit,
-        handlers::shared,
-        handlers::bulk,
-        handlers::chore,
-        handlers::note,
-        handlers::flaky,
-        handlers::refuse,
-        handlers::replay,
-        handlers::poison
-    ]))
+    Ok(features(seed).configure(builder))
 }
 
 /// The program of a process: `<store> worker|publisher <folder> <slot> <process> <seed>`. It ends

@@ -17,9 +17,10 @@ use relaybus::event::{EventId, EventType, OrderingKey};
 use relaybus::store::{AppendBatch, NewEvent};
 use relaybus::{BoxError, Envelope, RawPayload, RelayBus, Result};
 
-use super::Base;
 use super::chaos::observer;
+use super::combined::unpark;
 use super::evidence::Evidence;
+use super::{Base, Features, features};
 
 pub(super) const CHORE: &str = "crash.chore.v1";
 /// The type of events without handlers, which the purge must delete.
@@ -108,6 +109,7 @@ async fn work<B: Base>(
         fastrand::Rng::with_seed(!seed),
         Deeds::default(),
     );
+    let features: Features = features(seed);
     // The server restarts and stopped processes hold locks, so errors are expected until the end.
     for number in (0_u32..).take_while(|_| !must_finish.load(Ordering::SeqCst)) {
         let (name, key) = (
@@ -127,6 +129,16 @@ async fn work<B: Base>(
             60_000
         });
         drop(tokio::time::timeout(patience, act(&admin, next_action(number, &mut rng))).await);
+        if number % 5 == 0 {
+            drop(unpark(&bus, features).await);
+        }
+        // A bus erases only once a minute and when it stops.
+        if features.erasing && number % 20 == 10 {
+            drop(bus.purge_expired().await);
+        }
+        if features.backfill && number % 10 == 5 {
+            drop(continue_actions(&admin).await);
+        }
         tokio::time::sleep(BETWEEN_ACTIONS).await;
     }
     while !mend(&admin).await.unwrap_or(false) {
@@ -176,8 +188,8 @@ async fn act(admin: &Admin, action: Action) -> Result {
     Ok(())
 }
 
-/// One round of repairs. Returns whether nothing is left.
-async fn mend(admin: &Admin) -> Result<bool> {
+/// Continues the unfinished actions. A worker would continue an interrupted backfill only after ten seconds or more.
+pub(super) async fn continue_actions(admin: &Admin) -> Result {
     for record in admin
         .actions(None, 1_000)
         .await?
@@ -188,6 +200,12 @@ async fn mend(admin: &Admin) -> Result<bool> {
             .continue_action(record.number, &Actor::new("colleague"))
             .await?;
     }
+    Ok(())
+}
+
+/// One round of repairs. Returns whether nothing is left.
+async fn mend(admin: &Admin) -> Result<bool> {
+    continue_actions(admin).await?;
     act(admin, Action::Resume(whole_handler())).await?;
     act(admin, Action::requeue(DeadLetters::of(HANDLER))).await?;
     act(admin, Action::run_retries(Retries::of(HANDLER))).await?;

@@ -16,7 +16,7 @@ use super::events::{Moved, Poison};
 use super::handlers::World;
 use super::journal::{Journal, lines};
 use super::plan::{Kind, Plan, PlannedEvent};
-use super::{Base, Process, bus, started};
+use super::{Base, Features, Process, bus, bus_without_handlers, features, started};
 
 /// Pending deliveries above which a publisher waits.
 const MOST_PENDING: u64 = 3_000;
@@ -59,6 +59,7 @@ pub(super) fn read_answers(path: &std::path::Path) -> Vec<Answer> {
 struct Publisher<B: Base> {
     bus: RelayBus<B>,
     answers: Journal,
+    features: Features,
 }
 
 /// Publishes until it is asked to end.
@@ -66,11 +67,18 @@ pub(super) async fn publish<B: Base>(me: &Process) -> Result<(), BoxError> {
     let mut asked = signal(SignalKind::terminate())?;
     let path = answers(&me.folder, me.slot);
     let before = read_answers(&path);
+    let features: Features = features(me.seed);
     let bus = started(async || {
+        if features.subscriptions {
+            return Ok(bus_without_handlers::<B>(&me.folder, me.seed)
+                .await?
+                .build()?);
+        }
         let world = World {
             journal: Journal::open(&me.folder.join("journal"))?,
             process: me.number,
             chance: Mutex::new(me.chance()),
+            features,
         };
         Ok(bus::<B>(&me.folder, me.seed)
             .await?
@@ -81,6 +89,7 @@ pub(super) async fn publish<B: Base>(me: &Process) -> Result<(), BoxError> {
     let publisher = Publisher {
         bus,
         answers: Journal::open(&path)?,
+        features,
     };
     let next = u32::try_from(before.len())?;
     if let (Some(last), Some(Answer::Doubt)) = (next.checked_sub(1), before.last()) {
@@ -92,20 +101,23 @@ pub(super) async fn publish<B: Base>(me: &Process) -> Result<(), BoxError> {
     for number in next.. {
         let plan = Plan::of(me.seed, me.slot, number);
         publisher.carry_out(number, &plan).await?;
-        if number % 10 == 0 {
-            while publisher
-                .bus
-                .statistics()
-                .await
-                .is_ok_and(|counts| counts.pending > MOST_PENDING)
+        // A rate limit or a backfill can keep the backlog large for long, so a request to end interrupts this wait too.
+        let pause = async {
+            while number % 10 == 0
+                && publisher
+                    .bus
+                    .statistics()
+                    .await
+                    .is_ok_and(|counts| counts.pending > MOST_PENDING)
             {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
-        }
+            tokio::time::sleep(plan.pause).await;
+        };
         tokio::select! {
             biased;
             _ = asked.recv() => break,
-            () = tokio::time::sleep(plan.pause) => {}
+            () = pause => {}
         }
     }
     publisher.bus.stop().await?;
@@ -256,6 +268,12 @@ impl<B: Base> Publisher<B> {
             let mut publish = self.bus.publish(tx, moved(event));
             if let Some(delay) = event.delay {
                 publish = publish.delay(delay).in_order();
+            }
+            for (name, value) in self
+                .features
+                .headers(event.name.bytes().map(u32::from).sum())
+            {
+                publish = publish.header(name, value);
             }
             if own_ids {
                 publish = publish.id(format!("id-{}", event.name));

@@ -8,6 +8,7 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::time::Duration;
 
+use super::combined::{ATTEMPTS, LIMITED, batched};
 use super::evidence::{Evidence, Transaction};
 use super::handlers::POISON_STARTS;
 use super::harm::Harm;
@@ -19,7 +20,6 @@ use super::publisher::Answer;
 pub(super) const BOOKED: &str = "crash.booked.v1";
 /// The type of the events that the handlers with `batch` publish.
 pub(super) const TALLIED: &str = "crash.tallied.v1";
-pub(super) const BATCHED: [&str; 2] = ["shared", "bulk"];
 /// Handlers of `Moved` that leave traces in the journal alone.
 const PLAIN: [&str; 4] = ["note", "flaky", "refuse", "replay"];
 /// Every handler, and whether the next of a key starts only when the one before is durable.
@@ -89,6 +89,8 @@ pub(super) fn judge(evidence: &Evidence) -> (Vec<String>, Figures) {
     judge.batches();
     judge.deliveries();
     judge.dead_letters();
+    judge.healthy_dead_letters();
+    judge.order(LIMITED, true);
     for (handler, strict) in HANDLERS {
         judge.order(handler, strict);
         judge.claims(handler, strict);
@@ -174,6 +176,12 @@ impl<'a> Judge<'a> {
                 "the database is damaged: {}",
                 self.evidence.integrity
             ));
+        }
+        if let (true, Some(id)) = (
+            self.evidence.features.sealing,
+            self.evidence.plaintext.first(),
+        ) {
+            self.fault(format!("the payload of `{id}` is stored as plaintext"));
         }
         for (table, count) in &self.evidence.left {
             if *count != 0 {
@@ -311,17 +319,17 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Each handler with `batch` has committed exactly one effect for each committed event.
+    /// Each handler with `batch` has committed exactly one effect for each committed event, unless it is a dead letter.
     fn batches(&mut self) {
         let mut surplus: HashMap<String, i64> = HashMap::new();
         for name in &self.evidence.tallied {
             *surplus.entry(name.clone()).or_default() += 1;
         }
-        for (handler, name) in BATCHED
-            .iter()
-            .flat_map(|one| self.moved.iter().map(move |name| (one, name)))
-        {
-            *surplus.entry(format!("{handler}/{name}")).or_default() -= 1;
+        for handler in batched(self.evidence.features) {
+            let dead: HashSet<&str> = self.evidence.dead_names(handler);
+            for name in self.moved.iter().filter(|name| !dead.contains(*name)) {
+                *surplus.entry(format!("{handler}/{name}")).or_default() -= 1;
+            }
         }
         for (name, count) in surplus.into_iter().filter(|(_, count)| *count != 0) {
             self.fault(format!(
@@ -349,7 +357,18 @@ impl<'a> Judge<'a> {
         for name in strangers {
             self.fault_of("a handler ran for an event that was never committed", name);
         }
-        let mut missing = Vec::new();
+        let mut excused: HashSet<&str> = self.evidence.dead_names(LIMITED);
+        if self.evidence.features.backfill {
+            // A backfill skips erased events.
+            let erased = self.evidence.erased.iter();
+            excused.extend(
+                erased
+                    .filter_map(|id| self.evidence.names.get(id))
+                    .map(String::as_str),
+            );
+        }
+        let limited = self.moved.iter().filter(|name| !excused.contains(*name));
+        let mut missing: Vec<(&str, &str)> = limited.map(|name| (LIMITED, *name)).collect();
         for name in &self.moved {
             let planned_dead = self.refused.contains(name);
             missing.extend(
@@ -394,6 +413,9 @@ impl<'a> Judge<'a> {
                 .map(|(name, _)| ("poison", *name)),
         );
         for ((handler, event), dead) in &self.evidence.dead {
+            if self.has_low_limit(handler) {
+                continue;
+            }
             let id = (handler.as_str(), event.as_str());
             let name = self.evidence.names.get(event).map_or("", String::as_str);
             let expected = match handler.as_str() {
@@ -424,6 +446,41 @@ impl<'a> Judge<'a> {
         }
     }
 
+    fn has_low_limit(&self, handler: &str) -> bool {
+        handler == LIMITED || batched(self.evidence.features).contains(&handler)
+    }
+
+    /// Crashes dead-letter a healthy delivery only if one of them interrupts its isolated attempt. A worker isolates one
+    /// delivery at a time, so each injected fault explains at most one dead letter for each worker that it can affect. A
+    /// poison message explains none.
+    fn healthy_dead_letters(&mut self) {
+        let evidence: &Evidence = self.evidence;
+        let mut count: usize = 0;
+        for ((handler, event), dead) in &evidence.dead {
+            if !self.has_low_limit(handler) {
+                continue;
+            }
+            let is_exhausted: bool = dead.code == "RELAYBUS_ATTEMPTS_EXHAUSTED";
+            count += usize::from(is_exhausted);
+            // The database can also fail the last attempt.
+            if dead.attempts < ATTEMPTS + u32::from(is_exhausted)
+                || dead.code == "RELAYBUS_PAYLOAD_ERASED"
+            {
+                let name: &str = evidence.names.get(event).unwrap_or(event);
+                self.fault_of(&format!("a dead letter of `{handler}`: {dead:?}"), name);
+            }
+        }
+        let explained = evidence.journal.iter().map(|line| match line.what {
+            What::Kill => 1,
+            What::Stop | What::ServerStops => evidence.workers,
+            _ => 0,
+        });
+        let most: usize = explained.sum();
+        if count > most {
+            self.fault(format!("crashes dead-lettered {count} healthy deliveries, but the injected faults explain only {most}"));
+        }
+    }
+
     /// First starts in the order of the commits, for each key; with strict order also all
     /// others, without a gap.
     fn order(&mut self, handler: &'static str, strict: bool) {
@@ -434,8 +491,17 @@ impl<'a> Judge<'a> {
         };
         let mut places: HashMap<&str, (&str, usize)> = HashMap::new();
         let mut counts: HashMap<&str, usize> = HashMap::new();
+        // Crashes can dead-letter a delivery of `limited` before it starts, and a backfill skips erased events.
+        let started: HashSet<&str> = self
+            .evidence
+            .starts(handler)
+            .map(|(_, _, start)| start.name.as_str())
+            .collect();
         for (name, key) in list {
-            let Some(key) = key else { continue };
+            let is_skipped: bool = handler == LIMITED && !started.contains(name.as_str());
+            let Some(key) = key.as_ref().filter(|_| !is_skipped) else {
+                continue;
+            };
             let place = counts.entry(key).or_default();
             places.insert(name, (key, *place));
             *place += 1;
@@ -548,10 +614,11 @@ impl<'a> Judge<'a> {
                 .micros
                 .saturating_sub(self.evidence.journal[deed.from].micros);
             self.figures.takeovers.push(since / 1000);
+            // The new owner may be isolating a suspect. It then claims nothing for up to two leases.
             let allowed = self
                 .evidence
                 .longest_takeover
-                .map(|limit| limit * (self.harm.count(deed.from, number) + 1));
+                .map(|limit| limit * (self.harm.count(deed.from, number) + 1) + 2 * super::LEASE);
             if allowed.is_some_and(|allowed| Duration::from_micros(since) > allowed) {
                 self.fault_of(
                     &format!("`{handler}` was taken over only after {} ms", since / 1000),

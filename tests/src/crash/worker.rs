@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::handlers::World;
 use super::journal::{Journal, What};
-use super::{Base, Process, bus, sessions_of, started};
+use super::{Base, Process, bus, features, sessions_of, started};
 
 /// Writes what the handlers cannot see into the journal.
 struct Reporter {
@@ -91,6 +91,7 @@ pub(super) async fn work<B: Base>(me: &Process) -> Result<(), BoxError> {
                 journal: Journal::open(&path)?,
                 process: me.number,
                 chance: Mutex::new(chance.clone()),
+                features: features(me.seed),
             });
         Ok(bus.build()?)
     })

@@ -35,8 +35,6 @@ pub struct Tables {
     pub(super) rows: Vec<(String, Option<String>)>,
     /// Names with an effect, in the same order.
     pub(super) effects: Vec<(String, Option<String>)>,
-    /// Events that the store has: event type and name.
-    pub(super) stored: Vec<(String, String)>,
     /// Rows that should be gone, by what they are.
     pub(super) left: Vec<(String, i64)>,
     /// `ok`, or what is wrong with the database.

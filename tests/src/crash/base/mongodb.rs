@@ -10,7 +10,7 @@ use relaybus::{BoxError, bus::RelayBusBuilder, handlers};
 use relaybus_servers::mongodb::Mongodb;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 
-use super::super::{Settings, handlers};
+use super::super::{Settings, features, handlers};
 use super::{ADDRESS, Base, Tables, address};
 
 const DATABASE: &str = "crash";
@@ -133,6 +133,7 @@ impl Base for MongoStore {
     async fn open(folder: &Path, seed: u64) -> Result<Self, BoxError> {
         let options = MongoOptions::new()
             .database(DATABASE)
+            .scheduling(features(seed).scheduling)
             .takeover_margin(Duration::from_millis(200))
             .completion_history(seed.is_multiple_of(3));
         Ok(options.connect(address(folder)?).await?)
@@ -207,13 +208,6 @@ impl Base for MongoStore {
         let mut unfinished = 0;
         for document in all(&database, "relaybus_outbox").await? {
             unfinished += i64::from(document.contains_key("l"));
-            if let Ok(payload) = document.get_str("p") {
-                let payload: serde_json::Value = serde_json::from_str(payload)?;
-                let name = payload["name"].as_str().unwrap_or_default();
-                tables
-                    .stored
-                    .push((document.get_str("t")?.to_owned(), name.to_owned()));
-            }
         }
         let sessions = all(&database, "relaybus_sessions")
             .await?

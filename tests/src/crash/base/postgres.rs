@@ -10,7 +10,7 @@ use relaybus_stores::PostgresStore;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _};
 
-use super::super::{LEASE, POLL, Settings, handlers};
+use super::super::{LEASE, POLL, Settings, features, handlers};
 use super::{ADDRESS, Base, Tables, address};
 
 const TABLES: &str = "CREATE TABLE business (number bigserial PRIMARY KEY, name text NOT NULL UNIQUE, key text);
@@ -93,6 +93,7 @@ impl Base for PostgresStore {
         let options: PgConnectOptions = address(folder)?.parse()?;
         let options = options.options([("search_path", "clock, pg_catalog, public")]);
         let builder = Self::with_options(options)
+            .scheduling(features(seed).scheduling)
             .takeover_margin(MARGIN)
             .max_connections(6);
         Ok(builder.completion_history(seed.is_multiple_of(3)).build()?)
@@ -165,10 +166,6 @@ impl Base for PostgresStore {
             .await?
         {
             tables.effects.push((row.try_get(0)?, row.try_get(1)?));
-        }
-        let stored = "SELECT type, payload ->> 'name' FROM relaybus_events";
-        for row in sqlx::query(stored).fetch_all(&mut connection).await? {
-            tables.stored.push((row.try_get(0)?, row.try_get(1)?));
         }
         let left = [
             (

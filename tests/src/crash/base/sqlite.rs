@@ -8,7 +8,7 @@ use relaybus_stores::SqliteStore;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{ConnectOptions as _, Connection as _, Row as _};
 
-use super::super::{Settings, handlers};
+use super::super::{Settings, features, handlers};
 use super::{Base, Tables};
 
 const TABLES: &str = "CREATE TABLE business (number INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, key TEXT);
@@ -48,6 +48,7 @@ impl Base for SqliteStore {
         // With some seeds the store keeps a completion history: other statements in
         // the same places.
         Ok(Self::builder(database(folder))
+            .scheduling(features(seed).scheduling)
             .completion_history(seed.is_multiple_of(3))
             .build()
             .await?)
@@ -125,11 +126,6 @@ impl Base for SqliteStore {
             .await?
         {
             tables.effects.push((row.try_get(0)?, row.try_get(1)?));
-        }
-        // The bus has no list of events; its table has.
-        let stored = "SELECT type, payload ->> 'name' FROM relaybus_events ORDER BY seq";
-        for row in sqlx::query(stored).fetch_all(&mut connection).await? {
-            tables.stored.push((row.try_get(0)?, row.try_get(1)?));
         }
         for table in ["relaybus_ready", "relaybus_waiting", "relaybus_sessions"] {
             let count = sqlx::query(sqlx::AssertSqlSafe(format!("SELECT count(*) FROM {table}")));
