@@ -614,11 +614,10 @@ impl<'a> Judge<'a> {
                 .micros
                 .saturating_sub(self.evidence.journal[deed.from].micros);
             self.figures.takeovers.push(since / 1000);
-            // The new owner may be isolating a suspect. It then claims nothing for up to two leases.
             let allowed = self
                 .evidence
                 .longest_takeover
-                .map(|limit| limit * (self.harm.count(deed.from, number) + 1) + 2 * super::LEASE);
+                .map(|limit| limit * (self.harm.count(deed.from, number) + 1));
             if allowed.is_some_and(|allowed| Duration::from_micros(since) > allowed) {
                 self.fault_of(
                     &format!("`{handler}` was taken over only after {} ms", since / 1000),

@@ -22,8 +22,9 @@ const SETTINGS: &str = "fsync = off\nfull_page_writes = off\nsynchronous_commit 
     max_connections = 200\ndeadlock_timeout = 100ms\n";
 /// Processes of one machine have one clock.
 const MARGIN: Duration = Duration::from_millis(200);
-/// What a busy machine and the work of others before it may add to a takeover.
-const SLOWNESS: Duration = Duration::from_secs(3);
+/// What the new owner may add to a takeover: three seconds for a busy machine and earlier work, and two leases in which it
+/// claims nothing because it is isolating a suspected poison message.
+const SLOWNESS: Duration = Duration::from_secs(3 + 2 * LEASE.as_secs());
 
 /// The server of a run, which ends with it, or with the process of the test.
 #[derive(Debug)]
