@@ -137,16 +137,13 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
         |reason: &str, error| Error::store_retryable(format!("could not {what}, {reason}"), error);
     let fatal =
         |reason: &str, error| Error::store(format!("could not {what}, {reason}"), Some(error));
+    let conflict = |source| Error::SerializationFailure { source };
     match code {
-        "40001" => Error::SerializationFailure {
-            source: Some(error),
-        },
+        "40001" => conflict(Some(error)),
         // No transaction is open, a nested transaction has lost its savepoint, or `complete` did not find the mark.
         "25P01" | "3B001" | ENDED_EARLY => Error::transaction_ended(Some(error)),
         // The checks in SQL fail by reading a setting that does not exist. The message names it in every language.
-        "42704" if mentions(&*error, "relaybus.transaction_has_ended") => {
-            Error::transaction_ended(Some(error))
-        }
+        "42704" if has_ended(&*error) => Error::transaction_ended(Some(error)),
         "40P01" => retryable(
             "because of a deadlock between two transactions: retry the transaction, and publish events with different keys in a single call so that the keys are locked in a consistent order",
             error,
@@ -215,10 +212,10 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
     }
 }
 
-/// Whether the message of the error or of one of its causes contains `text`.
-fn mentions(error: &(dyn std::error::Error + 'static), text: &str) -> bool {
+/// Whether the error or one of its causes comes from a check in SQL that found the transaction ended.
+fn has_ended(error: &(dyn std::error::Error + 'static)) -> bool {
     std::iter::successors(Some(error), |error| error.source())
-        .any(|error| error.to_string().contains(text))
+        .any(|error| error.to_string().contains("relaybus.transaction_has_ended"))
 }
 
 /// The cause and the fix for the server's `message` about a privilege. A translated message gets general advice.

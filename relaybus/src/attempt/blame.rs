@@ -12,46 +12,13 @@
 //! | A shared transaction ended early | Runs one event per transaction for a while: see `Batching` |
 //! | A route's request failed | Charges the first event that the broker has not confirmed |
 
-use std::time::Duration;
-
 use super::outcome::Ending;
-use super::run::Runner;
 use super::transactional::is_conflict;
+use super::work::{Progress, Runner};
 use crate::error::{Error, Wait};
 use crate::event::TENANT_HEADER;
 use crate::panics::guarded_sync;
 use crate::store::{Claimed, EventStore};
-use crate::trace::TraceSpan;
-use crate::transport;
-
-/// How far a call has come.
-#[derive(Default)]
-pub(super) struct Progress {
-    /// The number of deliveries that the handler was given.
-    pub(super) given: usize,
-    /// Whether the handler is running for the last of them, in a shared transaction.
-    pub(super) is_in_last: bool,
-    /// Whether the handler has succeeded for all of them.
-    pub(super) is_committing: bool,
-    /// What a route's broker has confirmed.
-    pub(super) sent: transport::Progress,
-    /// When a route began to send, if an observer wants to know.
-    pub(super) sent_at: Option<Duration>,
-    /// One span for each given delivery, if there is a tracer.
-    pub(super) spans: Vec<Box<dyn TraceSpan>>,
-}
-
-impl Progress {
-    /// Records that a local handler is given these further deliveries.
-    pub(super) fn give(&mut self, runner: &Runner<'_>, deliveries: &[Claimed]) {
-        self.given += deliveries.len();
-        if let Some(tracer) = &runner.engine.tracer {
-            let span =
-                |one: &Claimed| tracer.process(&runner.spec.id, one.info().number, &one.event);
-            self.spans.extend(deliveries.iter().map(span));
-        }
-    }
-}
 
 /// What the end of a call means for its deliveries.
 pub(super) enum Effect {

@@ -5,10 +5,9 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 
-use super::blame::Progress;
 use super::guarded::{Interrupted, guarded};
 use super::outcome::Ending;
-use super::run::Runner;
+use super::work::{Progress, Runner};
 use crate::cancel::Cancel;
 use crate::cause;
 use crate::context::HandlerContext;

@@ -15,9 +15,11 @@ mod send;
 mod transactional;
 mod uncharged;
 mod verdict;
+mod work;
 
 pub(crate) use outcome::{Ending, Outcome};
-pub(crate) use run::{Member, Runner, Tried};
+pub(crate) use run::Tried;
 pub(crate) use transactional::Chain;
 pub(crate) use uncharged::Uncharged;
 pub(crate) use verdict::{Decision, Judge, Judgement, Standing, Trouble, held_back};
+pub(crate) use work::{Member, Runner};

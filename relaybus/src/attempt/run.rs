@@ -5,33 +5,23 @@
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::Arc;
 
 use futures_util::FutureExt;
 use smallvec::{SmallVec, smallvec};
 use tracing::Instrument;
 
-use super::blame::{Effect, Progress, effect};
+use super::blame::{Effect, effect};
 use super::handler::Call;
 use super::outcome::{Ending, Failure};
 use super::transactional::Chain;
 use super::verdict::{exhausted, misdirected};
+use super::work::{Member, Progress, Runner};
 use super::{reports, send, transactional};
-use crate::cancel::Cancel;
-use crate::engine::{Engine, HandlerSpec, Kind};
+use crate::engine::Kind;
 use crate::error::Error;
 use crate::panics::{dropped, guarded_sync, panicked};
-use crate::registry::States;
 use crate::store::Claimed;
 use crate::trace;
-
-/// A delivery in a slot. The members of one run are adjacent and in order.
-#[derive(Debug)]
-pub(crate) struct Member {
-    /// The run's index among the dispatcher's in-flight runs.
-    pub(crate) run: usize,
-    pub(crate) claimed: Claimed,
-}
 
 /// The result of trying a batch.
 #[derive(Debug)]
@@ -44,14 +34,6 @@ pub(crate) enum Tried {
     Ended(SmallVec<[Ending; 1]>),
     /// No attempt has ended. The slot must try again with only this many deliveries.
     Shorten(usize),
-}
-
-/// Runs the attempts of one handler or route.
-pub(crate) struct Runner<'a> {
-    pub(crate) engine: &'a Engine,
-    pub(crate) states: &'a Arc<States>,
-    pub(crate) spec: &'a Arc<HandlerSpec>,
-    pub(crate) cancel: &'a Cancel,
 }
 
 impl Runner<'_> {

@@ -13,10 +13,9 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::blame::Progress;
 use super::guarded::guarded;
 use super::outcome::Ending;
-use super::run::Runner;
+use super::work::{Progress, Runner};
 use crate::engine::{Kind, RouteTarget};
 use crate::envelope::Envelope;
 use crate::error::Error;

@@ -13,11 +13,10 @@ use futures_util::FutureExt;
 use smallvec::SmallVec;
 use tracing::Instrument;
 
-use super::blame::Progress;
 use super::commit::commit;
 use super::handler::{Call, ending_of};
 use super::outcome::{Ending, fault_of};
-use super::run::{Member, Runner};
+use super::work::{Member, Progress, Runner};
 use crate::clock::Timestamp;
 use crate::engine::{Engine, ReadyLayers, call};
 use crate::error::Error;

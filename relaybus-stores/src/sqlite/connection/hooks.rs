@@ -53,7 +53,7 @@ impl Hooks {
                 && hooks.permitted.compare_exchange(latest, 0, SeqCst, SeqCst).is_ok();
             if !is_permitted {
                 tracing::warn!(
-                    "SQLite rejected a commit with `constraint failed`, because application code committed a transaction of the bus, or wrote after its end: \
+                    "SQLite rejected a commit with `constraint failed`, because application code committed a transaction of the bus, or the transaction had already ended: \
                      await nested transactions to their end, return errors, and let the bus commit"
                 );
             }

@@ -68,12 +68,8 @@ async fn change(
         let (calls, counted): (Vec<Call>, Range<usize>) = match edit {
             Edit::Requeue(letters) => {
                 let binds = dead_binds(letters.iter().map(|(dead, due_at)| (dead, *due_at)));
-                parked::release(
-                    store,
-                    connection,
-                    letters.iter().map(|(dead, _)| dead).collect(),
-                )
-                .await?;
+                let dead = letters.iter().map(|(dead, _)| dead);
+                parked::release(store, connection, dead.collect()).await?;
                 (vec![Call::new(&sql.requeue_dead, binds)], 1..2)
             }
             Edit::Discard(letters) => {

@@ -360,7 +360,7 @@ fn a_sweep_without_free_slots_makes_the_next_claim_plain() {
     world.publish(PLAIN, Priority::Normal, "", 1);
     world
         .planner
-        .plan(&mut Vec::new(), &world.limits, true, world.now);
+        .plan(&mut Vec::new(), 1, &world.limits, true, world.now);
     assert_eq!(world.take(1, 1)[0].handler, PLAIN);
 }
 

@@ -1,0 +1,56 @@
+//! The state that the parts of an attempt share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cancel::Cancel;
+use crate::engine::{Engine, HandlerSpec};
+use crate::registry::States;
+use crate::store::Claimed;
+use crate::trace::TraceSpan;
+use crate::transport;
+
+/// A delivery in a slot. The members of one run are adjacent and in order.
+#[derive(Debug)]
+pub(crate) struct Member {
+    /// The run's index among the dispatcher's in-flight runs.
+    pub(crate) run: usize,
+    pub(crate) claimed: Claimed,
+}
+
+/// Runs the attempts of one handler or route.
+pub(crate) struct Runner<'a> {
+    pub(crate) engine: &'a Engine,
+    pub(crate) states: &'a Arc<States>,
+    pub(crate) spec: &'a Arc<HandlerSpec>,
+    pub(crate) cancel: &'a Cancel,
+}
+
+/// How far a call has come.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The number of deliveries that the handler was given.
+    pub(super) given: usize,
+    /// Whether the handler is running for the last of them, in a shared transaction.
+    pub(super) is_in_last: bool,
+    /// Whether the handler has succeeded for all of them.
+    pub(super) is_committing: bool,
+    /// What a route's broker has confirmed.
+    pub(super) sent: transport::Progress,
+    /// When a route began to send, if an observer wants to know.
+    pub(super) sent_at: Option<Duration>,
+    /// One span for each given delivery, if there is a tracer.
+    pub(super) spans: Vec<Box<dyn TraceSpan>>,
+}
+
+impl Progress {
+    /// Records that a local handler is given these further deliveries.
+    pub(super) fn give(&mut self, runner: &Runner<'_>, deliveries: &[Claimed]) {
+        self.given += deliveries.len();
+        if let Some(tracer) = &runner.engine.tracer {
+            let span =
+                |one: &Claimed| tracer.process(&runner.spec.id, one.info().number, &one.event);
+            self.spans.extend(deliveries.iter().map(span));
+        }
+    }
+}
