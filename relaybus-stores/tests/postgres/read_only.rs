@@ -10,7 +10,8 @@ use relaybus::{
     BoxError, DispatcherOptions, HandlerContext, RelayBus, RetryPolicy, State, consumer, handlers,
 };
 use relaybus_stores::PostgresStore;
-use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions};
+use sqlx::pool::PoolConnection;
+use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions, Postgres};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::outage::{Life, Server};
@@ -148,13 +149,19 @@ async fn connections_of_a_read_only_time_do_not_outlive_it() {
 
 /// Opens all connections of a pool, which can write nothing.
 async fn fill(pool: &PgPool) {
-    for connection in &mut join_all((0..4).map(|_| pool.acquire())).await {
-        let connection = &mut **connection.as_mut().unwrap();
+    let mut held: Vec<PoolConnection<Postgres>> = Vec::new();
+    while held.len() < 4 {
+        let mut connection: PoolConnection<Postgres> = pool.acquire().await.unwrap();
         let answer: String = sqlx::query_scalar("SHOW transaction_read_only")
-            .fetch_one(connection)
+            .fetch_one(&mut *connection)
             .await
             .unwrap();
-        assert_eq!(answer, "on");
+        if answer == "on" {
+            held.push(connection);
+        } else {
+            // The bus opened it before the server became read-only.
+            connection.close().await.unwrap();
+        }
     }
 }
 
