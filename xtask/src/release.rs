@@ -112,9 +112,9 @@ fn on_sharded_mongodb(tally: &mut Tally) -> Outcome {
     Servers::start(&[])?.run(vec![suite], tally)
 }
 
-/// The tests whose backlog is smaller in the full suite.
+/// The tests that are smaller in the full suite.
 fn at_full_size(tally: &mut Tally) -> Outcome {
-    let suites: Vec<Suite> = [
+    let mut suites: Vec<Suite> = [
         Suite::of(
             "postgres",
             &["scale::", "no_question_reads_more_beside_a_crowd"],
@@ -123,5 +123,6 @@ fn at_full_size(tally: &mut Tally) -> Outcome {
     ]
     .map(|suite| suite.with("RELAYBUS_CROWD", "1000000"))
     .into();
+    suites.push(Suite::of("mongodb", &["fail_points::"]).with("RELAYBUS_EVERY_FAULT", "1"));
     Servers::start(&[])?.run(suites, tally)
 }

@@ -20,7 +20,7 @@ use crate::test_command::{counted, of_everything};
 use crate::{Outcome, child, cpu, workspace};
 
 /// How many suites run at once.
-const WORKERS: usize = 2;
+const WORKERS: usize = 3;
 /// The slowest suites start first, so that no worker is left with a long one at the end.
 const SLOWEST: [&str; 8] = [
     "mongodb",

@@ -1,6 +1,9 @@
 //! Each fault at each command of each operation. The commands are not listed anywhere: the first is
 //! harmed, then the second, until a run ends without having been harmed.
 //!
+//! The commands after an operation's first eight are those of setup and of listings. Each of them gets one of the faults,
+//! and all of them when `RELAYBUS_EVERY_FAULT` is set.
+//!
 //! A call that fails is repeated, as the bus does. What is left must then be as without the fault.
 
 use std::sync::Arc;
@@ -20,6 +23,8 @@ use crate::kit::*;
 use crate::proxy::{Fault, Proxy, unconfirmed};
 
 const NOT_PRIMARY: i32 = 10_107;
+/// How many commands of an operation always get every fault.
+const EXHAUSTIVE: usize = 8;
 const BOTH: &[&str] = &["h", "i"];
 /// Event, handler and attempts of what each scene begins with.
 const ALL: &str = "k1 h 0, k2 h 0, u h 0, u i 0";
@@ -49,18 +54,25 @@ async fn no_fault_at_any_command_changes_the_result() {
         "purge",
     ];
     let mut harmed = 0;
-    for fault in faults {
+    let is_exhaustive: bool = std::env::var_os("RELAYBUS_EVERY_FAULT").is_some();
+    for (number, fault) in faults.iter().enumerate() {
+        let is_due =
+            |nth: &usize| is_exhaustive || *nth < EXHAUSTIVE || nth % faults.len() == number;
         let places = scenes.map(|_| Place::at(&server.url()));
-        let all = scenes
-            .iter()
-            .zip(&places)
-            .map(|(scene, place)| Box::pin(at_each_command(place, scene, &fault)));
+        let all = scenes.iter().zip(&places).map(|(scene, place)| {
+            Box::pin(at_each_command(place, scene, fault, (0..).filter(is_due)))
+        });
         harmed += join_all(all).await.iter().sum::<usize>();
     }
     println!("{harmed} commands were harmed");
 }
 
-async fn at_each_command(place: &Place, name: &str, fault: &Fault) -> usize {
+async fn at_each_command(
+    place: &Place,
+    name: &str,
+    fault: &Fault,
+    commands: impl Iterator<Item = usize>,
+) -> usize {
     let (store, proxy) = place.proxied().await;
     let mut scene = Scene {
         store,
@@ -69,7 +81,8 @@ async fn at_each_command(place: &Place, name: &str, fault: &Fault) -> usize {
         nth: 0,
         seen: Arc::default(),
     };
-    loop {
+    for (harmed, nth) in commands.enumerate() {
+        scene.nth = nth;
         for name in ["relaybus_outbox", "relaybus_sessions"] {
             collection(&scene.store, name)
                 .delete_many(doc! {})
@@ -97,10 +110,10 @@ async fn at_each_command(place: &Place, name: &str, fault: &Fault) -> usize {
         );
         if scene.seen.swap(0, Ordering::SeqCst) <= scene.nth {
             assert!(scene.nth > 0, "{name} sends nothing");
-            return scene.nth;
+            return harmed;
         }
-        scene.nth += 1;
     }
+    unreachable!("the command numbers have no end")
 }
 
 /// Handles all that is left.
