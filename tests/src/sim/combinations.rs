@@ -7,7 +7,7 @@ use super::model::{Delivery, Model, Name, Status};
 use super::plan::{Batching, HandlerPlan};
 
 /// After this many claims without an attempt, the store counts every crash, so that no poison message runs forever.
-const MAX_SPARED_CLAIMS: i64 = 32;
+const MAX_SPARED_CLAIMS: i64 = 10;
 
 impl Model {
     /// Whether the crash of a session that held `held` deliveries counts toward this delivery's attempt limit. Only a crash
