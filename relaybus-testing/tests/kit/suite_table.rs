@@ -44,6 +44,7 @@ const FILES: &[(&str, &str)] = &[
             include_str!("../../src/store_suite/operate/pauses.rs"),
             include_str!("../../src/store_suite/operate/questions.rs"),
             include_str!("../../src/store_suite/operate/records.rs"),
+            include_str!("../../src/store_suite/operate/retries.rs"),
         ),
     ),
     ("order", include_str!("../../src/store_suite/order.rs")),

@@ -123,6 +123,10 @@ impl Planner {
         now: Timestamp,
     ) -> Option<QueueClaim> {
         claimable.retain(|slots| limits.on(&slots.handler, None, now).is_none());
+        let follows_ordinary: bool = !self.is_narrow;
+        if sweeps {
+            self.narrow_left = self.narrow_left.min(u32::from(follows_ordinary));
+        }
         if claimable.is_empty() {
             return None;
         }
@@ -131,10 +135,7 @@ impl Planner {
                 slots.limit = width.runs(slots.limit, bytes);
             }
         }
-        let follows_ordinary: bool = !std::mem::take(&mut self.is_narrow);
-        if sweeps {
-            self.narrow_left = self.narrow_left.min(u32::from(follows_ordinary));
-        }
+        self.is_narrow = false;
         if self.narrow_left == 0 {
             return None;
         }

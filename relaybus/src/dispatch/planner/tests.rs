@@ -413,8 +413,9 @@ fn handlers_with_batches_and_tenants_take_turns_and_fill_their_batches() {
         all.filter(|one| one.handler == *handler && one.tenant == tenant)
             .count()
     };
-    // Seven ordinary claims alternate with two narrow ones for each handler.
-    assert_eq!((count(&MAIL, "a"), count(&MAIL, "b")), (20, 20));
+    // Seven ordinary claims alternate with two narrow ones for each handler. At the first, the search has found only the
+    // oldest tenant; the tenants share the second.
+    assert_eq!((count(&MAIL, "a"), count(&MAIL, "b")), (20 + 10, 10));
     assert_eq!(
         (count(&SMS, "a"), count(&PLAIN, "")),
         (2 * 2, 7 * 2 + 2 * 20)
