@@ -60,9 +60,11 @@ fn prometheus_answers_every_query_of_the_dashboard() {
     has_data(r#"ALERTS{alertname="RelayBusLeaseLost", service_name="second"}"#);
     // The tests of the rules make their series up: these are the real names.
     let rules = std::fs::read_to_string(rules).unwrap();
+    has_data(r#"relaybus_failures_total{relaybus_failure_stage!=""}"#);
     let words = rules.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
     words
         .filter(|word| word.starts_with("relaybus_") || *word == "target_info")
+        .filter(|word| *word != "relaybus_failure_stage")
         .for_each(has_data);
 }
 
