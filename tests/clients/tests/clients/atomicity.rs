@@ -78,38 +78,45 @@ pub(crate) async fn cancelled_nested_transactions<C: Client>(lab: &Lab<C>) {
     lab.take_stored().await;
 }
 
-/// Every fifth event of a batch cancels a nested transaction. The others are applied exactly once.
+/// One event of each batch cancels a nested transaction. The others are applied exactly once.
+///
+/// With two such events in one transaction, sqlx can roll back to the first one's savepoint, which the bus cannot detect:
+/// see "Transactions that end early" in `docs/publishing.md`.
 pub(crate) async fn cancelled_in_a_batch<C: Client>(lab: &Lab<C>) {
-    let tasks = || {
-        (0..30_usize).map(|number| match number % 5 {
-            2 => task(-1, Act::CancelNested(number / 5)),
-            _ => task(number as i64, Act::Succeed),
+    let tasks = |point: usize| {
+        (0..5_usize).map(move |number| match number {
+            2 => task(-1, Act::CancelNested(point)),
+            _ => task((5 * point + number) as i64, Act::Succeed),
         })
     };
-    let shared: EventBatch = tasks()
-        .map(|task| Shared {
-            key: "k".to_owned(),
-            task,
-        })
-        .collect();
-    lab.bus.publish_all_detached(shared).await.unwrap();
-    lab.drain().await;
+    for point in 0..6 {
+        let shared: EventBatch = tasks(point)
+            .map(|task| Shared {
+                key: "k".to_owned(),
+                task,
+            })
+            .collect();
+        lab.bus.publish_all_detached(shared).await.unwrap();
+        lab.drain().await;
+    }
     let healthy: &str =
         "SELECT count(*) || ' of ' || count(DISTINCT number) FROM effects WHERE number >= 0";
     assert_eq!(lab.ask(healthy).await, "24 of 24");
     lab.take_stored().await;
 
     // A batch handler's own later statements are beyond the bus's control, but its deliveries are not completed by them.
-    let bulk: EventBatch = (0..6)
-        .map(|point| Bulk {
-            key: "k".to_owned(),
-            task: task(point as i64, Act::CancelNested(point)),
-        })
-        .collect();
-    lab.bus.publish_all_detached(bulk).await.unwrap();
-    lab.drain().await;
+    for point in 0..6 {
+        let bulk: EventBatch = tasks(point)
+            .map(|task| Bulk {
+                key: "k".to_owned(),
+                task,
+            })
+            .collect();
+        lab.bus.publish_all_detached(bulk).await.unwrap();
+        lab.drain().await;
+    }
     let atomic: &str = "SELECT (SELECT count(*) FROM effects WHERE tx IN (SELECT tx FROM completions)) + count(*) FROM relaybus_deliveries";
-    assert_eq!(lab.ask(atomic).await, "6");
+    assert_eq!(lab.ask(atomic).await, "30");
     lab.take_stored().await;
 }
 
