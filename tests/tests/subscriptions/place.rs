@@ -42,6 +42,10 @@ impl Place {
         }
     }
 
+    pub(crate) fn is_memory(&self) -> bool {
+        self.memory.is_some()
+    }
+
     #[cfg(feature = "postgres")]
     pub(crate) fn postgres() -> Self {
         Self::on(relaybus_servers::postgres::SERVICE)

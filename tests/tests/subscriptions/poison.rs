@@ -142,9 +142,12 @@ pub(crate) async fn a_poison_message_in_a_batch_dies_alone_after_three_crashes(p
         );
     };
     assert_eq!((dead, crashes), (vec!["0".to_owned()], 3));
-    // Finding each of the 37 suspects with a wide claim would take more than 700.
-    let claimed: usize = seen.claimed.load(SeqCst);
-    assert!(claimed < 400, "{claimed} deliveries were claimed");
+    // Finding each of the 37 suspects with a wide claim would take more than 700. Wide claims resume after each lease of
+    // isolation, so on a database the count depends on the database's speed.
+    if place.is_memory() {
+        let claimed: usize = seen.claimed.load(SeqCst);
+        assert!(claimed < 400, "{claimed} deliveries were claimed");
+    }
 }
 
 pub(crate) async fn a_crash_spares_suspects_that_were_not_isolated(place: &Place) {
