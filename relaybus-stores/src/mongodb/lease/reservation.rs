@@ -5,7 +5,7 @@
 //! write misses or its document is gone. It then claims nothing more, and renews its lease by moving their due time.
 //! When it has none left, the session is lost and the dispatcher opens a new one.
 //!
-//! **A reserved delivery is not due, so nobody else can claim it. Every write under a reservation checks that on the
+//! **A reserved delivery is not due, so no other worker can claim it. Every write under a reservation checks that on the
 //! server, and an attempt is counted before the delivery starts.** The interleavings:
 //!
 //! - *The worker is dead, or dies later.* The deliveries become due by themselves, with their attempts counted. No
