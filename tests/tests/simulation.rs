@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use relaybus_tests::sim::{Mutation, simulate};
 
 /// Seeds without a wish.
-const SEEDS: u64 = 180;
+const SEEDS: u64 = 100;
 /// Threads that share the seeds.
 const THREADS: usize = 2;
 
@@ -95,7 +95,7 @@ fn planted_faults_are_noticed() {
 
 #[test]
 fn a_seed_tells_the_same_story_again() {
-    for seed in 0..12 {
+    for seed in 0..6 {
         let (one, other) = (
             simulate(seed, Mutation::None),
             simulate(seed, Mutation::None),

@@ -1,4 +1,4 @@
-//! `cargo xtask check`: clippy and rustdoc on all code.
+//! `cargo xtask check`: clippy on all code, and rustdoc on the libraries.
 //!
 //! They use the target folder of the tests, and so reuse its macros, build scripts and C libraries.
 
@@ -14,10 +14,11 @@ use crate::{Outcome, features};
 pub(crate) fn run() -> Outcome {
     let mut steps: Steps = Steps::default();
     add_to(&mut steps);
+    steps.step("docs", |_| rustdoc());
     steps.finish().map(|_| String::new())
 }
 
-/// Runs the checks as steps of a longer command.
+/// Runs the lints as steps of a longer command.
 pub(crate) fn add_to(steps: &mut Steps) {
     steps.step("lints", |_| {
         succeeded(of_everything("clippy").args([
@@ -28,14 +29,16 @@ pub(crate) fn add_to(steps: &mut Steps) {
             "warnings",
         ]))
     });
-    steps.step("docs", |_| {
-        // With `--examples`, the dependencies have the features that clippy has checked them with.
-        let arguments: [&str; 4] = ["--no-deps", "--keep-going", "--lib", "--examples"];
-        succeeded(
-            of_everything("doc")
-                .args(arguments)
-                .env("RUSTDOCFLAGS", "-D warnings"),
-        )
-    });
     steps.step("features", |_| features::commonest());
+}
+
+/// Builds the documentation of every library, and fails on a warning.
+pub(crate) fn rustdoc() -> Outcome {
+    // With `--examples`, the dependencies have the features that clippy has checked them with.
+    let arguments: [&str; 4] = ["--no-deps", "--keep-going", "--lib", "--examples"];
+    succeeded(
+        of_everything("doc")
+            .args(arguments)
+            .env("RUSTDOCFLAGS", "-D warnings"),
+    )
 }

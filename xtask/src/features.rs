@@ -8,10 +8,10 @@ use crate::Outcome;
 use crate::test_command::finished;
 use crate::workspace::{cargo, metadata, packages};
 
-/// The features of `relaybus-stores` that an ordinary change is most likely to break alone.
-const COMMONEST: [&str; 2] = ["postgres", "_bson-2"];
+/// The feature of `relaybus-stores` that an ordinary change is most likely to break alone.
+const COMMONEST: &str = "_bson-2";
 
-/// Lints the [`COMMONEST`] choices, and checks that no build gets a database client that it did not ask for.
+/// Lints the [`COMMONEST`] choice, and checks that no build gets a database client that it did not ask for.
 ///
 /// # Errors
 ///
@@ -44,13 +44,15 @@ fn lint(commonest: bool) -> Outcome {
         .iter()
         .filter(|package| package["publish"].is_null());
     let is_commonest = |choice: &Choice| {
-        choice.package == "relaybus-stores"
-            && COMMONEST.contains(&choice.feature.as_deref().unwrap_or_default())
+        choice.package == "relaybus-stores" && choice.feature.as_deref() == Some(COMMONEST)
     };
     let choices: Vec<Choice> = published
         .flat_map(choices)
         .filter(|choice| is_commonest(choice) == commonest)
         .collect();
+    if choices.is_empty() {
+        return Err("no feature was selected: correct `COMMONEST`".into());
+    }
     for choice in &choices {
         println!(
             "--- {} with {}",

@@ -19,7 +19,6 @@ mod new_user;
 mod newest;
 mod packages;
 mod peers;
-mod quickstart;
 mod release;
 mod services;
 mod steps;

@@ -7,14 +7,15 @@ use relaybus_servers::mongodb::{self, Sharded};
 use relaybus_servers::{Folder, Started, halves, postgres, tools, variable};
 
 use crate::steps::Steps;
-use crate::suites::{Gated, Servers, Suite};
+use crate::suites::{Servers, Suite, gated};
 use crate::tally::Tally;
-use crate::{Outcome, bench, features, fuzz, new_user, newest, packages, test_command};
+use crate::{Outcome, bench, checks, features, fuzz, new_user, newest, packages, test_command};
 
 type Part = (&'static str, fn(&mut Tally) -> Outcome);
 
-const PARTS: [Part; 14] = [
+const PARTS: [Part; 18] = [
     ("features", |_| features::others()),
+    ("docs", |_| checks::rustdoc()),
     ("new-user", |_| new_user::run()),
     ("packages", |_| packages::run()),
     ("fuzz", |_| fuzz::briefly()),
@@ -22,17 +23,26 @@ const PARTS: [Part; 14] = [
     ("postgres-newest", on_newest_postgres),
     ("postgres-oldest", on_oldest_postgres),
     ("pooler", |tally| {
-        Servers::start(&[])?.run(vec![Gated::POOLER.suite()], tally)
+        Servers::start(&[])?.run(gated("pooler"), tally)
     }),
     ("mongodb-sharded", on_sharded_mongodb),
     ("mongodb-failover", |tally| {
-        Servers::start(&[])?.run(vec![Gated::FAILOVER.suite()], tally)
+        Servers::start(&[])?.run(gated("mongodb-failover"), tally)
     }),
     ("interop", |tally| {
-        Servers::start(&["kafka", "rabbitmq"])?.run(vec![Gated::INTEROP.suite()], tally)
+        Servers::start(&["kafka", "rabbitmq"])?.run(gated("interop"), tally)
     }),
     ("collector", |tally| {
-        Servers::start(&["rabbitmq"])?.run(vec![Gated::COLLECTOR.suite()], tally)
+        Servers::start(&["rabbitmq"])?.run(gated("collector"), tally)
+    }),
+    ("catalog", |tally| {
+        Servers::start(&[])?.run(gated("catalog"), tally)
+    }),
+    ("brokers", |tally| {
+        Servers::start(&["kafka", "rabbitmq"])?.run(gated("brokers"), tally)
+    }),
+    ("drills", |tally| {
+        Servers::start(&["mongodb"])?.run(gated("drills"), tally)
     }),
     ("sizes", at_full_size),
     ("older-release", |tally| {
@@ -52,6 +62,21 @@ const NEED_NEWER_POSTGRES: [&str; 2] = [
 ];
 /// On a sharded cluster, a commit wakes its own process at once, and again through the delayed change stream.
 const WAKES_TWICE: &str = "a_commit_wakes_once_or_not_at_all";
+
+/// The test target, the filter, and the variable and value that enlarge those tests.
+const FULL_SIZES: [(&str, &str, &str, &str); 11] = [
+    ("mongodb", "fail_points::", "RELAYBUS_EVERY_FAULT", "1"),
+    ("mongodb", "questions::", "RELAYBUS_CROWD", "200000"),
+    ("postgres", "scale::", "RELAYBUS_CROWD", "1000000"),
+    ("postgres", "plans::", "RELAYBUS_CROWD", "1000000"),
+    ("postgres", "no_question_", "RELAYBUS_CROWD", "1000000"),
+    ("sqlite", "crowd::", "RELAYBUS_CROWD", "1000000"),
+    ("sqlite", "steps::", "RELAYBUS_CROWD", "100000"),
+    ("sqlite", "contract::", halves::SWAP, "1"),
+    ("crash", "killed_processes_", "RELAYBUS_CRASH_SECONDS", "30"),
+    ("exchange", "_in_order", "RELAYBUS_EXCHANGE_EVENTS", "1500"),
+    ("simulation", "guarantees", "RELAYBUS_SIM_SEEDS", "600"),
+];
 
 /// Runs the parts with these names, or all of them.
 ///
@@ -114,15 +139,8 @@ fn on_sharded_mongodb(tally: &mut Tally) -> Outcome {
 
 /// The tests that are smaller in the full suite.
 fn at_full_size(tally: &mut Tally) -> Outcome {
-    let mut suites: Vec<Suite> = [
-        Suite::of(
-            "postgres",
-            &["scale::", "no_question_reads_more_beside_a_crowd"],
-        ),
-        Suite::of("sqlite", &["crowd::"]),
-    ]
-    .map(|suite| suite.with("RELAYBUS_CROWD", "1000000"))
-    .into();
-    suites.push(Suite::of("mongodb", &["fail_points::"]).with("RELAYBUS_EVERY_FAULT", "1"));
-    Servers::start(&[])?.run(suites, tally)
+    let suite = |(target, filter, variable, value): (&str, &str, &str, &str)| {
+        Suite::only(target, filter).with(variable, value)
+    };
+    Servers::start(&["mongodb"])?.run(FULL_SIZES.map(suite).into(), tally)
 }

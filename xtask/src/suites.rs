@@ -37,36 +37,36 @@ const EXTENDED_BY_FEATURES: [&str; 4] = ["quickstart", "api", "data", "http"];
 /// Plain `cargo test` has already run the unit and doc tests of these packages with all their features.
 const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relaybus-testing"];
 
-/// Tests that run in the release gate instead of the full suite.
-#[derive(Clone, Copy)]
-pub(crate) struct Gated {
-    target: &'static str,
-    /// Selects tests by name. An empty filter selects the whole target.
-    filter: &'static str,
-}
+/// Tests that run in the release gate instead of the full suite: the gate's part, the test target, and a filter for the tests'
+/// names. An empty filter selects the whole target.
+const GATED: [(&str, &str, &str); 13] = [
+    ("pooler", "postgres", "pooled::contract::"),
+    ("mongodb-failover", "crash", "fail_overs_of_a_set_of_three"),
+    ("interop", "interop", ""),
+    ("collector", "telemetry", "collector::"),
+    ("catalog", "commands", "catalog::"),
+    ("brokers", "exchange", "through_rabbitmq_"),
+    ("brokers", "kafka", "a_broker_that_does_not_answer"),
+    ("brokers", "kafka", "security::"),
+    ("brokers", "kafka", "damaged_logs::"),
+    ("drills", "quickstart", "metrics::prometheus_answers_"),
+    ("drills", "quickstart", "mongodb::workers_on_one_database_"),
+    ("drills", "operate", "the_evening_is_mended_on_mongodb"),
+    ("drills", "operate", "the_evening_is_mended_without_"),
+];
+/// The quickstart's tests that plain `cargo test` does not run, or not completely.
+const QUICKSTART: [&str; 4] = [
+    "metrics::",
+    "mongodb::",
+    "postgres::",
+    "what_cannot_run_says_why",
+];
 
-impl Gated {
-    pub(crate) const POOLER: Self = Self {
-        target: "postgres",
-        filter: "pooled::contract::",
-    };
-    pub(crate) const FAILOVER: Self = Self {
-        target: "crash",
-        filter: "fail_overs_of_a_set_of_three",
-    };
-    pub(crate) const INTEROP: Self = Self {
-        target: "interop",
-        filter: "",
-    };
-    pub(crate) const COLLECTOR: Self = Self {
-        target: "telemetry",
-        filter: "collector::",
-    };
-    const ALL: [Self; 4] = [Self::POOLER, Self::FAILOVER, Self::INTEROP, Self::COLLECTOR];
-
-    pub(crate) fn suite(self) -> Suite {
-        Suite::of(self.target, &[self.filter])
-    }
+/// The suites that a part of the release gate runs instead of the full suite.
+pub(crate) fn gated(part: &str) -> Vec<Suite> {
+    let own = GATED.iter().filter(|(name, ..)| *name == part);
+    own.map(|(_, target, filter)| Suite::only(target, filter))
+        .collect()
 }
 
 /// One `cargo test` command.
@@ -83,11 +83,19 @@ impl Suite {
         suite
     }
 
+    /// The tests of one target whose names contain `filter`.
+    pub(crate) fn only(target: &str, filter: &str) -> Self {
+        Self {
+            name: format!("{target} {}", filter.replace("::", " ")),
+            ..Self::of(target, &[filter])
+        }
+    }
+
     /// The tests of one target that the release gate does not run.
     pub(crate) fn ungated(target: &str, arguments: &[&str]) -> Self {
         let mut suite: Self = Self::of(target, arguments);
-        for gated in Gated::ALL.iter().filter(|gated| gated.target == target) {
-            suite.command.args(["--skip", gated.filter]);
+        for (.., filter) in GATED.iter().filter(|(_, own, _)| *own == target) {
+            suite.command.args(["--skip", filter]);
         }
         suite
     }
@@ -128,7 +136,16 @@ pub(crate) fn remaining() -> Result<Vec<Suite>, Box<dyn Error>> {
     let targets: Vec<String> = remaining_targets(&metadata);
     let mut suites: Vec<Suite> = targets
         .iter()
-        .map(|name| Suite::ungated(name, &[]))
+        .map(|name| {
+            Suite::ungated(
+                name,
+                if name == "quickstart" {
+                    &QUICKSTART
+                } else {
+                    &[]
+                },
+            )
+        })
         .collect();
     suites.insert(SLOWEST.len(), Suite::new("doc tests", &["--doc"]));
     suites.insert(
@@ -290,9 +307,9 @@ fn remaining_targets(metadata: &Value) -> Vec<String> {
         }
     }
     names.retain(|name| {
-        !Gated::ALL
+        !GATED
             .iter()
-            .any(|gated| gated.target == *name && gated.filter.is_empty())
+            .any(|(_, target, filter)| target == name && filter.is_empty())
     });
     let mut names: Vec<String> = names.into_iter().map(str::to_owned).collect();
     let rank = |name: &String| SLOWEST.iter().position(|slow| slow == name);

@@ -11,7 +11,7 @@ use crate::leftovers::Mark;
 use crate::steps::Steps;
 use crate::suites::Servers;
 use crate::tally::Tally;
-use crate::{Outcome, checks, child, licences, quickstart, services, suites, tidy, workspace};
+use crate::{Outcome, checks, child, licences, services, suites, tidy, workspace};
 
 /// How much to run.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(crate) enum Extent {
     Whole,
     /// Everything except plain `cargo test`, which the caller has run.
     Remaining,
-    /// Without formatting, lints, style, licences and docs.
+    /// Without formatting, lints, style and licences.
     Quick,
     /// Only plain `cargo test`.
     Embedded,
@@ -54,8 +54,6 @@ pub(crate) fn run(extent: Extent) -> Outcome {
     if extent == Extent::Embedded {
         return steps.finish();
     }
-    // The next build replaces the program that `cargo test` has built.
-    steps.step("quickstart", |_| quickstart::run());
     steps.step("libraries", |_| install_libraries());
     // The servers are downloaded and started during the build.
     let starting = std::thread::spawn(|| {

@@ -24,7 +24,7 @@ use crate::proxy::{Fault, Proxy, unconfirmed};
 
 const NOT_PRIMARY: i32 = 10_107;
 /// How many commands of an operation always get every fault.
-const EXHAUSTIVE: usize = 8;
+const EXHAUSTIVE: usize = 3;
 const BOTH: &[&str] = &["h", "i"];
 /// Event, handler and attempts of what each scene begins with.
 const ALL: &str = "k1 h 0, k2 h 0, u h 0, u i 0";

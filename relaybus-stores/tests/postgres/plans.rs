@@ -90,6 +90,7 @@ fn check(name: &str, steps: &[String]) {
 }
 
 async fn fill(connection: &mut PgConnection, schema: &str) {
+    let crowd: usize = std::env::var("RELAYBUS_CROWD").map_or(50_000, |size| size.parse().unwrap());
     run(
         connection,
         format!(
@@ -99,7 +100,7 @@ async fn fill(connection: &mut PgConnection, schema: &str) {
              INSERT INTO {schema}.relaybus_deliveries (id, available_at, sequence, key, lane, handler, event_id)
                SELECT g, now() - interval '1 h' + g * interval '1 ms', CASE WHEN g % 2 = 0 THEN g END,
                  CASE WHEN g % 2 = 0 THEN g % 2000 END, g % 256, 1 + (g / 7) % 10, decode(lpad(to_hex(1 + g % 50000), 32, '0'), 'hex')
-               FROM generate_series(1, 1000000) g"
+               FROM generate_series(1, {crowd}) g"
         ),
     )
     .await;

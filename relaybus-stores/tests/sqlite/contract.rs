@@ -1,10 +1,11 @@
-//! The contract suite, without and with a completion history and scheduling; its peers are stores with
-//! connections of their own.
+//! The contract suite, half of it with a completion history and scheduling. Its peers are stores with connections of
+//! their own.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use relaybus::store::EventStore;
+use relaybus_servers::halves;
 use relaybus_stores::SqliteStore;
 use relaybus_testing::StoreFactory;
 use tempfile::TempDir;
@@ -13,14 +14,16 @@ use tempfile::TempDir;
 pub(crate) struct SqliteFactory {
     folder: TempDir,
     history: bool,
+    scheduling: bool,
     created: AtomicUsize,
 }
 
 impl SqliteFactory {
-    fn new(history: bool) -> Self {
+    fn new() -> Self {
         Self {
             folder: tempfile::tempdir().expect("a folder"),
-            history,
+            history: halves::is_second(),
+            scheduling: halves::has_scheduling(),
             created: AtomicUsize::new(0),
         }
     }
@@ -28,7 +31,7 @@ impl SqliteFactory {
     async fn open(&self, path: &Path) -> SqliteStore {
         SqliteStore::builder(path)
             .completion_history(self.history)
-            .scheduling(self.history)
+            .scheduling(self.scheduling)
             .build()
             .await
             .expect("a store")
@@ -65,11 +68,6 @@ impl StoreFactory for SqliteFactory {
 }
 
 relaybus_testing::store_contract! {
-    mod plain;
-    factory = SqliteFactory::new(false);
-}
-
-relaybus_testing::store_contract! {
-    mod with_history;
-    factory = SqliteFactory::new(true);
+    mod halved;
+    factory = SqliteFactory::new();
 }

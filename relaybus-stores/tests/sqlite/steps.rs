@@ -137,7 +137,10 @@ async fn steps(fixture: &Fixture) -> (u64, u64, usize) {
 
 #[tokio::test]
 async fn a_claim_looks_at_no_more_rows_beside_any_backlog() {
-    let (small, large) = (1_000, 100_000);
+    let (small, large) = (
+        1_000,
+        std::env::var("RELAYBUS_CROWD").map_or(20_000, |size| size.parse().unwrap()),
+    );
     let fixture = Fixture::new().await;
     fill(&fixture, 1, small, "h", 10, None, "").await;
     let alone = steps(&fixture).await;

@@ -1,4 +1,4 @@
-//! A pass of a contract suite on a server takes minutes. So where a store has two configurations, half of
+//! A pass of a contract suite on a database takes up to minutes. So where a store has two configurations, half of
 //! the cases run on each, and [`SWAP`] gives each case the other one.
 
 use crate::machine::variable;

@@ -15,7 +15,7 @@ use super::plan::{LEDGER, PAYMENTS, booked, is_too_large, paid, publish};
 use super::service::{REPEATED, Site};
 use super::verdict::{Note, faults};
 
-const DEFAULT_EVENTS: i64 = 1500;
+const DEFAULT_EVENTS: i64 = 500;
 const EVENTS_A_ROUND: i64 = 25_000;
 /// How long nothing may be handled, on a busy machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(150);

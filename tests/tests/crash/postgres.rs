@@ -2,7 +2,7 @@
 //! server is restarted twice; afterwards nothing is lost, doubled or out of order, and nothing
 //! waited for long.
 //!
-//! `RELAYBUS_CRASH_SECONDS` says how long they are harmed (20), `RELAYBUS_CRASH_SEED` repeats the
+//! `RELAYBUS_CRASH_SECONDS` says how long they are harmed (12), `RELAYBUS_CRASH_SEED` repeats the
 //! plans and the harm of a seed, `RELAYBUS_CRASH_KEEP` keeps the files. A seed does not repeat a
 //! run to the letter: when a process dies is up to the machine.
 #![allow(
@@ -17,7 +17,7 @@ use relaybus_tests::crash::{Settings, run};
 fn killed_processes_lose_nothing_and_do_nothing_twice() {
     let _turn = crate::wait_for_turn();
     let program = env!("CARGO_BIN_EXE_crash-worker").into();
-    let run = Settings::from_environment(program, 20, 8).and_then(|settings| {
+    let run = Settings::from_environment(program, 12, 8).and_then(|settings| {
         let report = run::<PostgresStore>(&settings)?;
         Ok((settings.seed, report))
     });

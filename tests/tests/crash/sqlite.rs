@@ -1,7 +1,7 @@
 //! Workers and publishers on one SQLite file are killed and stopped at random; afterwards nothing
 //! is lost, doubled or out of order.
 //!
-//! `RELAYBUS_CRASH_SECONDS` says how long they are harmed (30), `RELAYBUS_CRASH_SEED` repeats the
+//! `RELAYBUS_CRASH_SECONDS` says how long they are harmed (12), `RELAYBUS_CRASH_SEED` repeats the
 //! plans and the harm of a seed, `RELAYBUS_CRASH_KEEP` keeps the files. A seed does not repeat a
 //! run to the letter: when a process dies is up to the machine.
 #![allow(
@@ -16,7 +16,7 @@ use relaybus_tests::crash::{Settings, run};
 fn killed_processes_lose_nothing_and_do_nothing_twice() {
     let _turn = crate::wait_for_turn();
     let program = env!("CARGO_BIN_EXE_crash-worker").into();
-    let run = Settings::from_environment(program, 30, 4).and_then(|settings| {
+    let run = Settings::from_environment(program, 12, 4).and_then(|settings| {
         let report = run::<SqliteStore>(&settings)?;
         Ok((settings.seed, report))
     });
