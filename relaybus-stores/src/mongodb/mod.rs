@@ -62,14 +62,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use mongodb::options::ClientOptions;
 use mongodb::{Client, ClientSession, Database};
-use relaybus::event::EventId;
-use relaybus::store::operate::{AdminStore, Page};
-use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
-    AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery, EraseRequest,
-    EventPage, EventQuery, EventStore, Lease, LeaseState, PurgeRequest, Purged, SessionRequest,
-    Settled, Settlement, Share, StoreFault, TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp,
-    WatchGuard,
+    self, AppendBatch, Appended, Capabilities, Completed, EventStore, Lease, Settled, StoreFault,
+    Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
 };
 use relaybus::{Result, clock::Timestamp};
 
@@ -83,6 +78,7 @@ pub use options::{
 };
 
 use crate::background::{detach, within};
+use crate::delegate::delegate;
 use inner::Inner;
 
 /// Connections of a client that the store opens, unless the URL has `maxPoolSize`. Each command
@@ -207,6 +203,11 @@ impl EventStore for MongoStore {
     type Transaction = MongoTransaction;
     type Session = MongoSession;
 
+    delegate! {
+        accessors, begin, open_session, settle,
+        inspect, list_deliveries, list_events, purge, erase_payloads, unerased_events
+    }
+
     fn name(&self) -> &'static str {
         "mongodb"
     }
@@ -268,10 +269,6 @@ impl EventStore for MongoStore {
         self.inner.require_upgraded().await
     }
 
-    async fn begin(&self, options: &TransactionOptions) -> Result<MongoTransaction> {
-        self.inner.begin(options).await
-    }
-
     async fn append<'c>(
         &'c self,
         session: &'c mut ClientSession,
@@ -284,21 +281,8 @@ impl EventStore for MongoStore {
         self.inner.append_alone(batch).boxed().await
     }
 
-    async fn open_session(&self, request: &SessionRequest) -> Result<MongoSession> {
-        self.inner.open_session(request).await
-    }
-
     async fn turn(&self, session: &mut MongoSession, request: &TurnRequest<'_>) -> Result<Turn> {
         self.inner.turn(session, request).boxed().await
-    }
-
-    async fn settle(
-        &self,
-        session: &mut MongoSession,
-        settlements: &[Settlement],
-        now: Timestamp,
-    ) -> Result<Vec<Settled>> {
-        self.inner.settle(session, settlements, now).await
     }
 
     async fn complete_in(
@@ -322,36 +306,8 @@ impl EventStore for MongoStore {
         self.inner.complete_all_in(transaction, &leases, now).await
     }
 
-    async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
-        self.inner.inspect(lease).await
-    }
-
     async fn close_session(&self, session: MongoSession, _now: Timestamp) -> Result<()> {
         self.inner.close_session(session).await
-    }
-
-    async fn list_deliveries(
-        &self,
-        query: &DeliveryQuery,
-        _now: Timestamp,
-    ) -> Result<DeliveryPage> {
-        self.inner.list_deliveries(query).await
-    }
-
-    async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
-        self.inner.list_events(query).await
-    }
-
-    async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
-        self.inner.purge(request).await
-    }
-
-    async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
-        self.inner.erase_payloads(request).await
-    }
-
-    async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
-        self.inner.unerased_events(after).await
     }
 
     async fn server_time(&self) -> Result<Option<Timestamp>> {
@@ -367,21 +323,9 @@ impl EventStore for MongoStore {
         Ok(Some(self.inner.wakeups.watch(server, wake).await))
     }
 
-    fn operate(&self) -> Option<&dyn AdminStore> {
-        Some(&*self.inner)
-    }
-
-    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
-        Some(&*self.inner)
-    }
-
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
         let recorded = self.inner.session_revisions();
         crate::revision::warn_about_older_sessions(self, recorded, feature).await
-    }
-
-    fn share(&self) -> Option<&Share> {
-        Some(&self.inner.share)
     }
 
     async fn close(&self) -> Result<()> {

@@ -80,14 +80,10 @@ mod wakeups;
 
 use std::sync::Arc;
 
-use relaybus::event::EventId;
-use relaybus::store::operate::{AdminStore, Page};
-use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
-    AppendBatch, Appended, Capabilities, CommitRequest, Completed, CompletionError, DeliveryPage,
-    DeliveryQuery, EraseRequest, EventPage, EventQuery, HandleOf, IsolationLevel, Lease,
-    LeaseState, PurgeRequest, Purged, SessionRequest, Settled, Settlement, Share, StoreFault,
-    TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
+    self, AppendBatch, Appended, Capabilities, CommitRequest, Completed, CompletionError, HandleOf,
+    IsolationLevel, Settled, Settlement, StoreFault, Turn, TurnRequest, TypeRef, WakeUp,
+    WatchGuard,
 };
 use relaybus::{Error, Result, clock::Timestamp, store::EventStore};
 use sqlx::PgPool;
@@ -105,6 +101,7 @@ pub use options::{
 };
 pub use schema::{DEFAULT_SCHEMA, UpgradeStep};
 
+use crate::delegate::delegate;
 use inner::Inner;
 use options::Source;
 use upgrade::Goal;
@@ -240,6 +237,11 @@ impl EventStore for PostgresStore {
     type Transaction = PgTransaction;
     type Session = PostgresSession;
 
+    delegate! {
+        through located: accessors, verify, begin, open_session, close_session,
+        inspect, list_deliveries, list_events, purge, erase_payloads, unerased_events
+    }
+
     fn name(&self) -> &'static str {
         "postgres"
     }
@@ -290,24 +292,12 @@ impl EventStore for PostgresStore {
         self.located(self.inner.setup(Goal::Usable).await)
     }
 
-    async fn verify(&self) -> Result<()> {
-        self.located(self.inner.verify().await)
-    }
-
-    async fn begin(&self, options: &TransactionOptions) -> Result<PgTransaction> {
-        self.located(self.inner.begin(options).await)
-    }
-
     async fn append<'c>(&'c self, handle: PgHandle<'c>, batch: &AppendBatch) -> Result<Appended> {
         self.inner.append(handle, batch).await
     }
 
     async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
         self.located(self.inner.append_alone(batch).await)
-    }
-
-    async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
-        self.located(self.inner.open_session(request).await)
     }
 
     async fn turn(&self, session: &mut PostgresSession, request: &TurnRequest<'_>) -> Result<Turn> {
@@ -344,38 +334,6 @@ impl EventStore for PostgresStore {
         complete::complete_and_commit(self, &self.inner, transaction, request).await
     }
 
-    async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
-        self.located(self.inner.inspect(lease).await)
-    }
-
-    async fn close_session(&self, session: PostgresSession, now: Timestamp) -> Result<()> {
-        self.located(self.inner.close_session(session, now).await)
-    }
-
-    async fn list_deliveries(
-        &self,
-        query: &DeliveryQuery,
-        _now: Timestamp,
-    ) -> Result<DeliveryPage> {
-        self.located(self.inner.list_deliveries(query).await)
-    }
-
-    async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
-        self.located(self.inner.list_events(query).await)
-    }
-
-    async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
-        self.located(self.inner.purge(request).await)
-    }
-
-    async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
-        self.located(self.inner.erase_payloads(request).await)
-    }
-
-    async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
-        self.located(self.inner.unerased_events(after).await)
-    }
-
     async fn server_time(&self) -> Result<Option<Timestamp>> {
         self.located(self.inner.server_time().await).map(Some)
     }
@@ -384,22 +342,10 @@ impl EventStore for PostgresStore {
         Ok(Some(wakeups::watch(&self.inner.wakeups, wake).await))
     }
 
-    fn operate(&self) -> Option<&dyn AdminStore> {
-        Some(&*self.inner)
-    }
-
-    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
-        Some(&*self.inner)
-    }
-
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
         self.located(self.inner.require_additions(feature).await)?;
         let recorded = self.inner.session_revisions();
         crate::revision::warn_about_older_sessions(self, recorded, feature).await
-    }
-
-    fn share(&self) -> Option<&Share> {
-        Some(&self.inner.share)
     }
 
     async fn close(&self) -> Result<()> {

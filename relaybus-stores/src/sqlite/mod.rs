@@ -92,14 +92,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use relaybus::event::EventId;
-use relaybus::store::operate::{AdminStore, Page};
-use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
-    AppendBatch, Appended, Capabilities, Completed, Database, DeliveryPage, DeliveryQuery,
-    EraseRequest, EventPage, EventQuery, IsolationLevel, Lease, LeaseState, PurgeRequest, Purged,
-    SessionRequest, Settled, Settlement, Share, StoreFault, StoreTransaction, TransactionOptions,
-    Turn, TurnRequest, TypeRef, WakeUp, WatchGuard, Watchers,
+    self, AppendBatch, Appended, Capabilities, Completed, Database, IsolationLevel, SessionRequest,
+    Settled, StoreFault, StoreTransaction, TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp,
+    WatchGuard, Watchers,
 };
 use relaybus::{Result, clock::Timestamp, store::EventStore};
 use sqlx::Row;
@@ -121,6 +117,7 @@ use inner::Inner;
 use lease::liveness_lock::Signs;
 use sql::Sql;
 
+use crate::delegate::delegate;
 use crate::statements::Texts;
 
 /// The SQLite store. See the [module documentation](self) for its guarantees and limits.
@@ -296,7 +293,7 @@ impl SqliteStore {
             reader_options,
             watchers: Watchers::default(),
             own: Arc::default(),
-            share: Share::default(),
+            share: store::Share::default(),
             held: Mutex::default(),
             counters,
             purge_cursor: AtomicI64::new(0),
@@ -329,6 +326,11 @@ impl EventStore for SqliteStore {
     type Family = Sqlite;
     type Transaction = SqliteTransaction;
     type Session = SqliteSession;
+
+    delegate! {
+        accessors, verify, settle, close_session,
+        inspect, list_deliveries, list_events, purge, erase_payloads, unerased_events
+    }
 
     fn name(&self) -> &'static str {
         "sqlite"
@@ -371,10 +373,6 @@ impl EventStore for SqliteStore {
 
     async fn setup(&self) -> Result<()> {
         self.inner.setup().await
-    }
-
-    async fn verify(&self) -> Result<()> {
-        self.inner.verify().await
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<SqliteTransaction> {
@@ -427,15 +425,6 @@ impl EventStore for SqliteStore {
         self.inner.turn(session, request).await
     }
 
-    async fn settle(
-        &self,
-        session: &mut SqliteSession,
-        settlements: &[Settlement],
-        now: Timestamp,
-    ) -> Result<Vec<Settled>> {
-        self.inner.settle(session, settlements, now).await
-    }
-
     async fn complete_in(
         &self,
         transaction: &mut SqliteTransaction,
@@ -456,38 +445,6 @@ impl EventStore for SqliteStore {
             .await
     }
 
-    async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
-        self.inner.inspect(lease).await
-    }
-
-    async fn close_session(&self, session: SqliteSession, now: Timestamp) -> Result<()> {
-        self.inner.close_session(session, now).await
-    }
-
-    async fn list_deliveries(
-        &self,
-        query: &DeliveryQuery,
-        _now: Timestamp,
-    ) -> Result<DeliveryPage> {
-        self.inner.list_deliveries(query).await
-    }
-
-    async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
-        self.inner.list_events(query).await
-    }
-
-    async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
-        self.inner.purge(request).await
-    }
-
-    async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
-        self.inner.erase_payloads(request).await
-    }
-
-    async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
-        self.inner.unerased_events(after).await
-    }
-
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
         let Inner {
             sql,
@@ -506,21 +463,9 @@ impl EventStore for SqliteStore {
         Ok(Some(wakeups::watch(watchers, path, wake, others)))
     }
 
-    fn operate(&self) -> Option<&dyn AdminStore> {
-        Some(&*self.inner)
-    }
-
-    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
-        Some(&*self.inner)
-    }
-
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
         let recorded = self.inner.session_revisions();
         crate::revision::warn_about_older_sessions(self, recorded, feature).await
-    }
-
-    fn share(&self) -> Option<&Share> {
-        Some(&self.inner.share)
     }
 
     async fn close(&self) -> Result<()> {
