@@ -17,6 +17,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::args::{Binds, Time, decode_id, encode_id, key_number};
+use super::decode::each_row;
 use super::error::store_error;
 use super::event_columns::envelope;
 use super::inner::Inner;
@@ -97,14 +98,8 @@ impl Inner {
         let rows = self
             .ask(LISTING_EVENTS, &self.sql.events_listed, binds)
             .await?;
-        let events: std::result::Result<Vec<_>, _> = rows
-            .iter()
-            .map(|row| envelope(row, 0).map(|(event, _)| event))
-            .collect();
-        Ok(EventPage::of(
-            events.map_err(|error| store_error(LISTING_EVENTS, error))?,
-            limit,
-        ))
+        let events = each_row(LISTING_EVENTS, &rows, |row| Ok(envelope(row, 0)?.0))?;
+        Ok(EventPage::of(events, limit))
     }
 }
 

@@ -42,6 +42,7 @@ use sqlx::Row;
 
 use super::args::{Binds, key_number, query};
 use super::background::to_its_end;
+use super::decode::each_row;
 use super::error::store_error;
 use super::inner::Inner;
 
@@ -159,17 +160,9 @@ impl Inner {
         // Before the question: what is opened meanwhile may already lead to another state.
         let opened = self.way.opened();
         let rows = self.read(READING, &self.sql.known_handlers).await?;
-        let number = |row: &sqlx::postgres::PgRow| {
-            Ok((
-                HandlerId::stored(row.try_get::<String, _>(1)?),
-                row.try_get(0)?,
-            ))
-        };
-        let numbers = rows
-            .iter()
-            .map(number)
-            .collect::<std::result::Result<HashMap<_, _>, sqlx::Error>>();
-        let numbers = numbers.map_err(|error| store_error(READING, error))?;
+        let numbers: HashMap<HandlerId, i16> = each_row(READING, &rows, |row| {
+            Ok((HandlerId::stored(row.try_get(1)?), row.try_get(0)?))
+        })?;
         if opened == self.way.opened() {
             let mut remembered = self
                 .handlers

@@ -58,6 +58,7 @@ mod claim;
 pub mod clients;
 mod complete;
 mod connection;
+mod decode;
 mod erase;
 mod error;
 mod event_columns;

@@ -18,6 +18,7 @@ use super::background::to_its_end;
 use super::connection::session_connection::SessionConnection;
 use super::error::store_error;
 use super::inner::Inner;
+use crate::revision::setting;
 use crate::statements::Statement;
 
 const PURGING: &str = "purge";
@@ -134,19 +135,8 @@ impl Inner {
     }
 
     pub(super) async fn slack_seconds(&self) -> Result<f64> {
-        for row in self
-            .ask(PURGING, &self.sql.settings, Binds::default())
-            .await?
-        {
-            let name: String = row
-                .try_get(0)
-                .map_err(|error| store_error(PURGING, error))?;
-            if name == "slack_seconds" {
-                let value: i64 = row
-                    .try_get(1)
-                    .map_err(|error| store_error(PURGING, error))?;
-                return Ok(f64::from(i32::try_from(value).unwrap_or(i32::MAX)));
-            }
+        if let Some(value) = setting(&self.settings_to(PURGING).await?, "slack_seconds") {
+            return Ok(f64::from(i32::try_from(value).unwrap_or(i32::MAX)));
         }
         Err(Error::store(
             "the store's settings are missing from the database: call `setup`",

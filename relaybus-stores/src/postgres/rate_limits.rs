@@ -8,7 +8,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::args::{Binds, Time};
-use super::error::store_error;
+use super::decode::each_row;
 use super::inner::Inner;
 use super::lease::session::PostgresSession;
 
@@ -40,25 +40,18 @@ impl Inner {
             .bind("tenants", tenants)
             .bind("ends", ends)
             .bind("now", Time::from(now));
-        let added = session
-            .connection
-            .rows(&self.sql.add_rate_limits, binds)
-            .await;
-        added
-            .map(drop)
-            .map_err(|error| store_error("store a rate limit", error))
+        let statement = &self.sql.add_rate_limits;
+        session.ask("store a rate limit", statement, binds).await?;
+        Ok(())
     }
 
     pub(super) async fn rate_limits_for(
         &self,
         session: &mut PostgresSession,
     ) -> Result<Vec<RateLimit>> {
-        let rows = session
-            .connection
-            .rows(&self.sql.all_rate_limits, Binds::default())
-            .await;
-        let limits = rows.and_then(|rows| rows.iter().map(rate_limit).collect());
-        limits.map_err(|error| store_error("read the rate limits", error))
+        const READING: &str = "read the rate limits";
+        let rows = session.ask(READING, &self.sql.all_rate_limits, Binds::default());
+        each_row(READING, &rows.await?, rate_limit)
     }
 }
 

@@ -26,6 +26,7 @@ use super::args::{Binds, Tid, Time};
 use super::connection::handle::{PgColumn, PgHandle, RunError};
 use super::connection::transaction::unusable;
 use super::connection::values::{PgValue, Values};
+use super::decode::first_or_default;
 use super::error::store_error;
 use super::inner::Inner;
 use super::lease::session::{PostgresSession, columns_of};
@@ -177,23 +178,11 @@ impl Inner {
     }
 
     pub(super) async fn look_up_place(&self, lease: &Lease) -> Result<Tid> {
-        let failed = |error| store_error(SETTLING, error);
         let Some(handler) = self.known_handler(&lease.handler).await? else {
             return Ok(Tid::default());
         };
-        let text = if lease.key.is_some() {
-            &self.sql.place_keyed
-        } else {
-            &self.sql.place_unkeyed
-        };
-        let binds = Binds::default()
-            .bind("handler", handler)
-            .bind("due_at", Time::from(lease.due_at))
-            .bind("id", lease.position);
-        let rows = self.ask(SETTLING, text, binds).await?;
-        rows.first()
-            .map_or(Ok(Tid::default()), |row| row.try_get_unchecked(1))
-            .map_err(failed)
+        let rows = self.row_of(SETTLING, handler, lease).await?;
+        first_or_default(SETTLING, &rows, 1)
     }
 
     async fn send_settlement(
@@ -225,11 +214,7 @@ impl Inner {
         let (statement, binds) =
             session.dead_lettering(&self.sql.settle, &self.sql.settle_parking, binds);
         session.dirty = true;
-        let rows = session
-            .connection
-            .rows(statement, binds)
-            .await
-            .map_err(failed)?;
+        let rows = session.ask(SETTLING, statement, binds).await?;
         let Some(row) = rows.first() else {
             return Err(Error::SessionLost);
         };

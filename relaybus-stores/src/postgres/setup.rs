@@ -12,6 +12,7 @@ use sqlx::{AssertSqlSafe, Row};
 
 use super::args::{Binds, key_number};
 use super::background::to_its_end;
+use super::decode::each_row;
 use super::error::store_error;
 use super::inner::Inner;
 use super::schema::{latest, required, schema_sql};
@@ -170,14 +171,13 @@ impl Inner {
 
     /// The rows of `meta`.
     pub(super) async fn settings(&self) -> Result<Vec<(String, i64)>> {
-        const READING: &str = "read the version of the tables";
-        let rows = self.ask(READING, &self.sql.settings, Binds::default());
-        let rows = rows.await?;
-        let settings = rows
-            .iter()
-            .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
-        let settings: sqlx::Result<Vec<(String, i64)>> = settings.collect();
-        settings.map_err(|error| store_error(READING, error))
+        self.settings_to("read the version of the tables").await
+    }
+
+    /// Like [`Self::settings`]. `what` names the operation in the error's message.
+    pub(super) async fn settings_to(&self, what: &str) -> Result<Vec<(String, i64)>> {
+        let rows = self.ask(what, &self.sql.settings, Binds::default()).await?;
+        each_row(what, &rows, |row| Ok((row.try_get(0)?, row.try_get(1)?)))
     }
 
     async fn has_history(&self) -> Result<bool> {

@@ -26,6 +26,7 @@ use relaybus::store::TurnRequest;
 use relaybus::{Result, clock::Timestamp};
 
 use crate::postgres::args::{Binds, Time};
+use crate::postgres::decode::first_or_default;
 use crate::postgres::error::TURN;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
@@ -121,16 +122,8 @@ impl Inner {
             )
             .bind("rows", ROWS)
             .bind("was_due", Time::from(last));
-        let failed = |error| store_error(TURN, error);
-        let rows = session
-            .connection
-            .rows(&self.sql.bring_forward, binds)
-            .await
-            .map_err(failed)?;
-        let moved: i64 = rows
-            .first()
-            .map_or(Ok(0), |row| sqlx::Row::try_get_unchecked(row, 0))
-            .map_err(failed)?;
+        let rows = session.ask(TURN, &self.sql.bring_forward, binds).await?;
+        let moved: i64 = first_or_default(TURN, &rows, 0)?;
         if moved >= i64::from(ROWS) {
             // There is more: the next turn looks for the same.
             (session.clock.last, session.clock.newest) = (seen.last, seen.newest);
@@ -144,7 +137,7 @@ impl Inner {
         session: &mut PostgresSession,
         now: Timestamp,
     ) -> Result<Option<Timestamp>> {
-        let failed = |error| store_error("check the events for a clock jump", error);
+        const CHECKING: &str = "check the events for a clock jump";
         let connection = &mut session.connection;
         let newest = Binds::default().bind("now", Time::from(now));
         // The index of that column answers nothing but bitmap scans, which the settings of this
@@ -161,11 +154,8 @@ impl Inner {
             // What is open ends with the connection.
             session.connection.hang_up();
         }
-        let rows = answer.map_err(failed)?;
-        let newest: Option<Time> = rows
-            .first()
-            .map_or(Ok(None), |row| sqlx::Row::try_get_unchecked(row, 0))
-            .map_err(failed)?;
+        let rows = answer.map_err(|error| store_error(CHECKING, error))?;
+        let newest: Option<Time> = first_or_default(CHECKING, &rows, 0)?;
         Ok(newest.map(Timestamp::from))
     }
 }

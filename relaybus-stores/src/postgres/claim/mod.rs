@@ -53,7 +53,6 @@ use self::asks::{Asks, Claim, Free};
 use self::unreadable::Parked;
 use crate::postgres::args::{Binds, Time};
 use crate::postgres::error::TURN;
-use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
 
@@ -342,11 +341,7 @@ impl Inner {
             .bind("due_at", Time::from(lease.due_at))
             .bind("id", lease.position)
             .bind("claims", claims);
-        let rows = session
-            .connection
-            .rows(text, binds)
-            .await
-            .map_err(|error| store_error(TURN, error))?;
+        let rows = session.ask(TURN, text, binds).await?;
         Ok(!rows.is_empty())
     }
 }

@@ -13,7 +13,8 @@ use super::answer::{Answer, Ended};
 use super::asks::Cursor;
 use super::statement::{int, long, read_picked};
 use crate::postgres::args::{Binds, Time};
-use crate::postgres::error::{TURN, store_error};
+use crate::postgres::decode::each_row;
+use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
 
@@ -93,9 +94,7 @@ impl Inner {
                 binds.bind("after", after.as_str()),
             ),
         };
-        let rows = session.connection.rows(statement, binds).await;
-        let entries = rows.and_then(|rows| rows.iter().map(entry).collect());
-        entries.map_err(|error| store_error(TURN, error))
+        each_row(TURN, &session.ask(TURN, statement, binds).await?, entry)
     }
 }
 

@@ -7,7 +7,8 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use crate::postgres::args::{Binds, Tid, Time};
-use crate::postgres::error::{TURN, store_error};
+use crate::postgres::decode::each_row;
+use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::{Held, PostgresSession};
 
@@ -54,9 +55,7 @@ impl Inner {
             .bind("ids", ids);
         let (statement, binds) =
             session.dead_lettering(&self.sql.bury_broken, &self.sql.bury_broken_parking, binds);
-        let rows = session.connection.rows(statement, binds).await;
-        rows.and_then(parked_in)
-            .map_err(|error| store_error(TURN, error))
+        parked_in(&session.ask(TURN, statement, binds).await?)
     }
 
     /// Dead-letters the deliveries whose events another program has deleted.
@@ -68,9 +67,7 @@ impl Inner {
         let binds = burial_binds(session, GONE, now).bind("owner", session.owner.as_str());
         let (statement, binds) =
             session.dead_lettering(&self.sql.bury_gone, &self.sql.bury_gone_parking, binds);
-        let rows = session.connection.rows(statement, binds).await;
-        rows.and_then(parked_in)
-            .map_err(|error| store_error(TURN, error))
+        parked_in(&session.ask(TURN, statement, binds).await?)
     }
 }
 
@@ -87,12 +84,10 @@ fn burial_binds(session: &PostgresSession, why: &'static str, now: Timestamp) ->
         .bind("error", error)
 }
 
-fn parked_in(rows: Vec<PgRow>) -> sqlx::Result<Vec<Parked>> {
-    let mut parked = Vec::new();
-    for row in &rows {
-        if row.try_get::<Option<bool>, _>(3)? == Some(true) {
-            parked.push(Parked::read(row)?);
-        }
-    }
-    Ok(parked)
+fn parked_in(rows: &[PgRow]) -> Result<Vec<Parked>> {
+    let parked: Vec<Option<Parked>> = each_row(TURN, rows, |row| {
+        let is_parked = row.try_get::<Option<bool>, _>(3)? == Some(true);
+        is_parked.then(|| Parked::read(row)).transpose()
+    })?;
+    Ok(parked.into_iter().flatten().collect())
 }

@@ -39,11 +39,7 @@ impl Inner {
                 .bind("turn", turn)
                 .bind("wants", wants)
                 .bind("life", mark.map(|mark| mark.key));
-            let rows = session
-                .connection
-                .rows(&self.sql.sign, binds)
-                .await
-                .map_err(failed)?;
+            let rows = session.ask(SIGNING, &self.sql.sign, binds).await?;
             let row = rows.first().ok_or(Error::SessionLost)?;
             if row.try_get_unchecked(1).map_err(failed)? {
                 (session.mark, session.wants, session.unsigned) = (mark, wants, false);

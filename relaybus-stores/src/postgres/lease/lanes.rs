@@ -26,6 +26,7 @@ use crate::lanes::Mask;
 use crate::lanes::ended_sessions::Other;
 use crate::lanes::sharing::Seen;
 use crate::postgres::args::{Binds, Time, clock_number};
+use crate::postgres::decode::first_or_default;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 
@@ -90,11 +91,7 @@ impl Inner {
         let binds = Binds::default()
             .bind("owner", session.owner.as_str())
             .bind("ended", ended);
-        let rows = session
-            .connection
-            .rows(&self.sql.shares, binds)
-            .await
-            .map_err(failed)?;
+        let rows = session.ask(SHARING, &self.sql.shares, binds).await?;
         let first = rows.first().ok_or(Error::SessionLost)?;
         self.learn_pauses(session, first).await.map_err(failed)?;
         let (mut seen, mut silent, mut others, mut open_for) =
@@ -170,11 +167,7 @@ impl Inner {
             .bind("handlers", ids.as_slice())
             .bind("masks", lanes);
         session.unsure = true;
-        let rows = session
-            .connection
-            .rows(&self.sql.hand_back, binds)
-            .await
-            .map_err(|error| store_error(SHARING, error))?;
+        let rows = session.ask(SHARING, &self.sql.hand_back, binds).await?;
         session.unsure = false;
         if !has_number(&rows)? {
             return Err(self.refused(session).await);
@@ -201,11 +194,7 @@ impl Inner {
             .bind("handlers", ids)
             .bind("counts", counts);
         session.unsure = true;
-        let rows = session
-            .connection
-            .rows(&self.sql.take, binds)
-            .await
-            .map_err(failed)?;
+        let rows = session.ask(SHARING, &self.sql.take, binds).await?;
         session.unsure = false;
         if !has_number(&rows)? {
             return Err(self.refused(session).await);
@@ -264,13 +253,6 @@ pub(crate) fn others_of(row: &PgRow, first: usize) -> std::result::Result<Vec<Ot
 }
 
 /// Whether the session's row was there with a lower number.
-fn has_number(rows: &[sqlx::postgres::PgRow]) -> Result<bool> {
-    let number = rows
-        .first()
-        .map(|row| row.try_get_unchecked::<Option<i16>, _>(0))
-        .transpose();
-    Ok(number
-        .map_err(|error| store_error(SHARING, error))?
-        .flatten()
-        .is_some())
+fn has_number(rows: &[PgRow]) -> Result<bool> {
+    Ok(first_or_default::<Option<i16>>(SHARING, rows, 0)?.is_some())
 }

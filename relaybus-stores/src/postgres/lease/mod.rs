@@ -15,6 +15,7 @@ use std::time::Duration;
 use relaybus::store::{Lease, LeaseState, SessionRequest};
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
+use sqlx::postgres::PgRow;
 
 use self::lanes::others_of;
 use self::session::{Own, PostgresSession, columns_of};
@@ -23,6 +24,7 @@ use crate::lanes::sharing::Owned;
 use crate::postgres::args::{Binds, Time, clock_number};
 use crate::postgres::claim::clock::Seen;
 use crate::postgres::connection::session_connection::SessionConnection;
+use crate::postgres::decode::{each_row, first_or_default};
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::attend;
@@ -31,6 +33,7 @@ use crate::postgres::wakeups::attend;
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 const OPENING: &str = "open a session";
+const CLOSING: &str = "close a session";
 const LOOKING: &str = "look up a delivery";
 /// How often a number is tried that others want at the same moment.
 const NUMBER_ATTEMPTS: usize = 300;
@@ -60,7 +63,7 @@ impl Inner {
         handlers.sort_by_key(|own| own.id);
         let timeout = (request.lease / 3).clamp(MIN_TIMEOUT, MAX_TIMEOUT);
         let connection = SessionConnection::new(self.login.clone(), timeout, Arc::clone(&self.way));
-        let mut session = PostgresSession::new(request.owner.clone(), 0, 0, connection, handlers);
+        let mut session = PostgresSession::new(request.owner.clone(), connection, handlers);
         session.after_crash = request.after_crash.clone();
         session.siblings = request.siblings;
         let parking = request.parking.iter().filter_map(|id| numbers.get(id));
@@ -120,31 +123,20 @@ impl Inner {
                     i32::try_from(request.lease.as_millis()).unwrap_or(i32::MAX),
                 );
             let rows = session
-                .connection
-                .rows(&self.sql.insert_session, binds)
-                .await
-                .map_err(failed)?;
+                .ask(OPENING, &self.sql.insert_session, binds)
+                .await?;
             if let Some(row) = rows.first() {
                 session.no = row.try_get_unchecked(0).map_err(failed)?;
                 session.epoch = row.try_get_unchecked(1).map_err(failed)?;
                 return Ok(());
             }
             let rows = session
-                .connection
-                .rows(&self.sql.free_numbers, Binds::default())
-                .await
-                .map_err(failed)?;
-            let free: i64 = rows
-                .first()
-                .map_or(Ok(0), |row| row.try_get_unchecked(0))
-                .map_err(failed)?;
+                .ask(OPENING, &self.sql.free_numbers, Binds::default())
+                .await?;
+            let free: i64 = first_or_default(OPENING, &rows, 0)?;
             if free == 0 {
                 let others = Binds::default().bind("owner", session.owner.as_str());
-                let rows = session
-                    .connection
-                    .rows(&self.sql.others, others)
-                    .await
-                    .map_err(failed)?;
+                let rows = session.ask(OPENING, &self.sql.others, others).await?;
                 let others = rows
                     .first()
                     .map_or(Ok(Vec::new()), |row| others_of(row, 0))
@@ -170,7 +162,7 @@ impl Inner {
         mut session: PostgresSession,
         now: Timestamp,
     ) -> Result<()> {
-        let failed = |error| store_error("close a session", error);
+        let failed = |error| store_error(CLOSING, error);
         if self.must_sign(&session) {
             // Others may have halted it: then its number is behind.
             match self.sign(&mut session, false).await {
@@ -186,11 +178,7 @@ impl Inner {
         let binds = Binds::default()
             .bind("owner", session.owner.as_str())
             .bind("turn", turn);
-        let rows = session
-            .connection
-            .rows(&self.sql.lock_own, binds)
-            .await
-            .map_err(failed)?;
+        let rows = session.ask(CLOSING, &self.sql.lock_own, binds).await?;
         if let Some(row) = rows.first() {
             let mut own = Locked::read(row).map_err(failed)?;
             if !session.dirty {
@@ -214,18 +202,8 @@ impl Inner {
         let Some(handler) = self.known_handler(&lease.handler).await? else {
             return Ok(LeaseState::Gone);
         };
-        let (key, claims) = columns_of(lease);
-        let text = if key.is_some() {
-            &self.sql.place_keyed
-        } else {
-            &self.sql.place_unkeyed
-        };
-        // Waits for a transaction that may still be completing it.
-        let binds = Binds::default()
-            .bind("handler", handler)
-            .bind("due_at", Time::from(lease.due_at))
-            .bind("id", lease.position);
-        let found = self.ask(LOOKING, text, binds).await?;
+        let (_, claims) = columns_of(lease);
+        let found = self.row_of(LOOKING, handler, lease).await?;
         if let Some(row) = found.first() {
             let now: i32 = row.try_get_unchecked(0).map_err(failed)?;
             return Ok(if now == claims {
@@ -242,20 +220,29 @@ impl Inner {
         })
     }
 
+    /// Reads the claims and the location of a lease's row. Waits for a transaction that may still be completing it.
+    pub(crate) async fn row_of(
+        &self,
+        what: &str,
+        handler: i16,
+        lease: &Lease,
+    ) -> Result<Vec<PgRow>> {
+        let text = if lease.key.is_some() {
+            &self.sql.place_keyed
+        } else {
+            &self.sql.place_unkeyed
+        };
+        let binds = Binds::default()
+            .bind("handler", handler)
+            .bind("due_at", Time::from(lease.due_at))
+            .bind("id", lease.position);
+        self.ask(what, text, binds).await
+    }
+
     /// Which of these deliveries are anywhere: not where they were claimed, but not gone either.
     pub(crate) async fn locate(&self, ids: &[i64], handlers: &[i16]) -> Result<Vec<i64>> {
-        let rows = self
-            .ask(
-                LOOKING,
-                &self.sql.locate,
-                Binds::default().bind("ids", ids).bind("handlers", handlers),
-            )
-            .await?;
-        rows.iter()
-            .map(|row| {
-                row.try_get_unchecked(0)
-                    .map_err(|error| store_error(LOOKING, error))
-            })
-            .collect()
+        let binds = Binds::default().bind("ids", ids).bind("handlers", handlers);
+        let rows = self.ask(LOOKING, &self.sql.locate, binds).await?;
+        each_row(LOOKING, &rows, |row| row.try_get_unchecked(0))
     }
 }

@@ -1,7 +1,7 @@
 //! The in-process state of a session: its statement number, its lanes, its claimed deliveries, and its scan
 //! positions (`claim/search`).
 //!
-//! This is pure state without I/O. Other workers rely on the session's row in the database, while this process
+//! Only `ask` does I/O here. Other workers rely on the session's row in the database, while this process
 //! relies on this state, which is conservative. A lane counts as owned only once the statement that acquired it has
 //! returned, and no longer counts as owned as soon as the statement that releases it is sent.
 
@@ -9,7 +9,8 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use relaybus::store::{AfterCrash, Lease, PauseSet};
-use relaybus::{clock::Timestamp, registry::HandlerId};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use sqlx::postgres::PgRow;
 
 use super::liveness_lock::{Mark, Missed};
 use super::row_place::RowPlace;
@@ -22,6 +23,7 @@ use crate::postgres::background::passed_since;
 use crate::postgres::claim::clock::Seen;
 use crate::postgres::claim::search::Search;
 use crate::postgres::connection::session_connection::SessionConnection;
+use crate::postgres::error::store_error;
 use crate::statements::Statement;
 
 /// A handler of this session, and the lanes of it that the session owns.
@@ -106,13 +108,7 @@ pub struct PostgresSession {
 }
 
 impl PostgresSession {
-    pub(crate) fn new(
-        owner: String,
-        no: i16,
-        epoch: i64,
-        connection: SessionConnection,
-        handlers: Vec<Own>,
-    ) -> Self {
+    pub(crate) fn new(owner: String, connection: SessionConnection, handlers: Vec<Own>) -> Self {
         let by_name = handlers
             .iter()
             .enumerate()
@@ -120,8 +116,8 @@ impl PostgresSession {
             .collect();
         Self {
             owner,
-            no,
-            epoch,
+            no: 0,
+            epoch: 0,
             turn: 0,
             place: RowPlace::default(),
             connection,
@@ -152,6 +148,17 @@ impl PostgresSession {
             paused: PauseSet::default(),
             has_untold_pauses: false,
         }
+    }
+
+    /// Runs a statement on the session's connection. `what` names the operation in the error's message.
+    pub(crate) async fn ask(
+        &mut self,
+        what: &str,
+        statement: &Statement,
+        binds: Binds,
+    ) -> Result<Vec<PgRow>> {
+        let rows = self.connection.rows(statement, binds).await;
+        rows.map_err(|error| store_error(what, error))
     }
 
     /// Whether a session has ended, and this is a time to take it over.

@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::postgres::args::{Binds, query};
 use crate::postgres::background::{SERVER_TIMEOUT, timed_out, to_its_end, within};
-use crate::postgres::error::store_error;
+use crate::postgres::decode::each_row;
 use crate::postgres::inner::Inner;
 use crate::postgres::sql::BEGIN;
 use crate::statements::Statement;
@@ -74,9 +74,7 @@ impl<'a> AdminQuery<'a> {
         read: impl Fn(&PgRow) -> sqlx::Result<T>,
     ) -> Result<Vec<T>> {
         let what = self.what;
-        let rows = self.rows(store).await?;
-        let read: sqlx::Result<Vec<T>> = rows.iter().map(read).collect();
-        read.map_err(|error| store_error(what, error))
+        each_row(what, &self.rows(store).await?, read)
     }
 
     async fn rows(self, store: &Inner) -> Result<Vec<PgRow>> {

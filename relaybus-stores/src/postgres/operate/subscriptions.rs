@@ -16,7 +16,7 @@ use super::admin_query::AdminQuery;
 use super::events::{id_at, place_of};
 use super::{rows, step};
 use crate::postgres::args::{Binds, Time, decode_id};
-use crate::postgres::error::store_error;
+use crate::postgres::decode::each_row;
 use crate::postgres::inner::Inner;
 use crate::statements::Statement;
 
@@ -151,9 +151,7 @@ impl Inner {
         statement: &Statement,
         read: impl Fn(&PgRow) -> sqlx::Result<T>,
     ) -> Result<Vec<T>> {
-        let rows = self.read(READING, statement).await?;
-        let read: sqlx::Result<Vec<T>> = rows.iter().map(read).collect();
-        read.map_err(|error| store_error(READING, error))
+        each_row(READING, &self.read(READING, statement).await?, read)
     }
 
     async fn change_all(&self, statement: &Statement, subscriptions: &[Subscription]) -> Result {
