@@ -88,10 +88,8 @@ impl Inner {
             .with("after", after)
             .with("limit", i64::try_from(limit + 1).unwrap_or(i64::MAX))
             .with("type", event_type.map(|event_type| event_type.as_str()));
-        let outcomes = self.read(&self.sql.fixed.events, binds).await?;
-        let rows = rows(&outcomes);
-        let events: Result<Vec<_>> = rows.iter().map(|row| self.column(event(row))).collect();
-        Ok(EventPage::of(events?, limit))
+        let events = self.read_all(&self.sql.fixed.events, binds, event).await?;
+        Ok(EventPage::of(events, limit))
     }
 }
 

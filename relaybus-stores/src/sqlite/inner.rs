@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use relaybus::store::{Database, Share, Watchers};
 use relaybus::{Error, Result};
 use sqlx::SqlitePool;
-use sqlx::sqlite::SqliteConnectOptions;
+use sqlx::sqlite::{SqliteConnectOptions, SqliteRow};
 
 use super::args::Binds;
-use super::connection::call::{Call, Outcome, run};
+use super::connection::call::{Call, Outcome, rows, run};
 use super::connection::fair_lock::FairLock;
 use super::connection::hooks::Hooks;
 use super::connection::writer::{Counters, Writer};
@@ -71,6 +71,17 @@ impl Inner {
         read.await.map_err(|error| self.error("read", error))
     }
 
+    /// Runs a statement that only reads, and decodes each of its rows with `read`.
+    pub(super) async fn read_all<T>(
+        &self,
+        statement: &Statement,
+        binds: Binds,
+        read: impl Fn(&SqliteRow) -> sqlx::Result<T>,
+    ) -> Result<Vec<T>> {
+        let outcomes = self.read(statement, binds).await?;
+        self.column(rows(&outcomes).iter().map(read).collect())
+    }
+
     /// Runs calls on the connection that writes, of which the first begins a transaction and the
     /// last commits it. The answers of each.
     pub(super) async fn write(&self, what: &str, calls: Vec<Call>) -> Result<Vec<Vec<Outcome>>> {
@@ -85,8 +96,8 @@ impl Inner {
         statement: &Statement,
         binds: Binds,
     ) -> Result<Vec<Outcome>> {
-        let answers = self.writer.run_one(statement, binds).await;
-        answers.map_err(|error| self.error(what, error))
+        let answers = self.write(what, vec![Call::new(statement, binds)]).await?;
+        Ok(answers.into_iter().next().unwrap_or_default())
     }
 
     /// Runs calls in a transaction that is begun and committed around them.

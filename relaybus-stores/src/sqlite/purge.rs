@@ -21,9 +21,10 @@ use relaybus::store::operate::Step;
 use relaybus::store::{PurgeRequest, Purged};
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
+use sqlx::sqlite::SqliteRow;
 
-use super::args::Binds;
-use super::connection::call::{Call, Outcome, changes, rows};
+use super::args::{Binds, integer};
+use super::connection::call::{Call, Outcome, changes};
 use super::inner::Inner;
 
 /// Completions within this time of their event are not recorded.
@@ -116,20 +117,15 @@ impl Inner {
     }
 
     async fn old_dead(&self, before: Timestamp, limit: usize) -> Result<Deletes> {
-        let most = i64::try_from(limit).unwrap_or(i64::MAX);
-        let outcomes = self
-            .read(
-                &self.sql.fixed.purge_old_dead,
-                Binds::default()
-                    .with("before", before.as_micros())
-                    .with("limit", most),
-            )
+        let binds = Binds::default()
+            .with("before", before.as_micros())
+            .with("limit", integer(limit));
+        let read = |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?));
+        let dead: Vec<(i64, String)> = self
+            .read_all(&self.sql.fixed.purge_old_dead, binds, read)
             .await?;
-        let rows = rows(&outcomes);
-        let mut calls = Vec::with_capacity(rows.len());
-        for row in rows {
-            let (seq, handler): (i64, String) =
-                (self.column(row.try_get(0))?, self.column(row.try_get(1))?);
+        let (mut calls, more) = (Vec::with_capacity(dead.len()), dead.len() >= limit);
+        for (seq, handler) in dead {
             let binds = Binds::default()
                 .with("seq", seq)
                 .with("handler", handler)
@@ -138,30 +134,23 @@ impl Inner {
         }
         Ok(Deletes {
             calls,
-            more: rows.len() >= limit,
+            more,
             cursor: None,
         })
     }
 
     async fn old_events(&self, before: Timestamp, limit: usize) -> Result<Deletes> {
         let after = self.purge_cursor.load(Ordering::Relaxed);
-        let slack = i64::try_from(SLACK.as_micros()).unwrap_or(i64::MAX);
         let binds = Binds::default()
-            .with("slack", slack)
+            .with("slack", integer(SLACK.as_micros()))
             .with("before", before.as_micros())
             .with("after", after)
-            .with("limit", i64::try_from(limit).unwrap_or(i64::MAX));
-        let outcomes = self.read(&self.sql.fixed.purge_candidates, binds).await?;
-        let rows = rows(&outcomes);
-        let mut range = Vec::with_capacity(rows.len());
-        for row in rows {
-            let (seq, handlers, old): (i64, String, bool) = (
-                self.column(row.try_get(0))?,
-                self.column(row.try_get(1))?,
-                self.column(row.try_get_unchecked(2))?,
-            );
-            range.push((seq, handlers, old));
-        }
+            .with("limit", integer(limit));
+        let read =
+            |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get_unchecked(2)?));
+        let range: Vec<(i64, String, bool)> = self
+            .read_all(&self.sql.fixed.purge_candidates, binds, read)
+            .await?;
         let (Some(first), Some(last)) = (range.first().map(|e| e.0), range.last().map(|e| e.0))
         else {
             // The end: the next call begins again. Events before the cursor were seen
@@ -190,14 +179,9 @@ impl Inner {
     }
 
     async fn busy(&self, first: i64, last: i64) -> Result<HashSet<i64>> {
-        let outcomes = self
-            .read(
-                &self.sql.fixed.purge_busy,
-                Binds::default().with("first", first).with("last", last),
-            )
-            .await?;
-        let rows = rows(&outcomes);
-        rows.iter().map(|row| self.column(row.try_get(0))).collect()
+        let binds = Binds::default().with("first", first).with("last", last);
+        let busy = self.read_all(&self.sql.fixed.purge_busy, binds, |row| row.try_get(0));
+        Ok(busy.await?.into_iter().collect())
     }
 
     /// Runs deletes in transactions of [`ROWS_A_CALL`].

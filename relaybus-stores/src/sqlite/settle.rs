@@ -21,7 +21,6 @@ use super::claim::statement::bind_completions;
 use super::connection::call::Call;
 use super::connection::transaction::SqliteTransaction;
 use super::inner::Inner;
-use super::lease::locate::gone_or_lost;
 use super::lease::session::SqliteSession;
 use super::sql::Frame;
 
@@ -79,7 +78,7 @@ impl Inner {
             settled.push(if outcome.is_some_and(|outcome| outcome.changes > 0) {
                 Settled::Applied
             } else {
-                gone_or_lost(self.locate(&settlement.lease).await?)
+                self.gone_or_lost(&settlement.lease).await?
             });
             self.forget(
                 settlement.lease.token.epoch,
@@ -225,7 +224,7 @@ impl Inner {
         }
         // The caller rolls back; until then nobody else can change the row, and a reader sees
         // what was committed.
-        Ok(gone_or_lost(self.locate(&completed.lease).await?))
+        self.gone_or_lost(&completed.lease).await
     }
 
     pub(super) async fn complete_all_in(

@@ -40,7 +40,6 @@ use super::connection::call::{rows, run};
 use super::error::is_missed;
 use super::inner::Inner;
 use super::lease::held::held_key;
-use super::lease::locate::gone_or_lost;
 use super::lease::session::SqliteSession;
 use crate::background::instant;
 use statement::Wanted;
@@ -215,7 +214,7 @@ impl Inner {
             let call = statement::turn(self, session.id, &alone, one, None);
             settled.push(match self.writer.run(vec![call]).await {
                 Ok(_) => Settled::Applied,
-                Err(error) if is_missed(&error) => gone_or_lost(self.locate(&done.lease).await?),
+                Err(error) if is_missed(&error) => self.gone_or_lost(&done.lease).await?,
                 Err(error) => return Err(self.error("record the outcome of deliveries", error)),
             });
             self.forget_completed(one);

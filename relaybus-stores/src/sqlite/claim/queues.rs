@@ -12,7 +12,6 @@ use sqlx::sqlite::SqliteRow;
 
 use super::paused::KeyList;
 use crate::sqlite::args::{Binds, integer, json_list};
-use crate::sqlite::connection::call::rows;
 use crate::sqlite::inner::Inner;
 
 impl Inner {
@@ -34,8 +33,7 @@ impl Inner {
                 binds.with("after", after.as_str()),
             ),
         };
-        let outcomes = self.read(statement, binds).await?;
-        self.column(rows(&outcomes).iter().map(entry).collect())
+        self.read_all(statement, binds, entry).await
     }
 }
 

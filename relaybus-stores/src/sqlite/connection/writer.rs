@@ -29,9 +29,7 @@ use tokio::sync::Mutex;
 
 use super::call::{Call, Outcome, run};
 use super::fair_lock::FairLock;
-use crate::sqlite::args::Binds;
 use crate::sqlite::error;
-use crate::statements::Statement;
 
 /// The answers of all calls of a job, each with one outcome a statement.
 type Answers = Vec<Vec<Outcome>>;
@@ -80,16 +78,6 @@ impl Writer {
             return Err(sqlx::Error::PoolClosed);
         }
         Carried::new(async move { state.transact(calls).await }).await
-    }
-
-    /// One call; see [`Self::run`].
-    pub(crate) async fn run_one(
-        &self,
-        statement: &Statement,
-        binds: Binds,
-    ) -> Result<Vec<Outcome>, sqlx::Error> {
-        let answers = self.run(vec![Call::new(statement, binds)]).await?;
-        Ok(answers.into_iter().next().unwrap_or_default())
     }
 
     /// Lets what was begun end, then closes the connection.

@@ -8,25 +8,15 @@ use crate::sqlite::args::Binds;
 use crate::sqlite::connection::call::first_row;
 use crate::sqlite::inner::Inner;
 
-/// Where a delivery is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
-    /// Nowhere: it completed or was purged.
-    Gone,
-    /// Pending or processing, with these claims and this session.
-    There { claims: i64, session: Option<i64> },
-}
-
-/// The answer to a write about a lease that hit nothing.
-pub(crate) fn gone_or_lost(place: Place) -> Settled {
-    if place == Place::Gone {
-        Settled::Gone
-    } else {
-        Settled::Lost
-    }
-}
-
 impl Inner {
+    /// The answer to a write about a lease that hit nothing.
+    pub(crate) async fn gone_or_lost(&self, lease: &Lease) -> Result<Settled> {
+        Ok(self
+            .locate(lease)
+            .await?
+            .map_or(Settled::Gone, |_| Settled::Lost))
+    }
+
     /// What became of a lease whose transaction ended without an answer. The commit may still be on
     /// its way: taking the write lock waits for it.
     pub(crate) async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
@@ -34,18 +24,16 @@ impl Inner {
         self.write_one("look up a delivery", lock, Binds::default())
             .await?;
         Ok(match self.locate(lease).await? {
-            Place::Gone => LeaseState::Gone,
-            Place::There { claims, session }
-                if claims == lease.token.claims && session == Some(lease.token.epoch) =>
-            {
+            None => LeaseState::Gone,
+            Some(found) if found == (lease.token.claims, Some(lease.token.epoch)) => {
                 LeaseState::Held
             }
-            Place::There { .. } => LeaseState::Lost,
+            Some(_) => LeaseState::Lost,
         })
     }
 
-    /// Where the delivery of a lease is now.
-    pub(crate) async fn locate(&self, lease: &Lease) -> Result<Place> {
+    /// The claims and the session that the delivery of a lease has now, or `None` if it completed or was purged.
+    async fn locate(&self, lease: &Lease) -> Result<Option<(i64, Option<i64>)>> {
         let sql = &self.sql.fixed;
         let handler = || Binds::default().with("handler", lease.handler.as_str());
         let key = lease.key.as_ref().map(|key| key.as_str());
@@ -58,15 +46,10 @@ impl Inner {
             let binds = handler().with("seq", lease.position);
             outcomes = self.read(&sql.locate_moved, binds).await?;
         }
-        let Some(row) = first_row(&outcomes) else {
-            return Ok(Place::Gone);
-        };
-        let place = || {
-            Ok(Place::There {
-                claims: row.try_get_unchecked(0)?,
-                session: row.try_get_unchecked(1)?,
-            })
-        };
-        place().map_err(|error| self.error("read a delivery", error))
+        let place = first_row(&outcomes)
+            .map(|row| Ok((row.try_get_unchecked(0)?, row.try_get_unchecked(1)?)));
+        place
+            .transpose()
+            .map_err(|error| self.error("read a delivery", error))
     }
 }

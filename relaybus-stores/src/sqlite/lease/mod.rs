@@ -50,7 +50,7 @@
 pub(super) mod free;
 pub(super) mod held;
 pub(super) mod liveness_lock;
-pub(super) mod locate;
+mod locate;
 pub(super) mod session;
 mod takeover;
 
@@ -62,7 +62,7 @@ use sqlx::Row;
 
 use super::args::{Binds, json_list};
 use super::clock::Seen;
-use super::connection::call::{first_row, rows};
+use super::connection::call::first_row;
 use super::inner::Inner;
 use free::Freeing;
 use held::HeldLeases;
@@ -125,9 +125,7 @@ impl Inner {
     async fn ended_with_their_clock(&self, clock: &str) -> Result<String> {
         let binds = Binds::default().with("clock", clock);
         let text = &self.sql.fixed.sessions_of_another_clock;
-        let seen = self.read(text, binds).await?;
-        let owners = rows(&seen).iter().map(|row| row.try_get::<String, _>(0));
-        let mut owners = self.column(owners.collect::<Result<Vec<_>, _>>())?;
+        let mut owners: Vec<String> = self.read_all(text, binds, |row| row.try_get(0)).await?;
         owners.retain(|owner| !self.signs.is_alive(owner));
         Ok(json_list(owners.iter().map(String::as_str)))
     }

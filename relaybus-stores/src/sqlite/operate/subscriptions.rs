@@ -17,7 +17,7 @@ use super::rows::handlers;
 use super::step::apply;
 use crate::ids::decode_id;
 use crate::sqlite::args::{Binds, JsonText, integer, json_array};
-use crate::sqlite::connection::call::{first_row, rows};
+use crate::sqlite::connection::call::first_row;
 use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
 
@@ -38,12 +38,8 @@ impl SubscriptionStore for Inner {
     }
 
     fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
-        Box::pin(async {
-            let found = self
-                .read(&self.sql.operate.all_subscriptions, Binds::default())
-                .await?;
-            self.column(rows(&found).iter().map(subscription).collect())
-        })
+        let statement = &self.sql.operate.all_subscriptions;
+        Box::pin(self.read_all(statement, Binds::default(), subscription))
     }
 
     fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
