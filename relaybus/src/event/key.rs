@@ -54,35 +54,16 @@ pub trait KeyValue {
     fn key_text(&self) -> Option<Cow<'_, str>>;
 }
 
-impl KeyValue for str {
-    fn key_text(&self) -> Option<Cow<'_, str>> {
-        Some(Cow::Borrowed(self))
-    }
+macro_rules! text_keys {
+    ($($text:ty),*) => {$(
+        impl KeyValue for $text {
+            fn key_text(&self) -> Option<Cow<'_, str>> {
+                Some(Cow::Borrowed(self))
+            }
+        }
+    )*};
 }
-
-impl KeyValue for String {
-    fn key_text(&self) -> Option<Cow<'_, str>> {
-        Some(Cow::Borrowed(self))
-    }
-}
-
-impl KeyValue for Arc<str> {
-    fn key_text(&self) -> Option<Cow<'_, str>> {
-        Some(Cow::Borrowed(self))
-    }
-}
-
-impl KeyValue for Box<str> {
-    fn key_text(&self) -> Option<Cow<'_, str>> {
-        Some(Cow::Borrowed(self))
-    }
-}
-
-impl KeyValue for Cow<'_, str> {
-    fn key_text(&self) -> Option<Cow<'_, str>> {
-        Some(Cow::Borrowed(self))
-    }
-}
+text_keys!(str, String, Arc<str>, Box<str>, Cow<'_, str>);
 
 impl KeyValue for uuid::Uuid {
     fn key_text(&self) -> Option<Cow<'_, str>> {

@@ -16,7 +16,7 @@ use crate::event::Event;
 /// ```
 #[derive(Debug, Default)]
 pub struct EventBatch {
-    drafts: Vec<Draft>,
+    pub(super) drafts: Vec<Draft>,
 }
 
 impl EventBatch {
@@ -48,10 +48,6 @@ impl EventBatch {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.drafts.is_empty()
-    }
-
-    pub(super) fn into_drafts(self) -> Vec<Draft> {
-        self.drafts
     }
 }
 

@@ -31,10 +31,6 @@ impl Draft {
             content: Content::of(event),
         }
     }
-
-    pub(super) fn event_type(&self) -> &EventType {
-        &self.event_type
-    }
 }
 
 impl Content {

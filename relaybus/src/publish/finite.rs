@@ -47,10 +47,20 @@ fn check(float: f64) -> Answer {
     }
 }
 
+/// Implements the methods for values that cannot contain a float.
 macro_rules! nothing_in {
-    ($($name:ident($type:ty))*) => {
-        $(fn $name(self, _: $type) -> Answer {
+    ($($name:ident($($type:ty),*))*) => {
+        $(fn $name(self $(, _: $type)*) -> Answer {
             Ok(())
+        })*
+    };
+}
+
+/// Implements the methods that begin a value with parts.
+macro_rules! look_into {
+    ($($name:ident($($type:ty),*))*) => {
+        $(fn $name(self $(, _: $type)*) -> Answer<Self> {
+            Ok(self)
         })*
     };
 }
@@ -70,6 +80,13 @@ impl Serializer for Finder {
         serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8]) serialize_unit_struct(&'static str)
         serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128)
         serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128)
+        serialize_none() serialize_unit() serialize_unit_variant(&'static str, u32, &'static str)
+    }
+
+    look_into! {
+        serialize_seq(Option<usize>) serialize_map(Option<usize>) serialize_tuple(usize)
+        serialize_tuple_struct(&'static str, usize) serialize_tuple_variant(&'static str, u32, &'static str, usize)
+        serialize_struct(&'static str, usize) serialize_struct_variant(&'static str, u32, &'static str, usize)
     }
 
     fn serialize_f32(self, value: f32) -> Answer {
@@ -78,18 +95,6 @@ impl Serializer for Finder {
 
     fn serialize_f64(self, value: f64) -> Answer {
         check(value)
-    }
-
-    fn serialize_none(self) -> Answer {
-        Ok(())
-    }
-
-    fn serialize_unit(self) -> Answer {
-        Ok(())
-    }
-
-    fn serialize_unit_variant(self, _: &'static str, _: u32, _: &'static str) -> Answer {
-        Ok(())
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Answer {
@@ -110,58 +115,18 @@ impl Serializer for Finder {
         value.serialize(self)
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Answer<Self> {
-        Ok(self)
-    }
-
-    fn serialize_tuple(self, _: usize) -> Answer<Self> {
-        Ok(self)
-    }
-
-    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Answer<Self> {
-        Ok(self)
-    }
-
-    fn serialize_tuple_variant(
-        self,
-        _: &'static str,
-        _: u32,
-        _: &'static str,
-        _: usize,
-    ) -> Answer<Self> {
-        Ok(self)
-    }
-
-    fn serialize_map(self, _: Option<usize>) -> Answer<Self> {
-        Ok(self)
-    }
-
-    fn serialize_struct(self, _: &'static str, _: usize) -> Answer<Self> {
-        Ok(self)
-    }
-
-    fn serialize_struct_variant(
-        self,
-        _: &'static str,
-        _: u32,
-        _: &'static str,
-        _: usize,
-    ) -> Answer<Self> {
-        Ok(self)
-    }
-
     fn collect_str<T: fmt::Display + ?Sized>(self, _: &T) -> Answer {
         Ok(())
     }
 }
 
 macro_rules! elements {
-    ($($kind:ident $element:ident)*) => {
+    ($($kind:ident $element:ident $(($field_name:ty))?)*) => {
         $(impl ser::$kind for Finder {
             type Ok = ();
             type Error = Found;
 
-            fn $element<T: Serialize + ?Sized>(&mut self, value: &T) -> Answer {
+            fn $element<T: Serialize + ?Sized>(&mut self, $(_: $field_name,)? value: &T) -> Answer {
                 value.serialize(*self)
             }
 
@@ -177,26 +142,9 @@ elements! {
     SerializeTuple serialize_element
     SerializeTupleStruct serialize_field
     SerializeTupleVariant serialize_field
+    SerializeStruct serialize_field(&'static str)
+    SerializeStructVariant serialize_field(&'static str)
 }
-
-macro_rules! fields {
-    ($($kind:ident)*) => {
-        $(impl ser::$kind for Finder {
-            type Ok = ();
-            type Error = Found;
-
-            fn serialize_field<T: Serialize + ?Sized>(&mut self, _: &'static str, value: &T) -> Answer {
-                value.serialize(*self)
-            }
-
-            fn end(self) -> Answer {
-                Ok(())
-            }
-        })*
-    };
-}
-
-fields!(SerializeStruct SerializeStructVariant);
 
 impl ser::SerializeMap for Finder {
     type Ok = ();

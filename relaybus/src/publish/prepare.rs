@@ -18,14 +18,14 @@ use crate::trace::{TRACEPARENT, TRACESTATE};
 /// builder is awaited.
 #[derive(Debug, Default)]
 pub(crate) struct PublishSettings {
-    key: Option<Option<OrderingKey>>,
+    pub(super) key: Option<Option<OrderingKey>>,
     delay: Option<Duration>,
-    in_order: bool,
-    headers: Vec<(String, String)>,
-    correlation_id: Option<Arc<str>>,
-    causation_id: Option<Arc<str>>,
+    pub(super) in_order: bool,
+    pub(super) headers: Vec<(String, String)>,
+    pub(super) correlation_id: Option<Arc<str>>,
+    pub(super) causation_id: Option<Arc<str>>,
     pub(super) id: Option<EventId>,
-    occurred_at: Option<crate::clock::Timestamp>,
+    pub(super) occurred_at: Option<crate::clock::Timestamp>,
     fault: Option<Error>,
 }
 
@@ -37,23 +37,11 @@ impl PublishSettings {
         }
     }
 
-    pub(super) fn without_key(&mut self) {
-        self.key = Some(None);
-    }
-
     pub(super) fn delay(&mut self, delay: impl IntoDuration) {
         match delay.into_duration() {
             Ok(delay) => self.delay = Some(delay),
             Err(error) => self.fail(error),
         }
-    }
-
-    pub(super) fn in_order(&mut self) {
-        self.in_order = true;
-    }
-
-    pub(super) fn header(&mut self, name: String, value: String) {
-        self.headers.push((name, value));
     }
 
     pub(super) fn id(&mut self, id: String) {
@@ -71,15 +59,6 @@ impl PublishSettings {
     pub(super) fn causation_id(&mut self, id: String) {
         self.text(&id, "causation id");
         self.causation_id = Some(id.into());
-    }
-
-    pub(super) fn caused_by<P>(&mut self, event: &Envelope<P>) {
-        self.correlation_id = Some(event.correlation_id.clone());
-        self.causation_id = Some(event.id.as_str().into());
-    }
-
-    pub(super) fn occurred_at(&mut self, at: crate::clock::Timestamp) {
-        self.occurred_at = Some(at);
     }
 
     fn text(&mut self, text: &str, what: &str) {

@@ -132,19 +132,6 @@ pub struct Publish<'a, S: EventStore> {
 }
 
 impl<'a, S: EventStore> Publish<'a, S> {
-    pub(crate) fn in_transaction<H: HandleOf<S::Family> + ?Sized>(
-        engine: &'a Arc<Engine>,
-        store: &'a S,
-        handle: &'a mut H,
-        draft: Draft,
-    ) -> Self {
-        Self::to(engine, Target::of(store, handle), draft)
-    }
-
-    pub(crate) fn alone(engine: &'a Arc<Engine>, store: &'a S, draft: Draft) -> Self {
-        Self::to::<S::Transaction>(engine, Target::Alone(store), draft)
-    }
-
     fn to<H: HandleOf<S::Family> + ?Sized>(
         engine: &'a Arc<Engine>,
         target: Target<'a, S, H>,
@@ -190,26 +177,13 @@ pub struct PublishAll<'a, S: EventStore> {
 }
 
 impl<'a, S: EventStore> PublishAll<'a, S> {
-    pub(crate) fn in_transaction<H: HandleOf<S::Family> + ?Sized>(
-        engine: &'a Arc<Engine>,
-        store: &'a S,
-        handle: &'a mut H,
-        batch: EventBatch,
-    ) -> Self {
-        Self::to(engine, Target::of(store, handle), batch)
-    }
-
-    pub(crate) fn alone(engine: &'a Arc<Engine>, store: &'a S, batch: EventBatch) -> Self {
-        Self::to::<S::Transaction>(engine, Target::Alone(store), batch)
-    }
-
     fn to<H: HandleOf<S::Family> + ?Sized>(
         engine: &'a Arc<Engine>,
         target: Target<'a, S, H>,
         batch: EventBatch,
     ) -> Self {
         let start = move |settings| -> BoxFuture<'a, Result<Vec<PublishReceipt>>> {
-            Box::pin(write(engine, target, batch.into_drafts(), settings))
+            Box::pin(write(engine, target, batch.drafts, settings))
         };
         Self {
             settings: PublishSettings::default(),
@@ -231,7 +205,7 @@ macro_rules! publish_settings {
 
             /// Publishes without an ordering key, even if the event defines one.
             pub fn without_key(mut self) -> Self {
-                self.settings.without_key();
+                self.settings.key = Some(None);
                 self
             }
 
@@ -250,13 +224,13 @@ macro_rules! publish_settings {
             /// them until it has handled the delayed event. If the handler accepts several event types, later events of
             /// all those types wait.
             pub fn in_order(mut self) -> Self {
-                self.settings.in_order();
+                self.settings.in_order = true;
                 self
             }
 
             /// Adds a header. Setting the same name again replaces the earlier value.
             pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
-                self.settings.header(name.into(), value.into());
+                self.settings.headers.push((name.into(), value.into()));
                 self
             }
 
@@ -280,13 +254,14 @@ macro_rules! publish_settings {
             /// The bus does this automatically inside a handler, but not in tasks that the handler spawns. Call this
             /// method in such a task, or its events will start a new correlation.
             pub fn caused_by<P>(mut self, event: &Envelope<P>) -> Self {
-                self.settings.caused_by(event);
+                self.settings.correlation_id = Some(event.correlation_id.clone());
+                self.settings.causation_id = Some(event.id.as_str().into());
                 self
             }
 
             /// Sets the time at which the event occurred. Defaults to the current time.
             pub fn occurred_at(mut self, at: crate::clock::Timestamp) -> Self {
-                self.settings.occurred_at(at);
+                self.settings.occurred_at = Some(at);
                 self
             }
         }
@@ -303,24 +278,37 @@ macro_rules! publish_settings {
 publish_settings!(Publish);
 publish_settings!(PublishAll);
 
-// These implement `Future` rather than only `IntoFuture`, so that the compiler suggests a missing `.await`.
-impl<S: EventStore> Future for Publish<'_, S> {
-    type Output = Result<PublishReceipt>;
+/// The constructors and the `Future` implementation that one event and several have in common.
+macro_rules! publish_future {
+    ($publish:ident, $events:ty, $receipts:ty) => {
+        impl<'a, S: EventStore> $publish<'a, S> {
+            pub(crate) fn in_transaction<H: HandleOf<S::Family> + ?Sized>(
+                engine: &'a Arc<Engine>,
+                store: &'a S,
+                handle: &'a mut H,
+                events: $events,
+            ) -> Self {
+                Self::to(engine, Target::of(store, handle), events)
+            }
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = self.get_mut();
-        this.progress.poll(&mut this.settings, context)
-    }
+            pub(crate) fn alone(engine: &'a Arc<Engine>, store: &'a S, events: $events) -> Self {
+                Self::to::<S::Transaction>(engine, Target::Alone(store), events)
+            }
+        }
+
+        // This is `Future` rather than only `IntoFuture`, so that the compiler suggests a missing `.await`.
+        impl<S: EventStore> Future for $publish<'_, S> {
+            type Output = Result<$receipts>;
+
+            fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+                let this = self.get_mut();
+                this.progress.poll(&mut this.settings, context)
+            }
+        }
+    };
 }
-
-impl<S: EventStore> Future for PublishAll<'_, S> {
-    type Output = Result<Vec<PublishReceipt>>;
-
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = self.get_mut();
-        this.progress.poll(&mut this.settings, context)
-    }
-}
+publish_future!(Publish, Draft, PublishReceipt);
+publish_future!(PublishAll, EventBatch, Vec<PublishReceipt>);
 
 async fn write<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     engine: &Arc<Engine>,
@@ -339,7 +327,7 @@ async fn write<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     let event_types: Vec<EventType> = if told {
         drafts
             .iter()
-            .map(|draft| draft.event_type().clone())
+            .map(|draft| draft.event_type.clone())
             .collect()
     } else {
         Vec::new()
