@@ -301,42 +301,31 @@ impl MessageHeaders {
         };
         let named = |name: &str| format!("{prefix}{name}");
         let (text, content_type) = (json!({ "type": "string" }), self.content_type());
-        let mut properties = Map::new();
-        properties.insert(
-            named("specversion"),
-            json!({ "type": "string", "const": "1.0" }),
-        );
-        properties.insert(
-            named("id"),
-            json!({ "type": "string", "description": "the event's id, which stays the same if the event is sent again" }),
-        );
-        properties.insert(named("type"), json!({ "type": "string", "const": wire }));
-        properties.insert(
-            named("source"),
-            json!({ "type": "string", "description": "the service that published the event" }),
-        );
-        properties.insert(
-            named("time"),
-            json!({ "type": "string", "format": "date-time" }),
-        );
-        properties.insert(
-            content_type.to_owned(),
-            json!({ "type": "string", "const": "application/json" }),
-        );
-        let required = [
-            &named("specversion"),
-            &named("id"),
-            &named("type"),
-            &named("source"),
-            &named("time"),
-            content_type,
+        let constant = |value: &str| json!({ "type": "string", "const": value });
+        let described = |text: &str| json!({ "type": "string", "description": text });
+        let always = [
+            (named("specversion"), constant("1.0")),
+            (
+                named("id"),
+                described("the event's id, which stays the same if the event is sent again"),
+            ),
+            (named("type"), constant(wire)),
+            (
+                named("source"),
+                described("the service that published the event"),
+            ),
+            (
+                named("time"),
+                json!({ "type": "string", "format": "date-time" }),
+            ),
+            (content_type.to_owned(), constant("application/json")),
         ];
-        let required = json!(required);
+        let required: Vec<String> = always.iter().map(|(name, _)| name.clone()).collect();
+        let mut properties: Map<String, Value> = always.into_iter().collect();
         properties.insert(named("correlationid"), text.clone());
         properties.insert(named("causationid"), text.clone());
         if let Some(key) = key {
-            let subject =
-                json!({ "type": "string", "description": format!("the ordering key: {key}") });
+            let subject = described(&format!("the ordering key: {key}"));
             if self == Self::Kafka {
                 message["bindings"] =
                     json!({ "kafka": { "key": subject, "bindingVersion": "0.5.0" } });
