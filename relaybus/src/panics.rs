@@ -1,7 +1,8 @@
-//! Catches panics in user code and converts them to errors.
+//! Catches panics in user code and converts them to errors, and ignores the mutex poisoning that they cause.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::error::{Error, Result};
 
@@ -35,4 +36,9 @@ pub(crate) fn dropped<T>(value: T) {
         // Its own drop may panic again, without end.
         std::mem::forget(panic);
     }
+}
+
+/// Locks a mutex, even if a thread has panicked while it held the lock.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

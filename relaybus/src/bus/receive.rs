@@ -2,7 +2,7 @@
 //! event is never sent back to the broker.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::observe::{Interest, InvalidMessage, ReceiveFinished};
+use crate::panics::lock;
 use crate::store::{AppendBatch, AppendOutcome, EventStore, NewEvent};
 use crate::transport::{Receive, ReceiveOutcome, Received};
 
@@ -192,8 +193,7 @@ impl Engine {
         {
             return false;
         }
-        let warned = self.warned_ignored.lock();
-        let mut warned = warned.unwrap_or_else(PoisonError::into_inner);
+        let mut warned = lock(&self.warned_ignored);
         if warned.len() < MAX_WARNED_TYPES && warned.insert(event_type.clone()) {
             tracing::warn!(%event_type, "a received event type has no handler: events of this type are acknowledged and not stored");
         }

@@ -9,7 +9,7 @@
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -21,7 +21,7 @@ use crate::dispatch::{Assignment, DispatchLoop, Phase, Shared};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo};
 use crate::observe::Stage;
-use crate::panics::panic_text;
+use crate::panics::{lock, panic_text};
 use crate::registry::States;
 use crate::task::{self, AbortOnDrop};
 
@@ -199,10 +199,6 @@ impl Drop for Dispatcher {
             is_running
         });
     }
-}
-
-fn lock(now: &Mutex<Now>) -> std::sync::MutexGuard<'_, Now> {
-    now.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn dispatch(

@@ -5,9 +5,10 @@
 //! its transports belongs to another bus that has not stopped.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use crate::error::{Error, Result};
+use crate::panics::lock;
 use crate::transport::Transport;
 
 type Transports = Vec<Weak<dyn Transport>>;
@@ -17,10 +18,6 @@ static OWNED: Mutex<Transports> = Mutex::new(Vec::new());
 
 /// The transports of one bus. Dropping it gives them back.
 pub(super) struct Owned(Mutex<Transports>);
-
-fn lock(transports: &Mutex<Transports>) -> MutexGuard<'_, Transports> {
-    transports.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 impl Owned {
     /// Takes all of them, or none.

@@ -10,7 +10,7 @@
 //! the dispatcher's wake-up) are deferred until it commits, and are discarded if it rolls back.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -18,6 +18,7 @@ use smallvec::SmallVec;
 use super::Engine;
 use crate::event::EventType;
 use crate::observe::{Interest, PublishFinished};
+use crate::panics::lock;
 use crate::store::{IsolationLevel, StoreTransaction, TypeRef};
 
 tokio::task_local! {
@@ -93,15 +94,12 @@ impl Isolated {
 
     /// Keeps an announcement for the commit.
     pub(crate) fn hold(&self, announcement: Announcement) {
-        self.held
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(announcement);
+        lock(&self.held).push(announcement);
     }
 
     /// Makes the announcements, after the commit.
     pub(crate) fn committed(&self) {
-        let held = std::mem::take(&mut *self.held.lock().unwrap_or_else(PoisonError::into_inner));
+        let held = std::mem::take(&mut *lock(&self.held));
         held.iter().for_each(Announcement::make);
     }
 }

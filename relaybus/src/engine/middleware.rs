@@ -5,7 +5,7 @@
 
 use std::any::Any;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
@@ -16,7 +16,7 @@ use super::handlers::{HandlerSpec, Kind};
 use crate::context::HandlerContext;
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, Result};
-use crate::panics::guarded_sync;
+use crate::panics::{guarded_sync, lock};
 use crate::registry::{Parts, States};
 use crate::store::AnyTransaction;
 
@@ -68,11 +68,7 @@ impl HandlerCall {
         // Decoding first: a layer that makes do without the handler's success still has
         // its transaction.
         let mut slot = guarded_sync(|| self.spec.decode(&self.event, self.events().skip(1)))?;
-        let mut transaction = self
-            .transaction
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let mut transaction = lock(&self.transaction).take();
         let result = call(
             &self.spec,
             slot.as_mut(),
@@ -81,10 +77,7 @@ impl HandlerCall {
             transaction.as_mut(),
         )
         .await;
-        *self
-            .transaction
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = transaction;
+        *lock(&self.transaction) = transaction;
         result
     }
 }

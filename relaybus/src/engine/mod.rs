@@ -45,7 +45,7 @@ pub(crate) use wake::Wake;
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use crate::clock::{Clock, Timestamp};
@@ -53,6 +53,7 @@ use crate::error::Result;
 use crate::event::{EventId, EventIds, EventType};
 use crate::handler_id::HandlerId;
 use crate::observe::Observers;
+use crate::panics::lock;
 use crate::retry::RetryPolicy;
 use crate::seal::Sealer;
 use crate::store::{AnyStore, EventStore, Sharer, Watchers};
@@ -192,18 +193,12 @@ impl Engine {
     }
 
     pub(crate) fn has_warned_unrouted(&self, event_type: &EventType) -> bool {
-        let warned = self.warned_unrouted.lock();
-        warned
-            .unwrap_or_else(PoisonError::into_inner)
-            .contains(event_type)
+        lock(&self.warned_unrouted).contains(event_type)
     }
 
     /// Warns about an unrouted event type, once.
     pub(crate) fn warn_unrouted(&self, event_type: &EventType) {
-        let mut warned = self
-            .warned_unrouted
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut warned = lock(&self.warned_unrouted);
         if warned.insert(event_type.clone()) {
             let forgotten = self.forgotten_handler_of(event_type);
             tracing::warn!(%event_type, forgotten, "event has no handler and no route: it is stored but will not be delivered");

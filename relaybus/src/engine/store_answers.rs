@@ -4,13 +4,14 @@
 //! result for a while, a background task probes a remote store by querying its time. A local store has no clock to
 //! query, so the task probes it with a small read, and only after a failure.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
 
 use crate::error::{Error, ErrorInfo};
+use crate::panics::lock;
 
 /// The result of the most recent call to the store.
 #[derive(Debug, Default)]
@@ -43,10 +44,7 @@ impl StoreAnswers {
     }
 
     pub(crate) fn dispatch_failed(&self, error: &Error) {
-        *self
-            .dispatch_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = ErrorInfo::of(error).message;
+        *lock(&self.dispatch_error) = ErrorInfo::of(error).message;
         self.has_dispatch_failed.store(true, Ordering::Release);
         let is_rejected: bool = matches!(
             error,
@@ -66,12 +64,7 @@ impl StoreAnswers {
     /// The error of the last dispatch cycle, if it failed.
     pub(crate) fn dispatch_error(&self) -> Option<String> {
         let has_failed: bool = self.has_dispatch_failed.load(Ordering::Acquire);
-        has_failed.then(|| {
-            self.dispatch_error
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone()
-        })
+        has_failed.then(|| lock(&self.dispatch_error).clone())
     }
 
     /// Whether the store rejects the dispatcher's statements. It may still answer probes.
