@@ -236,23 +236,23 @@ mod tests {
     const HEADLINES: [(&str, &str); 12] = [
         (
             "postgres-headline",
-            "{{plain local, publish: relaybus}} events per second | {{ratio local, publish: relaybus / riverqueue}} times as fast",
+            "{{plain unique-keys, publish: relaybus}} events per second | {{ratio unique-keys, publish: relaybus / riverqueue}} times as fast",
         ),
         (
             "postgres-headline",
-            "{{plain local, handle: relaybus}} events per second | {{ratio local, handle: relaybus / riverqueue}} times as fast",
+            "{{plain unique-keys, handle: relaybus}} events per second | {{ratio unique-keys, handle: relaybus / riverqueue}} times as fast",
         ),
         (
             "postgres-headline",
-            "{{plain local, handle: relaybus-shared}} events per second | {{ratio local, handle: relaybus-shared / riverqueue}} times as fast",
+            "{{plain unique-keys, handle: relaybus-shared}} events per second | {{ratio unique-keys, handle: relaybus-shared / riverqueue}} times as fast",
         ),
         (
             "postgres-headline",
-            "{{plain local, handle: relaybus-batch}} events per second | {{ratio local, handle: relaybus-batch / riverqueue}} times as fast",
+            "{{plain unique-keys, handle: relaybus-batch}} events per second | {{ratio unique-keys, handle: relaybus-batch / riverqueue}} times as fast",
         ),
         (
             "postgres-headline",
-            "{{plain local, handle: obix}} events per second",
+            "{{plain 1000-keys, handle: obix}} events per second",
         ),
         (
             "postgres-peers",

@@ -7,7 +7,7 @@ use relaybus_servers::Proxy;
 
 use super::Scenario;
 
-/// The time that the latency scenario adds to each round trip.
+/// The time that the latency scenarios add to each round trip.
 const ADDED_LATENCY: Duration = Duration::from_millis(1);
 
 /// The way from a contender to its server: direct, or through a proxy if the scenario needs one.
@@ -22,13 +22,13 @@ impl Link {
     /// Opens a link to the server at `url`, which must name one host and its port.
     pub(crate) fn open(url: &str, scenario: Scenario) -> Result<Self, BoxError> {
         let delay: Duration = match scenario {
-            Scenario::Local | Scenario::HotKey => {
+            Scenario::Unique | Scenario::ThousandKeys | Scenario::HotKey => {
                 return Ok(Self {
                     url: url.to_owned(),
                     proxy: None,
                 });
             }
-            Scenario::Latency => ADDED_LATENCY,
+            Scenario::UniqueLatency | Scenario::HotKeyLatency => ADDED_LATENCY,
             Scenario::RoundTrips => Duration::ZERO,
         };
         let server: &str = url

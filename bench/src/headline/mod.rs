@@ -16,6 +16,9 @@ pub(crate) mod order;
 pub(crate) mod publishers;
 pub(crate) mod settings;
 pub(crate) mod sqlite;
+#[allow(dead_code, reason = "only the peers read the values")]
+#[path = "../../peers/tuning.rs"]
+mod tuning;
 
 use relaybus::BoxError;
 
@@ -25,15 +28,17 @@ use settings::Settings;
 /// The number of events per transaction in the hand-written relays.
 pub(crate) const RELAY_BATCH: usize = 100;
 /// The contenders that the others are compared with.
-const BASELINES: &[&str] = &["riverqueue", "hand-written"];
+const BASELINES: &[&str] = &["riverqueue", "obix", "hand-written", "hand-written-locked"];
 /// The same for the contenders whose names start with `client-`.
 const CLIENT_BASELINES: &[&str] = &["relaybus"];
 /// The names of the scenarios, in the order in which they run.
-const SCENARIOS: [(Scenario, &str); 4] = [
-    (Scenario::Local, "local"),
-    (Scenario::Latency, "latency"),
+const SCENARIOS: [(Scenario, &str); 6] = [
+    (Scenario::Unique, "unique-keys"),
+    (Scenario::UniqueLatency, "unique-keys-latency"),
+    (Scenario::ThousandKeys, "1000-keys"),
     (Scenario::HotKey, "hot-key"),
-    (Scenario::RoundTrips, "round-trips"),
+    (Scenario::HotKeyLatency, "hot-key-latency"),
+    (Scenario::RoundTrips, "unique-keys-round-trips"),
 ];
 /// The names of the phases, in the order in which they run.
 const PHASES: [(Phase, &str); 2] = [(Phase::Publish, "publish"), (Phase::Handle, "handle")];
@@ -41,13 +46,18 @@ const PHASES: [(Phase, &str); 2] = [(Phase::Publish, "publish"), (Phase::Handle,
 /// The conditions of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Scenario {
-    /// A direct connection and 1,000 ordering keys.
-    Local,
-    /// A proxy adds 1 ms to each round trip.
-    Latency,
-    /// All events have the same ordering key.
+    /// Each event has its own ordering key, and the connection is direct.
+    Unique,
+    /// Each event has its own ordering key, and a proxy adds 1 ms to each round trip.
+    UniqueLatency,
+    /// The events cycle through 1,000 ordering keys, and the connection is direct.
+    ThousandKeys,
+    /// All events have the same ordering key, and the connection is direct.
     HotKey,
-    /// A proxy counts round trips and adds no delay. This scenario runs only in the first round.
+    /// All events have the same ordering key, and a proxy adds 1 ms to each round trip.
+    HotKeyLatency,
+    /// Each event has its own ordering key, and a proxy counts round trips without a delay. This scenario
+    /// runs only in the first round.
     RoundTrips,
 }
 
@@ -78,10 +88,10 @@ pub(crate) struct Cell {
 impl Cell {
     /// The number of ordering keys.
     pub(crate) fn keys(self) -> usize {
-        if self.scenario == Scenario::HotKey {
-            1
-        } else {
-            1_000
+        match self.scenario {
+            Scenario::Unique | Scenario::UniqueLatency | Scenario::RoundTrips => self.events,
+            Scenario::ThousandKeys => 1_000,
+            Scenario::HotKey | Scenario::HotKeyLatency => 1,
         }
     }
 }
@@ -103,6 +113,9 @@ pub(crate) async fn compare<K: Copy>(
     let mut all: Vec<Series<K>> = select(contenders, settings);
     if all.is_empty() {
         println!("no cell of this group matches the `RELAYBUS_BENCH_*` filters");
+    }
+    for (variable, value) in &settings.overrides {
+        println!("`{variable}` is {value}, so this run does not save its results");
     }
     for round in 1..=settings.rounds {
         for series in &mut all {

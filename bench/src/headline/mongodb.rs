@@ -5,14 +5,14 @@ use std::time::Instant;
 
 use futures_util::TryStreamExt as _;
 use mongodb::bson::{Document, doc};
-use mongodb::options::{ClientOptions, WriteConcern};
+use mongodb::options::{ClientOptions, ReturnDocument, WriteConcern};
 use mongodb::{Client, ClientSession, Collection, Database};
 use relaybus::store::{EventStore as _, IsolationLevel};
 use relaybus::{BoxError, RelayBus, State, consumer, handlers};
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 use serde::{Deserialize, Serialize};
 
-use super::Scenario::{HotKey, Local, RoundTrips};
+use super::Scenario::{HotKey, RoundTrips, ThousandKeys, Unique, UniqueLatency};
 use super::bus::{self, HandlerForm, OrderPlaced};
 use super::drain::{self, TotalsReader};
 use super::link::Link;
@@ -27,6 +27,7 @@ const DATABASE: &str = "relaybus_bench_headline";
 const ORDERS: &str = "orders";
 const TOTALS: &str = "totals";
 const OUTBOX: &str = "outbox";
+const COUNTERS: &str = "counters";
 /// Enough connections for ten handlers and the store's own work. The driver's default is 10.
 const POOL_SIZE: u32 = 20;
 /// How often a publisher's transaction may run on the hot key, where write conflicts are certain.
@@ -36,32 +37,56 @@ const HOT_KEY_ATTEMPTS: u32 = 1_000;
 enum Kind {
     Relaybus(HandlerForm),
     HandWritten,
+    /// Hand-written publishers that number the events of each key with a counter document.
+    LockingPublishers,
 }
 
 const CONTENDERS: &[&Contender<Kind>] = &[
     &Contender {
         name: "relaybus",
         kind: Kind::Relaybus(HandlerForm::Single),
-        publish: &[(Local, 600), (HotKey, 160)],
-        handle: &[(Local, 600), (HotKey, 250), (RoundTrips, 600)],
+        publish: &[(Unique, 1_000), (HotKey, 300)],
+        handle: &[
+            (Unique, 1_200),
+            (UniqueLatency, 500),
+            (HotKey, 250),
+            (RoundTrips, 600),
+        ],
     },
     &Contender {
         name: "relaybus-shared",
         kind: Kind::Relaybus(HandlerForm::Shared),
         publish: &[],
-        handle: &[(Local, 2_000), (HotKey, 2_000), (RoundTrips, 1_000)],
+        handle: &[(Unique, 2_000), (HotKey, 1_500), (RoundTrips, 1_000)],
     },
     &Contender {
         name: "relaybus-batch",
         kind: Kind::Relaybus(HandlerForm::Batch),
         publish: &[],
-        handle: &[(Local, 5_000), (HotKey, 5_000), (RoundTrips, 2_000)],
+        handle: &[
+            (Unique, 4_000),
+            (ThousandKeys, 5_000),
+            (HotKey, 4_000),
+            (RoundTrips, 2_000),
+        ],
     },
     &Contender {
         name: "hand-written",
         kind: Kind::HandWritten,
-        publish: &[(Local, 1_000), (HotKey, 1_000)],
-        handle: &[(Local, 2_000), (HotKey, 2_000), (RoundTrips, 1_000)],
+        publish: &[(Unique, 1_000)],
+        handle: &[
+            (Unique, 1_500),
+            (UniqueLatency, 300),
+            (ThousandKeys, 1_500),
+            (HotKey, 1_500),
+            (RoundTrips, 1_000),
+        ],
+    },
+    &Contender {
+        name: "hand-written-locked",
+        kind: Kind::LockingPublishers,
+        publish: &[(HotKey, 300)],
+        handle: &[],
     },
 ];
 
@@ -70,6 +95,9 @@ const CONTENDERS: &[&Contender<Kind>] = &[
 struct OutboxEntry {
     #[serde(rename = "_id")]
     id: i64,
+    /// The position among the events of its key, if the publisher keeps a counter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sequence: Option<i64>,
     order: Order,
 }
 
@@ -77,9 +105,16 @@ impl From<Order> for OutboxEntry {
     fn from(order: Order) -> Self {
         Self {
             id: order.id,
+            sequence: None,
             order,
         }
     }
+}
+
+/// The number of events that have been published with one key.
+#[derive(Debug, Deserialize)]
+struct Counter {
+    sequence: i64,
 }
 
 /// Runs the group.
@@ -112,7 +147,7 @@ async fn measure(
     cell: Cell,
 ) -> Result<Measurement, BoxError> {
     Database::drop(direct).await?;
-    for collection in [ORDERS, TOTALS, OUTBOX] {
+    for collection in [ORDERS, TOTALS, OUTBOX, COUNTERS] {
         direct.create_collection(collection).await?;
     }
     let link: Link = Link::open(url, cell.scenario)?;
@@ -120,6 +155,7 @@ async fn measure(
     let measured: Measurement = match kind {
         Kind::Relaybus(form) => relaybus(&database, &link, form, direct, cell).await?,
         Kind::HandWritten => hand_written(&database, &link, direct, cell).await?,
+        Kind::LockingPublishers => locking_publishers(&database, cell).await?,
     };
     database.client().clone().shutdown().immediate(true).await;
     if cell.phase == Phase::Handle {
@@ -301,6 +337,53 @@ async fn relay(database: Database) -> Result<(), BoxError> {
             .await?;
         session.commit_transaction().await?;
     }
+}
+
+async fn locking_publishers(database: &Database, cell: Cell) -> Result<Measurement, BoxError> {
+    let database: Database = database.clone();
+    let publish = move |order: Order| publish_with_counter(database.clone(), order);
+    Ok(Measurement {
+        seconds: publishers::run(cell.events, cell.keys(), publish).await?,
+        round_trips: None,
+    })
+}
+
+/// Publishers of one key conflict on its counter, and the driver reruns their transactions with its own backoff.
+async fn publish_with_counter(database: Database, order: Order) -> Result<(), BoxError> {
+    let mut session: ClientSession = database.client().start_session().await?;
+    session
+        .start_transaction()
+        .and_run((database, order), |session, (database, order)| {
+            Box::pin(insert_numbered(database, order, session))
+        })
+        .await?;
+    Ok(())
+}
+
+/// Inserts the order, and its event with the next number of its key.
+async fn insert_numbered(
+    database: &Database,
+    order: &Order,
+    session: &mut ClientSession,
+) -> mongodb::error::Result<()> {
+    insert_order(database, order, session).await?;
+    let counters: Collection<Counter> = database.collection(COUNTERS);
+    let counter: Option<Counter> = counters
+        .find_one_and_update(
+            doc! { "_id": &order.customer },
+            doc! { "$inc": { "sequence": 1_i64 } },
+        )
+        .upsert(true)
+        .return_document(ReturnDocument::After)
+        .session(&mut *session)
+        .await?;
+    let entry: OutboxEntry = OutboxEntry {
+        sequence: counter.map(|counter| counter.sequence),
+        ..OutboxEntry::from(order.clone())
+    };
+    let outbox: Collection<OutboxEntry> = database.collection(OUTBOX);
+    outbox.insert_one(entry).session(session).await?;
+    Ok(())
 }
 
 async fn insert_order(

@@ -1,8 +1,8 @@
 //! The environment variables that select and size the cells of the headline groups.
 
-use std::num::NonZeroUsize;
-
 use relaybus::BoxError;
+
+use super::tuning::{self, number, text};
 
 const DEFAULT_ROUNDS: usize = 5;
 /// The number of events per cell in a smoke run.
@@ -12,6 +12,8 @@ const SMOKE_EVENTS: usize = 120;
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) rounds: usize,
+    /// The variables that override a setting of a peer, with their values.
+    pub(crate) overrides: Vec<(&'static str, usize)>,
     events: Option<usize>,
     contenders: Option<String>,
     scenarios: Option<String>,
@@ -22,8 +24,13 @@ impl Settings {
     /// Reads the environment.
     pub(crate) fn read(smoke: bool) -> Result<Self, BoxError> {
         let default_rounds: usize = if smoke { 1 } else { DEFAULT_ROUNDS };
+        let mut overrides: Vec<(&str, usize)> = Vec::new();
+        for setting in tuning::ALL {
+            overrides.extend(number(setting.variable)?.map(|value| (setting.variable, value)));
+        }
         Ok(Self {
             rounds: number("RELAYBUS_BENCH_ROUNDS")?.unwrap_or(default_rounds),
+            overrides,
             events: number("RELAYBUS_BENCH_EVENTS")?.or(smoke.then_some(SMOKE_EVENTS)),
             contenders: text("RELAYBUS_BENCH_CONTENDERS"),
             scenarios: text("RELAYBUS_BENCH_SCENARIOS"),
@@ -31,9 +38,11 @@ impl Settings {
         })
     }
 
-    /// Whether every cell runs at its default size. Only such a run replaces the saved results.
+    /// Whether every cell runs at its default size and with its default settings. Only such a run replaces
+    /// the saved results.
     pub(crate) fn is_full_run(&self) -> bool {
         self.events.is_none()
+            && self.overrides.is_empty()
             && self.contenders.is_none()
             && self.scenarios.is_none()
             && self.phases.is_none()
@@ -54,20 +63,4 @@ impl Settings {
 
 fn allows(filter: Option<&str>, name: &str) -> bool {
     filter.is_none_or(|list| list.split(',').any(|entry| entry.trim() == name))
-}
-
-fn number(variable: &str) -> Result<Option<usize>, BoxError> {
-    let Some(value) = text(variable) else {
-        return Ok(None);
-    };
-    let parsed: NonZeroUsize = value
-        .parse()
-        .map_err(|_| format!("`{variable}` is `{value}`: set it to a positive whole number"))?;
-    Ok(Some(parsed.get()))
-}
-
-fn text(variable: &str) -> Option<String> {
-    std::env::var(variable)
-        .ok()
-        .filter(|value| !value.is_empty())
 }

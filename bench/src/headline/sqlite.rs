@@ -12,7 +12,7 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, S
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, SqliteConnection, SqlitePool};
 use tempfile::TempDir;
 
-use super::Scenario::{HotKey, Local};
+use super::Scenario::{HotKey, ThousandKeys, Unique};
 use super::bus::{self, HandlerForm, OrderPlaced};
 use super::drain::{self, TotalsReader};
 use super::order::{Order, Total, totals};
@@ -36,26 +36,26 @@ const CONTENDERS: &[&Contender<Kind>] = &[
     &Contender {
         name: "relaybus",
         kind: Kind::Relaybus(HandlerForm::Single),
-        publish: &[(Local, 4_000), (HotKey, 4_000)],
-        handle: &[(Local, 4_000), (HotKey, 4_000)],
+        publish: &[(Unique, 5_000)],
+        handle: &[(Unique, 5_000), (ThousandKeys, 5_000), (HotKey, 4_000)],
     },
     &Contender {
         name: "relaybus-shared",
         kind: Kind::Relaybus(HandlerForm::Shared),
         publish: &[],
-        handle: &[(Local, 20_000), (HotKey, 20_000)],
+        handle: &[(Unique, 15_000), (HotKey, 15_000)],
     },
     &Contender {
         name: "relaybus-batch",
         kind: Kind::Relaybus(HandlerForm::Batch),
         publish: &[],
-        handle: &[(Local, 40_000), (HotKey, 40_000)],
+        handle: &[(Unique, 20_000), (ThousandKeys, 30_000), (HotKey, 30_000)],
     },
     &Contender {
         name: "hand-written",
         kind: Kind::HandWritten,
-        publish: &[(Local, 6_000), (HotKey, 6_000)],
-        handle: &[(Local, 25_000), (HotKey, 25_000)],
+        publish: &[(Unique, 6_000)],
+        handle: &[(Unique, 20_000), (ThousandKeys, 25_000), (HotKey, 25_000)],
     },
 ];
 

@@ -25,7 +25,7 @@ const DATABASE: &str = "bench_peers";
 /// that it can hold.
 const SESSIONS: usize = 3;
 const SLOTS: usize = 2_400;
-/// What takes some three jobs a second by default, for 20 seconds.
+/// The jobs for `graphile_worker` with default settings, which takes one job per core and second.
 const SLOW: usize = 60;
 
 /// One comparison.

@@ -1,4 +1,4 @@
-//! The headline workload on obix: one subscriber collects up to 100 events, and commits one bulk upsert
+//! The headline workload on obix: one subscriber collects a batch of events, and commits one bulk upsert
 //! together with its checkpoint.
 
 #[path = "../../order.rs"]
@@ -10,6 +10,9 @@ mod request;
 #[allow(dead_code, reason = "this peer uses only the bulk upsert")]
 #[path = "../../statements.rs"]
 mod statements;
+#[allow(dead_code, reason = "this peer reads only its own settings")]
+#[path = "../../tuning.rs"]
+mod tuning;
 
 use job::{JobSvcConfig, JobType, Jobs};
 use obix::prelude::es_entity::AtomicOperation as _;
@@ -20,6 +23,7 @@ use obix::{
 use order::Order;
 use request::{Failure, Mode, POOL_SIZE, Request, wait_for_start};
 use sqlx::{PgPool, postgres::PgPoolOptions};
+use tuning::{OBIX_BATCH, OBIX_BUFFER, OBIX_CACHE, OBIX_PAGE};
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
@@ -36,7 +40,7 @@ async fn main() -> Result<(), Failure> {
     sqlx::raw_sql(include_str!("schema.sql"))
         .execute(&pool)
         .await?;
-    let outbox: Outbox<Order> = Outbox::init(&pool, MailboxConfig::builder().build()).await?;
+    let outbox: Outbox<Order> = Outbox::init(&pool, mailbox()?).await?;
     if request.mode == Mode::Fill {
         for orders in Order::batches(request.events, request.keys) {
             let mut tx = outbox.begin_op().await?;
@@ -56,13 +60,22 @@ async fn handle(pool: PgPool) -> Result<(), Failure> {
     let mut jobs: Jobs = Jobs::init(JobSvcConfig::builder().pool(pool.clone()).build()?).await?;
     // The outbox caches events in the background, so it must not be opened before the measurement starts.
     wait_for_start()?;
-    let outbox: Outbox<Order> = Outbox::init(&pool, MailboxConfig::builder().build()).await?;
-    let config: OutboxEventJobConfig = OutboxEventJobConfig::new(JobType::new("totals"));
+    let outbox: Outbox<Order> = Outbox::init(&pool, mailbox()?).await?;
+    let config: OutboxEventJobConfig =
+        OutboxEventJobConfig::new(JobType::new("totals")).with_max_batch_size(OBIX_BATCH.value()?);
     outbox
         .register_singleton_subscriber(&mut jobs, config, AddToTotals)
         .await?;
     jobs.start_poll().await?;
     std::future::pending().await
+}
+
+fn mailbox() -> Result<MailboxConfig, Failure> {
+    Ok(MailboxConfig::builder()
+        .event_buffer_size(OBIX_BUFFER.value()?)
+        .event_cache_size(OBIX_CACHE.value()?)
+        .backfill_page_size(OBIX_PAGE.value()?)
+        .build())
 }
 
 async fn publish(outbox: Outbox<Order>, order: Order) -> Result<(), Failure> {

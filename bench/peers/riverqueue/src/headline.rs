@@ -1,7 +1,5 @@
 //! The headline workload on riverqueue: each job is completed in the transaction of its upsert.
 
-use std::time::Duration;
-
 use riverqueue::database::begin_postgres;
 use riverqueue::migrate::PostgresMigrator;
 use riverqueue::sqlx::{PgPool, postgres::PgPoolOptions};
@@ -12,14 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::order::Order;
 use crate::request::{Failure, Mode, POOL_SIZE, Request, wait_for_start};
+use crate::tuning::{RIVERQUEUE_COOLDOWN, RIVERQUEUE_POLL, RIVERQUEUE_WORKERS};
 use crate::{publishers, statements};
-
-/// The default concurrency of relaybus.
-const WORKERS: usize = 10;
-/// The shortest cooldown that River allows. The default of 100 ms would cap ten workers at 100 jobs per second.
-const FETCH_COOLDOWN: Duration = Duration::from_millis(1);
-/// The poll interval of River's own benchmark.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, Deserialize, JobArgs, Serialize)]
 #[river(kind = "order_placed")]
@@ -70,10 +62,11 @@ fn client(pool: &PgPool) -> Result<Client, Failure> {
     workers.add_fn(move |context: WorkContext, job: Job<OrderPlaced>| {
         handle(handler_pool.clone(), context, job)
     })?;
-    let queue: QueueConfig = QueueConfig::new(WORKERS).with_fetch_poll_interval(POLL_INTERVAL);
+    let queue: QueueConfig = QueueConfig::new(RIVERQUEUE_WORKERS.value()?)
+        .with_fetch_poll_interval(RIVERQUEUE_POLL.duration()?);
     Ok(Client::builder(pool.clone())
         .workers(workers)
-        .fetch_cooldown(FETCH_COOLDOWN)
+        .fetch_cooldown(RIVERQUEUE_COOLDOWN.duration()?)
         .queue("default", queue)
         .build()?)
 }

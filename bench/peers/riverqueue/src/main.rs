@@ -13,6 +13,9 @@ mod request;
 #[allow(dead_code, reason = "this peer does not use the bulk upsert")]
 #[path = "../../statements.rs"]
 mod statements;
+#[allow(dead_code, reason = "this peer reads only its own settings")]
+#[path = "../../tuning.rs"]
+mod tuning;
 
 use std::time::Duration;
 

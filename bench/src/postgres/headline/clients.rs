@@ -16,12 +16,12 @@ use sea_orm::{ConnectionTrait as _, DatabaseTransaction, DbBackend, DbErr};
 use super::statements::ADD_ONE;
 use super::testbed::Testbed;
 use super::{Kind, library};
-use crate::headline::Scenario::{self, Latency, Local, RoundTrips};
+use crate::headline::Scenario::{self, RoundTrips, UniqueLatency};
 use crate::headline::bus::{HandlerForm, OrderPlaced};
 use crate::headline::{Contender, Measurement};
 
 const CONNECTIONS: u32 = 16;
-const EVENTS: &[(Scenario, usize)] = &[(Local, 4_000), (Latency, 1_500), (RoundTrips, 2_000)];
+const EVENTS: &[(Scenario, usize)] = &[(UniqueLatency, 2_000), (RoundTrips, 2_000)];
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Client {

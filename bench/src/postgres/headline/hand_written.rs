@@ -17,6 +17,10 @@ use crate::headline::{Cell, Measurement, Phase, RELAY_BATCH, drain, publishers};
 
 const TABLE: &str = "CREATE TABLE outbox \
     (relay integer NOT NULL, id bigserial, payload jsonb NOT NULL, PRIMARY KEY (relay, id))";
+const INSERT: &str = "INSERT INTO outbox (relay, payload) VALUES (0, $1::text::jsonb)";
+/// The lock is in the `FROM` clause, so the row gets its id only after the lock is granted.
+const INSERT_LOCKED: &str = "INSERT INTO outbox (relay, payload) \
+    SELECT 0, $1::text::jsonb FROM pg_advisory_xact_lock(hashtextextended($2, 0))";
 /// The size of the publishers' connection pool, which is the default of relaybus.
 const POOL_SIZE: u32 = 16;
 /// The number of events that a relay reads at once if each event has its own transaction.
@@ -33,6 +37,15 @@ pub(super) enum Strategy {
     BulkStatement,
 }
 
+/// Whether publishers of the same key wait for each other.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum KeyLock {
+    /// The ids of a key's events can be out of commit order.
+    None,
+    /// The insert takes an advisory lock on the key, which the transaction holds until it commits.
+    Advisory,
+}
+
 /// Runs the testbed's cell.
 pub(super) async fn measure(
     testbed: &mut Testbed,
@@ -40,22 +53,10 @@ pub(super) async fn measure(
     strategy: Strategy,
 ) -> Result<Measurement, BoxError> {
     let cell: Cell = testbed.cell;
-    testbed.connection.execute(TABLE).await?;
     if cell.phase == Phase::Publish {
-        let pool: PgPool = PgPoolOptions::new()
-            .max_connections(POOL_SIZE)
-            // The pool of relaybus also skips this round trip.
-            .test_before_acquire(false)
-            .connect(&testbed.link.url)
-            .await?;
-        testbed.settle().await?;
-        let shared: PgPool = pool.clone();
-        let publish = move |order: Order| publish(shared.clone(), order);
-        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
-        let measured: Measurement = testbed.measurement(seconds);
-        pool.close().await;
-        return Ok(measured);
+        return measure_publishers(testbed, KeyLock::None).await;
     }
+    testbed.connection.execute(TABLE).await?;
     fill(&mut testbed.connection, cell, relays).await?;
     testbed.settle().await?;
     let started: Instant = Instant::now();
@@ -70,13 +71,39 @@ pub(super) async fn measure(
     Ok(testbed.measurement(seconds))
 }
 
-async fn publish(pool: PgPool, order: Order) -> Result<(), BoxError> {
+/// Runs the testbed's cell, which must be in the publish phase.
+pub(super) async fn measure_publishers(
+    testbed: &mut Testbed,
+    lock: KeyLock,
+) -> Result<Measurement, BoxError> {
+    let cell: Cell = testbed.cell;
+    testbed.connection.execute(TABLE).await?;
+    let pool: PgPool = PgPoolOptions::new()
+        .max_connections(POOL_SIZE)
+        // The pool of relaybus also skips this round trip.
+        .test_before_acquire(false)
+        .connect(&testbed.link.url)
+        .await?;
+    testbed.settle().await?;
+    let shared: PgPool = pool.clone();
+    let publish = move |order: Order| publish(shared.clone(), order, lock);
+    let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
+    let measured: Measurement = testbed.measurement(seconds);
+    pool.close().await;
+    Ok(measured)
+}
+
+async fn publish(pool: PgPool, order: Order, lock: KeyLock) -> Result<(), BoxError> {
     let mut tx = pool.begin().await?;
     statements::insert_order(&order, &mut tx).await?;
-    sqlx::query("INSERT INTO outbox (relay, payload) VALUES (0, $1::text::jsonb)")
-        .bind(serde_json::to_string(&order)?)
-        .execute(&mut *tx)
-        .await?;
+    let payload: String = serde_json::to_string(&order)?;
+    let insert = match lock {
+        KeyLock::None => sqlx::query(INSERT).bind(payload),
+        KeyLock::Advisory => sqlx::query(INSERT_LOCKED)
+            .bind(payload)
+            .bind(&order.customer),
+    };
+    insert.execute(&mut *tx).await?;
     Ok(tx.commit().await?)
 }
 

@@ -1,5 +1,5 @@
-//! The group `postgres-headline`: relaybus, two other libraries, a hand-written outbox and three upper
-//! limits, all with fsync on.
+//! The group `postgres-headline`: relaybus, two other libraries, a hand-written outbox with and without a
+//! lock per key, and three upper limits, all with fsync on.
 
 #[cfg(feature = "clients")]
 mod clients;
@@ -18,12 +18,14 @@ use sqlx::{Connection as _, Executor as _, PgConnection};
 use super::report::{Goal, Report};
 use super::server::Server;
 use crate::figures::{Figure, Outcome};
-use crate::headline::Scenario::{HotKey, Latency, Local, RoundTrips};
+use crate::headline::Scenario::{
+    HotKey, HotKeyLatency, RoundTrips, ThousandKeys, Unique, UniqueLatency,
+};
 use crate::headline::bus::HandlerForm;
 use crate::headline::link::Link;
 use crate::headline::settings::Settings;
 use crate::headline::{Cell, Contender, Measurement, Scenario, compare, median, order};
-use hand_written::Strategy;
+use hand_written::{KeyLock, Strategy};
 use testbed::{DATABASE, Testbed};
 
 /// The number of `SELECT 1` queries whose median is reported as the round-trip time.
@@ -39,17 +41,25 @@ enum Kind {
     Peer(&'static str),
     /// This many hand-written relays.
     Relays(i32, Strategy),
+    /// Hand-written publishers that take a lock per key, as relaybus does.
+    LockingPublishers,
 }
 
 const CONTENDERS: &[Contender<Kind>] = &[
     Contender {
         name: "relaybus",
         kind: Kind::Relaybus(HandlerForm::Single),
-        publish: &[(Local, 2_500), (HotKey, 700)],
+        publish: &[
+            (Unique, 5_000),
+            (UniqueLatency, 1_000),
+            (HotKey, 1_500),
+            (HotKeyLatency, 300),
+        ],
         handle: &[
-            (Local, 4_000),
-            (Latency, 1_500),
-            (HotKey, 600),
+            (Unique, 5_000),
+            (UniqueLatency, 2_000),
+            (ThousandKeys, 5_000),
+            (HotKey, 1_500),
             (RoundTrips, 2_000),
         ],
     },
@@ -58,9 +68,9 @@ const CONTENDERS: &[Contender<Kind>] = &[
         kind: Kind::Relaybus(HandlerForm::Shared),
         publish: &[],
         handle: &[
-            (Local, 15_000),
-            (Latency, 5_000),
-            (HotKey, 5_000),
+            (Unique, 8_000),
+            (UniqueLatency, 3_000),
+            (HotKey, 4_000),
             (RoundTrips, 5_000),
         ],
     },
@@ -69,8 +79,9 @@ const CONTENDERS: &[Contender<Kind>] = &[
         kind: Kind::Relaybus(HandlerForm::Batch),
         publish: &[],
         handle: &[
-            (Local, 30_000),
-            (Latency, 15_000),
+            (Unique, 15_000),
+            (UniqueLatency, 10_000),
+            (ThousandKeys, 30_000),
             (HotKey, 15_000),
             (RoundTrips, 10_000),
         ],
@@ -78,21 +89,23 @@ const CONTENDERS: &[Contender<Kind>] = &[
     Contender {
         name: "riverqueue",
         kind: Kind::Peer("riverqueue"),
-        publish: &[(Local, 2_000), (HotKey, 2_000)],
+        publish: &[(Unique, 5_000), (UniqueLatency, 1_000), (HotKey, 1_500)],
         handle: &[
-            (Local, 2_000),
-            (Latency, 800),
+            (Unique, 5_000),
+            (UniqueLatency, 2_000),
+            (ThousandKeys, 5_000),
             (HotKey, 500),
-            (RoundTrips, 1_000),
+            (RoundTrips, 2_000),
         ],
     },
     Contender {
         name: "obix",
         kind: Kind::Peer("obix"),
-        publish: &[(Local, 2_500), (HotKey, 2_500)],
+        publish: &[(Unique, 2_500)],
         handle: &[
-            (Local, 20_000),
-            (Latency, 8_000),
+            (Unique, 15_000),
+            (UniqueLatency, 8_000),
+            (ThousandKeys, 30_000),
             (HotKey, 20_000),
             (RoundTrips, 10_000),
         ],
@@ -100,31 +113,37 @@ const CONTENDERS: &[Contender<Kind>] = &[
     Contender {
         name: "hand-written",
         kind: Kind::Relays(1, Strategy::SharedTransaction),
-        publish: &[(Local, 4_000), (HotKey, 4_000)],
+        publish: &[(Unique, 5_000), (UniqueLatency, 1_000)],
         handle: &[
-            (Local, 5_000),
-            (Latency, 600),
-            (HotKey, 5_000),
+            (Unique, 4_000),
+            (UniqueLatency, 500),
+            (HotKey, 4_000),
             (RoundTrips, 2_000),
         ],
+    },
+    Contender {
+        name: "hand-written-locked",
+        kind: Kind::LockingPublishers,
+        publish: &[(HotKey, 1_500), (HotKeyLatency, 300)],
+        handle: &[],
     },
     Contender {
         name: "limit-single",
         kind: Kind::Relays(10, Strategy::TransactionPerEvent),
         publish: &[],
-        handle: &[(Local, 6_000), (Latency, 2_000), (RoundTrips, 2_000)],
+        handle: &[(Unique, 5_000), (UniqueLatency, 2_000), (RoundTrips, 2_000)],
     },
     Contender {
         name: "limit-shared",
         kind: Kind::Relays(10, Strategy::SharedTransaction),
         publish: &[],
-        handle: &[(Local, 20_000), (Latency, 5_000), (RoundTrips, 5_000)],
+        handle: &[(Unique, 15_000), (RoundTrips, 5_000)],
     },
     Contender {
         name: "limit-batch",
         kind: Kind::Relays(10, Strategy::BulkStatement),
         publish: &[],
-        handle: &[(Local, 60_000), (Latency, 40_000), (RoundTrips, 20_000)],
+        handle: &[(ThousandKeys, 60_000)],
     },
 ];
 
@@ -132,29 +151,49 @@ const CONTENDERS: &[Contender<Kind>] = &[
 const CLIENT_TARGET: Goal = Goal::AtLeast(0.7);
 /// The targets, by the name of their result.
 const TARGETS: &[(&str, Goal)] = &[
-    ("local, publish: relaybus / riverqueue", Goal::AtLeast(1.3)),
-    ("local, handle: relaybus / riverqueue", Goal::AtLeast(2.0)),
-    ("latency, handle: relaybus / riverqueue", Goal::AtLeast(2.0)),
-    ("round-trips, handle: relaybus", Goal::AtMost(3.0)),
     (
-        "local, handle: relaybus-shared / riverqueue",
-        Goal::AtLeast(7.0),
+        "unique-keys, publish: relaybus / riverqueue",
+        Goal::AtLeast(1.25),
     ),
     (
-        "local, handle: relaybus-shared / hand-written",
+        "unique-keys, publish: relaybus / hand-written",
+        Goal::AtLeast(0.7),
+    ),
+    (
+        "unique-keys, handle: relaybus / riverqueue",
+        Goal::AtLeast(1.5),
+    ),
+    (
+        "unique-keys-latency, handle: relaybus / riverqueue",
+        Goal::AtLeast(1.9),
+    ),
+    (
+        "unique-keys-round-trips, handle: relaybus",
+        Goal::AtMost(2.4),
+    ),
+    (
+        "1000-keys, handle: relaybus-batch / obix",
         Goal::AtLeast(1.0),
     ),
     (
-        "latency, handle: relaybus-shared / hand-written",
+        "hot-key, publish: relaybus / hand-written-locked",
+        Goal::AtLeast(0.85),
+    ),
+    (
+        "hot-key-latency, publish: relaybus / hand-written-locked",
+        Goal::AtLeast(0.85),
+    ),
+    (
+        "unique-keys, handle: relaybus-shared / hand-written",
+        Goal::AtLeast(1.0),
+    ),
+    (
+        "unique-keys-latency, handle: relaybus-shared / hand-written",
         Goal::AtLeast(1.0),
     ),
     (
         "hot-key, handle: relaybus-shared / hand-written",
         Goal::AtLeast(1.0),
-    ),
-    (
-        "local, handle: relaybus-batch / riverqueue",
-        Goal::AtLeast(20.0),
     ),
 ];
 
@@ -173,7 +212,10 @@ pub(crate) async fn run(server: &mut Server, settings: &Settings) -> Result<Repo
     #[cfg(feature = "clients")]
     contenders.extend(clients::CONTENDERS);
     server.fresh(DATABASE).await?;
-    for (name, scenario) in [("SELECT 1, local", Local), ("SELECT 1, latency", Latency)] {
+    for (name, scenario) in [
+        ("SELECT 1, local", Unique),
+        ("SELECT 1, latency", UniqueLatency),
+    ] {
         let milliseconds: f64 = round_trip_time(server, scenario).await?;
         report.figure(name, milliseconds, "ms", Goal::None);
     }
@@ -218,6 +260,9 @@ async fn measure(server: &Server, kind: Kind, cell: Cell) -> Result<Measurement,
         Kind::Peer(name) => peer::measure(&mut testbed, name).await?,
         Kind::Relays(relays, strategy) => {
             hand_written::measure(&mut testbed, relays, strategy).await?
+        }
+        Kind::LockingPublishers => {
+            hand_written::measure_publishers(&mut testbed, KeyLock::Advisory).await?
         }
     };
     testbed.verify().await?;
