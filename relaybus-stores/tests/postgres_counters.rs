@@ -28,10 +28,15 @@ mod proxy;
 mod totals;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::store::EventStore;
 use relaybus::store::{AppendBatch, Completed};
+use relaybus::{RelayBus, handlers};
 use relaybus_stores::PostgresStore;
+use relaybus_stores::postgres::WakeUpMode;
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Row};
 
@@ -173,10 +178,7 @@ async fn round(budgets: &mut Budgets) -> bool {
     let store = PostgresStore::with_options(proxy.options())
         .schema(&schema.name)
         .max_connections(1);
-    let store = store
-        .wake_up(relaybus_stores::postgres::WakeUpMode::Poll)
-        .build()
-        .unwrap();
+    let store = store.wake_up(WakeUpMode::Poll).build().unwrap();
     store.setup().await.unwrap();
     let mut watch = connect().await;
     let counts_wal = !pages_are_logged(&mut watch).await;
@@ -190,6 +192,7 @@ async fn round(budgets: &mut Budgets) -> bool {
     store.close().await.unwrap();
     rows(&mut watch, &schema.name, budgets).await;
     main_job(budgets).await;
+    one_key_per_event(budgets).await;
     counts_wal
 }
 
@@ -235,6 +238,49 @@ async fn main_job(budgets: &mut Budgets) {
         }
         bus.stop().await.unwrap();
     }
+}
+
+/// A clock on which handlers take no time, so that the depth of claims does not depend on the machine.
+struct Instantaneous;
+
+impl Clock for Instantaneous {
+    fn now(&self) -> Timestamp {
+        SystemClock::default().now()
+    }
+
+    fn monotonic(&self) -> Duration {
+        Duration::from_secs(1)
+    }
+}
+
+/// Counts the round trips of a running dispatcher that drains a backlog with one key per event.
+async fn one_key_per_event(budgets: &mut Budgets) {
+    const EVENTS: i32 = 1_500;
+    let (schema, proxy) = (Schema::new(), Proxy::start(options()).await);
+    let store = || {
+        let store = PostgresStore::with_options(proxy.options()).schema(&schema.name);
+        store.wake_up(WakeUpMode::Poll).build().unwrap()
+    };
+    let (publisher, totals) = totals::bus(store(), totals::Form::Single).await;
+    totals::publish(&publisher, EVENTS, EVENTS, |number| number).await;
+    publisher.stop().await.unwrap();
+    let worker = RelayBus::builder(store()).clock(Instantaneous);
+    let worker = worker.provide_shared(totals.clone());
+    let worker = worker.handlers(handlers![totals::single]).build().unwrap();
+    let before: proxy::Counts = proxy.counts();
+    worker.start().await.unwrap();
+    for _ in 0..1_200 {
+        if totals.calls.load(Ordering::SeqCst) >= EVENTS.unsigned_abs() {
+            break;
+        }
+        // sleep: the bus has no signal for an empty backlog.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let round_trips: f64 = proxy.counts().since(&before).answered as f64;
+    worker.stop().await.unwrap();
+    assert_eq!(totals.sum().await, i64::from(EVENTS));
+    let name: &str = "one key per event: round trips an event";
+    budgets.check(name, round_trips / f64::from(EVENTS));
 }
 
 /// Makes the batch of a number.

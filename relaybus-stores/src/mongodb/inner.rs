@@ -12,11 +12,13 @@ use tokio::sync::Semaphore;
 
 use super::append::together::Together;
 use super::connection::key_lines::KeyLines;
-use super::connection::server::Server;
-use super::connection::transaction::{MongoTransaction, Transactions};
+use super::connection::lock;
+use super::connection::server::{PATIENCE, Server};
+use super::connection::transaction::{MongoTransaction, Own, Transactions};
 use super::options::{MongoOptions, with_defaults};
 use super::subscriptions_version::SubscriptionsVersion;
 use super::wakeups::Wakeups;
+use crate::background::within;
 use crate::lanes::ended_sessions::Sightings;
 
 /// A snapshot shows one state of the database, and lets two transactions commit that each wrote
@@ -83,15 +85,24 @@ impl Inner {
         if asked.completes {
             options.write_concern = Some(WriteConcern::majority());
         }
-        self.transactions
-            .begin(options, asked.budget, asked.completes)
-            .await
+        let transaction: MongoTransaction = self.transactions.begin(options, asked).await?;
+        let own: &Own = transaction.own();
+        for &key in &asked.contended_keys {
+            let Some(Some(place)) = within(PATIENCE, self.key_lines.wait(key, &own.name)).await
+            else {
+                break;
+            };
+            lock(&own.places).push(place);
+        }
+        Ok(transaction)
     }
 
     /// A transaction for the store's own work, which no option weakens.
     pub(super) async fn begin_own(&self, budget: Option<Duration>) -> Result<MongoTransaction> {
+        let mut asked: TransactionOptions = TransactionOptions::default();
+        asked.budget = budget;
         self.transactions
-            .begin(with_defaults(Default::default()), budget, false)
+            .begin(with_defaults(Default::default()), &asked)
             .await
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! One message calls the function in `sql/complete_function.sql` and then commits. A message with several statements
 //! cannot have parameters, but the function keeps its plans, also behind a pooler. Its arguments are only numbers and
-//! times. Tables without the function use `complete_in` and a separate commit.
+//! times. Tables without the function use `complete_in` and a separate commit. The usual case, one delivery that needs no
+//! record, calls the cheaper `sql/complete_one_procedure.sql` instead.
 //!
 //! Invariant: the commit runs only if every delivery was deleted under its fencing token, in the transaction that the
 //! store began. The function raises an error otherwise, and the server then skips the rest of the message.
@@ -51,6 +52,17 @@ impl Inner {
         let Some(first) = leases.first().filter(|_| is_available) else {
             return Ok(None);
         };
+        let late_before = self.late_before(request.now);
+        let is_late: bool = request.stored_since < late_before;
+        let only_deletes: bool = !is_late && !self.builder.history;
+        if leases.len() == 1 && only_deletes && self.has_complete_one.load(Ordering::Relaxed) {
+            let (id, due) = (first.position, Time::from(first.due_at));
+            let (name, token) = (
+                self.names.table("complete_one"),
+                claims_column(first.token.claims),
+            );
+            return Ok(Some(format!("CALL {name}({id}, '{due}', {token})")));
+        }
         let handler = self.known_handler(&first.handler).await?;
         let handler = handler.ok_or(Error::LeaseLost)?;
         // The lock order of deliveries.
@@ -65,8 +77,7 @@ impl Inner {
             claims_column(lease.token.claims)
         });
         push_array(&mut call, &leases, |lease| u8::from(lease.key.is_some()));
-        let late_before = self.late_before(request.now);
-        let late_before = match request.stored_since < late_before {
+        let late_before = match is_late {
             true => format!("'{}'", Time::from(late_before)),
             false => "NULL".to_owned(),
         };

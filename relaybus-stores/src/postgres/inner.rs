@@ -17,6 +17,7 @@ use super::connection::login::Login;
 use super::connection::pooler::Way;
 use super::connection::read_only::replace;
 use super::connection::shares::Shares;
+use super::connection::spare::Spare;
 use super::error::address_of;
 use super::handler_numbers::Remembered;
 use super::options::{PostgresStoreBuilder, WORK_CONNECTIONS};
@@ -35,6 +36,7 @@ pub(super) struct Inner {
     pub(super) kept: Arc<Kept>,
     /// Whether `complete` can use its function.
     pub(super) has_complete_function: AtomicBool,
+    pub(super) has_complete_one: AtomicBool,
     pub(super) login: Login,
     /// For the store's own statements that belong to no session.
     pub(super) work_pool: PgPool,
@@ -42,6 +44,7 @@ pub(super) struct Inner {
     pub(super) questions: Arc<Semaphore>,
     /// Steps of actions that may have a connection at once.
     pub(super) steps: Arc<Semaphore>,
+    pub(super) spare: Arc<Spare>,
     pub(super) publishing: Arc<Publishing>,
     pub(super) held_keys: HeldKeys,
     pub(super) own_locks: Arc<OwnLocks>,
@@ -77,8 +80,10 @@ impl Inner {
             work_pool,
             kept: Kept::new(pool.clone()),
             has_complete_function: AtomicBool::new(false),
+            has_complete_one: AtomicBool::new(false),
             questions: Arc::new(Semaphore::new(WORK_CONNECTIONS as usize / 2)),
             steps: Arc::new(Semaphore::new(2)),
+            spare: Arc::default(),
             lock_class: names.lock_class(),
             address: address_of(&login.options()),
             publishing: Publishing::new(login.clone(), Arc::clone(&way)),

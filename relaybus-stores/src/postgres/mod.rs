@@ -355,6 +355,9 @@ impl EventStore for PostgresStore {
         if self.inner.owns_pool {
             self.inner.pool.close().await;
         }
+        if let Some(spare) = self.inner.spare.take() {
+            spare.close().await;
+        }
         self.inner.work_pool.close().await;
         Ok(())
     }

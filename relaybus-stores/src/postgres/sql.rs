@@ -28,8 +28,9 @@ pub(super) struct Names {
 }
 
 /// Suffixes of tables, sequences and functions by the word the texts use.
-const TABLES: [(&str, &str); 19] = [
+const TABLES: [(&str, &str); 20] = [
     ("complete", "complete"),
+    ("complete_one", "complete_one"),
     ("rate_limits", "rate_limits"),
     ("subscriptions", "subscriptions"),
     ("subscriptions_version", "subscriptions_version"),

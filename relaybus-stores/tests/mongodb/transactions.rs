@@ -180,6 +180,27 @@ async fn a_conflict_behind_own_writes_runs_all_of_it_again() {
 }
 
 #[tokio::test]
+async fn a_transaction_on_a_hot_key_waits_in_line_and_runs_at_most_twice() {
+    let place = Place::new();
+    let store = place.store().await;
+    let bus = bus(&store, PATIENCE).await;
+    let (orders, publisher) = (collection(&store, "orders"), bus.clone());
+    let work = async move |tx: &mut MongoTransaction| -> Result<(), BoxError> {
+        orders.insert_one(doc! {}).session(&mut *tx).await?;
+        publisher.publish(tx, Paid {}).key("hot").await?;
+        Ok(())
+    };
+    let request = |_| bus.transaction_at(IsolationLevel::RepeatableRead, 2, work.clone());
+    // The first transaction creates the collection, which conflicts too.
+    request(0).await.unwrap();
+    for ended in join_all((0..50).map(request)).await {
+        ended.unwrap();
+    }
+    assert_eq!(count(&store, "orders").await, 51);
+    assert_eq!(count(&store, "relaybus_outbox").await, 51);
+}
+
+#[tokio::test]
 async fn the_body_never_runs_again_for_a_commit_in_doubt() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;

@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use relaybus::store::{CommitRequest, EventStore, StoreTransaction, TransactionOptions};
+use relaybus::store::{CommitRequest, EventStore, HandleOf, StoreTransaction, TransactionOptions};
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::WakeUpMode;
 use sqlx::AssertSqlSafe;
@@ -88,6 +88,59 @@ async fn tables_without_the_function_complete_in_two_steps() {
         assert_eq!(bus.drain().await.unwrap(), 30);
         assert_eq!(totals.sum().await, 30);
         bus.stop().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn setup_adds_the_procedure_and_tables_without_it_work() {
+    let schema = Schema::new();
+    let store = schema.builder().build().unwrap();
+    let (bus, totals) = bus(store.clone(), Form::Single).await;
+    let remove = || {
+        AssertSqlSafe(format!(
+            "DROP PROCEDURE {}.relaybus_complete_one",
+            schema.name
+        ))
+    };
+    for _ in 0..2 {
+        store.setup().await.unwrap();
+        sqlx::raw_sql(remove()).execute(store.pool()).await.unwrap();
+    }
+    store.verify().await.unwrap();
+    publish(&bus, 30, 3, |number| number % 3).await;
+    assert_eq!(bus.drain().await.unwrap(), 30);
+    assert_eq!(totals.sum().await, 30);
+    bus.stop().await.unwrap();
+}
+
+/// The commit omits its check after a publish, so every way to the connection must bring the check back.
+#[tokio::test]
+async fn a_statement_that_fails_after_the_last_publish_fails_the_commit() {
+    let schema = Schema::new();
+    let store = schema.builder().build().unwrap();
+    store.setup().await.unwrap();
+    for way in ["connection", "deref", "lend", "publish"] {
+        let mut tx = store.begin(&TransactionOptions::default()).await.unwrap();
+        let batch = crate::kit::fresh(0, 1, |_| None, &["h"], at(0));
+        store.append(tx.handle(), &batch).await.unwrap();
+        let connection: &mut sqlx::PgConnection = match way {
+            "connection" => tx.connection(),
+            "deref" => &mut tx,
+            "lend" => {
+                let lent = tx.lend(std::any::TypeId::of::<sqlx::PgConnection>());
+                lent.unwrap().downcast_mut().unwrap()
+            }
+            _ => {
+                store.append(tx.handle(), &batch).await.unwrap_err();
+                tx.commit().await.unwrap_err();
+                continue;
+            }
+        };
+        sqlx::raw_sql("SELECT 1 / 0")
+            .execute(connection)
+            .await
+            .unwrap_err();
+        assert!(tx.commit().await.is_err(), "{way}");
     }
 }
 

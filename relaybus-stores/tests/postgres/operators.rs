@@ -200,6 +200,34 @@ async fn an_event_that_is_published_again_meanwhile_gets_its_handler_once() {
 }
 
 #[tokio::test]
+async fn consecutive_steps_share_a_connection() {
+    let desk = Desk::new().await;
+    let mut letters: Vec<Change> = Vec::new();
+    for number in 0..10 {
+        letters.push(Change::Requeue(vec![(
+            desk.dead(&format!("e{number}")).await,
+            at(1),
+        )]));
+    }
+    let mut watch = desk
+        .run("ALTER TABLE @actions ADD backend int DEFAULT pg_backend_pid()")
+        .await;
+    for requeue in letters {
+        assert_eq!(desk.act(requeue).await, 1);
+    }
+    let count: String = format!(
+        "SELECT count(DISTINCT backend) FROM {}.relaybus_actions",
+        desk.store.schema()
+    );
+    let backends: i64 = sqlx::query_scalar(sqlx::AssertSqlSafe(count))
+        .fetch_one(&mut watch)
+        .await
+        .unwrap();
+    // On a busy machine, a connection may expire between two steps.
+    assert!(backends < 10, "{backends}");
+}
+
+#[tokio::test]
 async fn a_purge_leaves_what_a_step_holds_and_a_dropped_step_leaves_nothing() {
     let desk = Desk::new().await;
     let requeue = Change::Requeue(vec![(desk.dead("e").await, at(1))]);

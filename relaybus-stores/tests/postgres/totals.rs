@@ -73,7 +73,7 @@ impl Totals {
 }
 
 #[consumer(Added, id = "totals.single", transactional)]
-async fn single(
+pub async fn single(
     event: &Added,
     tx: &mut PgConnection,
     totals: State<Totals>,

@@ -90,6 +90,10 @@ impl<T: StoreTransaction> StoreTransaction for FaultyTransaction<T> {
         self.inner.is_lost()
     }
 
+    fn contended_keys(&self) -> Vec<u64> {
+        self.inner.contended_keys()
+    }
+
     async fn check_open(&mut self) -> Result<()> {
         self.inner.check_open().await
     }

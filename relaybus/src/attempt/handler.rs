@@ -43,6 +43,7 @@ impl<'a> Call<'a> {
             states,
             spec,
             cancel,
+            ..
         } = *runner;
         let (claimed, others) = (&deliveries[0], &deliveries[1..]);
         let context =

@@ -36,11 +36,22 @@ const ROLLBACK_GRACE: Duration = Duration::from_millis(50);
 
 /// Lets the commit of one delivery open the transaction of the next, which saves a round trip.
 ///
-/// A chain never outlives the deliveries that a slot already holds. A transaction therefore never begins before its
-/// event was committed, and the database's transaction timestamps follow the order of each key.
+/// A chained transaction serves only deliveries that were claimed before it began. A transaction therefore never begins
+/// before its event was committed, and the database's transaction timestamps follow the order of each key.
 #[derive(Debug, Default)]
 pub(crate) struct Chain {
     next: Option<AnyTransaction>,
+    /// The number of the latest work that may use the transaction.
+    last_work: Option<u64>,
+}
+
+impl Chain {
+    /// Rolls the transaction back, unless it may serve the same handler's work with this number.
+    pub(crate) fn keep_for(&mut self, work: Option<u64>) {
+        if work.is_none() || work > self.last_work {
+            self.next = None;
+        }
+    }
 }
 
 /// Runs `deliveries`, which are those of the first `members`, in one transaction.
@@ -127,12 +138,13 @@ async fn complete(
         .iter()
         .map(|member| member.claimed.stored_at)
         .min();
+    // Middleware and other batches may make the next call wait, which must not happen inside a transaction.
+    let may_chain: bool = runner.spec.batch.is_none() && runner.engine.middleware.is_none();
+    let continues: bool = count < members.len();
+    chain.last_work = (may_chain && !continues).then(runner.promise).flatten();
     let request = CommitRequest {
         stored_since: oldest.unwrap_or(Timestamp::EPOCH),
-        // Middleware and other batches may make the next call wait, which must not happen inside a transaction.
-        chains: count < members.len()
-            && runner.spec.batch.is_none()
-            && runner.engine.middleware.is_none(),
+        chains: may_chain && continues || chain.last_work.is_some(),
         ..CommitRequest::new(&completed, runner.engine.now())
     };
     let (ending, next) = commit(runner.engine, runner.cancel, transaction, &request).await;
@@ -200,9 +212,8 @@ impl Call<'_> {
         // open transaction could block those handlers or the whole store.
         let layers = self.ready_layers().await?;
         let options = TransactionOptions {
-            isolation: None,
             budget,
-            completes: true,
+            ..TransactionOptions::of_handler()
         };
         let transaction = match unused {
             Some(transaction) => transaction,

@@ -24,6 +24,8 @@ pub(crate) struct Runner<'a> {
     pub(crate) states: &'a Arc<States>,
     pub(crate) spec: &'a Arc<HandlerSpec>,
     pub(crate) cancel: &'a Cancel,
+    /// If more work of this handler waits for the slot, returns the number of the latest work that was claimed.
+    pub(crate) promise: &'a (dyn Fn() -> Option<u64> + Sync),
 }
 
 /// How far a call has come.

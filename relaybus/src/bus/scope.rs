@@ -135,9 +135,11 @@ where
 {
     Box::pin(async move {
         match scope.0 {
-            Where::Open(engine) => attempt(engine, &engine.store, level, lend, work)
-                .await
-                .map_err(Unfinished::into_error),
+            Where::Open(engine) => {
+                attempt(engine, &engine.store, level, &mut Vec::new(), lend, work)
+                    .await
+                    .map_err(Unfinished::into_error)
+            }
             Where::Join(handle) => join(handle, level, work).await,
         }
     })
@@ -168,15 +170,25 @@ where
         let timeout = engine.options.transaction_timeout;
         let until =
             (engine.clock.monotonic()).saturating_add(timeout.unwrap_or(RETRY_WITHOUT_TIMEOUT));
+        let mut keys: Vec<u64> = Vec::new();
         for run in 1..attempts.unwrap_or(u32::MAX) {
             let is_in_time = || attempts.is_some() || engine.clock.monotonic() < until;
-            match attempt(engine, &engine.store, Some(level), lend, work.clone()).await {
+            match attempt(
+                engine,
+                &engine.store,
+                Some(level),
+                &mut keys,
+                lend,
+                work.clone(),
+            )
+            .await
+            {
                 Err(unfinished) if unfinished.may_run_again(&engine.store) && is_in_time() => {}
                 ended => return ended.map_err(Unfinished::into_error),
             }
             engine.pause_after_conflict(run).await;
         }
-        attempt(engine, &engine.store, Some(level), lend, work)
+        attempt(engine, &engine.store, Some(level), &mut keys, lend, work)
             .await
             .map_err(Unfinished::into_error)
     })

@@ -76,9 +76,16 @@ impl<S: EventStore> RelayBus<S> {
         E: From<Error> + Send,
     {
         async move {
-            attempt(&self.engine, &*self.store, None, itself, work)
-                .await
-                .map_err(Unfinished::into_error)
+            attempt(
+                &self.engine,
+                &*self.store,
+                None,
+                &mut Vec::new(),
+                itself,
+                work,
+            )
+            .await
+            .map_err(Unfinished::into_error)
         }
     }
 
@@ -122,11 +129,13 @@ impl<S: EventStore> RelayBus<S> {
                 )
                 .into());
             }
+            let mut keys: Vec<u64> = Vec::new();
             for run in 1..attempts {
                 match attempt(
                     &self.engine,
                     &*self.store,
                     Some(level),
+                    &mut keys,
                     itself,
                     work.clone(),
                 )
@@ -139,9 +148,16 @@ impl<S: EventStore> RelayBus<S> {
                 }
                 self.engine.pause_after_conflict(run).await;
             }
-            attempt(&self.engine, &*self.store, Some(level), itself, work)
-                .await
-                .map_err(Unfinished::into_error)
+            attempt(
+                &self.engine,
+                &*self.store,
+                Some(level),
+                &mut keys,
+                itself,
+                work,
+            )
+            .await
+            .map_err(Unfinished::into_error)
         }
     }
 
@@ -164,7 +180,7 @@ impl<S: EventStore> RelayBus<S> {
     /// # Cancel safety
     /// Dropping the future leaves no transaction open.
     pub async fn begin(&self) -> Result<BusTransaction<S>> {
-        let inner = open(&self.engine, &*self.store, None).await?;
+        let inner = open(&self.engine, &*self.store, None, &[]).await?;
         Ok(BusTransaction {
             inner,
             engine: self.engine.clone(),
@@ -207,11 +223,13 @@ impl<E: IsSerializationFailure> Unfinished<E> {
     }
 }
 
-/// One run: opens a transaction, gives `work` what `lend` takes out of it, commits or rolls back.
+/// One run: opens a transaction, gives `work` what `lend` takes out of it, commits or rolls back. `contended_keys`
+/// carries the keys of conflicts from one run to the next.
 pub(super) async fn attempt<S, H, T, E, F>(
     engine: &Arc<Engine>,
     store: &S,
     level: Option<IsolationLevel>,
+    contended_keys: &mut Vec<u64>,
     lend: for<'a> fn(&'a mut S::Transaction) -> Result<&'a mut H>,
     work: F,
 ) -> Result<T, Unfinished<E>>
@@ -220,7 +238,7 @@ where
     E: From<Error>,
     F: for<'a> Work<&'a mut H, Result<T, E>, Fut: Send>,
 {
-    let mut transaction = match open(engine, store, level).await {
+    let mut transaction = match open(engine, store, level, contended_keys).await {
         Ok(transaction) => transaction,
         Err(error) => return Err(Unfinished::RolledBack(error.into())),
     };
@@ -248,6 +266,7 @@ where
         Ok(Err(error)) => error,
         Err(overrun) => overrun.into(),
     };
+    *contended_keys = transaction.contended_keys();
     // A failed rollback leaves nothing behind either: the store drops the connection.
     drop(transaction.rollback().await);
     Err(Unfinished::RolledBack(error))
@@ -261,6 +280,7 @@ async fn open<S: EventStore>(
     engine: &Engine,
     store: &S,
     level: Option<IsolationLevel>,
+    contended_keys: &[u64],
 ) -> Result<S::Transaction> {
     let strictest = store.capabilities().effective_isolation();
     if level > strictest {
@@ -283,6 +303,7 @@ async fn open<S: EventStore>(
             isolation: level,
             budget: engine.options.transaction_timeout,
             completes: false,
+            contended_keys: contended_keys.to_vec(),
         })
         .await
 }

@@ -6,7 +6,7 @@
 //!
 //! Its state is split into parts that each enforce their own rules: [`Completions`], [`Failures`], [`LeaseDeadline`],
 //! [`Backoff`], [`ClaimTimer`], [`InFlight`] and [`PoisonIsolation`]. The methods that combine them are in `claiming`, `turn`,
-//! `key_order`, `outcomes`, `settling` and `lease`.
+//! `ahead`, `key_order`, `outcomes`, `settling` and `lease`.
 //!
 //! # Invariants
 //!
@@ -115,7 +115,7 @@ impl DispatchLoop {
             shared.rate_limits.clone()
         };
         Self {
-            slots: Slots::start(&engine, states, options.concurrency, rate_limits),
+            slots: Slots::start(&engine, states, &assignment, rate_limits),
             planner: Planner::new(std::iter::empty(), Arc::default()),
             stores_rate_limits,
             in_slots: 0,
@@ -235,7 +235,8 @@ impl DispatchLoop {
         let mut until = self
             .lease_deadline
             .renew_at()
-            .min(self.completions.due_at());
+            .min(self.completions.due_at())
+            .min(self.waiting_deadline());
         if self.manual_run.is_none() {
             until = until.min(self.sweep_at);
         }
@@ -255,6 +256,7 @@ impl DispatchLoop {
             self.heed_alarm();
         }
         self.expire(now);
+        self.release_waiting(now);
         self.poison.tell(if self.in_flight.active() > 0 {
             Activity::Busy
         } else {

@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::ahead::Pace;
 use super::assignment::Assignment;
 use super::claim_timer::Left;
 use crate::engine::HandlerSpec;
@@ -58,6 +59,8 @@ pub(super) struct ActiveRun {
     pub(super) running: Option<Running>,
     /// The deliveries that the slot already has and will process next.
     pub(super) behind: VecDeque<Running>,
+    /// Whether the run counts as only a part of a slot: see [`ahead`](super::ahead).
+    pub(super) is_light: bool,
     /// `None` if the run has a slot of its own.
     pub(super) slot: Option<SharedSlot>,
     /// Whether an earlier run of its shared slot is still being handled.
@@ -79,6 +82,7 @@ impl ActiveRun {
             orphaned: false,
             running: None,
             behind,
+            is_light: false,
             slot: None,
             is_waiting: false,
             next_in_slot: None,
@@ -131,11 +135,34 @@ struct HandlerCount {
     spec: Arc<HandlerSpec>,
     /// The maximum number of slots that the handler may occupy.
     limit: usize,
+    /// The slots of the runs that are not light.
     running: usize,
+    light: usize,
+    pace: Option<Pace>,
     /// The last claim returned fewer runs than requested, so the handler had no more due deliveries.
     ran_dry: bool,
+    /// The free slots of the last claim, and the runs that it requested and got for them.
+    free: usize,
     asked: usize,
     got: usize,
+}
+
+impl HandlerCount {
+    fn depth(&self) -> usize {
+        self.pace.as_ref().map_or(1, Pace::depth)
+    }
+
+    fn light_slots(&self) -> usize {
+        match self.light {
+            0 => 0,
+            light => light.div_ceil(self.depth()),
+        }
+    }
+
+    /// The number of further slots that the handler's own limit allows.
+    fn free(&self) -> usize {
+        self.limit.saturating_sub(self.running + self.light_slots())
+    }
 }
 
 /// The runs that end with the next dispatch cycle. That cycle may already claim for their slots and bytes.
@@ -151,6 +178,8 @@ pub(super) struct Freed {
 pub(super) struct Room {
     /// The total number of runs.
     pub(super) runs: usize,
+    /// The number of runs that a handler may claim instead if it claims ahead.
+    pub(super) runs_ahead: usize,
     /// The total size of their events in bytes.
     pub(super) bytes: usize,
 }
@@ -161,8 +190,9 @@ pub(super) struct InFlight {
     runs: Vec<Option<ActiveRun>>,
     vacant: Vec<usize>,
     active: usize,
-    /// The number of slots that the runs occupy.
+    /// The number of slots that the runs occupy, except for the light ones.
     occupied: usize,
+    light: usize,
     handlers: Vec<HandlerCount>,
     index: HashMap<HandlerId, usize>,
     orphans: usize,
@@ -181,6 +211,9 @@ impl InFlight {
                 spec: spec.clone(),
                 limit: *limit,
                 running: 0,
+                light: 0,
+                pace: spec.claims_ahead().then(Pace::new),
+                free: 0,
                 ran_dry: false,
                 asked: 0,
                 got: 0,
@@ -196,6 +229,7 @@ impl InFlight {
             vacant: Vec::new(),
             active: 0,
             occupied: 0,
+            light: 0,
             handlers: counts,
             index,
             orphans: 0,
@@ -214,7 +248,50 @@ impl InFlight {
     }
 
     pub(super) fn occupied(&self) -> usize {
+        let handlers: &[HandlerCount] = if self.has_light() {
+            &self.handlers
+        } else {
+            &[]
+        };
         self.occupied
+            + handlers
+                .iter()
+                .map(HandlerCount::light_slots)
+                .sum::<usize>()
+    }
+
+    pub(super) fn has_light(&self) -> bool {
+        self.light > 0
+    }
+
+    /// Whether the last claim requested more runs for this handler than it had free slots.
+    pub(super) fn claimed_ahead(&self, handler: usize) -> bool {
+        self.handlers[handler].asked > self.handlers[handler].free
+    }
+
+    /// The pace of a handler that claims ahead, and the free slots that it had in the last claim.
+    pub(super) fn pace_and_slots(&mut self, handler: &HandlerId) -> Option<(&mut Pace, usize)> {
+        let count: &mut HandlerCount = &mut self.handlers[*self.index.get(handler)?];
+        Some((count.pace.as_mut()?, count.free))
+    }
+
+    pub(super) fn run_took(&mut self, run: usize, took: Duration) {
+        if let Some(run) = &self.runs[run]
+            && let Some(pace) = &mut self.handlers[run.handler].pace
+        {
+            pace.run_took(took);
+        }
+    }
+
+    /// Resets the depth of each handler with a delivery that began at `before` or earlier.
+    pub(super) fn slow_down_if_begun(&mut self, before: Duration) {
+        for run in self.runs.iter().flatten() {
+            if let Some(pace) = &mut self.handlers[run.handler].pace
+                && run.running.as_ref().is_some_and(|one| one.began <= before)
+            {
+                pace.slow_down();
+            }
+        }
     }
 
     pub(super) fn is_running(&self, handler: &HandlerId) -> bool {
@@ -224,8 +301,7 @@ impl InFlight {
 
     /// The number of further slots that a handler's own limit allows.
     pub(super) fn free_of(&self, handler: usize) -> usize {
-        let count = &self.handlers[handler];
-        count.limit.saturating_sub(count.running)
+        self.handlers[handler].free()
     }
 
     /// Adds a run that shares its slot. The caller must drop `slot` before any of its runs ends.
@@ -237,7 +313,10 @@ impl InFlight {
 
     /// Adds a run that has a slot of its own.
     pub(super) fn add(&mut self, run: ActiveRun) -> usize {
-        self.insert(run, 1)
+        let light: usize = usize::from(run.is_light);
+        self.light += light;
+        self.handlers[run.handler].light += light;
+        self.insert(run, 1 - light)
     }
 
     fn insert(&mut self, run: ActiveRun, new_slots: usize) -> usize {
@@ -266,7 +345,10 @@ impl InFlight {
         self.vacant.push(run);
         self.active -= 1;
         self.bytes = self.bytes.saturating_sub(removed.bytes);
-        if (removed.slot.take()).is_none_or(|slot| Arc::into_inner(slot).is_some()) {
+        if removed.is_light {
+            self.light -= 1;
+            self.handlers[removed.handler].light -= 1;
+        } else if (removed.slot.take()).is_none_or(|slot| Arc::into_inner(slot).is_some()) {
             self.occupied -= 1;
             self.handlers[removed.handler].running -= 1;
         }
@@ -281,10 +363,7 @@ impl InFlight {
         self.runs
             .get(run)
             .and_then(Option::as_ref)
-            .is_some_and(|active| {
-                let count = &self.handlers[active.handler];
-                count.running >= count.limit
-            })
+            .is_some_and(|active| self.free_of(active.handler) == 0)
     }
 
     /// Marks all runs as orphans of a lost session.
@@ -314,7 +393,9 @@ impl InFlight {
         freed.bytes = 0;
         for run in runs {
             if let Some(run) = self.runs.get(run).and_then(Option::as_ref) {
-                freed.handlers.push(run.handler);
+                freed
+                    .handlers
+                    .extend((!run.is_light).then_some(run.handler));
                 freed.bytes = freed.bytes.saturating_add(run.bytes);
             }
         }
@@ -337,15 +418,16 @@ impl InFlight {
             self.handlers[handler].running -= 1;
         }
         for count in &mut self.handlers {
-            let mut free = count.limit.saturating_sub(count.running).min(room.runs);
+            let mut free = count.free().min(room.runs);
             if room.bytes == 0 && free > 0 {
                 self.crowded = true;
-                free = usize::from(count.running == 0);
+                free = usize::from(count.running + count.light == 0);
             }
-            count.asked = free;
+            count.free = free;
+            count.asked = free.max(room.runs_ahead.min(free.saturating_mul(count.depth())));
             count.got = 0;
             if free > 0 {
-                into.push(HandlerSlots::new(count.spec.id.clone(), free));
+                into.push(HandlerSlots::new(count.spec.id.clone(), count.asked));
             }
         }
         // They have not ended yet.

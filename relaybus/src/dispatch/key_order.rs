@@ -8,14 +8,16 @@
 //! [`HandlerSpec::is_chained`]: crate::engine::HandlerSpec::is_chained
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use smallvec::{SmallVec, smallvec};
 
+use super::ahead::is_fresh;
 use super::dispatch_loop::DispatchLoop;
 use super::failures::PendingFailure;
 use super::in_flight::{ActiveRun, SharedSlot, Subject};
 use super::poison::Suspect;
-use super::slots::Work;
+use super::work_queue::Work;
 use crate::attempt::{Member, Standing, held_back};
 use crate::error::{Error, ErrorInfo};
 use crate::store::{Claimed, Run, Settlement, Verdict};
@@ -85,6 +87,7 @@ impl DispatchLoop {
         self.in_flight.got(handler);
         let active = ActiveRun {
             bytes: bytes_of(&run),
+            is_light: spec.claims_ahead() && is_fresh(&run) && self.may_wait(handler),
             ..ActiveRun::new(spec, handler, subject)
         };
         Some((active, run))
@@ -145,14 +148,17 @@ impl DispatchLoop {
 
     fn submit(&mut self, members: SmallVec<[Member; 1]>) -> Option<usize> {
         let last: usize = members.last()?.run;
-        let (spec, cancel) = (
-            self.in_flight.get_mut(last)?.spec.clone(),
-            self.cancel.clone(),
-        );
-        self.slots.board.submit(Work {
+        let active: &ActiveRun = self.in_flight.get_mut(last)?;
+        let (spec, handler, is_light) = (active.spec.clone(), active.handler, active.is_light);
+        let since: Duration = active.running.as_ref()?.began;
+        self.slots.board.queue.submit(Work {
             spec,
+            handler,
             members,
-            cancel,
+            cancel: self.cancel.clone(),
+            is_ahead: is_light,
+            since,
+            number: 0,
         });
         Some(last)
     }
@@ -196,7 +202,7 @@ impl DispatchLoop {
             self.timer.wake();
         }
         // The runs of a shared slot unblock their keys together, so that the held runs can share a slot too.
-        if !self.held.is_empty() && self.in_flight.occupied() < occupied {
+        if !self.held.is_empty() && (ended.is_light || self.in_flight.occupied() < occupied) {
             let held = std::mem::take(&mut self.held);
             self.start(held);
         }

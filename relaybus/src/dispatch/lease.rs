@@ -20,6 +20,7 @@ use super::planner::{Planner, wide_limits};
 use super::reports;
 use crate::cancel::Cancel;
 use crate::clock::Timestamp;
+use crate::engine::DispatcherOptions;
 use crate::handler_id::HandlerId;
 use crate::observe::Stage;
 use crate::reports::session_owner;
@@ -41,6 +42,11 @@ impl DispatchLoop {
                 None => (0, 0),
             };
             rules = rules.with_handler(spec.id.clone(), spec.retry.attempts, longest, room);
+            if spec.claims_ahead() {
+                let all: &DispatcherOptions = &self.engine.options.dispatcher;
+                let slots: usize = spec.concurrency.unwrap_or(usize::MAX).min(all.concurrency);
+                rules = rules.claiming_ahead(&spec.id, slots.div_ceil(all.sessions));
+            }
         }
         rules
     }
@@ -118,7 +124,10 @@ impl DispatchLoop {
             (
                 spec.id.clone(),
                 spec.is_scheduled(),
-                spec.batch.as_ref().map(|batch| batch.size),
+                spec.batch
+                    .as_ref()
+                    .map(|batch| batch.size)
+                    .or(spec.claims_ahead().then_some(1)),
             )
         });
         self.planner = Planner::new(planned, self.slots.board.paused.clone());

@@ -13,6 +13,7 @@
 //!
 //! - [`claim_timer`] decides when to claim.
 //! - [`planner`] decides which handlers and queues a claim reads, and how much it takes.
+//! - [`ahead`] lets a fast transactional handler claim more runs than it has slots.
 //! - [`turn`] makes one dispatch cycle: a single store call that completes, renews and claims.
 //! - [`in_flight`] tracks the claimed runs.
 //! - [`lease_deadline`] computes how long the session's lease is certainly valid.
@@ -21,6 +22,7 @@
 //!
 //! A bus can have several dispatchers, and [`assignment`] divides the handlers and routes among them.
 
+mod ahead;
 mod assignment;
 mod backoff;
 mod bus_sessions;
@@ -45,6 +47,7 @@ mod settling;
 mod shared;
 mod slots;
 mod turn;
+mod work_queue;
 
 pub(crate) use assignment::Assignment;
 pub(crate) use dispatch_loop::DispatchLoop;

@@ -40,6 +40,9 @@ impl DispatchLoop {
                 next.stops_waiting(self.engine.clock.monotonic());
             }
         }
+        if let Some(took) = report.took.filter(|_| report.last) {
+            self.in_flight.run_took(report.run, took);
+        }
         self.forget_overdue(ended.as_ref());
         self.conclude(report);
     }
@@ -51,6 +54,7 @@ impl DispatchLoop {
             outcome,
             unstarted,
             last,
+            ..
         } = report;
         let Some(active) = self.in_flight.get_mut(run) else {
             return;

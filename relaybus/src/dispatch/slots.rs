@@ -3,29 +3,23 @@
 //! Each slot takes its work from a shared board, so no task is spawned per delivery. A slot checks the lease's local
 //! deadline just before it starts a delivery, because after that deadline another worker may own the delivery.
 
-use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use smallvec::{IntoIter, SmallVec, smallvec};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
+use super::assignment::Assignment;
 use super::rate_limits::KnownLimits;
+use super::work_queue::{Work, WorkQueue};
 use crate::attempt::{Chain, Ending, Member, Outcome, Runner, Tried};
 use crate::cancel::Cancel;
-use crate::engine::{Engine, HandlerSpec};
+use crate::engine::Engine;
+use crate::panics::lock;
 use crate::registry::States;
 use crate::store::{Claimed, PauseSet};
 use crate::task::{self, AbortOnDrop};
-
-/// The task of a slot: deliveries of one run, or of several runs of a handler with `batch`.
-#[derive(Debug)]
-pub(super) struct Work {
-    pub(super) spec: Arc<HandlerSpec>,
-    pub(super) members: SmallVec<[Member; 1]>,
-    pub(super) cancel: Cancel,
-}
 
 /// What a slot reports after each delivery.
 #[derive(Debug)]
@@ -36,13 +30,14 @@ pub(super) struct Report {
     pub(super) unstarted: SmallVec<[Claimed; 1]>,
     /// Whether the slot is done with the run.
     pub(super) last: bool,
+    /// How long the slot has been at its work, if the handler claims ahead and has succeeded.
+    pub(super) took: Option<Duration>,
 }
 
 /// The work for the slots, and the reports that the slots send back.
 #[derive(Debug, Default)]
 pub(super) struct Board {
-    work: Mutex<VecDeque<Work>>,
-    available: Option<Semaphore>,
+    pub(super) queue: WorkQueue,
     reports: Mutex<Vec<Report>>,
     reported: Notify,
     /// The monotonic time, in microseconds, until which the session's lease is certainly valid.
@@ -57,21 +52,6 @@ pub(super) struct Board {
 }
 
 impl Board {
-    fn new(rate_limits: KnownLimits) -> Self {
-        Self {
-            rate_limits,
-            available: Some(Semaphore::new(0)),
-            ..Self::default()
-        }
-    }
-
-    pub(super) fn submit(&self, work: Work) {
-        lock(&self.work).push_back(work);
-        if let Some(available) = &self.available {
-            available.add_permits(1);
-        }
-    }
-
     /// Moves all reports to the end of `into`.
     pub(super) fn collect(&self, into: &mut Vec<Report>) {
         into.append(&mut lock(&self.reports));
@@ -114,19 +94,15 @@ impl Board {
         self.reported.notify_one();
     }
 
-    async fn next(&self) -> Option<Work> {
-        let permit = self.available.as_ref()?.acquire().await.ok()?;
-        permit.forget();
-        lock(&self.work).pop_front()
+    /// Reports work that was removed from the queue, so that the dispatcher releases it.
+    pub(super) fn report_unstarted(&self, work: Work) {
+        let endings = std::iter::repeat_with(|| Ending::Stopped);
+        self.report(reports_of(&mut work.members.into_iter(), endings, None));
     }
 }
 
 fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The slots of a dispatcher. Dropping this value aborts the running handlers.
@@ -140,11 +116,15 @@ impl Slots {
     pub(super) fn start(
         engine: &Arc<Engine>,
         states: &Arc<States>,
-        count: usize,
+        assignment: &Assignment,
         rate_limits: KnownLimits,
     ) -> Self {
-        let board = Arc::new(Board::new(rate_limits));
-        let tasks = (0..count)
+        let board = Arc::new(Board {
+            queue: WorkQueue::new(assignment.handlers.iter().map(|(_, limit)| *limit)),
+            rate_limits,
+            ..Board::default()
+        });
+        let tasks = (0..assignment.options.concurrency)
             .map(|_| {
                 AbortOnDrop(task::spawn(slot(
                     engine.clone(),
@@ -161,14 +141,32 @@ impl Slots {
 }
 
 async fn slot(engine: Arc<Engine>, states: Arc<States>, board: Arc<Board>) {
-    while let Some(work) = board.next().await {
+    let mut chain: Chain = Chain::default();
+    let mut work: Work = board.queue.next().await;
+    loop {
+        let handler: usize = work.handler;
         let runner = Runner {
             engine: &engine,
             states: &states,
             spec: &work.spec,
             cancel: &work.cancel,
+            promise: &|| board.queue.promise(handler),
         };
-        run_members(&runner, &board, work.members.into_iter()).await;
+        run_members(
+            &runner,
+            &board,
+            work.members.into_iter(),
+            work.is_ahead,
+            &mut chain,
+        )
+        .await;
+        let next: Option<Work> = board.queue.take(Some(handler));
+        let same: Option<&Work> = next.as_ref().filter(|next| next.handler == handler);
+        chain.keep_for(same.map(|next| next.number));
+        work = match next {
+            Some(next) => next,
+            None => board.queue.next().await,
+        };
     }
 }
 
@@ -177,11 +175,17 @@ async fn slot(engine: Arc<Engine>, states: Arc<States>, board: Arc<Board>) {
 /// Every batch is taken from the front, so it never holds a delivery without the earlier ones of its key. After a failure
 /// the batch shrinks as `attempt::blame` says, and after each success it doubles again. An outage thus costs about one call
 /// per event, and a single poison event about two calls per halving.
-async fn run_members(runner: &Runner<'_>, board: &Board, mut rest: IntoIter<[Member; 1]>) {
+async fn run_members(
+    runner: &Runner<'_>,
+    board: &Board,
+    mut rest: IntoIter<[Member; 1]>,
+    is_ahead: bool,
+    chain: &mut Chain,
+) {
     let (engine, spec) = (runner.engine, runner.spec);
     let _slot = spec.meter.occupy();
-    let (mut size, mut has_begun, mut must_stop) = (usize::MAX, false, false);
-    let mut chain: Chain = Chain::default();
+    let (mut size, mut has_begun, mut must_stop) = (usize::MAX, is_ahead, false);
+    let began: Option<Duration> = spec.claims_ahead().then(|| engine.clock.monotonic());
     while rest.len() > 0 {
         let members: &[Member] = rest.as_slice();
         size = size.min(spec.batch_size(|| engine.clock.monotonic()));
@@ -195,7 +199,7 @@ async fn run_members(runner: &Runner<'_>, board: &Board, mut rest: IntoIter<[Mem
             // The delivery never started, so it is released unchanged.
             Tried::Ended(smallvec![Ending::Stopped])
         } else {
-            runner.run(members, count, &mut chain).await
+            runner.run(members, count, chain).await
         };
         match tried {
             Tried::Shorten(shorter) => size = shorter,
@@ -205,7 +209,8 @@ async fn run_members(runner: &Runner<'_>, board: &Board, mut rest: IntoIter<[Mem
                 if endings.iter().all(Ending::is_success) {
                     size = size.saturating_mul(2);
                 }
-                board.report(reports_of(&mut rest, endings.into_iter()));
+                let took = began.map(|began| engine.clock.monotonic().saturating_sub(began));
+                board.report(reports_of(&mut rest, endings.into_iter(), took));
             }
         }
     }
@@ -215,6 +220,7 @@ async fn run_members(runner: &Runner<'_>, board: &Board, mut rest: IntoIter<[Mem
 fn reports_of(
     rest: &mut IntoIter<[Member; 1]>,
     mut endings: impl Iterator<Item = Ending>,
+    took: Option<Duration>,
 ) -> impl Iterator<Item = Report> {
     std::iter::from_fn(move || {
         let (ending, Member { run, claimed }) = (endings.next()?, rest.next()?);
@@ -229,6 +235,7 @@ fn reports_of(
                 .map(|next| next.claimed)
                 .collect(),
             last: rest.as_slice().first().is_none_or(|next| next.run != run),
+            took: took.filter(|_| ending.is_success()),
             outcome: Outcome { claimed, ending },
         })
     })

@@ -7,6 +7,7 @@ use super::claim_timer::{Aim, Left};
 use super::dispatch_loop::DispatchLoop;
 use super::in_flight::{Freed, Room};
 use super::key_order::bytes_of;
+use super::planner::runs_in;
 use super::poison::Suspect;
 use super::reports;
 use crate::clock::Timestamp;
@@ -165,6 +166,7 @@ impl DispatchLoop {
         self.claimable.clear();
         let mut plan: Plan = Plan::default();
         if sent.aim == Aim::Claim {
+            self.notice_hanging(sent.at);
             let options = &self.assignment.options;
             let reused: Freed = std::mem::take(&mut self.freed);
             let freed: Freed = self.in_flight.freed(self.completions.ending_runs(), reused);
@@ -175,6 +177,9 @@ impl DispatchLoop {
                 Some(_) => 1,
                 None => self.free_with_turn().min(options.claim_limit()),
             };
+            if self.poison.sought().is_none() && self.manual_run.is_none() {
+                plan.room.runs_ahead = runs_in(plan.room.bytes, options.run_length);
+            }
             self.in_flight
                 .claimable(plan.room, &freed, &mut self.claimable);
             self.freed = freed;
@@ -195,7 +200,7 @@ impl DispatchLoop {
             }
             None => self.planner.plan(
                 &mut self.claimable,
-                plan.room.bytes,
+                plan.room,
                 &limits,
                 sent.sweeps,
                 sent.now,
@@ -217,7 +222,7 @@ impl DispatchLoop {
         self.planner.learn(request, turn, &limits, is_running);
     }
 
-    fn turned(&mut self, sent: &Sent, turn: Turn) {
+    fn turned(&mut self, sent: &Sent, mut turn: Turn) {
         let answered = self.engine.clock.monotonic();
         if sent.sweeps {
             // A sweep takes over one session. Sweep again immediately, in case several workers died together.
@@ -261,6 +266,7 @@ impl DispatchLoop {
         } else {
             Left::Nothing
         };
+        self.release_surplus(&mut turn.runs);
         self.start(turn.runs);
         if sent.aim == Aim::Claim {
             self.in_flight.claim_ended(left);

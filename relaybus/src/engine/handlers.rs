@@ -81,6 +81,12 @@ impl HandlerSpec {
         self.transactional || self.order == Order::Replay || self.batch.is_some()
     }
 
+    /// Whether a dispatcher may claim more runs than it has slots. A single attempt promises at most one start, so a
+    /// takeover must count it for every claimed delivery.
+    pub(crate) fn claims_ahead(&self) -> bool {
+        self.transactional && self.batch.is_none() && self.retry.attempts != Some(1)
+    }
+
     /// The most deliveries that may run together at the monotonic time `now`.
     pub(crate) fn batch_size(&self, now: impl FnOnce() -> Duration) -> usize {
         match (&self.kind, &self.batch) {

@@ -126,6 +126,10 @@ impl StoreTransaction for AnyTransaction {
         self.0.is_lost()
     }
 
+    fn contended_keys(&self) -> Vec<u64> {
+        self.0.contended_keys()
+    }
+
     async fn check_open(&mut self) -> Result<()> {
         self.0.check_open_boxed().await
     }
@@ -149,6 +153,7 @@ trait DynTransaction: Send {
     fn rollback_boxed(self: Box<Self>) -> BoxFuture<'static, Result<()>>;
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)>;
     fn is_lost(&self) -> bool;
+    fn contended_keys(&self) -> Vec<u64>;
     fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
     fn database(&self) -> Option<&Database>;
     fn as_any_mut(&mut self) -> &mut (dyn Any + Send);
@@ -171,6 +176,10 @@ impl<T: StoreTransaction> DynTransaction for T {
 
     fn is_lost(&self) -> bool {
         StoreTransaction::is_lost(self)
+    }
+
+    fn contended_keys(&self) -> Vec<u64> {
+        StoreTransaction::contended_keys(self)
     }
 
     fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>> {

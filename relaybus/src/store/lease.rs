@@ -106,6 +106,8 @@ struct Limits {
     attempts: Option<u32>,
     longest_run: usize,
     most_held: usize,
+    /// A session that held more deliveries than this may have claimed some of them ahead.
+    slots: usize,
 }
 
 /// A poison message that is too slow to stay isolated would crash workers forever. So every crash counts once a delivery
@@ -141,8 +143,17 @@ impl AfterCrash {
                 attempts,
                 longest_run,
                 most_held,
+                slots: usize::MAX,
             },
         );
+        self
+    }
+
+    /// Adds that a session claims ahead for this handler, which has `slots` slots.
+    pub(crate) fn claiming_ahead(mut self, handler: &HandlerId, slots: usize) -> Self {
+        if let Some(limits) = Arc::make_mut(&mut self.1).get_mut(handler) {
+            limits.slots = slots;
+        }
         self
     }
 
@@ -151,9 +162,16 @@ impl AfterCrash {
     ///
     /// A delivery that has reached its limit runs in isolation. If its session held others too, it had not started, or
     /// it had outlasted its isolation.
+    ///
+    /// A session that claims ahead holds more deliveries than it can run, and the store cannot tell which had started. So
+    /// the first claim of each is spared. Later claims always have a slot.
     #[must_use]
     pub fn counts(&self, handler: &HandlerId, attempts: u32, claims: i64, held: usize) -> bool {
-        let limit: Option<u32> = self.1.get(handler).and_then(|limits| limits.attempts);
+        let limits: Option<&Limits> = self.1.get(handler);
+        if claims == 0 && limits.is_some_and(|limits| held > limits.slots) {
+            return false;
+        }
+        let limit: Option<u32> = limits.and_then(|limits| limits.attempts);
         held == 1
             || limit.is_none_or(|limit| attempts < limit)
             || claims > i64::from(attempts) + MAX_SPARED_CLAIMS

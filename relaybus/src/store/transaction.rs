@@ -44,6 +44,9 @@ pub struct TransactionOptions {
     /// this same transaction. The store may therefore check that the handler has not committed or rolled back the
     /// transaction itself.
     pub completes: bool,
+    /// The [contended keys](StoreTransaction::contended_keys) of the run that this transaction repeats. The store may wait
+    /// for them before it begins. Empty by default.
+    pub contended_keys: Vec<u64>,
 }
 
 impl TransactionOptions {
@@ -94,6 +97,14 @@ pub trait StoreTransaction: Send + Sized + 'static {
     /// The default returns `false`, which suits stores whose transactions need no connection.
     fn is_lost(&self) -> bool {
         false
+    }
+
+    /// Returns the store's own numbers for the keys over which a publish has conflicted with other transactions. If the bus
+    /// runs the transaction again, it passes them in [`TransactionOptions::contended_keys`].
+    ///
+    /// The default returns none, which suits databases that let one transaction wait for another.
+    fn contended_keys(&self) -> Vec<u64> {
+        Vec::new()
     }
 
     /// Fails if the transaction is known to have ended, because application code, its database client or the database

@@ -7,6 +7,7 @@
 )]
 
 mod admin;
+mod ahead;
 mod alarms;
 mod alone;
 mod at_rest;

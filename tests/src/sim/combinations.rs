@@ -11,7 +11,8 @@ const MAX_SPARED_CLAIMS: i64 = 10;
 
 impl Model {
     /// Whether the crash of a session that held `held` deliveries counts toward this delivery's attempt limit. Only a crash
-    /// during its own isolated attempt takes a delivery past the limit.
+    /// during its own isolated attempt takes a delivery past the limit, and the first claim of a delivery that may have been
+    /// claimed ahead is spared.
     ///
     /// The process in `slot` performs the takeover. It knows only its own handlers' limits, and counts every crash for others.
     pub(super) fn crash_counts(
@@ -24,6 +25,14 @@ impl Model {
         let delivery: &Delivery = &self.deliveries[name];
         let most_claims: i64 = i64::from(delivery.attempts) + MAX_SPARED_CLAIMS;
         let plan: &HandlerPlan = &self.handlers[&name.0];
+        let claims_ahead: bool =
+            plan.transactional && plan.batching == Batching::None && plan.attempts > 1;
+        let slots: usize = plan.concurrency.unwrap_or(usize::MAX).min(self.concurrency);
+        let is_fresh: bool =
+            matches!(&delivery.status, Status::Held(hold) if hold.token.claims == 0);
+        if plan.on[slot] && claims_ahead && is_fresh && held > slots {
+            return false;
+        }
         if delivery.attempts < plan.attempts
             || !plan.on[slot]
             || matches!(&delivery.status, Status::Held(hold) if hold.token.claims > most_claims)

@@ -27,7 +27,7 @@ use super::connection::lock;
 use super::connection::server::PATIENCE;
 use super::connection::transaction::{Own, Tries, abort, is_open};
 use super::documents::{LARGE, event_id};
-use super::error::{DUPLICATE, STORING, code_in, may_run_again};
+use super::error::{DUPLICATE, STORING, code_in, is_conflict, may_run_again};
 use super::inner::Inner;
 use crate::background::within;
 use crate::rejections::is_rejected_append;
@@ -75,6 +75,9 @@ impl Inner {
         self.check_subscriptions(batch, None).await?;
         let was_torn = own.is_torn.swap(true, Ordering::Relaxed);
         let answer = self.write_or_begin_anew(session, &own, batch, now).await;
+        if answer.as_ref().is_err_and(is_conflict) {
+            lock(&own.contended_keys).extend(lines_of(batch));
+        }
         if answer.as_ref().err().is_none_or(is_rejected_append) {
             own.is_torn.store(was_torn, Ordering::Relaxed);
         }
@@ -162,13 +165,8 @@ impl Inner {
         own: &Own,
         batch: &AppendBatch,
     ) -> Result<()> {
-        let keys = batch.events.iter().filter_map(NewEvent::order_key);
-        let mut keys: BTreeSet<u64> = keys.map(|key| stable_hash(key.as_str())).collect();
-        // Two that store one id conflict as well. Its line is not that of a key with the same text.
-        let given = batch.events.iter().filter(|event| !event.fresh_id);
-        keys.extend(given.map(|event| !stable_hash(event.envelope.id.as_str())));
-        let mut may_wait = session.operation_time().is_none();
-        for key in keys {
+        let mut may_wait: bool = session.operation_time().is_none() && lock(&own.places).is_empty();
+        for key in lines_of(batch) {
             let place = match self.key_lines.holder(key) {
                 Some(holder) if holder == own.name => continue,
                 Some(holder) if holder.is_around() => {
@@ -184,6 +182,12 @@ impl Inner {
                 .flatten(),
                 _ => self.key_lines.take(key, &own.name),
             };
+            if place.is_none() && own.may_rerun {
+                // As after the server's conflict, the transaction must not commit without its event.
+                own.is_torn.store(true, Ordering::Relaxed);
+                lock(&own.contended_keys).extend(lines_of(batch));
+                return Err(Error::SerializationFailure { source: None });
+            }
             may_wait &= place.is_some();
             lock(&own.places).extend(place);
         }
@@ -247,6 +251,17 @@ impl Inner {
             outcomes: plan.outcomes,
         })
     }
+}
+
+/// The lines in which a publisher of this batch stands.
+fn lines_of(batch: &AppendBatch) -> BTreeSet<u64> {
+    let keys = batch.events.iter().filter_map(NewEvent::order_key);
+    // Two transactions that store one id conflict as well. Its line is not that of a key with the same text.
+    let given = batch.events.iter().filter(|event| !event.fresh_id);
+    let ids = given.map(|event| !stable_hash(event.envelope.id.as_str()));
+    keys.map(|key| stable_hash(key.as_str()))
+        .chain(ids)
+        .collect()
 }
 
 /// Whether one insert, which is atomic by itself, stores all of it.

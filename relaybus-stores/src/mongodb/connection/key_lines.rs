@@ -6,6 +6,9 @@
 //!
 //! Only a transaction that has sent nothing waits, and it takes its keys in the order of their
 //! hashes. So nobody waits in a circle.
+//!
+//! A transaction that has already sent a command cannot wait, because its snapshot would be outdated. If the bus can rerun it, it
+//! fails as soon as it finds the line taken, and its next run waits in that line before it begins.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -30,7 +33,7 @@ struct Line {
 #[derive(Debug)]
 pub(crate) struct Place {
     lines: KeyLines,
-    key: u64,
+    pub(crate) key: u64,
     front: Arc<Semaphore>,
     permit: Option<OwnedSemaphorePermit>,
 }

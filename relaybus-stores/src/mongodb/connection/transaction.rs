@@ -11,7 +11,7 @@
 //!   the server then ends, or refuses, every earlier one.
 
 use std::any::{Any, TypeId};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +22,9 @@ use mongodb::ClientSession;
 use mongodb::bson::{Bson, Uuid, doc};
 use mongodb::error::{ErrorKind, UNKNOWN_TRANSACTION_COMMIT_RESULT};
 use mongodb::options::TransactionOptions;
-use relaybus::store::{CommitError, Database, Family, HandleOf, Lends, StoreTransaction};
+use relaybus::store::{
+    CommitError, Database, Family, HandleOf, IsolationLevel, Lends, StoreTransaction,
+};
 use relaybus::{Error, Result};
 
 use super::handler_sessions::HandlerSessions;
@@ -81,6 +83,10 @@ pub(crate) struct Own {
     pub(crate) name: Database,
     pub(crate) budget: Option<Duration>,
     pub(crate) places: Mutex<Vec<Place>>,
+    /// Whether the bus repeats the transaction after a conflict, as it does above `read committed`.
+    pub(crate) may_rerun: bool,
+    /// The lines of the publish that conflicted.
+    pub(crate) contended_keys: Mutex<BTreeSet<u64>>,
     /// A publish was given up between its commands.
     pub(crate) is_torn: AtomicBool,
     pub(crate) has_due: AtomicBool,
@@ -115,9 +121,9 @@ impl Transactions {
     pub(crate) async fn begin(
         self: &Arc<Self>,
         mut options: TransactionOptions,
-        budget: Option<Duration>,
-        is_of_handler: bool,
+        asked: &relaybus::store::TransactionOptions,
     ) -> Result<MongoTransaction> {
+        let (budget, is_of_handler): (Option<Duration>, bool) = (asked.budget, asked.completes);
         self.server.require_fit().await?;
         // The server takes whole milliseconds of 31 bits, and 0 for no limit.
         let most = budget.map(|budget| budget.clamp(Duration::from_millis(1), PATIENCE));
@@ -128,6 +134,8 @@ impl Transactions {
             name: Database::new(id.to_string()),
             budget,
             places: Mutex::default(),
+            may_rerun: asked.isolation > Some(IsolationLevel::ReadCommitted),
+            contended_keys: Mutex::default(),
             is_torn: AtomicBool::new(false),
             has_due: AtomicBool::new(false),
             options,
@@ -355,6 +363,10 @@ fn in_doubt(cause: Option<DriverError>) -> CommitError {
 }
 
 impl MongoTransaction {
+    pub(crate) fn own(&self) -> &Own {
+        &self.own
+    }
+
     fn end(&mut self) -> Option<Ending> {
         let session = self.session.take()?;
         lock(&self.all.open).remove(&id_of(&session));
@@ -390,6 +402,14 @@ impl StoreTransaction for MongoTransaction {
         } else {
             None
         }
+    }
+
+    fn contended_keys(&self) -> Vec<u64> {
+        let mut keys: BTreeSet<u64> = lock(&self.own.contended_keys).clone();
+        if !keys.is_empty() {
+            keys.extend(lock(&self.own.places).iter().map(|place| place.key));
+        }
+        keys.into_iter().collect()
     }
 
     async fn check_open(&mut self) -> Result<()> {

@@ -94,6 +94,10 @@ impl Inner {
         if let Some(marks) = handle.marks() {
             marks.running = false;
             marks.published |= due;
+            let is_new = |one: &AppendOutcome| matches!(one, AppendOutcome::Stored { .. });
+            marks.is_verified = stored
+                .as_ref()
+                .is_ok_and(|all| all.outcomes.iter().any(is_new));
         } else if due && let Some(channel) = self.wakeups.inside() {
             let values = Values::one("channel", PgValue::text(channel));
             handle

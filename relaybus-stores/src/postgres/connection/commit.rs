@@ -72,7 +72,7 @@ pub(crate) trait Commits: StoreTransaction {
     fn release(self, is_usable: bool) -> impl Future<Output = ()> + Send;
 }
 
-/// Runs `check` and, unless it fails, commits. Returns the next transaction if `chains` is set.
+/// Runs `check`, which may be empty, and, unless it fails, commits. Returns the next transaction if `chains` is set.
 pub(crate) async fn commit_after<T: Commits>(
     mut transaction: T,
     check: &str,
@@ -89,7 +89,7 @@ pub(crate) async fn commit_after<T: Commits>(
     let is_usable: bool = match sent {
         Sent::Committed { is_usable } => is_usable,
         Sent::Failed { error, is_in_doubt } => {
-            let what: &str = if check == CHECK {
+            let what: &str = if check.is_empty() || check == CHECK {
                 "commit a transaction"
             } else {
                 COMPLETING

@@ -53,6 +53,9 @@ pub(crate) struct Marks {
     pub(crate) running: bool,
     /// The transaction's connection is gone.
     pub(crate) lost: bool,
+    /// The last statement stored an event, so the transaction was open and had its marker. The application has not had the
+    /// connection since.
+    pub(crate) is_verified: bool,
     /// The transaction's timeout.
     pub(crate) budget: Option<Duration>,
     pub(crate) holder: Holder,
@@ -64,6 +67,7 @@ impl Marks {
             published: false,
             running: false,
             lost: false,
+            is_verified: false,
             budget,
             holder: Holder::new(locks),
         }

@@ -19,5 +19,6 @@ pub(super) mod pooler;
 pub(super) mod read_only;
 pub(super) mod session_connection;
 pub(super) mod shares;
+pub(super) mod spare;
 pub(super) mod transaction;
 pub(super) mod values;

@@ -42,8 +42,6 @@ pub(crate) struct SessionConnection {
     way: Arc<Way>,
     /// A transaction was begun by [`SessionConnection::run`].
     in_transaction: bool,
-    /// Statements that were sent.
-    pub(crate) sent: u64,
 }
 
 impl SessionConnection {
@@ -55,7 +53,6 @@ impl SessionConnection {
             statement_timeout,
             way,
             in_transaction: false,
-            sent: 0,
         }
     }
 
@@ -97,7 +94,6 @@ impl SessionConnection {
         binds: Binds,
     ) -> Result<Vec<PgRow>, sqlx::Error> {
         let mut connection = self.take().await?;
-        self.sent += 1;
         let query = query(statement, binds).persistent(self.way.reach().prepared);
         // Through a pooler it is sent in a transaction, with its settings.
         let begin = (!self.in_transaction && !self.way.reach().settings).then(|| self.begin());
@@ -127,7 +123,6 @@ impl SessionConnection {
     /// Runs a text without binds that leaves the transaction as it is: its settings.
     pub(crate) async fn set(&mut self, text: &'static str) -> Result<(), sqlx::Error> {
         let mut connection = self.take().await?;
-        self.sent += 1;
         let answer = within(self.limit(), sqlx::raw_sql(text).execute(&mut connection))
             .await
             .unwrap_or_else(timed_out);

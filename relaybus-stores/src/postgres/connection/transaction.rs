@@ -13,7 +13,7 @@
 //! - *The transaction ends early*, through a cancelled or failed nested `begin` or the application's own `COMMIT` or
 //!   `ROLLBACK`, and another one may begin. Events and completions would then commit separately from the earlier writes.
 //!   So `BEGIN` sets a marker, a setting that is local to the transaction, and the statements that store events, complete
-//!   a delivery and commit all check it.
+//!   a delivery and commit all check it. The commit omits its check only directly after a statement that stored an event.
 //! - *The future of a store call on the transaction is dropped midway.* The transaction can no longer be committed.
 //! - *The client's machine loses power or its network.* By default the server would keep the transaction and its
 //!   locks for two hours, so the store enables TCP keepalives ([`KEEPALIVES`]): for the session when it takes a
@@ -77,12 +77,13 @@ impl Deref for PgTransaction {
 
 impl DerefMut for PgTransaction {
     fn deref_mut(&mut self) -> &mut PgConnection {
-        &mut self.taken.transaction
+        self.connection()
     }
 }
 
 impl HandleOf<PostgreSql> for PgTransaction {
     fn handle(&mut self) -> PgHandle<'_> {
+        self.state.marks.is_verified = false;
         PgHandle(Kind::Own(
             &mut self.taken.transaction,
             &mut self.state.marks,
@@ -186,6 +187,7 @@ impl PgTransaction {
     ///
     /// The store manages the transaction, so do not run `COMMIT` or `ROLLBACK` on this connection.
     pub fn connection(&mut self) -> &mut PgConnection {
+        self.state.marks.is_verified = false;
         &mut self.taken.transaction
     }
 }
@@ -197,6 +199,7 @@ impl Commits for PgTransaction {
 
     async fn send(&mut self, text: String, _chains: bool) -> Sent {
         let (mut finished, mut failure): (usize, Option<RunError>) = (0, None);
+        let before_commit: usize = usize::from(!text.starts_with(';'));
         let mut results = sqlx::raw_sql(AssertSqlSafe(text)).execute_many(self.connection());
         while let Some(result) = results.next().await {
             match result {
@@ -206,8 +209,7 @@ impl Commits for PgTransaction {
         }
         let is_usable: bool = failure.is_none();
         match failure {
-            // The commit is the second statement.
-            Some(error) if finished < 2 => {
+            Some(error) if finished <= before_commit => {
                 let is_in_doubt: bool = error.is_connection_lost();
                 Sent::Failed { error, is_in_doubt }
             }
@@ -224,7 +226,12 @@ impl Commits for PgTransaction {
 
 impl StoreTransaction for PgTransaction {
     async fn commit(self) -> std::result::Result<(), CommitError> {
-        commit_after(self, CHECK, false).await.map(drop)
+        let check: &str = if self.state.marks.is_verified {
+            ""
+        } else {
+            CHECK
+        };
+        commit_after(self, check, false).await.map(drop)
     }
 
     async fn rollback(mut self) -> Result<()> {
@@ -242,8 +249,7 @@ impl StoreTransaction for PgTransaction {
             return Some(self);
         }
         if wanted == TypeId::of::<PgConnection>() {
-            let connection: &mut PgConnection = &mut self.taken.transaction;
-            return Some(connection);
+            return Some(self.connection());
         }
         None
     }

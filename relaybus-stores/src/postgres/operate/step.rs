@@ -68,7 +68,10 @@ pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
         match prepared.attempt().await {
             Ok(Some(record)) => {
                 store.wakeups.published();
-                prepared.connection.close().await;
+                match prepared.slack {
+                    Some(_) => prepared.connection.close().await,
+                    None => store.spare.put(prepared.connection),
+                }
                 return Ok(record);
             }
             Ok(None) => {}
@@ -125,11 +128,14 @@ impl<'a> PreparedStep<'a> {
             store.forget_handlers();
         }
         let limit: Duration = slack.map_or(SHORT, |_| LONG);
+        // A purge needs a connection with its longer limit.
+        let spare: Option<SessionConnection> = slack.map_or_else(|| store.spare.take(), |_| None);
+        let open = || SessionConnection::new(store.login.clone(), limit, Arc::clone(&store.way));
         Ok(Self {
             store,
             edits,
             numbers: store.handler_numbers(named.iter()).await?,
-            connection: SessionConnection::new(store.login.clone(), limit, Arc::clone(&store.way)),
+            connection: spare.unwrap_or_else(open),
             slack,
         })
     }

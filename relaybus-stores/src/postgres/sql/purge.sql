@@ -62,10 +62,14 @@ FROM unnest(:ids::smallint[], :names::text[]) AS n(id, name) ON CONFLICT (name) 
 SELECT to_regclass(:table) IS NOT NULL, getdatabaseencoding()::text
 
 -- name: functions
--- Whether this role may call the function that completes deliveries, and whether a function uses the tables of another schema, as it
--- does after its schema was renamed or copied.
+-- Whether this role may call the function that completes deliveries. Whether it may call the procedure for one delivery, which needs the
+-- primary key, or null if that procedure is missing. Whether one of them uses the tables of another schema, as it does after its schema
+-- was renamed or copied.
 SELECT coalesce(has_function_privilege(to_regproc('{complete}'), 'EXECUTE'), false),
-  EXISTS (SELECT 1 FROM pg_proc WHERE oid IN (to_regproc('{complete}'), to_regproc('{publish}')) AND strpos(prosrc, '{deliveries}') = 0)
+  (SELECT has_function_privilege(oid, 'EXECUTE') AND EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass('{deliveries}') AND indisprimary)
+    FROM pg_proc WHERE oid = to_regproc('{complete_one}')),
+  EXISTS (SELECT 1 FROM pg_proc WHERE oid IN (to_regproc('{complete}'), to_regproc('{complete_one}'), to_regproc('{publish}'))
+    AND strpos(prosrc, '{deliveries}') = 0)
 
 -- name: settings
 SELECT name, value FROM {meta}

@@ -13,7 +13,7 @@
 //!    ordinary claim forward, but never ahead of the one claim from queues that may follow each ordinary one.
 //! 4. A narrow claim is always followed by another claim, so the dispatcher rests only after an ordinary one.
 //!
-//! Without scheduling and batches, every claim is ordinary and there are no searches.
+//! Without scheduling, batches and claiming ahead, every claim is ordinary and there are no searches.
 
 mod queues;
 #[cfg(test)]
@@ -22,10 +22,11 @@ mod width;
 
 use std::sync::{Arc, Mutex};
 
-pub(super) use self::width::wide_limits;
-use super::slots::lock;
+pub(super) use self::width::{runs_in, wide_limits};
+use super::in_flight::Room;
 use crate::clock::Timestamp;
 use crate::handler_id::HandlerId;
+use crate::panics::lock;
 use crate::store::queues::{QueueClaim, QueueSearch};
 use crate::store::{ClaimRequest, HandlerSlots, PauseSet, RateLimits, Turn, TurnRequest};
 use queues::{Queues, Staleness};
@@ -55,7 +56,7 @@ pub(super) struct Planner {
 }
 
 impl Planner {
-    /// `handlers` has each handler's id, whether it is scheduled, and its batch size.
+    /// `handlers` has each handler's id, whether it is scheduled, and its batch size, which is 1 if it claims ahead.
     pub(super) fn new(
         handlers: impl Iterator<Item = (HandlerId, bool, Option<usize>)>,
         paused: Arc<Mutex<PauseSet>>,
@@ -113,11 +114,10 @@ impl Planner {
     }
 
     /// Turns the handlers' free slots into the runs that the next claim asks for, and returns its queues if it reads any.
-    /// `bytes` is the room for events.
     pub(super) fn plan(
         &mut self,
         claimable: &mut Vec<HandlerSlots>,
-        bytes: usize,
+        room: Room,
         limits: &RateLimits,
         sweeps: bool,
         now: Timestamp,
@@ -132,7 +132,7 @@ impl Planner {
         }
         for slots in claimable.iter_mut() {
             if let Some(width) = self.width(&slots.handler) {
-                slots.limit = width.runs(slots.limit, bytes);
+                slots.limit = width.runs(slots.limit, room.bytes);
             }
         }
         self.is_narrow = false;
@@ -157,8 +157,10 @@ impl Planner {
                         skipped_tenants,
                     })
                 });
-                let widens: bool =
-                    may_widen && one.width.as_ref().is_some_and(|width| width.has_backlog);
+                let widens: bool = may_widen
+                    && one.width.as_ref().is_some_and(|width| {
+                        width.has_backlog && (width.size > 1 || runs > room.runs)
+                    });
                 (queues.is_some() || widens).then_some((place, queues))
             })?;
         claimable.retain(|slots| slots.handler == self.candidates[place].id);

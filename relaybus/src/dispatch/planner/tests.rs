@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
-use super::Planner;
+use super::{Planner, Room};
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, EventType, Headers, Priority, Scheduling};
@@ -116,7 +116,12 @@ impl World {
         let mut claimable = [MAIL, SMS, PLAIN]
             .map(|id| HandlerSlots::new(id, slots))
             .to_vec();
-        let queues = planner.plan(&mut claimable, usize::MAX, &self.limits, sweeps, now);
+        let room: Room = Room {
+            runs: slots,
+            runs_ahead: 0,
+            bytes: usize::MAX,
+        };
+        let queues = planner.plan(&mut claimable, room, &self.limits, sweeps, now);
         let mut claim = ClaimRequest::new(&claimable, slots, 1);
         claim.queues = queues.as_ref();
         planner.fit(&mut claim);
@@ -358,9 +363,13 @@ fn a_sweep_without_free_slots_makes_the_next_claim_plain() {
     world.publish(MAIL, Priority::Normal, "a", 100);
     world.take(1, 1);
     world.publish(PLAIN, Priority::Normal, "", 1);
-    world
-        .planner
-        .plan(&mut Vec::new(), 1, &world.limits, true, world.now);
+    world.planner.plan(
+        &mut Vec::new(),
+        Room::default(),
+        &world.limits,
+        true,
+        world.now,
+    );
     assert_eq!(world.take(1, 1)[0].handler, PLAIN);
 }
 

@@ -1,7 +1,8 @@
 //! Decides how much a claim takes for a handler with `batch`.
 //!
 //! An ordinary claim asks for one run per free slot, because it cannot know which handlers will get the runs. That does not
-//! fill a batch. A claim for that handler alone is *wide*: it asks for a whole batch per free slot.
+//! fill a batch. A claim for that handler alone is *wide*: it asks for a whole batch per free slot. A handler that
+//! [claims ahead](crate::dispatch::ahead) gets wide claims too.
 
 use crate::handler_id::HandlerId;
 use crate::store::{ClaimRequest, Turn};
@@ -24,9 +25,15 @@ pub(in crate::dispatch) fn wide_limits(
     )
 }
 
+/// The number of full runs that fit in `bytes`.
+pub(in crate::dispatch) fn runs_in(bytes: usize, run_length: usize) -> usize {
+    bytes / UNCOUNTED_BYTES / run_length.max(1)
+}
+
 #[derive(Debug)]
 pub(super) struct Width {
-    size: usize,
+    /// 1 for a handler that claims ahead, whose free slots have already been converted to runs.
+    pub(super) size: usize,
     pub(super) has_backlog: bool,
     /// The expected length of the handler's runs, from its last claim. Long runs fill a batch with fewer keys.
     run_length: usize,
@@ -49,6 +56,10 @@ impl Width {
 
     /// Sets the limits of a wide claim for `runs` runs. Their product fits the room for events.
     pub(super) fn fit(&self, claim: &mut ClaimRequest<'_>, runs: usize) {
+        if self.size == 1 {
+            claim.limit = runs;
+            return;
+        }
         let (longest, room): (usize, usize) = wide_limits(self.size, claim.run_length, claim.bytes);
         claim.limit = runs.min(room / self.run_length).max(1);
         claim.run_length = longest.min(room / claim.limit);

@@ -1,0 +1,45 @@
+//! Keeps the connection of an admin step for a moment. A series of steps, such as many calls of `requeue`, would otherwise
+//! spend most of its time on opening connections.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::session_connection::SessionConnection;
+use crate::postgres::background::{detach, pause};
+
+const MAX_IDLE: Duration = Duration::from_millis(200);
+
+/// The connection, and how many have been kept so far.
+#[derive(Debug, Default)]
+pub(crate) struct Spare(Mutex<(Option<SessionConnection>, u64)>);
+
+impl Spare {
+    fn lock(&self) -> MutexGuard<'_, (Option<SessionConnection>, u64)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn take(&self) -> Option<SessionConnection> {
+        self.lock().0.take()
+    }
+
+    /// Keeps a connection that has no open transaction.
+    pub(crate) fn put(self: &Arc<Self>, connection: SessionConnection) {
+        let (spare, mut kept) = (Arc::clone(self), self.lock());
+        kept.1 += 1;
+        let (number, replaced) = (kept.1, kept.0.replace(connection));
+        drop(kept);
+        detach(async move {
+            if let Some(replaced) = replaced {
+                replaced.close().await;
+            }
+            pause(MAX_IDLE).await;
+            let unused: Option<SessionConnection> = {
+                let (connection, latest) = &mut *spare.lock();
+                connection.take_if(|_| *latest == number)
+            };
+            if let Some(unused) = unused {
+                unused.close().await;
+            }
+        });
+    }
+}

@@ -1,0 +1,127 @@
+//! Claims ahead for fast transactional handlers: each slot gets about [`WORK_AHEAD`] of work instead of one run.
+//!
+//! A claim has a high fixed cost, and a commit can open the next transaction only if that transaction's event is already
+//! claimed. Each event keeps its own transaction and fencing token. The runs wait in the [`WorkQueue`] for any slot, and a
+//! handler's *depth* says how many of them count as one slot.
+//!
+//! | Risk | Rule |
+//! | --- | --- |
+//! | A handler hangs | It occupies only its own slot. Its depth is 1 until it returns. |
+//! | All slots hang or slow down | Runs that have waited for [`MAX_WAIT`] are released. |
+//! | An urgent event, a retry or another handler's event is claimed | It starts before the runs that were claimed ahead. |
+//! | The process crashes | Only deliveries that were never claimed before wait ahead, and [`AfterCrash::counts`] spares those. |
+//! | A claim returns more of the other deliveries than it has slots | It releases them, and the next claim has depth 1. |
+//! | A pause, a rate limit or a shutdown begins | The waiting runs are released when their turn comes. |
+//!
+//! [`AfterCrash::counts`]: crate::store::AfterCrash::counts
+//! [`WorkQueue`]: super::work_queue::WorkQueue
+
+use std::time::Duration;
+
+use super::dispatch_loop::DispatchLoop;
+use crate::store::{Run, Verdict};
+
+const WORK_AHEAD: Duration = Duration::from_millis(20);
+const MAX_DEPTH: usize = 20;
+const MAX_WAIT: Duration = Duration::from_millis(100);
+/// A run that was given to the slots this long ago has been running for at least [`MAX_WAIT`].
+const HANGS_AFTER: Duration = MAX_WAIT.saturating_mul(2);
+
+/// How far a dispatcher claims ahead for one handler.
+#[derive(Debug)]
+pub(super) struct Pace {
+    /// The moving average of a run's duration.
+    average: Duration,
+    /// Whether most runs of the latest claim had been claimed before.
+    is_retrying: bool,
+}
+
+impl Pace {
+    pub(super) fn new() -> Self {
+        Self {
+            average: WORK_AHEAD,
+            is_retrying: false,
+        }
+    }
+
+    pub(super) fn depth(&self) -> usize {
+        let runs: u128 = WORK_AHEAD.as_micros() / self.average.as_micros().max(1);
+        let most: usize = if self.is_retrying { 1 } else { MAX_DEPTH };
+        usize::try_from(runs).map_or(most, |runs| runs.clamp(1, most))
+    }
+
+    pub(super) fn run_took(&mut self, took: Duration) {
+        self.average = self.average - self.average / 8 + took / 8;
+    }
+
+    pub(super) fn slow_down(&mut self) {
+        self.average = self.average.max(WORK_AHEAD);
+    }
+}
+
+/// Whether a run was never claimed before, so that it may wait for a slot.
+pub(super) fn is_fresh(run: &Run) -> bool {
+    let first = run.deliveries.first();
+    first.is_some_and(|first| first.lease.token.claims == 0)
+}
+
+impl DispatchLoop {
+    /// Whether a claimed run of this handler may have to wait for a slot.
+    pub(super) fn may_wait(&self, handler: usize) -> bool {
+        self.in_flight.claimed_ahead(handler)
+            || self.free().min(self.in_flight.free_of(handler)) == 0
+    }
+
+    /// Stops claiming ahead for handlers that have a hanging run.
+    pub(super) fn notice_hanging(&mut self, now: Duration) {
+        if let Some(before) = now.checked_sub(HANGS_AFTER) {
+            self.in_flight.slow_down_if_begun(before);
+        }
+    }
+
+    /// When the oldest waiting run must be released.
+    pub(super) fn waiting_deadline(&self) -> Duration {
+        let queue = &self.slots.board.queue;
+        let oldest = self.in_flight.has_light().then(|| queue.oldest()).flatten();
+        oldest.map_or(Duration::MAX, |since| since + MAX_WAIT)
+    }
+
+    /// Releases the runs that have waited too long, so that other workers can take them.
+    pub(super) fn release_waiting(&mut self, now: Duration) {
+        if now < self.waiting_deadline() {
+            return;
+        }
+        self.in_flight.slow_down_if_begun(now);
+        for work in self.slots.board.queue.remove_all() {
+            self.slots.board.report_unstarted(work);
+        }
+    }
+
+    /// Releases the runs of a claim that may not wait and cannot start.
+    pub(super) fn release_surplus(&mut self, runs: &mut Vec<Run>) {
+        for place in 0..self.claimable.len() {
+            let handler = self.claimable[place].handler.clone();
+            let Some((pace, slots)) = self.in_flight.pace_and_slots(&handler) else {
+                continue;
+            };
+            let is_own = |run: &Run| {
+                let first = run.deliveries.first();
+                first.is_some_and(|first| first.lease.handler == handler)
+            };
+            let own = runs.iter().filter(|run| is_own(run));
+            let (all, old): (usize, usize) = (
+                own.clone().count(),
+                own.filter(|run| !is_fresh(run)).count(),
+            );
+            if all > 0 {
+                pace.is_retrying = old > slots || old * 2 > all;
+            }
+            if old > slots {
+                // None of them starts, because it may crash the process before the others are released.
+                for run in runs.extract_if(.., |run| is_own(run) && !is_fresh(run)) {
+                    self.give_back(run, Verdict::Release);
+                }
+            }
+        }
+    }
+}
