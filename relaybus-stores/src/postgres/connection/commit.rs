@@ -83,7 +83,8 @@ pub(crate) async fn commit_after<T: Commits>(
         return Err(CommitError::RolledBack(unusable()));
     }
     let settings: &str = if chains { &state.settings } else { "" };
-    let text: String = format!("{check}; COMMIT AND CHAIN; {settings}");
+    let separator: &str = if check.is_empty() { "" } else { "; " };
+    let text: String = format!("{check}{separator}COMMIT AND CHAIN; {settings}");
     let sent: Sent = transaction.send(text, chains).await;
     let state: &mut TransactionState = transaction.state();
     let is_usable: bool = match sent {

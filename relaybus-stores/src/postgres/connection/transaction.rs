@@ -199,7 +199,7 @@ impl Commits for PgTransaction {
 
     async fn send(&mut self, text: String, _chains: bool) -> Sent {
         let (mut finished, mut failure): (usize, Option<RunError>) = (0, None);
-        let before_commit: usize = usize::from(!text.starts_with(';'));
+        let before_commit: usize = usize::from(!text.starts_with("COMMIT"));
         let mut results = sqlx::raw_sql(AssertSqlSafe(text)).execute_many(self.connection());
         while let Some(result) = results.next().await {
             match result {
