@@ -11,7 +11,7 @@ use relaybus::{Error, Result};
 use tokio::sync::Semaphore;
 
 use super::append::together::Together;
-use super::connection::key_lines::KeyLines;
+use super::connection::key_lines::{KeyLines, Place};
 use super::connection::lock;
 use super::connection::server::{PATIENCE, Server};
 use super::connection::transaction::{MongoTransaction, Own, Transactions};
@@ -87,13 +87,13 @@ impl Inner {
         }
         let transaction: MongoTransaction = self.transactions.begin(options, asked).await?;
         let own: &Own = transaction.own();
-        for &key in &asked.contended_keys {
-            let Some(Some(place)) = within(PATIENCE, self.key_lines.wait(key, &own.name)).await
-            else {
-                break;
-            };
-            lock(&own.places).push(place);
-        }
+        let take_places = async {
+            for &key in &asked.contended_keys {
+                let place: Option<Place> = self.key_lines.wait(key, &own.name).await;
+                lock(&own.places).extend(place);
+            }
+        };
+        within(asked.budget.unwrap_or(PATIENCE), take_places).await;
         Ok(transaction)
     }
 

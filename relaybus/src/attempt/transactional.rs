@@ -33,6 +33,8 @@ const MAX_RUNS: u32 = 10;
 const MAX_OPEN_TIME: Duration = Duration::from_secs(1);
 /// How long a cancelled attempt waits for its rollback.
 const ROLLBACK_GRACE: Duration = Duration::from_millis(50);
+/// A chain keeps its connection, so it ends after this many runs to let the slots that wait for a connection take turns.
+const MAX_CHAINED_RUNS: u32 = 16;
 
 /// Lets the commit of one delivery open the transaction of the next, which saves a round trip.
 ///
@@ -43,6 +45,8 @@ pub(crate) struct Chain {
     next: Option<AnyTransaction>,
     /// The number of the latest work that may use the transaction.
     last_work: Option<u64>,
+    /// The number of earlier runs in this chain.
+    runs: u32,
 }
 
 impl Chain {
@@ -51,6 +55,11 @@ impl Chain {
         if work.is_none() || work > self.last_work {
             self.next = None;
         }
+        self.runs = if self.next.is_some() {
+            self.runs + 1
+        } else {
+            0
+        };
     }
 }
 
@@ -141,7 +150,8 @@ async fn complete(
     // Middleware and other batches may make the next call wait, which must not happen inside a transaction.
     let may_chain: bool = runner.spec.batch.is_none() && runner.engine.middleware.is_none();
     let continues: bool = count < members.len();
-    chain.last_work = (may_chain && !continues).then(runner.promise).flatten();
+    let chains_runs: bool = may_chain && !continues && chain.runs < MAX_CHAINED_RUNS;
+    chain.last_work = chains_runs.then(runner.promise).flatten();
     let request = CommitRequest {
         stored_since: oldest.unwrap_or(Timestamp::EPOCH),
         chains: may_chain && continues || chain.last_work.is_some(),

@@ -266,7 +266,9 @@ where
         Ok(Err(error)) => error,
         Err(overrun) => overrun.into(),
     };
-    *contended_keys = transaction.contended_keys();
+    contended_keys.extend(transaction.contended_keys());
+    contended_keys.sort_unstable();
+    contended_keys.dedup();
     // A failed rollback leaves nothing behind either: the store drops the connection.
     drop(transaction.rollback().await);
     Err(Unfinished::RolledBack(error))

@@ -1,4 +1,4 @@
-//! Claims ahead for fast transactional handlers: each slot gets about [`WORK_AHEAD`] of work instead of one run.
+//! Claims ahead for fast transactional handlers: each slot gets about 20 ms of work instead of one run.
 //!
 //! A claim has a high fixed cost, and a commit can open the next transaction only if that transaction's event is already
 //! claimed. Each event keeps its own transaction and fencing token. The runs wait in the [`WorkQueue`] for any slot, and a
@@ -9,8 +9,9 @@
 //! | A handler hangs | It occupies only its own slot. Its depth is 1 until it returns. |
 //! | All slots hang or slow down | Runs that have waited for [`MAX_WAIT`] are released. |
 //! | An urgent event, a retry or another handler's event is claimed | It starts before the runs that were claimed ahead. |
-//! | The process crashes | Only deliveries that were never claimed before wait ahead, and [`AfterCrash::counts`] spares those. |
-//! | A claim returns more of the other deliveries than it has slots | It releases them, and the next claim has depth 1. |
+//! | The process crashes | Only deliveries that were never claimed before are claimed ahead, and [`AfterCrash::counts`] spares those. |
+//! | A claim returns more retries than it has slots | The dispatcher releases them, and its next claim has depth 1. |
+//! | Slots wait for a connection that a chain keeps | A chain ends after a few runs. |
 //! | A pause, a rate limit or a shutdown begins | The waiting runs are released when their turn comes. |
 //!
 //! [`AfterCrash::counts`]: crate::store::AfterCrash::counts
@@ -21,43 +22,9 @@ use std::time::Duration;
 use super::dispatch_loop::DispatchLoop;
 use crate::store::{Run, Verdict};
 
-const WORK_AHEAD: Duration = Duration::from_millis(20);
-const MAX_DEPTH: usize = 20;
 const MAX_WAIT: Duration = Duration::from_millis(100);
 /// A run that was given to the slots this long ago has been running for at least [`MAX_WAIT`].
 const HANGS_AFTER: Duration = MAX_WAIT.saturating_mul(2);
-
-/// How far a dispatcher claims ahead for one handler.
-#[derive(Debug)]
-pub(super) struct Pace {
-    /// The moving average of a run's duration.
-    average: Duration,
-    /// Whether most runs of the latest claim had been claimed before.
-    is_retrying: bool,
-}
-
-impl Pace {
-    pub(super) fn new() -> Self {
-        Self {
-            average: WORK_AHEAD,
-            is_retrying: false,
-        }
-    }
-
-    pub(super) fn depth(&self) -> usize {
-        let runs: u128 = WORK_AHEAD.as_micros() / self.average.as_micros().max(1);
-        let most: usize = if self.is_retrying { 1 } else { MAX_DEPTH };
-        usize::try_from(runs).map_or(most, |runs| runs.clamp(1, most))
-    }
-
-    pub(super) fn run_took(&mut self, took: Duration) {
-        self.average = self.average - self.average / 8 + took / 8;
-    }
-
-    pub(super) fn slow_down(&mut self) {
-        self.average = self.average.max(WORK_AHEAD);
-    }
-}
 
 /// Whether a run was never claimed before, so that it may wait for a slot.
 pub(super) fn is_fresh(run: &Run) -> bool {
@@ -99,6 +66,7 @@ impl DispatchLoop {
 
     /// Releases the runs of a claim that may not wait and cannot start.
     pub(super) fn release_surplus(&mut self, runs: &mut Vec<Run>) {
+        let claimed: usize = runs.len();
         for place in 0..self.claimable.len() {
             let handler = self.claimable[place].handler.clone();
             let Some((pace, slots)) = self.in_flight.pace_and_slots(&handler) else {
@@ -117,11 +85,14 @@ impl DispatchLoop {
                 pace.is_retrying = old > slots || old * 2 > all;
             }
             if old > slots {
-                // None of them starts, because it may crash the process before the others are released.
                 for run in runs.extract_if(.., |run| is_own(run) && !is_fresh(run)) {
                     self.give_back(run, Verdict::Release);
                 }
             }
+        }
+        if runs.len() < claimed {
+            // No run starts before the release is stored, because a crash would count an attempt for the surplus.
+            self.held.append(runs);
         }
     }
 }

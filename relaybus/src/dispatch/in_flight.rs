@@ -4,9 +4,9 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::ahead::Pace;
 use super::assignment::Assignment;
 use super::claim_timer::Left;
+use super::pace::Pace;
 use crate::engine::HandlerSpec;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, OrderingKey};
@@ -296,7 +296,7 @@ impl InFlight {
 
     pub(super) fn is_running(&self, handler: &HandlerId) -> bool {
         let index = self.index.get(handler);
-        index.is_some_and(|&index| self.handlers[index].running > 0)
+        index.is_some_and(|&index| self.handlers[index].running + self.handlers[index].light > 0)
     }
 
     /// The number of further slots that a handler's own limit allows.

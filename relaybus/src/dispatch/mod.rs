@@ -38,6 +38,7 @@ mod lease_deadline;
 mod manual;
 mod outcomes;
 mod overdue;
+mod pace;
 mod planner;
 mod poison;
 mod process_dispatchers;

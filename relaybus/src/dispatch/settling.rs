@@ -42,7 +42,10 @@ impl DispatchLoop {
 
     fn settled(&mut self, failure: PendingFailure, answer: Settled) {
         match failure.settlement.verdict {
-            Verdict::Release => self.planner.rewind(Some(&failure.settlement.lease.handler)),
+            Verdict::Release => {
+                self.planner.rewind(Some(&failure.settlement.lease.handler));
+                self.timer.made_room();
+            }
             _ => self.planner.wake(),
         }
         match answer {

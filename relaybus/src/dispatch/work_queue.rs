@@ -23,7 +23,7 @@ pub(super) struct Work {
     pub(super) handler: usize,
     pub(super) members: SmallVec<[Member; 1]>,
     pub(super) cancel: Cancel,
-    /// Whether it was claimed without a slot of its own.
+    /// Whether it was claimed ahead, and so counts as only a part of a slot.
     pub(super) is_ahead: bool,
     /// When it was submitted, on the monotonic clock.
     pub(super) since: Duration,

@@ -164,7 +164,7 @@ impl AfterCrash {
     /// it had outlasted its isolation.
     ///
     /// A session that claims ahead holds more deliveries than it can run, and the store cannot tell which had started. So
-    /// the first claim of each is spared. Later claims always have a slot.
+    /// the first claim of each is spared. Later claims are limited to one per slot.
     #[must_use]
     pub fn counts(&self, handler: &HandlerId, attempts: u32, claims: i64, held: usize) -> bool {
         let limits: Option<&Limits> = self.1.get(handler);

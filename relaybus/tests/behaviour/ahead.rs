@@ -189,3 +189,15 @@ async fn a_crash_counts_no_attempt_for_events_that_were_claimed_ahead() {
     assert_eq!(claimed(&heir).await, SLOTS, "the takeover has happened");
     assert!(left(&heir).await.iter().all(|one| one.attempts == 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn released_events_are_claimed_again_without_a_poll() {
+    let record: Arc<Record> = Arc::default();
+    let stalls = |number: usize| Some(ms(if (950..960).contains(&number) { 300 } else { 1 }));
+    let bus = memory().handler(worker(&record, stalls));
+    let bus = bus.dispatcher(DispatcherOptions::default().poll_interval("10s"));
+    let bus: RelayBus<MemoryStore> = bus.build().unwrap();
+    start(&bus, 1_000).await;
+    pass(secs(2)).await;
+    assert_eq!(record.started.count(), 1_000);
+}

@@ -83,7 +83,7 @@ pub(crate) struct Own {
     pub(crate) name: Database,
     pub(crate) budget: Option<Duration>,
     pub(crate) places: Mutex<Vec<Place>>,
-    /// Whether the bus repeats the transaction after a conflict, as it does above `read committed`.
+    /// Whether the isolation level is above `read committed`, so that the caller expects conflicts and can repeat the transaction.
     pub(crate) may_rerun: bool,
     /// The lines of the publish that conflicted.
     pub(crate) contended_keys: Mutex<BTreeSet<u64>>,
