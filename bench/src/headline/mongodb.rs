@@ -45,7 +45,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
     &Contender {
         name: "relaybus",
         kind: Kind::Relaybus(HandlerForm::Single),
-        publish: &[(Unique, 1_000), (HotKey, 300)],
+        publish: &[(Unique, 1_000), (HotKey, 600)],
         handle: &[
             (Unique, 1_200),
             (UniqueLatency, 500),
@@ -85,7 +85,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
     &Contender {
         name: "hand-written-locked",
         kind: Kind::LockingPublishers,
-        publish: &[(HotKey, 300)],
+        publish: &[(HotKey, 600)],
         handle: &[],
     },
 ];

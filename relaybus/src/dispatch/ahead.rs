@@ -1,4 +1,4 @@
-//! Claims ahead for fast transactional handlers: each slot gets about 20 ms of work instead of one run.
+//! Claims ahead for fast transactional handlers: each slot gets about 50 ms of work instead of one run.
 //!
 //! A claim has a high fixed cost, and a commit can open the next transaction only if that transaction's event is already
 //! claimed. Each event keeps its own transaction and fencing token. The runs wait in the [`WorkQueue`] for any slot, and a
@@ -22,7 +22,7 @@ use std::time::Duration;
 use super::dispatch_loop::DispatchLoop;
 use crate::store::{Run, Verdict};
 
-const MAX_WAIT: Duration = Duration::from_millis(100);
+const MAX_WAIT: Duration = Duration::from_millis(200);
 /// A run that was given to the slots this long ago has been running for at least [`MAX_WAIT`].
 const HANGS_AFTER: Duration = MAX_WAIT.saturating_mul(2);
 

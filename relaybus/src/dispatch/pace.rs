@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-const WORK_AHEAD: Duration = Duration::from_millis(20);
+/// Long enough that the slots still have work while a claim crosses a network.
+const WORK_AHEAD: Duration = Duration::from_millis(50);
 const MAX_DEPTH: usize = 20;
 
 /// How far a dispatcher claims ahead for one handler.

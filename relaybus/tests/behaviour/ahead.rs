@@ -93,9 +93,9 @@ async fn drain(handler: impl FnOnce(&Arc<Record>) -> Handler) -> (usize, usize) 
 async fn the_depth_follows_the_duration_and_every_limit_holds() {
     let (fast, running) = drain(|record| worker(record, |_| Some(ms(1)))).await;
     assert!((90..=200).contains(&fast) && running == SLOTS, "{fast}");
-    let (medium, _) = drain(|record| worker(record, |_| Some(ms(5)))).await;
+    let (medium, _) = drain(|record| worker(record, |_| Some(ms(12)))).await;
     assert!((15..=40).contains(&medium), "{medium}");
-    let slow = drain(|record| worker(record, |_| Some(ms(15)))).await;
+    let slow = drain(|record| worker(record, |_| Some(ms(30)))).await;
     assert_eq!(slow, (SLOTS, SLOTS));
     let once = drain(|record| worker(record, |_| Some(ms(1))).retry(limited(1))).await;
     assert_eq!(once, (SLOTS, SLOTS));
@@ -123,7 +123,7 @@ async fn when_all_slots_hang_the_waiting_events_are_released_unchanged() {
     start(&bus, 1_000).await;
     record.started.until(500 + SLOTS).await;
     assert!(claimed(&bus).await > 2 * SLOTS);
-    pass(ms(250)).await;
+    pass(ms(450)).await;
     assert_eq!(claimed(&bus).await, SLOTS);
     assert!(left(&bus).await.iter().all(|one| one.attempts == 0));
 }
@@ -193,7 +193,7 @@ async fn a_crash_counts_no_attempt_for_events_that_were_claimed_ahead() {
 #[tokio::test(start_paused = true)]
 async fn released_events_are_claimed_again_without_a_poll() {
     let record: Arc<Record> = Arc::default();
-    let stalls = |number: usize| Some(ms(if (950..960).contains(&number) { 300 } else { 1 }));
+    let stalls = |number: usize| Some(ms(if (950..960).contains(&number) { 500 } else { 1 }));
     let bus = memory().handler(worker(&record, stalls));
     let bus = bus.dispatcher(DispatcherOptions::default().poll_interval("10s"));
     let bus: RelayBus<MemoryStore> = bus.build().unwrap();

@@ -21,7 +21,7 @@ use crate::headline::bus::{HandlerForm, OrderPlaced};
 use crate::headline::{Contender, Measurement};
 
 const CONNECTIONS: u32 = 16;
-const EVENTS: &[(Scenario, usize)] = &[(UniqueLatency, 2_000), (RoundTrips, 2_000)];
+const EVENTS: &[(Scenario, usize)] = &[(UniqueLatency, 4_000), (RoundTrips, 2_000)];
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Client {

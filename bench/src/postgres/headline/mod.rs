@@ -51,13 +51,13 @@ const CONTENDERS: &[Contender<Kind>] = &[
         kind: Kind::Relaybus(HandlerForm::Single),
         publish: &[
             (Unique, 5_000),
-            (UniqueLatency, 1_000),
+            (UniqueLatency, 2_000),
             (HotKey, 1_500),
-            (HotKeyLatency, 300),
+            (HotKeyLatency, 1_500),
         ],
         handle: &[
             (Unique, 5_000),
-            (UniqueLatency, 2_000),
+            (UniqueLatency, 4_000),
             (ThousandKeys, 5_000),
             (HotKey, 1_500),
             (RoundTrips, 2_000),
@@ -89,10 +89,10 @@ const CONTENDERS: &[Contender<Kind>] = &[
     Contender {
         name: "riverqueue",
         kind: Kind::Peer("riverqueue"),
-        publish: &[(Unique, 5_000), (UniqueLatency, 1_000), (HotKey, 1_500)],
+        publish: &[(Unique, 5_000), (UniqueLatency, 2_000), (HotKey, 1_500)],
         handle: &[
             (Unique, 5_000),
-            (UniqueLatency, 2_000),
+            (UniqueLatency, 4_000),
             (ThousandKeys, 5_000),
             (HotKey, 500),
             (RoundTrips, 2_000),
@@ -113,7 +113,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
     Contender {
         name: "hand-written",
         kind: Kind::Relays(1, Strategy::SharedTransaction),
-        publish: &[(Unique, 5_000), (UniqueLatency, 1_000)],
+        publish: &[(Unique, 5_000), (UniqueLatency, 2_000)],
         handle: &[
             (Unique, 4_000),
             (UniqueLatency, 500),
@@ -124,14 +124,14 @@ const CONTENDERS: &[Contender<Kind>] = &[
     Contender {
         name: "hand-written-locked",
         kind: Kind::LockingPublishers,
-        publish: &[(HotKey, 1_500), (HotKeyLatency, 300)],
+        publish: &[(HotKey, 1_500), (HotKeyLatency, 1_500)],
         handle: &[],
     },
     Contender {
         name: "limit-single",
         kind: Kind::Relays(10, Strategy::TransactionPerEvent),
         publish: &[],
-        handle: &[(Unique, 5_000), (UniqueLatency, 2_000), (RoundTrips, 2_000)],
+        handle: &[(Unique, 5_000), (UniqueLatency, 4_000), (RoundTrips, 2_000)],
     },
     Contender {
         name: "limit-shared",
