@@ -1,4 +1,4 @@
-//! How long the deliveries of a worker that was killed wait, with every option at its default.
+//! How long the deliveries of a worker that was killed wait, with default options except for a long lease.
 //!
 //! Workers are processes of the program `takeover-worker`. They write to one journal when a
 //! handler starts and ends; the test kills, stops and starts them, publishes, and reads what
@@ -35,6 +35,8 @@ struct Job {
 const LOOK: Duration = Duration::from_millis(10);
 /// Everything that is waited for has happened by then, or never will.
 const PATIENCE: Duration = Duration::from_secs(45);
+/// Far longer than a test waits, so only the detection of a dead worker can end its session in time.
+const LEASE: Duration = Duration::from_secs(600);
 /// Slots of a worker.
 const SLOTS: usize = 10;
 
@@ -66,7 +68,7 @@ fn bus<S: EventStore>(
             journal.write(&format_args!("{process} ends {}", job.name));
         }
     };
-    let options = DispatcherOptions::default().enabled(dispatches);
+    let options = DispatcherOptions::default().enabled(dispatches).lease(LEASE);
     let bus = RelayBus::builder(store)
         .source("takeover")
         .dispatcher(options)
