@@ -21,6 +21,7 @@ mod runtime;
 mod scheduling;
 mod sqlite;
 
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use figures::{Figure, Outcome};
@@ -59,6 +60,10 @@ fn main() -> Result<(), BoxError> {
                 .iter()
                 .any(|wanted| group.starts_with(wanted.as_str()))
     };
+    let groups: Vec<&str> = all_groups().filter(|group| is_wanted(group)).collect();
+    if groups.len() > 1 && !smoke {
+        return groups.into_iter().try_for_each(run_in_own_process);
+    }
     run_embedded(smoke, &is_wanted)?;
     run_headline(smoke, &is_wanted)?;
     #[cfg(feature = "mongodb")]
@@ -76,6 +81,27 @@ fn main() -> Result<(), BoxError> {
 }
 
 /// Runs the wanted groups among those that need no server.
+fn all_groups() -> impl Iterator<Item = &'static str> {
+    let groups: &[&[&str]] = &[
+        &["memory-200", "memory-10", "memory-keyed"],
+        &["sqlite-scheduling", "sqlite-processes", "sqlite-headline"],
+        #[cfg(feature = "mongodb")]
+        &["mongodb-headline", "mongodb-scheduling"],
+        #[cfg(feature = "postgres")]
+        &postgres::GROUPS,
+    ];
+    groups.concat().into_iter()
+}
+
+/// Keeps the memory of earlier groups out of a group's results.
+fn run_in_own_process(group: &str) -> Result<(), BoxError> {
+    let status: ExitStatus = Command::new(std::env::current_exe()?).arg(group).status()?;
+    if status.success() {
+        return Ok(());
+    }
+    Err(format!("{group} ended with {status}").into())
+}
+
 fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), BoxError> {
     let scale = |count: usize| if smoke { count / 100 } else { count };
     let rounds: usize = if smoke { 1 } else { 5 };
