@@ -88,7 +88,7 @@ fn all_groups() -> impl Iterator<Item = &'static str> {
         #[cfg(feature = "mongodb")]
         &["mongodb-headline", "mongodb-scheduling"],
         #[cfg(feature = "postgres")]
-        &postgres::GROUPS,
+        postgres::GROUPS,
     ];
     groups.concat().into_iter()
 }
