@@ -68,7 +68,9 @@ fn bus<S: EventStore>(
             journal.write(&format_args!("{process} ends {}", job.name));
         }
     };
-    let options = DispatcherOptions::default().enabled(dispatches).lease(LEASE);
+    let options = DispatcherOptions::default()
+        .enabled(dispatches)
+        .lease(LEASE);
     let bus = RelayBus::builder(store)
         .source("takeover")
         .dispatcher(options)
