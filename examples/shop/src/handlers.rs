@@ -27,12 +27,8 @@ pub async fn sum(event: OrderEvents, tx: &mut Connection) -> Result<(), sqlx::Er
     Ok(())
 }
 
-/// The mail provider fails at times: tried again for some hours, unless it refuses the address.
-#[consumer(
-    OrderPlaced,
-    id = "mail.confirm",
-    retry(attempts = 40, initial_delay = "1s", max_delay = "10m")
-)]
+/// A failed mail is retried under the bus's policy, unless the provider rejects the address.
+#[consumer(OrderPlaced, id = "mail.confirm")]
 pub async fn confirm(
     order: OrderPlaced,
     partners: State<Partners>,

@@ -6,7 +6,7 @@ use std::{env, io};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
-use relaybus::{BoxError, RelayBus, clock::parse_duration, handlers};
+use relaybus::{BoxError, RelayBus, RetryPolicy, clock::parse_duration, handlers};
 use shop::Store;
 use shop::handlers::{confirm, remind, ship, sum};
 use shop::orders::{self, Shop};
@@ -36,9 +36,16 @@ async fn main() -> Result<(), BoxError> {
         mail_url: setting("MAIL_URL", "http://127.0.0.1:3001/mails"),
         warehouse_url: setting("WAREHOUSE_URL", "http://127.0.0.1:3001/parcels"),
     };
+    // Retries for about 34 hours. The default policy gives up within nine minutes.
+    let retry: RetryPolicy = RetryPolicy {
+        attempts: Some(80),
+        max_delay: Duration::from_hours(1),
+        ..RetryPolicy::default()
+    };
     let bus = RelayBus::builder(store)
         .source("shop")
         .durable_subscriptions(true)
+        .retry(retry)
         .handler_timeout("30s")
         .handlers(handlers![sum, confirm, ship, remind])
         .provide(partners)

@@ -80,7 +80,7 @@ pub(crate) enum Command {
         /// Print the SQL statements instead of running them.
         #[arg(long)]
         print: bool,
-        /// Print the steps of an online upgrade for your own migration tool, and change nothing (PostgreSQL).
+        /// Print the steps of an online upgrade as a script for `psql`, and change nothing (PostgreSQL).
         #[arg(long, conflicts_with = "print")]
         print_steps: bool,
         /// Also stop older releases from starting, which rules out a rollback. Fails while one of their workers
