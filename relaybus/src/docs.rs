@@ -14,7 +14,6 @@ macro_rules! page {
         #[doc = "[installation]: crate::docs::installation"]
         #[doc = "[start]: crate::docs::start"]
         #[doc = "[concepts]: crate::docs::concepts"]
-        #[doc = "[guarantees]: crate::docs::guarantees"]
         #[doc = "[comparison]: crate::docs::comparison"]
         #[doc = "[publishing]: crate::docs::publishing"]
         #[doc = "[handlers]: crate::docs::handlers"]
@@ -38,7 +37,6 @@ macro_rules! page {
         #[doc = "[dashboard]: crate::docs::dashboard"]
         #[doc = "[telemetry]: crate::docs::telemetry"]
         #[doc = "[troubleshooting]: crate::docs::troubleshooting"]
-        #[doc = "[on-call]: crate::docs::on_call"]
         #[doc = "[tuning]: crate::docs::tuning"]
         #[doc = "[upgrading]: crate::docs::upgrading"]
         #[doc = "[options]: crate::docs::options"]
@@ -55,7 +53,7 @@ page!(contents, include_str!("../docs/README.md"));
 page!(installation, include_str!("../docs/installation.md"));
 page!(start, include_str!("../docs/start.md"));
 page!(concepts, include_str!("../docs/concepts.md"));
-page!(guarantees, include_str!("../docs/guarantees.md"));
+page!(guarantees, "See [Concepts][concepts].");
 page!(comparison, include_str!("../docs/comparison.md"));
 page!(publishing, include_str!("../docs/publishing.md"));
 page!(handlers, include_str!("../docs/handlers.md"));
@@ -82,7 +80,7 @@ page!(operations, include_str!("../docs/operations.md"));
 page!(dashboard, include_str!("../docs/dashboard.md"));
 page!(telemetry, include_str!("../docs/telemetry.md"));
 page!(troubleshooting, include_str!("../docs/troubleshooting.md"));
-page!(on_call, include_str!("../docs/on-call.md"));
+page!(on_call, "See [Troubleshooting][troubleshooting].");
 page!(tuning, include_str!("../docs/tuning.md"));
 page!(upgrading, include_str!("../docs/upgrading.md"));
 page!(options, include_str!("../docs/options.md"));

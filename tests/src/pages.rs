@@ -36,12 +36,10 @@ page!(DataAtRest, include_str!("../../docs/data-at-rest.md"));
 page!(Testing, include_str!("../../docs/testing.md"));
 page!(Production, include_str!("../../docs/production.md"));
 page!(Telemetry, include_str!("../../docs/telemetry.md"));
-page!(OnCall, include_str!("../../docs/on-call.md"));
 page!(Operations, include_str!("../../docs/operations.md"));
 page!(Program, include_str!("../../docs/program.md"));
 page!(Dashboard, include_str!("../../docs/dashboard.md"));
 page!(Options, include_str!("../../docs/options.md"));
-page!(Guarantees, include_str!("../../docs/guarantees.md"));
 page!(Catalogs, include_str!("../../docs/catalogs.md"));
 page!(Brokers, include_str!("../../docs/brokers.md"));
 #[cfg(feature = "brokers")]

@@ -233,7 +233,7 @@ mod tests {
     use crate::workspace;
 
     /// The phrases of the root README that repeat a result, and the group of each.
-    const HEADLINES: [(&str, &str); 12] = [
+    const HEADLINES: [(&str, &str); 7] = [
         (
             "postgres-headline",
             "{{plain unique-keys, publish: relaybus}} events per second | {{ratio unique-keys, publish: relaybus / riverqueue}} times as fast",
@@ -252,27 +252,7 @@ mod tests {
         ),
         (
             "postgres-headline",
-            "{{plain 1000-keys, handle: obix}} events per second",
-        ),
-        (
-            "postgres-peers",
-            "{{plain drain, tuned, fsync and page images: relaybus}} events per second",
-        ),
-        (
-            "postgres-peers",
-            "{{plain drain, tuned, fsync and page images: relaybus / *}} times as fast",
-        ),
-        (
-            "postgres-peers",
-            "{{plain insert and work, tuned, fsync and page images: relaybus}} events per second",
-        ),
-        (
-            "postgres-peers",
-            "{{plain insert and work, tuned, fsync and page images: relaybus / *}} times as fast",
-        ),
-        (
-            "postgres-peers",
-            "{{plain drain, defaults: relaybus}} events per second",
+            "{{plain unique-keys, handle: obix}} events per second | {{ratio unique-keys, handle: obix / riverqueue}} times as fast",
         ),
         (
             "postgres-latency",

@@ -1,4 +1,4 @@
-//! The evening of `docs/on-call.md`: a service has failed, a version has renamed a handler, and a key is stuck.
+//! An evening on call: a service has failed, a version has renamed a handler, and a key is stuck.
 
 use std::path::Path;
 use std::process::Command;
