@@ -10,13 +10,16 @@
 //! | 1 | 0.1.0 | the first tables |
 //! | 2, 3 | 0.2.0 | liveness locks, pauses, the audit log, reports |
 //! | 4 | 0.3.0 | the revision itself; each session records the revision of its code; durable subscriptions; parked keys |
+//! | 5 | 0.4.0 | PostgreSQL: B-tree indexes on the age of events and on the expiry of sessions |
 
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::store::EventStore;
 use relaybus::{Error, Result};
 
 /// The revision of this code.
-pub(crate) const REVISION: i64 = 4;
+pub(crate) const REVISION: i64 = 5;
+/// The oldest revision of the code that respects every opt-in feature.
+const KNOWS_ALL_FEATURES: i64 = 4;
 /// The minimum reader that `setup` writes. Release 0.2.0 starts only if it finds exactly this number.
 pub(crate) const MINIMUM_READER: i64 = 3;
 
@@ -72,7 +75,7 @@ pub(crate) async fn require_no_older_session(
     store: &impl EventStore,
     recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
 ) -> Result<()> {
-    let older = older_sessions(store, recorded).await?;
+    let older = older_sessions(store, recorded, REVISION).await?;
     if older.is_empty() {
         return Ok(());
     }
@@ -88,7 +91,7 @@ pub(crate) async fn warn_about_older_sessions(
     recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
     feature: &str,
 ) -> Result<()> {
-    let older = older_sessions(store, recorded).await?;
+    let older = older_sessions(store, recorded, KNOWS_ALL_FEATURES).await?;
     if !older.is_empty() {
         tracing::warn!(
             sessions = older.join(", "),
@@ -101,6 +104,7 @@ pub(crate) async fn warn_about_older_sessions(
 async fn older_sessions(
     store: &impl EventStore,
     recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
+    than: i64,
 ) -> Result<Vec<String>> {
     let admin = store
         .operate()
@@ -113,7 +117,7 @@ async fn older_sessions(
     let recorded = recorded.await?;
     let is_current = |name: &str| {
         let mut recorded = recorded.iter();
-        recorded.any(|(owner, revision)| owner == name && *revision >= REVISION)
+        recorded.any(|(owner, revision)| owner == name && *revision >= than)
     };
     Ok(sessions
         .iter()

@@ -208,7 +208,7 @@ fn the_printed_upgrade_stops_at_a_failed_step_and_can_be_finalized() {
     sh(0, upgrade);
     assert_eq!(version(), "3\n");
     sh(0, "relaybus setup --finalize");
-    assert_eq!(version(), "4\n");
+    assert_eq!(version(), "5\n");
 }
 
 #[test]

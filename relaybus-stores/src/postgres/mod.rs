@@ -181,20 +181,20 @@ impl PostgresStore {
     ///
     /// Finalizing is optional. Once you have finalized, you cannot roll back to an older release. The call runs `setup`
     /// first, and checks that no worker of an older release is running. It cannot detect processes that only publish
-    /// events, so make sure that you have upgraded those first.
+    /// events, so make sure that you have upgraded those first. Finally, it drops an index that only older releases use.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` if the store is not set up or a worker of an older release is running. The call can
     /// also fail with any error that `setup` returns.
     ///
     /// # Cancel safety
-    /// Dropping the future never leaves the upgrade partly finalized. You can safely call this method again.
+    /// Dropping the future can at most leave the unused index behind. You can safely call this method again.
     pub async fn finalize_upgrade(&self) -> Result<()> {
         // A mistyped name must fail, not create and finalize an empty store.
         self.verify().await?;
         Box::pin(self.complete_setup()).await?;
         crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
-        self.located(self.inner.raise_minimum_reader().await)
+        self.located(Box::pin(self.inner.finalize()).await)
     }
 
     /// Returns the name and SQL of every statement that the store sends, so that tests can check their query plans.

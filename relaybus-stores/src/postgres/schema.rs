@@ -130,7 +130,16 @@ pub(super) const REVISIONS: &[&[Step]] = &[
             "{deliveries} (handler, key, sequence) WHERE parked",
         ),
     ],
+    &[
+        // Replaces the BRIN index, whose ranges all match a purge once new events reuse the pages of purged ones.
+        index("{events_age}", "{events} (created_at)"),
+        index("{sessions_expiry}", "{sessions} (lease_expires_at)"),
+    ],
 ];
+
+/// Drops the BRIN index that revision 5 has replaced. Only a finalization runs it.
+pub(super) const DROP_REPLACED: &str =
+    "DROP INDEX CONCURRENTLY IF EXISTS {schema}.{events_created}";
 
 /// The objects for priorities, tenants and rate limits, which only `scheduling(true)` creates. They do not change the
 /// revision. Older publishers omit the columns, which puts their deliveries into the default queue.

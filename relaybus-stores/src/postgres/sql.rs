@@ -52,7 +52,9 @@ const TABLES: [(&str, &str); 20] = [
 ];
 
 /// Suffixes of indexes; an index has no schema of its own.
-const INDEXES: [(&str, &str); 14] = [
+const INDEXES: [(&str, &str); 16] = [
+    ("events_age", "events_age"),
+    ("sessions_expiry", "sessions_expiry"),
     ("deliveries_key", "deliveries_pkey"),
     ("queued", "deliveries_queued"),
     ("parked", "deliveries_parked"),

@@ -26,7 +26,7 @@ use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Row, Transaction};
 use super::args::{Binds, key_number, key_slot};
 use super::error::{sqlstate, store_error};
 use super::inner::Inner;
-use super::schema::{SCHEDULING, Step, UpgradeStep, latest, numbered, required};
+use super::schema::{DROP_REPLACED, SCHEDULING, Step, UpgradeStep, latest, numbered, required};
 use super::sql::BEGIN;
 use crate::background::{instant, passed_since, pause};
 use crate::revision::{REVISION, of_sessions};
@@ -231,10 +231,18 @@ impl Inner {
         self.settings().await.map(of_sessions)
     }
 
-    pub(super) async fn raise_minimum_reader(&self) -> Result<()> {
+    /// Raises the minimum reader, and then drops what only older code needs.
+    pub(super) async fn finalize(&self) -> Result<()> {
         let binds = Binds::default().bind("revision", REVISION);
         let statement = &self.sql.raise_minimum_reader;
         self.ask("finalize the upgrade", statement, binds).await?;
+        let mut connection: PgConnection = self.upgrade_connection().await?;
+        let text: String = self.names.fill(DROP_REPLACED);
+        // A role that does not own the tables may finalize too.
+        if let Err(error) = connection.execute(sqlx::raw_sql(AssertSqlSafe(text))).await {
+            tracing::warn!(%error, "the upgrade is finalized, but an unused index remains: run `relaybus setup --finalize` as the owner of the tables");
+        }
+        let _ = connection.close().await;
         Ok(())
     }
 }

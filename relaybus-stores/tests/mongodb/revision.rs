@@ -28,7 +28,7 @@ async fn collections_without_a_marker_are_usable_and_get_one_from_setup() {
     collection(&store, "relaybus_meta").drop().await.unwrap();
     store.verify().await.unwrap();
     tokio::try_join!(store.setup(), store.setup(), store.setup()).unwrap();
-    assert_eq!(marker(&store).await, (3, 4));
+    assert_eq!(marker(&store).await, (3, 5));
 }
 
 #[tokio::test]

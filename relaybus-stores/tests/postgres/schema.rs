@@ -225,7 +225,7 @@ async fn stores_share_a_schema_by_their_prefixes() {
 }
 
 /// The schema revision of this code.
-const REVISION: i64 = 4;
+const REVISION: i64 = 5;
 
 /// Two versions after this one, as later releases will have them.
 const STEPS: [&str; 2] = [

@@ -88,7 +88,7 @@ async fn a_long_reader_delays_the_upgrade_but_not_publishers() {
     end(reader).await;
     setup.await.unwrap().unwrap();
     assert_eq!(marker(&desk, "version").await, 3);
-    assert_eq!(marker(&desk, "revision").await, 4);
+    assert_eq!(marker(&desk, "revision").await, 5);
     assert_eq!(indexes(&desk).await, (11, 0));
     let filled = "SELECT count(*) FROM @deliveries WHERE updated_at IS NOT NULL";
     assert_eq!(number(&desk, filled).await, 4_503);
@@ -126,7 +126,7 @@ async fn others_start_during_an_index_build_and_an_interrupted_build_is_repeated
     end(reader).await;
     other.setup().await.unwrap();
     assert_eq!(indexes(&desk).await, (11, 0));
-    assert_eq!(marker(&desk, "revision").await, 4);
+    assert_eq!(marker(&desk, "revision").await, 5);
 }
 
 #[tokio::test]
@@ -166,7 +166,7 @@ async fn the_listed_steps_replace_setup_and_can_be_repeated() {
         desk.run(&step.sql).await;
     }
     desk.store.verify().await.unwrap();
-    assert_eq!(marker(&desk, "revision").await, 4);
+    assert_eq!(marker(&desk, "revision").await, 5);
     assert_eq!(indexes(&desk).await, (11, 0));
     let new_tables: Vec<&String> = steps.iter().flat_map(|step| &step.new_tables).collect();
     let expected = ["busy_keys", "pauses", "actions", "reports", "subscriptions"]
@@ -211,7 +211,7 @@ async fn tables_of_the_previous_release_need_no_privilege_beyond_reading_meta() 
     desk.run(&format!("GRANT INSERT, UPDATE ON @meta TO {role}"))
         .await;
     store.setup().await.unwrap();
-    assert_eq!(marker(&desk, "revision").await, 4);
+    assert_eq!(marker(&desk, "revision").await, 5);
     store.close().await.unwrap();
     desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
         .await;
@@ -235,4 +235,21 @@ async fn only_older_sessions_prevent_a_finalization() {
     Worker::new(&desk.store, &["h"], at(0)).await;
     let records = "SELECT count(*) FROM @meta WHERE name LIKE 'session:%'";
     assert_eq!(number(&desk, records).await, 1, "ended sessions leave none");
+}
+
+#[tokio::test]
+async fn revision_5_adds_two_indexes_and_only_a_finalization_drops_the_replaced_one() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let desk: Desk = Desk::new().await;
+    desk.run("DROP INDEX @events_age, @sessions_expiry; UPDATE @meta SET value = 4 WHERE name = 'revision'").await;
+    let valid: &str = "SELECT count(*) FROM pg_index WHERE indisvalid
+        AND indexrelid IN (to_regclass('@events_age'), to_regclass('@sessions_expiry'))";
+    let replaced: &str = "SELECT count(to_regclass('@events_created'))";
+    desk.store.verify().await.unwrap();
+    desk.store.complete_setup().await.unwrap();
+    assert_eq!(number(&desk, valid).await, 2);
+    assert_eq!(number(&desk, replaced).await, 1);
+    desk.store.finalize_upgrade().await.unwrap();
+    desk.run(&desk.schema.builder().schema_sql().unwrap()).await;
+    assert_eq!(number(&desk, replaced).await, 0);
 }

@@ -37,10 +37,10 @@ pub(crate) async fn only_older_sessions_prevent_it<S: EventStore>(
         .await
         .unwrap();
     finalize().await.unwrap();
-    assert_eq!(minimum_reader().await, 4);
+    assert_eq!(minimum_reader().await, 5);
     store.setup().await.unwrap();
     store.verify().await.unwrap();
-    assert_eq!(minimum_reader().await, 4, "`setup` lowers no number");
+    assert_eq!(minimum_reader().await, 5, "`setup` lowers no number");
     for session in [current, latest] {
         let closed = store.close_session(session, SystemClock::default().now());
         closed.await.unwrap();

@@ -199,7 +199,7 @@ async fn tables_of_another_version_are_named_so() {
     let fixture = Fixture::new().await;
     let mut connection = raw(fixture.store.path()).await;
     connection
-        .execute("UPDATE relaybus_meta SET value = '5' WHERE name = 'schema_version'")
+        .execute("UPDATE relaybus_meta SET value = '6' WHERE name = 'schema_version'")
         .await
         .unwrap();
     connection
@@ -211,7 +211,7 @@ async fn tables_of_another_version_are_named_so() {
         .expect_err("a later version")
         .to_string();
     assert!(
-        error.contains("have version `5`") && error.contains("upgrade the program"),
+        error.contains("have version `6`") && error.contains("upgrade the program"),
         "{error}"
     );
     connection.close().await.unwrap();
