@@ -80,6 +80,8 @@ mod questions;
 mod queues;
 #[path = "postgres/retention.rs"]
 mod retention;
+#[path = "postgres/retention_costs.rs"]
+mod retention_costs;
 #[path = "postgres/scale.rs"]
 mod scale;
 #[path = "postgres/schema.rs"]

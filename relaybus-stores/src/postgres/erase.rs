@@ -7,6 +7,12 @@
 //! - *A hand-over or a requeue runs meanwhile.* It changes the delivery's row in place, so every snapshot has the row.
 //! - *Another worker erases the same events.* Locked rows are skipped. If that worker saw this worker's delivery as
 //!   unfinished, neither erases the event, and the next purge does.
+//!
+//! A small backlog is scanned. In a large one, each event's deliveries are looked up as in `operate/locate`. A lookup misses
+//! a delivery that release 0.1.0 or a manual `UPDATE` has delayed, so the store checks for those once per pass over all
+//! events, and keeps scanning if it finds one.
+
+use std::sync::{MutexGuard, PoisonError};
 
 use relaybus::event::EventId;
 use relaybus::store::operate::Page;
@@ -14,11 +20,12 @@ use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 use relaybus::{Error, Result};
 use sqlx::Row;
 
-use super::args::{Binds, decode_id, encode_id, query};
+use super::args::{Binds, decode_id, encode_id, key_number, query};
 use super::background::to_its_end;
 use super::error::store_error;
 use super::inner::Inner;
-use super::sql::BEGIN;
+use super::sql::{BEGIN, BY_INDEXES};
+use crate::statements::Statement;
 
 const ERASING: &str = "erase payloads";
 /// The number of events that one page looks at.
@@ -32,10 +39,18 @@ impl Inner {
             .map(|id| encode_id(id.as_str()))
             .collect();
         let (pool, prepared) = (self.work().await?.clone(), self.prepared());
-        let (lock, erase) = (self.sql.lock_unerased.clone(), self.sql.erase.clone());
+        let by_lookup: bool = self.erases_by_lookup().await?;
+        let lock: Statement = self.sql.lock_unerased.clone();
+        let erase: Statement = match by_lookup {
+            true => self.sql.erase_by_lookup.clone(),
+            false => self.sql.erase.clone(),
+        };
         let keeps_dead = request.keeps_dead;
         let ended = to_its_end(async move {
             let mut tx = pool.begin_with(BEGIN).await?;
+            if by_lookup {
+                sqlx::Executor::execute(&mut *tx, BY_INDEXES).await?;
+            }
             let binds = Binds::default()
                 .bind("ids", ids)
                 .bind("headers", ERASED_HEADERS);
@@ -43,13 +58,19 @@ impl Inner {
                 .persistent(prepared)
                 .fetch_all(&mut *tx)
                 .await?;
-            let locked: sqlx::Result<Vec<Vec<u8>>> =
-                locked.iter().map(|row| row.try_get(0)).collect();
-            let binds = Binds::default()
-                .bind("ids", locked?)
+            let (mut ids, mut keys): (Vec<Vec<u8>>, Vec<Option<i64>>) = (Vec::new(), Vec::new());
+            for row in &locked {
+                ids.push(row.try_get(0)?);
+                keys.push(row.try_get::<Option<&str>, _>(1)?.map(key_number));
+            }
+            let mut binds = Binds::default()
+                .bind("ids", ids)
                 .bind("payload", ERASED_PAYLOAD)
                 .bind("headers", ERASED_HEADERS)
                 .bind("keeps_dead", keeps_dead);
+            if by_lookup {
+                binds = binds.bind("keys", keys);
+            }
             // Not prepared: only a plan for these very ids compares the deliveries with a hash table of them.
             let erased = query(&erase, binds)
                 .persistent(false)
@@ -66,7 +87,34 @@ impl Inner {
         ended.map_err(|error| store_error(ERASING, error))
     }
 
+    async fn erases_by_lookup(&self) -> Result<bool> {
+        if !self.is_true(&self.sql.prefers_lookup).await? {
+            return Ok(false);
+        }
+        if let Some(finds_all) = *self.lookup_finds_all() {
+            return Ok(finds_all);
+        }
+        let finds_all: bool = self.is_true(&self.sql.lookup_finds_all).await?;
+        *self.lookup_finds_all() = Some(finds_all);
+        Ok(finds_all)
+    }
+
+    async fn is_true(&self, statement: &Statement) -> Result<bool> {
+        let rows = self.read(ERASING, statement).await?;
+        let answer: sqlx::Result<bool> = rows.first().map_or(Ok(false), |row| row.try_get(0));
+        answer.map_err(|error| store_error(ERASING, error))
+    }
+
+    fn lookup_finds_all(&self) -> MutexGuard<'_, Option<bool>> {
+        self.lookup_finds_all
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
+        if after.is_none() {
+            *self.lookup_finds_all() = None;
+        }
         let binds = Binds::default()
             .bind("after", after.map(encode_id).unwrap_or_default())
             .bind("headers", ERASED_HEADERS)

@@ -21,6 +21,7 @@ use super::connection::spare::Spare;
 use super::error::address_of;
 use super::handler_numbers::Remembered;
 use super::options::{PostgresStoreBuilder, WORK_CONNECTIONS};
+use super::purge_candidates::Candidates;
 use super::sql::{Names, Statements};
 use super::wakeups::Wakeups;
 use crate::lanes::ended_sessions::Sightings;
@@ -58,6 +59,10 @@ pub(super) struct Inner {
     pub(super) wakeups: Arc<Wakeups>,
     /// What this process has seen of the sessions of others.
     pub(super) sightings: Mutex<Sightings>,
+    /// What an unfinished purge has found and not yet deleted.
+    pub(super) purge_candidates: Mutex<Option<Candidates>>,
+    /// Whether `erase` can look up every delivery, once that has been checked.
+    pub(super) lookup_finds_all: Mutex<Option<bool>>,
     pub(super) share: Share,
     /// Major version of the server, 0 before the first look.
     version: AtomicU32,
@@ -84,6 +89,8 @@ impl Inner {
             questions: Arc::new(Semaphore::new(WORK_CONNECTIONS as usize / 2)),
             steps: Arc::new(Semaphore::new(2)),
             spare: Arc::default(),
+            purge_candidates: Mutex::default(),
+            lookup_finds_all: Mutex::default(),
             lock_class: names.lock_class(),
             address: address_of(&login.options()),
             publishing: Publishing::new(login.clone(), Arc::clone(&way)),

@@ -68,6 +68,7 @@ mod lease;
 mod operate;
 mod options;
 mod purge;
+mod purge_candidates;
 mod rate_limits;
 mod row_security;
 mod schema;

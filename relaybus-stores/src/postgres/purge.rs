@@ -5,23 +5,34 @@
 //! completed at its time of storing plus a slack, which is stored in the database. Workers only omit the record
 //! within less than that slack, so no event is deleted too early.
 //!
-//! Races: one statement finds and locks the events. A second statement, which sees everything committed before the
-//! locks were taken, rechecks all conditions and deletes them. An append that adds a handler takes the same lock,
-//! so the later of the two sees the other's change. Concurrent purges skip each other's locked rows.
+//! The deliveries have no index by event, so a search that meets an expired event scans them once. It therefore finds
+//! the events for many batches, and the store keeps them for the next call with the same cutoff.
+//!
+//! Invariant: an event is deleted only if its row is unchanged since a snapshot in which it had no deliveries.
+//!
+//! - *A publish or an operator adds a delivery after the search.* Both update the event's row, so the delete skips it: the
+//!   row is either locked or has another version.
+//! - *Another purge is faster.* The row is locked or gone. If its id is stored again, it has another version.
+
+use std::sync::PoisonError;
 
 use relaybus::store::{PurgeRequest, Purged};
 use relaybus::{Error, Result, clock::Timestamp};
-use sqlx::Row;
+use sqlx::postgres::PgRow;
+use sqlx::{Executor, PgPool};
 
 use super::args::{Binds, Time, query};
 use super::background::to_its_end;
 use super::connection::session_connection::SessionConnection;
 use super::error::store_error;
 use super::inner::Inner;
+use super::purge_candidates::{Candidates, MAX_CANDIDATES};
 use crate::revision::setting;
-use crate::statements::Statement;
 
 const PURGING: &str = "purge";
+/// Whatever the statistics say, a search must read the B-tree if it exists, not the BRIN index, and scan the deliveries only once.
+const SEARCHING: &str = "SET LOCAL enable_sort = off; SET LOCAL enable_nestloop = off; SET LOCAL enable_mergejoin = off; \
+    SET LOCAL jit = off; SET LOCAL plan_cache_mode = force_custom_plan";
 
 impl Inner {
     pub(super) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
@@ -55,18 +66,23 @@ impl Inner {
             let binds = Binds::default().bind("before", before).bind("limit", limit);
             dead = connection.rows(&self.sql.purge_dead, binds).await?.len();
         }
-        let Some(before) = request.completed_before.map(Time::from) else {
+        let Some(before) = request.completed_before else {
             return Ok((dead, dead == rows));
         };
-        let past = |binds: Binds| binds.bind("before", before).bind("slack", slack);
-        let binds = past(Binds::default()).bind("limit", limit);
-        let found = connection.rows(&self.sql.purge_candidates, binds).await?;
-        let ids: sqlx::Result<Vec<Vec<u8>>> = found.iter().map(|row| row.try_get(0)).collect();
-        let binds = past(Binds::default().bind("ids", ids?));
-        let deleted = connection.rows(&self.sql.purge_delete, binds).await?;
-        let events: i64 = deleted.first().map_or(Ok(0), |row| row.try_get(0))?;
-        let hits = dead + usize::try_from(events).unwrap_or(0);
-        Ok((hits, dead == rows || found.len() == rows))
+        let mut found: Candidates = match self.resume_purge(before) {
+            Some(found) => found,
+            None => {
+                connection.set(SEARCHING).await?;
+                let search =
+                    connection.rows(&self.sql.purge_candidates, search_binds(before, slack));
+                Candidates::read(before, &search.await?)?
+            }
+        };
+        let deleted: Vec<PgRow> = connection
+            .rows(&self.sql.purge_delete, found.next_batch(rows))
+            .await?;
+        let (events, _) = found.deleted(&deleted)?;
+        Ok((dead + events, self.suspend_purge(found) || dead == rows))
     }
 
     /// Deletes the rows of keys that no transaction holds.
@@ -106,32 +122,61 @@ impl Inner {
         limit: usize,
         purged: &mut Purged,
     ) -> Result<()> {
-        let slack = self.slack_seconds().await?;
-        let mut left = limit;
-        while left > 0 {
-            let rows = left.min(self.builder.purge_batch);
-            let batch = Batch {
-                pool: self.work().await?.clone(),
-                candidates: self.sql.purge_candidates.clone(),
-                delete: self.sql.purge_delete.clone(),
-                prepared: self.prepared(),
-                before: Time::from(before),
-                slack,
-                rows: i64::try_from(rows).unwrap_or(i64::MAX),
-            };
-            let ended = to_its_end(batch.run()).await;
-            let ended = ended
-                .ok_or_else(|| Error::store("the Tokio runtime shut down during a purge", None))?;
-            let (found, events, records) = ended.map_err(|error| store_error(PURGING, error))?;
-            purged.events += events;
-            purged.records += records;
-            if found < rows {
-                return Ok(());
-            }
-            left = left.saturating_sub(found);
+        let mut found: Candidates = match self.resume_purge(before) {
+            Some(found) => found,
+            None => self.search_expired(before).await?,
+        };
+        let mut left: usize = limit;
+        while left > 0 && !found.is_empty() {
+            let batch: Binds = found.next_batch(left.min(self.builder.purge_batch));
+            let deleted: Vec<PgRow> = self.ask(PURGING, &self.sql.purge_delete, batch).await?;
+            let (events, records) = found
+                .deleted(&deleted)
+                .map_err(|error| store_error(PURGING, error))?;
+            purged.events += events as u64;
+            purged.records += records as u64;
+            left = left.saturating_sub(events);
         }
-        purged.more = true;
+        purged.more |= self.suspend_purge(found);
         Ok(())
+    }
+
+    async fn search_expired(&self, before: Timestamp) -> Result<Candidates> {
+        let binds: Binds = search_binds(before, self.slack_seconds().await?);
+        let pool: PgPool = self.work().await?.clone();
+        let search = query(&self.sql.purge_candidates, binds).persistent(self.prepared());
+        let ended = to_its_end(async move {
+            let mut tx = pool.begin_with(super::sql::BEGIN).await?;
+            tx.execute(SEARCHING).await?;
+            let rows: Vec<PgRow> = search.fetch_all(&mut *tx).await?;
+            tx.commit().await?;
+            Candidates::read(before, &rows)
+        });
+        let found: sqlx::Result<Candidates> =
+            ended.await.ok_or_else(|| self.failed(PURGING, None))?;
+        found.map_err(|error| store_error(PURGING, error))
+    }
+
+    /// Takes the events that an earlier call with this cutoff has left.
+    fn resume_purge(&self, before: Timestamp) -> Option<Candidates> {
+        let mut kept = self
+            .purge_candidates
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        kept.take().filter(|found| found.before == before)
+    }
+
+    /// Keeps the remaining events for the next call, and returns whether that call is needed.
+    fn suspend_purge(&self, mut found: Candidates) -> bool {
+        let has_more: bool = found.has_more();
+        if !found.is_empty() {
+            found.is_partial = true;
+            *self
+                .purge_candidates
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = Some(found);
+        }
+        has_more
     }
 
     pub(super) async fn slack_seconds(&self) -> Result<f64> {
@@ -145,51 +190,9 @@ impl Inner {
     }
 }
 
-/// One transaction of a purge.
-struct Batch {
-    pool: sqlx::PgPool,
-    candidates: Statement,
-    delete: Statement,
-    prepared: bool,
-    before: Time,
-    slack: f64,
-    rows: i64,
-}
-
-impl Batch {
-    /// How many were found, and how many events and records went.
-    async fn run(self) -> std::result::Result<(usize, u64, u64), sqlx::Error> {
-        let mut tx = self.pool.begin_with(super::sql::BEGIN).await?;
-        let binds = Binds::default()
-            .bind("before", self.before)
-            .bind("slack", self.slack)
-            .bind("limit", self.rows);
-        let found = query(&self.candidates, binds)
-            .persistent(self.prepared)
-            .fetch_all(&mut *tx)
-            .await?;
-        let ids = found
-            .iter()
-            .map(|row| row.try_get_unchecked::<Vec<u8>, _>(0))
-            .collect::<std::result::Result<Vec<_>, _>>()?;
-        if ids.is_empty() {
-            tx.rollback().await?;
-            return Ok((0, 0, 0));
-        }
-        let binds = Binds::default()
-            .bind("ids", ids.as_slice())
-            .bind("before", self.before)
-            .bind("slack", self.slack);
-        let row = query(&self.delete, binds)
-            .persistent(self.prepared)
-            .fetch_one(&mut *tx)
-            .await?;
-        let (events, records): (i64, i64) = (row.try_get_unchecked(0)?, row.try_get_unchecked(1)?);
-        tx.commit().await?;
-        Ok((
-            ids.len(),
-            u64::try_from(events).unwrap_or(0),
-            u64::try_from(records).unwrap_or(0),
-        ))
-    }
+fn search_binds(before: Timestamp, slack: f64) -> Binds {
+    Binds::default()
+        .bind("before", Time::from(before))
+        .bind("slack", slack)
+        .bind("limit", MAX_CANDIDATES as i64)
 }

@@ -15,6 +15,11 @@ use crate::statements::{Texts, statements};
 
 /// Opens a transaction on a connection whose settings may be anybody's.
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
+/// Leaves the planner nothing but the indexes that a text is written for.
+pub(super) const BY_INDEXES: &str = "SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL jit = off; \
+    SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; \
+    SET LOCAL enable_incremental_sort = off; SET LOCAL enable_hashjoin = off; \
+    SET LOCAL enable_mergejoin = off; SET LOCAL max_parallel_workers_per_gather = 0";
 /// Keys of a transaction that get a lock of the server's table each; see `append/key_locks`.
 pub(super) const MAX_KEY_LOCKS: usize = 128;
 /// Longest name of a table or an index behind its prefix.
@@ -179,6 +184,9 @@ statements! {
         end_rate_limits;
         lock_unerased;
         erase;
+        erase_by_lookup;
+        prefers_lookup;
+        lookup_finds_all;
         unerased_events;
         settle_turn;
         loose;

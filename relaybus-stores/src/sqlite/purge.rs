@@ -12,8 +12,11 @@
 //! A completion is recorded only when it came later than [`SLACK`] after its event.
 //! Without a record the retention counts from creation plus the slack: never too early,
 //! at most the slack late.
+//!
+//! Events are numbered in the order of their times, unless the clock was set back. After a whole range of recent events,
+//! the regular purge therefore only samples the rest. A few old events between two samples wait until their neighbours
+//! expire. An operator's purge reads every event.
 
-use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -49,6 +52,8 @@ pub(super) struct Deletes {
     pub(super) more: bool,
     /// Where the next purge goes on once these are committed.
     cursor: Option<i64>,
+    /// Whether the whole range was stored after the cutoff.
+    is_recent: bool,
 }
 
 impl Inner {
@@ -68,7 +73,10 @@ impl Inner {
         let left = limit - usize::try_from(purged.dead).unwrap_or(limit).min(limit);
         match request.completed_before {
             Some(before) if left > 0 => {
-                let deletes = self.old_events(before, left).await?;
+                let mut deletes = self.old_events(before, left).await?;
+                if let Some(after) = deletes.cursor.filter(|_| deletes.more && deletes.is_recent) {
+                    deletes.cursor = Some(self.skip_recent(after, before).await?);
+                }
                 purged.more |= deletes.more;
                 for outcomes in self.delete(deletes).await? {
                     purged.events += changes(&outcomes, 0);
@@ -135,7 +143,7 @@ impl Inner {
         Ok(Deletes {
             calls,
             more,
-            cursor: None,
+            ..Deletes::default()
         })
     }
 
@@ -146,42 +154,44 @@ impl Inner {
             .with("before", before.as_micros())
             .with("after", after)
             .with("limit", integer(limit));
-        let read =
-            |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get_unchecked(2)?));
-        let range: Vec<(i64, String, bool)> = self
+        let read = |row: &SqliteRow| {
+            Ok((
+                row.try_get(0)?,
+                row.try_get(1)?,
+                row.try_get_unchecked(2)?,
+                row.try_get_unchecked(3)?,
+            ))
+        };
+        let range: Vec<(i64, String, bool, bool)> = self
             .read_all(&self.sql.fixed.purge_candidates, binds, read)
             .await?;
-        let (Some(first), Some(last)) = (range.first().map(|e| e.0), range.last().map(|e| e.0))
-        else {
-            // The end: the next call begins again. Events before the cursor were seen
-            // in this round.
-            return Ok(Deletes {
-                cursor: Some(0),
-                ..Deletes::default()
-            });
+        let mut deletes: Deletes = Deletes {
+            calls: Vec::new(),
+            more: range.len() >= limit,
+            // After the last range, the next call begins again.
+            cursor: Some(range.get(limit - 1).map_or(0, |last| last.0)),
+            is_recent: true,
         };
-        let mut calls = Vec::new();
-        let more = range.len() >= limit;
-        if range.iter().any(|event| event.2) {
-            let busy = self.busy(first, last).await?;
-            for (seq, handlers, old) in range {
-                if old && !busy.contains(&seq) {
-                    let binds = Binds::default().with("seq", seq).with("handlers", handlers);
-                    calls.push(Call::new(&self.sql.fixed.purge_event, binds));
-                }
+        for (seq, handlers, is_expired, is_recent) in range {
+            deletes.is_recent &= is_recent;
+            if is_expired {
+                let binds = Binds::default().with("seq", seq).with("handlers", handlers);
+                deletes
+                    .calls
+                    .push(Call::new(&self.sql.fixed.purge_event, binds));
             }
         }
-        Ok(Deletes {
-            calls,
-            more,
-            cursor: Some(if more { last } else { 0 }),
-        })
+        Ok(deletes)
     }
 
-    async fn busy(&self, first: i64, last: i64) -> Result<HashSet<i64>> {
-        let binds = Binds::default().with("first", first).with("last", last);
-        let busy = self.read_all(&self.sql.fixed.purge_busy, binds, |row| row.try_get(0));
-        Ok(busy.await?.into_iter().collect())
+    async fn skip_recent(&self, after: i64, before: Timestamp) -> Result<i64> {
+        let binds = Binds::default()
+            .with("after", after)
+            .with("before", before.as_micros());
+        let last = self.read_all(&self.sql.fixed.purge_skip_recent, binds, |row| {
+            row.try_get(0)
+        });
+        Ok(last.await?.pop().unwrap_or(after))
     }
 
     /// Runs deletes in transactions of [`ROWS_A_CALL`].

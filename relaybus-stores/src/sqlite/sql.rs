@@ -56,11 +56,11 @@ statements! {
         orphans;
         mark_followers;
         paused;
-        purge_busy;
         purge_candidates;
         purge_dead;
         purge_event;
         purge_old_dead;
+        purge_skip_recent;
         rows_of_session;
         sessions_of_another_clock;
         undo_batch;

@@ -404,10 +404,7 @@ async fn f10_a_purge_asks_every_condition_again() {
             .1
     };
     let mut purger = connect().await;
-    let prepare = format!(
-        "PREPARE found AS {}",
-        text("purge_candidates").replace(" FOR UPDATE OF e SKIP LOCKED", "")
-    );
+    let prepare = format!("PREPARE found AS {}", text("purge_candidates"));
     sqlx::raw_sql(AssertSqlSafe(prepare))
         .execute(&mut purger)
         .await
@@ -419,7 +416,6 @@ async fn f10_a_purge_asks_every_condition_again() {
     .execute(&mut purger)
     .await
     .unwrap();
-    // The first statement's snapshot, before its lock.
     let found = sqlx::raw_sql("EXECUTE found('2025-12-30', 3600, 10)")
         .fetch_all(&mut purger)
         .await
@@ -433,7 +429,10 @@ async fn f10_a_purge_asks_every_condition_again() {
     );
     let added = worker.claim(1, at(0)).await;
     assert_eq!(worker.complete(&added[0], at(0)).await, Settled::Applied);
-    let delete = "EXECUTE gone(ARRAY['\\x0065'::bytea], '2025-12-30', 3600)";
+    let version: i64 = found[0].get(1);
+    let delete = AssertSqlSafe(format!(
+        "EXECUTE gone(ARRAY['\\x0065'::bytea], ARRAY[{version}])"
+    ));
     let row = sqlx::raw_sql(delete).fetch_one(&mut purger).await.unwrap();
     assert_eq!(row.get::<i64, _>(0), 0, "it completed just now");
     let mut request = PurgeRequest::new(10);

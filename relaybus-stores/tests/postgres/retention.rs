@@ -4,6 +4,7 @@ use relaybus::store::EventStore;
 use relaybus::store::{PurgeRequest, Settled};
 use sqlx::AssertSqlSafe;
 
+use crate::desk::{Desk, commit};
 use crate::kit::{Schema, Worker, at, connect, named};
 
 /// F14 (d): what a writer leaves unrecorded, because it is soon after its event, never makes an
@@ -44,4 +45,32 @@ async fn f14_an_unrecorded_completion_is_not_forgotten_early() {
     assert_eq!(purge(3_599).await, 1, "the one whose completion is known");
     assert_eq!(purge(3_601).await, 1);
     store.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_purge_spares_events_that_change_between_its_calls() {
+    let desk: Desk = Desk::new().await;
+    for (second, id) in (0..).zip(["first", "delivered", "locked", "last"]) {
+        desk.store
+            .append_alone(&named(&[id], None, at(second)))
+            .await
+            .unwrap();
+    }
+    desk.run("DELETE FROM @deliveries").await;
+    let mut request: PurgeRequest = PurgeRequest::new(1);
+    request.completed_before = Some(at(9_000));
+    let purge = async || {
+        let purged = desk.store.purge(&request).await.unwrap();
+        (purged.events, purged.more)
+    };
+    assert_eq!(purge().await, (1, true));
+    desk.publish("delivered", None, "late").await;
+    let lock = desk
+        .run("BEGIN; SELECT FROM @events WHERE substr(id, 2) = 'locked' FOR UPDATE")
+        .await;
+    assert_eq!(purge().await, (1, true));
+    assert_eq!(purge().await, (0, false));
+    commit(lock).await;
+    assert_eq!(purge().await, (1, false));
+    desk.only("delivered").await;
 }

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use relaybus::clock::Timestamp;
-use relaybus::event::OrderingKey;
+use relaybus::event::{EventId, OrderingKey};
 use relaybus::store::operate::{
     AdminStore, COUNTED, Change, Count, Counting, DeadRange, ErrorId, EventSearch, Listing,
     ReportKind,
 };
-use relaybus::store::{DeliveryId, EventStore};
+use relaybus::store::{DeliveryId, EraseRequest, EventStore, PurgeRequest};
 use sqlx::Executor;
 
 use crate::kit::{Fixture, ID_OF_X, act, all_dead, at, delivery_of, execute, fresh_id, handler};
@@ -281,4 +281,47 @@ async fn more_kinds_than_a_question_reads_take_more_pages() {
         (first.items.len(), second.items.len(), second.next),
         (0, 1, None)
     );
+}
+
+/// Purges to the end, and returns the numbers of deleted events and of calls. A call reads 100 events.
+async fn purge(crowd: &Crowd, before: Timestamp) -> (u64, u64) {
+    let mut request: PurgeRequest = PurgeRequest::new(100);
+    request.completed_before = Some(before);
+    let (mut events, mut calls, mut more): (u64, u64, bool) = (0, 0, true);
+    while more {
+        let purged = crowd.fixture.store.purge(&request).await.unwrap();
+        (events, calls, more) = (events + purged.events, calls + 1, purged.more);
+    }
+    (events, calls)
+}
+
+#[tokio::test]
+async fn erasing_and_purging_find_every_kind_of_delivery() {
+    let crowd: Crowd = Crowd::of(800).await;
+    let store = &crowd.fixture.store;
+    let finish = ["ready", "waiting", "dead"]
+        .map(|table| format!("DELETE FROM relaybus_{table} WHERE seq % 100 = 7"));
+    execute(store.path(), finish.join(";")).await;
+    let ids: Vec<EventId> = (0..800).map(fresh_id).collect();
+    assert_eq!(
+        store
+            .erase_payloads(&EraseRequest::new(&ids))
+            .await
+            .unwrap(),
+        8
+    );
+    assert_eq!(purge(&crowd, at(0)).await.0, 8);
+}
+
+#[tokio::test]
+async fn a_purge_skips_recent_events_and_finds_old_ones_behind_them() {
+    let crowd: Crowd = Crowd::of(20_200).await;
+    assert_eq!(purge(&crowd, Timestamp::EPOCH).await, (0, 2));
+    // The clock was far ahead for the first events.
+    let text: String = format!(
+        "UPDATE relaybus_events SET created_at = {} WHERE seq < 17000; DELETE FROM relaybus_dead WHERE seq IN (17000, 19000)",
+        at(1).as_micros()
+    );
+    execute(crowd.fixture.store.path(), text).await;
+    assert_eq!(purge(&crowd, at(0)).await.0, 2);
 }

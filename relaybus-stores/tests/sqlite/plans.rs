@@ -7,11 +7,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Row};
 use crate::kit::Fixture;
 
 /// Texts that walk over whole tables, each with the reason. None is on the way of an event.
-const WALKS: [(&str, &str); 16] = [
-    (
-        "finished_events",
-        "as `purge_busy`, once for each 2,000 events that are erased",
-    ),
+const WALKS: [(&str, &str); 14] = [
     (
         "orphans",
         "a takeover reads what the dead session held, outside the lock",
@@ -23,10 +19,6 @@ const WALKS: [(&str, &str); 16] = [
     (
         "locate_moved",
         "a lease that missed and whose delivery was rescheduled by another",
-    ),
-    (
-        "purge_busy",
-        "a purge reads what is unfinished, outside the lock",
     ),
     (
         "purge_candidates",

@@ -182,8 +182,8 @@ impl Inner {
         if let Some(row) = rows.first() {
             let mut own = Locked::read(row).map_err(failed)?;
             if !session.dirty {
-                // The row may list what was settled since: to look for that would pass over
-                // everything that is due.
+                // The row may list what was settled since. Without the primary key, looking for that
+                // would scan everything that is due.
                 own.in_flight.retain(|id| session.held.contains_key(id));
             }
             self.free(&mut session.connection, &own, &Freeing::closed(now))

@@ -17,18 +17,13 @@ use crate::postgres::background::{SERVER_TIMEOUT, timed_out, to_its_end, within}
 use crate::postgres::decode::each_row;
 use crate::postgres::inner::Inner;
 use crate::postgres::sql::BEGIN;
+use crate::postgres::sql::BY_INDEXES;
 use crate::statements::Statement;
 
 /// The time limit of a statement that reads a page,
 pub(super) const SHORT: Duration = Duration::from_secs(10);
 /// and of one that may read everything.
 pub(super) const LONG: Duration = Duration::from_secs(300);
-
-/// Leaves the planner nothing but the indexes that a text is written for.
-pub(super) const BY_INDEXES: &str = "SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL jit = off; \
-    SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; \
-    SET LOCAL enable_incremental_sort = off; SET LOCAL enable_hashjoin = off; \
-    SET LOCAL enable_mergejoin = off; SET LOCAL max_parallel_workers_per_gather = 0";
 
 /// A statement of an operator.
 pub(super) struct AdminQuery<'a> {

@@ -12,7 +12,7 @@ use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::admin_query::{AdminQuery, BY_INDEXES, LONG, SHORT, seat};
+use super::admin_query::{AdminQuery, LONG, SHORT, seat};
 use super::deliver::deliver;
 use super::hand_over::hand_over;
 use super::pauses::{pause_binds, target_binds};
@@ -22,6 +22,7 @@ use crate::postgres::background::{instant, passed_since, pause};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::error::{sqlstate, store_error};
 use crate::postgres::inner::Inner;
+use crate::postgres::sql::BY_INDEXES;
 
 const ACTING: &str = "apply an admin action";
 /// The timeouts release the locks of an operator's process that freezes in the middle of a step.

@@ -1,23 +1,27 @@
 -- Deleting what is past its retention, and what is told of the tables.
 
+-- name: is_expired
+-- Whether the last completion of the event `e` is before the cutoff. The planner can turn each subquery into a hash table.
+CASE WHEN e.created_at + make_interval(secs => :slack::float8) < :before
+  THEN NOT EXISTS (SELECT FROM {completions} c WHERE c.event_id = e.id AND c.completed_at >= :before)
+  ELSE EXISTS (SELECT FROM {completions} c WHERE c.event_id = e.id AND c.completed_at < :before) END
+
 -- name: purge_candidates
+-- `purge.rs` has the settings for its plan.
 -- binds: before slack limit
-SELECT e.id FROM {events} e LEFT JOIN {completions} c ON c.event_id = e.id
-WHERE e.created_at < :before AND coalesce(c.completed_at, e.created_at + make_interval(secs => :slack::float8)) < :before
-  AND NOT EXISTS (SELECT 1 FROM {deliveries} d WHERE d.event_id = e.id)
-LIMIT :limit FOR UPDATE OF e SKIP LOCKED
+SELECT e.id, e.version::text::bigint FROM (
+  SELECT e.id, e.xmin AS version FROM {events} e WHERE e.created_at < :before AND {>is_expired} ORDER BY e.created_at) e
+WHERE NOT EXISTS (SELECT FROM {deliveries} d WHERE d.event_id = e.id) LIMIT :limit
 
 -- name: purge_delete
--- Deletes those that still are past their time: every condition again, in a snapshot after the locks.
--- binds: ids before slack
-WITH x AS MATERIALIZED (
-  SELECT e.id FROM {events} e LEFT JOIN {completions} c ON c.event_id = e.id
-  WHERE e.id = ANY(:ids::bytea[]) AND e.created_at < :before
-    AND coalesce(c.completed_at, e.created_at + make_interval(secs => :slack::float8)) < :before
-    AND e.id NOT IN (SELECT d.event_id FROM {deliveries} d WHERE d.event_id = ANY(:ids::bytea[]))
-), e AS (DELETE FROM {events} WHERE id IN (SELECT id FROM x) RETURNING 1),
-c AS (DELETE FROM {completions} WHERE event_id IN (SELECT id FROM x)){#history},
-r AS (DELETE FROM {completed} WHERE event_id IN (SELECT id FROM x) RETURNING 1){/history}
+-- Deletes the candidates that are unchanged.
+-- binds: ids versions
+WITH e AS (
+  DELETE FROM {events} WHERE ctid = ANY(ARRAY(
+    SELECT x.ctid FROM unnest(:ids::bytea[], :versions::bigint[]) AS w(id, version) CROSS JOIN LATERAL (
+      SELECT ctid FROM {events} WHERE id = w.id AND xmin::text::bigint = w.version FOR UPDATE SKIP LOCKED) x)) RETURNING id
+), c AS (DELETE FROM {completions} WHERE event_id = ANY(ARRAY(SELECT id FROM e))){#history},
+r AS (DELETE FROM {completed} WHERE event_id = ANY(ARRAY(SELECT id FROM e)) RETURNING 1){/history}
 SELECT (SELECT count(*) FROM e) AS events, {#history}(SELECT count(*) FROM r){/history}{^history}0::bigint{/history} AS records
 
 -- name: purge_dead
@@ -29,7 +33,7 @@ DELETE FROM {deliveries} t USING (
 WHERE t.ctid = x.tid AND t.dead RETURNING 1
 
 -- name: lock_unerased
-SELECT id FROM {events} WHERE id = ANY(:ids::bytea[]) AND NOT {>is_erased} ORDER BY id FOR UPDATE SKIP LOCKED
+SELECT id, key FROM {events} WHERE id = ANY(:ids::bytea[]) AND NOT {>is_erased} ORDER BY id FOR UPDATE SKIP LOCKED
 
 -- name: erase
 -- Runs after `lock_unerased`, in a snapshot that has every delivery which was added before the locks were taken.
@@ -37,7 +41,40 @@ SELECT id FROM {events} WHERE id = ANY(:ids::bytea[]) AND NOT {>is_erased} ORDER
 UPDATE {events} e SET payload = :payload::text::json, headers = :headers::text::json WHERE e.id = ANY(:ids::bytea[])
   AND e.id NOT IN (
     SELECT d.event_id FROM {deliveries} d
-    WHERE d.event_id = ANY(:ids::bytea[]) AND (:keeps_dead::boolean OR NOT d.dead{#revised} OR d.parked{/revised}))
+    WHERE d.event_id = ANY(:ids::bytea[]) AND {>needs_payload})
+
+-- name: needs_payload
+(:keeps_dead::boolean OR NOT d.dead{#revised} OR d.parked{/revised})
+
+-- name: erase_by_lookup
+-- Like `erase`, but it looks only in the three places of `operate/locate.rs`.
+-- binds: ids payload headers keeps_dead keys
+WITH wanted AS MATERIALIZED (
+  SELECT w.key, e.* FROM unnest(:ids::bytea[], :keys::bigint[]) AS w(id, key)
+  CROSS JOIN LATERAL (SELECT f.created_at, f.sequence, unnest(f.handlers) AS handler FROM {events} f WHERE f.id = w.id) e
+), needed AS (
+  SELECT x.* FROM unnest(:ids) AS w(id) CROSS JOIN LATERAL (
+    SELECT d.event_id FROM {deliveries} d WHERE d.event_id = w.id AND d.updated_at IS NOT NULL AND {>needs_payload} OFFSET 0) x
+  UNION ALL SELECT x.* FROM wanted w CROSS JOIN LATERAL (
+    SELECT d.event_id FROM {deliveries} d
+    WHERE d.handler = w.handler AND NOT d.dead AND d.key = w.key AND d.sequence BETWEEN w.sequence AND w.sequence ORDER BY d.sequence) x
+  WHERE w.sequence IS NOT NULL
+  UNION ALL SELECT x.* FROM (SELECT DISTINCT handler, created_at FROM wanted WHERE sequence IS NULL) w CROSS JOIN LATERAL (
+    SELECT d.event_id FROM {deliveries} d
+    WHERE d.handler = w.handler AND NOT d.dead AND d.key IS NULL AND d.available_at = w.created_at OFFSET 0) x
+)
+UPDATE {events} SET payload = :payload::text::json, headers = :headers::text::json
+WHERE id = ANY(ARRAY(SELECT unnest(:ids) EXCEPT SELECT event_id FROM needed))
+
+-- name: prefers_lookup
+-- Whether the deliveries are too many to scan, and have the index that a lookup needs.
+SELECT pg_relation_size('{deliveries}') > 1000000
+  AND EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass('{schema}.{moved}') AND indisvalid)
+
+-- name: lookup_finds_all
+SELECT count(*) = 0 FROM {deliveries} d JOIN {events} e ON e.id = d.event_id
+WHERE d.updated_at IS NULL AND (d.dead OR d.handler <> ALL(e.handlers) OR d.sequence IS DISTINCT FROM e.sequence
+  OR d.key IS NULL AND d.available_at <> e.created_at)
 
 -- name: unerased_events
 -- binds: after headers limit

@@ -139,10 +139,19 @@ SELECT (SELECT no FROM me) AS no, (SELECT count(*) FROM u) AS changed
 SELECT id, owners, name FROM {handlers}
 WHERE position(set_byte(decode('00', 'hex'), 0, :no::smallint::int) IN owners) > 0 ORDER BY id FOR UPDATE
 
+-- name: has_primary_key
+EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass('{deliveries}') AND indisprimary)
+
 -- name: held_rows
--- Deliveries that a session may be running. One scan an index: a condition on both would read neither.
+-- Deliveries that a session may be running. The cast keeps the planner away from the indexes of due deliveries. Tables of
+-- revision 3 have no primary key, so `a` and `b` each scan one of those indexes instead.
 -- binds: handlers scan_to in_flight
-WITH a AS MATERIALIZED (
+WITH by_id AS MATERIALIZED (
+  SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims FROM {deliveries} d
+  WHERE d.id = ANY(:in_flight::bigint[]) AND d.handler = ANY(:handlers::smallint[]) AND d.dead::int = 0
+    AND d.available_at <= :scan_to::timestamptz
+  {#lock}FOR UPDATE{/lock}{#skip} SKIP LOCKED{/skip}
+), a AS MATERIALIZED (
   SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims FROM {deliveries} d
   WHERE d.handler = ANY(:handlers::smallint[]) AND NOT d.dead AND d.key IS NULL
     AND d.available_at <= :scan_to::timestamptz AND d.id IN (SELECT unnest(:in_flight::bigint[]))
@@ -153,7 +162,8 @@ WITH a AS MATERIALIZED (
     AND d.available_at <= :scan_to::timestamptz AND d.id IN (SELECT unnest(:in_flight::bigint[]))
   {#lock}FOR UPDATE{/lock}{#skip} SKIP LOCKED{/skip}
 )
-SELECT * FROM a UNION ALL SELECT * FROM b
+SELECT * FROM by_id WHERE {>has_primary_key}
+UNION ALL SELECT * FROM (SELECT * FROM a UNION ALL SELECT * FROM b) scanned WHERE NOT {>has_primary_key}
 
 -- name: free_held
 -- binds: at ids charges due now

@@ -152,7 +152,11 @@ impl Inner {
             self.free(&held, Freeing::Unstarted, now).await?;
         }
         self.fence(session.id, i64::MAX).await?;
-        let rows = self.rows_of(session.id).await?;
+        // Only an unanswered claim, or the completion of a held row, can have given the session another row.
+        let rows = match held.is_empty() && !session.unanswered {
+            true => Vec::new(),
+            false => self.rows_of(session.id).await?,
+        };
         self.free(&rows, Freeing::Ended(session.id), now).await?;
         self.signs.end(session.id);
         self.held().retain(|(id, _, _), _| *id != session.id);

@@ -1,17 +1,33 @@
 -- Deleting what is past its retention.
 
+-- name: is_unfinished
+-- Whether the event `e` has a pending or processing delivery, or parks a key. It looks in the same places as `locate_event`.
+-- Until an upgrade has set `moved` on old deliveries, some of them cannot be found, so every event counts as unfinished.
+(EXISTS (SELECT 1 FROM {meta} WHERE name = 'backfill')
+  OR EXISTS (SELECT 1 FROM {ready} d INDEXED BY {ready_moved} WHERE d.seq = e.seq AND (d.claims > 0 OR d.moved = 1) AND d.key IS NULL)
+  OR EXISTS (SELECT 1 FROM json_each(e.handlers) h
+    WHERE EXISTS (SELECT 1 FROM {ready} d WHERE d.handler = h.value AND d.due_at = coalesce(e.due_at, e.created_at) AND d.seq = e.seq)
+      OR EXISTS (SELECT 1 FROM {ready} d INDEXED BY {ready_key} WHERE d.handler = h.value AND d.key = e.key AND d.seq = e.seq)
+      OR EXISTS (SELECT 1 FROM {waiting} d WHERE d.handler = h.value AND d.key = e.key AND d.seq = e.seq)))
+
+-- name: has_dead_letter
+EXISTS (SELECT 1 FROM {dead} d WHERE d.seq = e.seq)
+
 -- name: purge_candidates
--- Events of a range that may be deleted.
+-- The events of a range, whether each may be deleted, and whether it was stored after the cutoff.
 SELECT e.seq, e.handlers,
-  coalesce(c.completed_at, CASE WHEN e.handlers = '[]' THEN e.created_at ELSE e.created_at + :slack END) < :before
+  CASE WHEN coalesce(c.completed_at, CASE WHEN e.handlers = '[]' THEN e.created_at ELSE e.created_at + :slack END) < :before
+    AND NOT {>has_dead_letter} AND NOT {>is_unfinished} THEN 1 ELSE 0 END, e.created_at >= :before
 FROM {events} e LEFT JOIN {event_completions} c ON c.seq = e.seq
 WHERE e.seq > :after ORDER BY e.seq LIMIT :limit + 0;
 
--- name: purge_busy
--- Numbers of a range that still have deliveries; reads all of them, outside any lock.
-SELECT seq FROM {ready} WHERE seq BETWEEN :first AND :last
-UNION SELECT seq FROM {waiting} WHERE seq BETWEEN :first AND :last
-UNION SELECT seq FROM {dead} WHERE seq BETWEEN :first AND :last;
+-- name: purge_skip_recent
+-- Reads every 2,000th event until one was stored before the cutoff, and returns the number of the one before that.
+WITH RECURSIVE recent (seq) AS (
+  SELECT :after UNION ALL
+  SELECT (SELECT CASE WHEN e.created_at >= :before THEN e.seq END FROM {events} e WHERE e.seq >= recent.seq + 2000 ORDER BY e.seq LIMIT 1)
+  FROM recent WHERE recent.seq IS NOT NULL)
+SELECT max(seq) FROM recent;
 
 -- name: purge_event
 DELETE FROM {events} WHERE seq = :seq AND handlers = :handlers AND seq < (SELECT max(seq) FROM {events});
@@ -25,15 +41,10 @@ SELECT seq, handler FROM {dead} l WHERE died_at < :before AND NOT {>is_parked} O
 DELETE FROM {dead} AS l WHERE seq = :seq AND handler = :handler AND died_at < :before AND NOT {>is_parked};
 
 -- name: finished_events
--- The unerased events among `ids`, a JSON list of hexadecimal ids, that no delivery needs. It reads all unfinished
--- deliveries, in one snapshot and outside any lock.
+-- The unerased events among `ids`, a JSON list of hexadecimal ids, that no delivery needs.
 -- binds: ids headers keeps_dead
-WITH wanted AS MATERIALIZED (
-  SELECT seq, handlers FROM {events} WHERE id IN (SELECT unhex(value) FROM json_each(:ids)) AND headers <> :headers)
-SELECT seq, handlers FROM wanted w
-WHERE seq NOT IN (SELECT seq FROM {ready} WHERE +seq IN (SELECT seq FROM wanted)
-    UNION ALL SELECT seq FROM {waiting} WHERE +seq IN (SELECT seq FROM wanted))
-  AND NOT (:keeps_dead AND EXISTS (SELECT 1 FROM {dead} d WHERE d.seq = w.seq));
+SELECT e.seq, e.handlers FROM {events} e WHERE e.id IN (SELECT unhex(value) FROM json_each(:ids)) AND e.headers <> :headers
+  AND NOT {>is_unfinished} AND NOT (:keeps_dead AND {>has_dead_letter});
 
 -- name: erase_event
 UPDATE {events} SET payload = :payload, headers = :headers WHERE seq = :seq AND handlers = :handlers;

@@ -1,0 +1,65 @@
+//! The events that one search of a purge has found, which it deletes in several batches.
+
+use std::collections::VecDeque;
+
+use relaybus::clock::Timestamp;
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+
+use super::args::Binds;
+
+/// The most events that one search returns. They take about 4 MB.
+pub(super) const MAX_CANDIDATES: usize = 50_000;
+
+#[derive(Debug)]
+pub(super) struct Candidates {
+    /// The cutoff of the search.
+    pub(super) before: Timestamp,
+    /// The id and the row version of each event.
+    events: VecDeque<(Vec<u8>, i64)>,
+    /// Whether another search could find more, because this one reached its limit or an earlier call made it.
+    pub(super) is_partial: bool,
+    has_deleted: bool,
+}
+
+impl Candidates {
+    /// Reads the rows of the statement `purge_candidates`.
+    pub(super) fn read(before: Timestamp, rows: &[PgRow]) -> sqlx::Result<Self> {
+        let events = rows
+            .iter()
+            .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+        Ok(Self {
+            before,
+            events: events.collect::<sqlx::Result<_>>()?,
+            is_partial: rows.len() == MAX_CANDIDATES,
+            has_deleted: false,
+        })
+    }
+
+    /// Removes up to `rows` events, and returns them as the binds of `purge_delete`.
+    pub(super) fn next_batch(&mut self, rows: usize) -> Binds {
+        let rows: usize = rows.min(self.events.len());
+        let (ids, versions): (Vec<Vec<u8>>, Vec<i64>) = self.events.drain(..rows).unzip();
+        Binds::default().bind("ids", ids).bind("versions", versions)
+    }
+
+    /// Reads the result of `purge_delete`: the numbers of deleted events and completion records.
+    pub(super) fn deleted(&mut self, rows: &[PgRow]) -> sqlx::Result<(usize, usize)> {
+        let row: &PgRow = rows.first().ok_or(sqlx::Error::RowNotFound)?;
+        let (events, records): (i64, i64) = (row.try_get(0)?, row.try_get(1)?);
+        self.has_deleted |= events > 0;
+        Ok((
+            usize::try_from(events).unwrap_or(0),
+            usize::try_from(records).unwrap_or(0),
+        ))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.events.is_empty()
+    }
+
+    /// Whether the purge should go on. If nothing could be deleted, another search would find the same locked rows.
+    pub(super) fn has_more(&self) -> bool {
+        !self.is_empty() || (self.is_partial && self.has_deleted)
+    }
+}
