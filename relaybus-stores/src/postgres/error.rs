@@ -161,7 +161,11 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
             "because no rule of the server admits this login without TLS: add `sslmode=require` to the URL, or check `pg_hba.conf`",
             error,
         ),
-        "28000" | "28P01" | "3D000" => fatal(
+        "3D000" => fatal(
+            "because the database does not exist: create it, or correct its name in the URL",
+            error,
+        ),
+        "28000" | "28P01" => fatal(
             "because the server rejected the login (see the cause): check the user, password and database in the URL",
             error,
         ),

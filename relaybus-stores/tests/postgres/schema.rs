@@ -116,7 +116,12 @@ async fn a_wrong_address_says_what_is_wrong_with_it() {
         .setup()
         .await
         .expect_err("there is no such database");
-    assert!(error.to_string().contains("rejected the login"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("the database does not exist: create it"),
+        "{error}"
+    );
     assert!(
         error
             .to_string()
