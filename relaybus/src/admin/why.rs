@@ -224,7 +224,7 @@ impl Why {
 
 const BEHIND: &str = "The delivery is waiting behind an earlier event with the same key";
 const NEXT: &str = "The delivery is due, and a worker will claim it shortly";
-const DONE: &str = "The delivery was handled, unless it was dead-lettered and then deleted";
+const DONE: &str = "The delivery is done: it is neither waiting nor in the dead-letter queue";
 const UNKNOWN: &str =
     "No such event exists: it was rolled back or purged, or it is in another database";
 const NOT_ADDRESSED: &str = "The event was stored for other handlers only: the publisher did not know this handler, \

@@ -185,6 +185,8 @@ async fn a_discard_is_named_only_where_it_may_have_hit() {
     let actions = vec![shop.confirm(&plan).await];
     assert_eq!(shop.explain("h#k:dead").await.why, Why::Done { actions });
     for done in ["h#j:done", "h#k:younger"] {
+        let sentence: String = shop.explain(done).await.sentence;
+        assert!(sentence.starts_with("The delivery is done"), "{sentence}");
         assert_eq!(
             shop.explain(done).await.why,
             Why::Done {
