@@ -13,7 +13,7 @@ use crate::actions;
 use crate::request::{AuthorizedRequest, ROWS, packed, unpacked};
 use crate::view::frame::Page;
 use crate::view::icons;
-use crate::view::parts::{Mood, card, more, state};
+use crate::view::parts::{Mood, card, more, prose, state};
 use crate::view::tables::table;
 
 /// An unfinished action counts as interrupted after this long without progress, as it does on the overview.
@@ -27,7 +27,7 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
     let verb = plan.action.verb();
     let form = html! {
         form.body method="post" action=(request.to("/act")) {
-            @for warning in &plan.warnings { p.warning { (warning) "." } }
+            @for warning in &plan.warnings { p.warning { (prose(warning)) "." } }
             @if let Action::Discard { .. } = &plan.action {
                 p { "Downloads from the dashboard are redacted. For a complete copy, first run:" }
                 p.quote { (plan.action.command().replacen("dead discard", "dead save", 1)) " --unhidden > dead.jsonl" }

@@ -20,6 +20,18 @@ pub(crate) enum Mood {
     Paused,
 }
 
+/// Shows the parts of a message that are between backticks as code. A message with an unpaired backtick stays as it is.
+pub(crate) fn prose(text: &str) -> Markup {
+    if !text.matches('`').count().is_multiple_of(2) {
+        return html! { (text) };
+    }
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index.is_multiple_of(2) { (part) } @else { code { (part) } }
+        }
+    }
+}
+
 pub(crate) fn state(mood: Mood, word: &str) -> Markup {
     let (colour, kind, shape) = match mood {
         Mood::Well => ("ok", "fill", "M1 5a4 4 0 1 0 8 0a4 4 0 1 0-8 0"),
@@ -160,7 +172,7 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
             span.badge.(colour) { (icon) }
             div {
                 h2 { @if let Some((id, (before, behind))) = around { (before) code { (id) } (behind) } @else { (need.headline) } }
-                p { (need.detail) }
+                p { (prose(&need.detail)) }
             }
             div.acts {
                 @match (&need.delivery, &need.handler, &need.remedy) {

@@ -128,7 +128,12 @@ async fn missed_events_are_severe_and_a_long_backfill_shows_its_progress() {
     .await;
     let router: &Router = &dashboard(admin.clone()).router();
     let overview: String = page(router, "").await;
-    for expected in ["has missed events", r#"class="badge dead""#, "Backfill…"] {
+    for expected in [
+        "has missed events",
+        "Enable <code>durable_subscriptions</code> on",
+        r#"class="badge dead""#,
+        "Backfill…",
+    ] {
         assert!(overview.contains(expected), "{expected}: {overview}");
     }
     let handler: String = page(router, "/handlers?id=mail").await;
