@@ -19,7 +19,7 @@ const RECENT: usize = 5;
 /// A handler needs at least this many failures within two minutes to count as failing.
 const FAILURES: u64 = 10;
 /// A handler counts as behind when a due delivery has waited longer than this.
-const STALE: Duration = Duration::from_secs(300);
+pub(super) const STALE: Duration = Duration::from_secs(300);
 
 /// The status of one handler: its backlog, workers, recent metrics and pauses. The admin API reports on every handler
 /// that has deliveries, is run by a live worker or is paused.

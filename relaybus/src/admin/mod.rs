@@ -36,6 +36,7 @@ mod access;
 mod act;
 mod action;
 mod backfill;
+mod behind;
 mod deliveries;
 mod errors;
 mod explain;

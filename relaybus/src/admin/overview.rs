@@ -233,7 +233,11 @@ impl Admin {
         let views = queues.into_values().map(|queue| async move {
             let held_keys = self.worst_keys(&queue).await?;
             let retries: RetryCounts = self.retry_counts(&queue, scene.now).await?;
-            Ok(scene.view_of(queue, retries, held_keys))
+            let mut view: HandlerView = scene.view_of(queue, retries, held_keys);
+            if self.is_partly_behind(&view, scene).await? {
+                view.state = HandlerState::Behind;
+            }
+            Ok(view)
         });
         let mut views = answers(views.collect()).await?;
         views.sort_by_key(|view| {

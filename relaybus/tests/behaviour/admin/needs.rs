@@ -2,6 +2,7 @@
 
 use relaybus::admin::{Action, Count, NeedKind};
 use relaybus::clock::Timestamp;
+use relaybus::{Envelope, Error, Event, Handler};
 
 use super::shop::{Shop, id, says, started, target};
 use crate::kit::{pass, secs};
@@ -198,4 +199,57 @@ async fn a_handler_that_buries_its_backlog_is_failing() {
     shop.publish("h#waits", "fails no").await;
     pass(secs(15)).await;
     assert_eq!(kinds(&shop).await, [NeedKind::Failing, NeedKind::Dead]);
+}
+
+#[derive(Event, Clone, serde::Serialize, serde::Deserialize)]
+#[event("mail.v1", tenant = tenant)]
+struct Mail {
+    tenant: String,
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_limited_tenant_does_not_hide_the_backlog_of_another() {
+    let mails = |tenant: &str, count: usize| {
+        vec![
+            Mail {
+                tenant: tenant.to_owned()
+            };
+            count
+        ]
+    };
+    // The larger number exceeds the sample that the overview reads.
+    for limited in [3, 150] {
+        let shop = Shop::new();
+        let send = Handler::new("h", |mail: Envelope<Mail>, _| async move {
+            if mail.payload.tenant == "limited" {
+                return Err(Error::tenant_rate_limited(secs(3_600)));
+            }
+            pass(secs(20)).await;
+            Ok(())
+        });
+        let bus = started(shop.bus().handler(send.concurrency(1))).await;
+        bus.publish_all_detached(mails("limited", limited))
+            .await
+            .unwrap();
+        pass(secs(310)).await;
+        assert_eq!(kinds(&shop).await, []);
+        bus.publish_all_detached(mails("other", 20)).await.unwrap();
+        pass(secs(310)).await;
+        assert_eq!(kinds(&shop).await, [NeedKind::Behind]);
+        pass(secs(120)).await;
+        assert_eq!(kinds(&shop).await, []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_key_does_not_hide_the_backlog_of_other_keys() {
+    let shop = Shop::new();
+    shop.publish("h#k:0", "").await;
+    shop.act(Action::Pause(target("h", Some("k")))).await;
+    let _worker = started(shop.bus().handler(shop.handler("h").concurrency(1))).await;
+    pass(secs(310)).await;
+    assert_eq!(kinds(&shop).await, [NeedKind::Paused]);
+    shop.publish_many("h#e", 20, "takes 20").await;
+    pass(secs(310)).await;
+    assert_eq!(kinds(&shop).await, [NeedKind::Behind, NeedKind::Paused]);
 }
