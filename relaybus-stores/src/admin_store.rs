@@ -53,6 +53,7 @@ macro_rules! admin_store {
     (sessions $to:tt) => { admin_store!($to sessions(now: Timestamp, steady: Timestamp) -> Vec<Session>); };
     (pauses $to:tt) => { admin_store!($to pauses() -> Vec<Pause>); };
     (rate_limits $to:tt) => { admin_store!($to rate_limits() -> Vec<RateLimit>); };
+    (database_problems $to:tt) => { admin_store!($to database_problems(now: Timestamp) -> Vec<DatabaseProblem>); };
     (records $to:tt) => { admin_store!($to records(before: Option<u64>, limit: usize) -> Vec<Record>); };
     (reports $to:tt) => { admin_store!($to reports(kind: ReportKind, range: Range<Timestamp>, limit: usize) -> Vec<Report>); };
     (put_reports $to:tt) => { admin_store!($to put_reports(reports: &'a [Report], existing: Existing) -> ()); };

@@ -23,3 +23,5 @@ mod outage;
 mod production;
 #[path = "postgres/read_only.rs"]
 mod read_only;
+#[path = "postgres/vacuum_holders.rs"]
+mod vacuum_holders;

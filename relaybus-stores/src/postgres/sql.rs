@@ -254,6 +254,7 @@ statements! {
         events_between;
         events_before;
         open_sessions;
+        vacuum_holder;
         all_pauses;
         records;
         put_reports;

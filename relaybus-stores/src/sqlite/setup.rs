@@ -214,6 +214,13 @@ impl Inner {
 }
 
 impl Inner {
+    /// The size of the write-ahead log in bytes.
+    pub(super) fn log_size(&self) -> u64 {
+        let mut log = self.path.as_os_str().to_owned();
+        log.push("-wal");
+        std::fs::metadata(&log).map_or(0, |metadata| metadata.len())
+    }
+
     /// Shrinks the write-ahead log when a long read has let it grow past its limit and nobody
     /// has written since.
     ///
@@ -221,9 +228,7 @@ impl Inner {
     /// waits for reads of this moment. It is a matter of space: what fails is tried again
     /// at the next sweep.
     pub(super) async fn keep_log_small(&self) {
-        let mut log = self.path.as_os_str().to_owned();
-        log.push("-wal");
-        if std::fs::metadata(&log).map_or(0, |metadata| metadata.len()) <= self.builder.log_limit {
+        if self.log_size() <= self.builder.log_limit {
             return;
         }
         let options = self

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use relaybus::admin::{Admin, Need, NeedKind};
 use relaybus::store::EventStore;
 use relaybus::store::SessionRequest;
 use relaybus_stores::SqliteStore;
@@ -485,7 +486,7 @@ async fn durability_is_what_was_asked_for_on_every_connection_that_writes() {
 }
 
 #[tokio::test]
-async fn a_log_that_grew_behind_a_long_read_is_cut_at_a_sweep() {
+async fn a_log_that_grew_behind_a_long_read_is_reported_and_then_cut_at_a_sweep() {
     let folder = tempfile::tempdir().unwrap();
     let limit = 200_000;
     let store = SqliteStore::builder(folder.path().join("bus.db"))
@@ -514,7 +515,15 @@ async fn a_log_that_grew_behind_a_long_read_is_cut_at_a_sweep() {
     assert!(log() > limit, "{}", log());
     worker.sweep(1, at(0)).await.unwrap();
     assert!(log() > limit, "nothing that is being read is taken away");
+    let is_reported = async || {
+        let needs: Vec<Need> = Admin::over(store.clone()).needs().await.unwrap();
+        needs.iter().any(|need| {
+            need.kind == NeedKind::Database && need.headline.contains("write-ahead log")
+        })
+    };
+    assert!(is_reported().await);
     reader.execute("COMMIT").await.unwrap();
+    assert!(!is_reported().await && log() > limit);
     worker.sweep(1, at(1)).await.unwrap();
     // What the sweep itself wrote after it.
     assert!(log() < limit, "{}", log());

@@ -185,6 +185,7 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
                     }
                     (.., Some(remedy)) if request.may_act() => { (button(request, remedy)) }
                     _ if need.kind == NeedKind::Impaired => { a.btn href=(request.to("/workers")) { "View workers" } }
+                    _ if need.kind == NeedKind::Database => {}
                     // Only the pause of a backfill has no remedy.
                     (.., None) if need.kind == NeedKind::Paused => { a.btn href=(request.to("/actions")) { "View action" } }
                     (_, Some(id), _) => { a.btn href=(request.to("/handlers").with("id", id)) { "View handler" } }

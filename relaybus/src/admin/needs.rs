@@ -21,7 +21,9 @@ use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::reports::{LongRun, MINUTE, MissedEvents};
 use crate::store::DeliveryId;
-use crate::store::operate::{Count, DeadGroup, Delivery, EventSearch, Listing, Pause, Queue};
+use crate::store::operate::{
+    Count, DatabaseProblem, DeadGroup, Delivery, EventSearch, Listing, Pause, Queue,
+};
 
 /// How many recent admin actions are searched for interrupted ones.
 const MAX_ACTIONS_SEARCHED: usize = 50;
@@ -55,7 +57,7 @@ pub struct Need {
 }
 
 /// The type of problem that a [`Need`] describes. The variants are ordered from most to least severe, except for the
-/// last three.
+/// last four.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -84,6 +86,9 @@ pub enum NeedKind {
     Impaired,
     /// At least 100 deliveries of a handler wait for a retry, and some of those retries are more than a minute away.
     Retrying,
+    /// The database cannot reclaim space: something holds back PostgreSQL's vacuum, or a reader keeps SQLite's
+    /// write-ahead log above its limit.
+    Database,
 }
 
 impl NeedKind {
@@ -102,6 +107,7 @@ impl NeedKind {
             Self::Missed => "missed events",
             Self::Impaired => "impaired",
             Self::Retrying => "retrying",
+            Self::Database => "database",
         }
     }
 }
@@ -166,6 +172,11 @@ impl Admin {
                 .filter_map(|worker| overdue(worker, now)),
         );
         needs.extend(impaired(&scene.workers, now));
+        match self.store()?.database_problems(now).await {
+            Ok(problems) => needs.extend(problems.into_iter().map(database)),
+            // A server can deny access to its statistics, which must not hide the other problems.
+            Err(error) => tracing::debug!(%error, "could not check the database for problems"),
+        }
         let actions = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
         needs.extend(actions.iter().filter_map(|action| interrupted(action, now)));
         for action in actions.iter().filter(|action| !action.is_finished) {
@@ -423,6 +434,18 @@ fn impaired(workers: &[Worker], now: Timestamp) -> Vec<Need> {
         command: Command::new("workers").0,
     };
     by_text.into_iter().map(need).collect()
+}
+
+fn database(problem: DatabaseProblem) -> Need {
+    Need {
+        kind: NeedKind::Database,
+        handler: None,
+        delivery: None,
+        headline: problem.headline,
+        detail: problem.detail,
+        remedy: None,
+        command: Command::new("status").0,
+    }
 }
 
 fn parked(view: &HandlerView) -> Option<String> {

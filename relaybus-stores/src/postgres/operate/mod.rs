@@ -29,6 +29,7 @@
 //! Queries lock no rows. `admin_query` documents their limits.
 
 mod admin_query;
+mod database_problems;
 mod dead;
 mod deliver;
 mod error_ids;
@@ -71,6 +72,7 @@ admin_store! {
         sessions: sessions::list,
         pauses: pauses::list,
         rate_limits: pauses::rate_limits,
+        database_problems: database_problems::list,
         records: step::records,
         reports: reports::read,
         put_reports: reports::put,

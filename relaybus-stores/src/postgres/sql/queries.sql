@@ -190,6 +190,28 @@ WHERE (length(e.id) = 16) = r.uuid LIMIT :limit
 SELECT s.owner, s.lease_expires_at, s.ahead, s.clock, ARRAY(SELECT h.name FROM {handlers} h WHERE h.id = ANY(s.handlers)) AS handlers
 FROM {sessions} s
 
+-- name: vacuum_holder
+-- What holds the oldest transaction id that vacuum must respect. Every snapshot on the server inherits the id of the oldest
+-- writer, so writers count in all databases, and come first among equals. A standby's sender has no database. A logical slot
+-- holds back only the catalogs, and has no `xmin`. Every role sees these columns, except for other roles' `xact_start`.
+SELECT h.kind, h.name, quote_literal(h.name) AS literal, h.role, h.database, nullif(h.application, '') AS application, h.since,
+    age(h.id)::bigint AS transactions,
+    (SELECT pg_stat_get_dead_tuples(typrelid) FROM pg_type WHERE oid = pg_typeof(NULL::{deliveries})) AS dead_rows
+FROM (
+    SELECT CASE WHEN a.datid IS NULL THEN 'standby' ELSE 'session' END, a.pid::text, a.usename::text, a.datname::text,
+        a.application_name, a.xact_start, x.id, x.rank
+    FROM pg_stat_activity a, LATERAL (VALUES (a.backend_xid, 0), (a.backend_xmin, 1)) x (id, rank)
+    WHERE (x.rank = 0 OR a.datid IS NULL OR a.datname = current_database())
+        AND a.pid <> pg_backend_pid() AND a.pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum)
+    UNION ALL
+    SELECT 'prepared', p.gid, p.owner::text, p.database::text, NULL, p.prepared, p.transaction, 0 FROM pg_prepared_xacts p
+    UNION ALL
+    SELECT CASE WHEN s.active THEN 'active slot' ELSE 'slot' END, s.slot_name::text, NULL, NULL, NULL, NULL, s.xmin, 1
+    FROM pg_replication_slots s
+) h (kind, name, role, database, application, since, id, rank)
+WHERE h.id IS NOT NULL
+ORDER BY age(h.id) DESC, h.rank, h.since LIMIT 1
+
 -- name: all_pauses
 SELECT h.name AS handler, p.name AS key, p.since, p.actor, p.reason FROM {pauses} p JOIN {handlers} h ON h.id = p.handler
 

@@ -25,6 +25,7 @@
 //! - *The future is dropped.* The transaction has either rolled back or committed as a whole.
 
 mod cursor;
+mod database_problems;
 mod dead;
 mod events;
 mod hand_over;
@@ -66,6 +67,7 @@ admin_store! {
         sessions: sessions::sessions,
         pauses: pauses::pauses,
         rate_limits: Inner::list_rate_limits,
+        database_problems: database_problems::list,
         records: step::records,
         reports: reports::list,
         put_reports: reports::put,

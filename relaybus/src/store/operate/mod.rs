@@ -19,6 +19,7 @@
 //!    [`Turn::paused`](super::Turn::paused). Pausing does not modify the waiting deliveries.
 
 mod count;
+mod database_problem;
 mod delivery;
 mod edits;
 mod error_id;
@@ -27,6 +28,7 @@ mod reports;
 mod step;
 
 pub use count::{COUNTED, Count, Counting};
+pub use database_problem::DatabaseProblem;
 pub use delivery::{Chain, Delivery, FAILURES_KEPT, Failure, Located, StoredEvent};
 #[doc(hidden)]
 pub use edits::{Edit, Edits};
@@ -171,6 +173,13 @@ pub trait AdminStore: Send + Sync {
     /// The default returns none, which suits a store without
     /// [`Capabilities::scheduling`](super::Capabilities::scheduling).
     fn rate_limits(&self) -> Answer<'_, Vec<RateLimit>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    /// Returns the conditions of the database itself that need an operator. Every overview calls this method, and
+    /// continues without its result if it fails. The default returns none.
+    fn database_problems(&self, now: Timestamp) -> Answer<'_, Vec<DatabaseProblem>> {
+        let _ = now;
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
