@@ -176,6 +176,20 @@ impl Started {
         Ok(input.write_all(b"go\n")?)
     }
 
+    /// Sends one line of JSON, and reads one in return.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn ask<T: serde::de::DeserializeOwned>(
+        &mut self,
+        request: &impl Serialize,
+    ) -> Result<T, BoxError> {
+        let input = self.input.as_mut().ok_or("the process has no input")?;
+        writeln!(input, "{}", serde_json::to_string(request)?)?;
+        match self.line()?.as_str() {
+            "" => Err("the process ended without an answer".into()),
+            line => Ok(serde_json::from_str(line)?),
+        }
+    }
+
     pub(crate) fn answer<T: serde::de::DeserializeOwned>(mut self) -> Result<T, BoxError> {
         let line = self.line()?;
         self.child.wait()?;

@@ -67,8 +67,17 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     if wants(PEERS) {
         command.env(peers::VARIABLE, peers::build()?);
     }
+    if wants("postgres-sustained") {
+        command.env(
+            peers::VARIABLE,
+            peers::build_crates(&peers::SUSTAINED_CRATES)?,
+        );
+    }
     if wants(HEADLINE) {
-        command.env(peers::VARIABLE, peers::build_for_headline()?);
+        command.env(
+            peers::VARIABLE,
+            peers::build_crates(&peers::HEADLINE_CRATES)?,
+        );
         postgres::install_client_library()?;
         command.args(["--features", "clients"]);
     }

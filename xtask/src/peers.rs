@@ -15,7 +15,9 @@ pub(crate) const VARIABLE: &str = "RELAYBUS_BENCH_PEERS";
 /// The peers in Rust.
 const CRATES: [&str; 3] = ["riverqueue", "graphile-worker-rs", "apalis"];
 /// The peers that run the headline workload.
-const HEADLINE_CRATES: [&str; 2] = ["riverqueue", "obix"];
+pub(crate) const HEADLINE_CRATES: [&str; 2] = ["riverqueue", "obix"];
+/// The peers that run under sustained load.
+pub(crate) const SUSTAINED_CRATES: [&str; 2] = ["riverqueue", "awa"];
 
 /// Builds every peer; the folder that has one entry for each that was built.
 ///
@@ -33,15 +35,15 @@ pub(crate) fn build() -> Result<PathBuf, Box<dyn Error>> {
     Ok(folder)
 }
 
-/// Builds the peers of the headline workload, and returns the folder that holds their programs.
+/// Builds the named peers in Rust, and returns the folder that holds their programs.
 ///
 /// # Errors
 ///
 /// When the folder cannot be created.
-pub(crate) fn build_for_headline() -> Result<PathBuf, Box<dyn Error>> {
+pub(crate) fn build_crates(names: &[&str]) -> Result<PathBuf, Box<dyn Error>> {
     let folder: PathBuf = workspace::target().join("peers");
     fs::create_dir_all(&folder)?;
-    for name in HEADLINE_CRATES {
+    for name in names {
         report(name, of_a_crate(&folder, name));
     }
     Ok(folder)

@@ -15,6 +15,7 @@ mod plot;
 mod report;
 mod scheduling;
 mod server;
+mod sustained;
 mod watched;
 mod watching;
 mod workers;
@@ -38,6 +39,7 @@ pub(crate) const GROUPS: &[&str] = &[
     "postgres-watched",
     "postgres-pages",
     "postgres-peers",
+    "postgres-sustained",
     #[cfg(feature = "kafka")]
     "kafka",
     #[cfg(feature = "rabbitmq")]
@@ -46,12 +48,13 @@ pub(crate) const GROUPS: &[&str] = &[
 
 /// Those that take seconds even when they measure nothing: they wait for processes, or
 /// fill large tables.
-const SLOW: [&str; 5] = [
+const SLOW: [&str; 6] = [
     "postgres-headline",
     "postgres-pages",
     "postgres-latency",
     "postgres-workers",
     "postgres-peers",
+    "postgres-sustained",
 ];
 
 /// Whether a smoke run leaves a group out that nobody asked for by its name.
@@ -110,6 +113,7 @@ async fn group_of(
         "postgres-scheduling" => scheduling::run(server, percent < 100).await,
         "postgres-watched" => watched::cost(server, (rounds * rounds).min(24), percent).await,
         "postgres-pages" => watched::pages(server, percent).await,
+        "postgres-sustained" => sustained::run(percent).await,
         "postgres-peers" => peers::run(server, run, rounds.min(2), percent).await,
         #[cfg(feature = "kafka")]
         "kafka" => brokers::run(brokers::kafka::Kafka::connect()?, server, rounds, percent).await,
@@ -127,6 +131,8 @@ pub(crate) fn process(role: &str, url: &str) -> Result<(), BoxError> {
     runtime()?.block_on(async {
         match role {
             "pg-listener" => latency::listen(url).await,
+            "pg-sustained" => sustained::bus::serve(url, None).await,
+            "pg-sustained-keys" => sustained::bus::serve(url, Some(1_000)).await,
             "pg-worker" => workers::work(url).await,
             other => Err(format!("`{other}` is not a role").into()),
         }

@@ -63,6 +63,8 @@ pub(crate) struct Report {
     figures: Vec<Entry>,
     notes: Vec<String>,
     pub(crate) plot: Option<Plot>,
+    /// A chart that the group has drawn itself.
+    pub(crate) svg: Option<String>,
 }
 
 impl Report {
@@ -72,6 +74,7 @@ impl Report {
             figures: Vec::new(),
             notes: Vec::new(),
             plot: None,
+            svg: None,
         }
     }
 
@@ -160,6 +163,9 @@ impl Report {
             .unwrap_or(1);
         let file: String = format!("postgres-{}", self.group);
         run.save(&file, rounds, &self.figures, &self.notes)?;
+        if let Some(svg) = &self.svg {
+            std::fs::write(results::folder().join(format!("{file}.svg")), svg)?;
+        }
         if let Some(plot) = &self.plot {
             let file: String = format!("postgres-{}.svg", plot.file);
             plot::draw(&results::folder().join(file), plot)?;

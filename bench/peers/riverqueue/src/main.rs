@@ -1,6 +1,8 @@
 //! The crate `riverqueue` beside relaybus.
 
 mod headline;
+#[path = "../../load.rs"]
+mod load;
 #[allow(dead_code, reason = "this peer does not use the bulk upsert")]
 #[path = "../../order.rs"]
 mod order;
@@ -13,6 +15,7 @@ mod request;
 #[allow(dead_code, reason = "this peer does not use the bulk upsert")]
 #[path = "../../statements.rs"]
 mod statements;
+mod sustained;
 #[allow(dead_code, reason = "this peer reads only its own settings")]
 #[path = "../../tuning.rs"]
 mod tuning;
@@ -41,8 +44,10 @@ async fn noop(_: WorkContext, _: Job<Noop>) -> Result<WorkOutcome, Failure> {
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
-    if std::env::args().nth(1).as_deref() == Some("headline") {
-        return headline::run().await;
+    match std::env::args().nth(1).as_deref() {
+        Some("headline") => return headline::run().await,
+        Some("sustained") => return sustained::run().await,
+        _ => {}
     }
     let wanted = Wanted::read()?;
     let pool = PgPoolOptions::new()
