@@ -20,16 +20,21 @@ pub(crate) enum Mood {
     Paused,
 }
 
-/// Shows the parts of a message that are between backticks as code. A message with an unpaired backtick stays as it is.
+/// Shows the parts of a message that are between backticks as code. Backticks inside a word or a quotation belong to a
+/// user's text, and stay.
 pub(crate) fn prose(text: &str) -> Markup {
-    if !text.matches('`').count().is_multiple_of(2) {
-        return html! { (text) };
-    }
-    html! {
-        @for (index, part) in text.split('`').enumerate() {
-            @if index.is_multiple_of(2) { (part) } @else { code { (part) } }
+    let (mut parts, mut done): (Vec<Markup>, usize) = (Vec::new(), 0);
+    let quoted: Option<(usize, usize)> = text.find('“').zip(text.rfind('”'));
+    for (space, _) in text.match_indices(" `") {
+        if space >= done
+            && quoted.is_none_or(|(start, end)| !(start..end).contains(&space))
+            && let Some((inside, rest)) = text[space + 2..].split_once('`')
+        {
+            parts.push(html! { (&text[done..=space]) code { (inside) } });
+            done = text.len() - rest.len();
         }
     }
+    html! { @for part in parts { (part) } (&text[done..]) }
 }
 
 pub(crate) fn state(mood: Mood, word: &str) -> Markup {

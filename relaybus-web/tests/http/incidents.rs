@@ -3,7 +3,7 @@
 use axum::Router;
 use axum::body::Body;
 use axum::http::Request;
-use relaybus::admin::{Action, DeadLetters, HandlerId};
+use relaybus::admin::{Action, Actor, Admin, DeadLetters, HandlerId};
 use relaybus::{BoxError, Envelope, EventBatch, Handler, MemoryStore, RelayBus, RetryPolicy};
 use serde_json::{Value, json};
 use tower::ServiceExt;
@@ -202,4 +202,19 @@ async fn retries_are_a_problem_until_they_are_given_up() {
     );
     assert!(page(router, "/handlers").await.contains("has dead letters"));
     bus.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_problem_quotes_a_reason_with_its_backticks() {
+    let admin: Admin = bus().await.admin();
+    let pause: Action = serde_json::from_str(PAUSE).unwrap();
+    let plan = admin.plan(pause).await.unwrap();
+    admin
+        .act(plan, &Actor::new("a`b`"), "see `<i>`")
+        .await
+        .unwrap();
+    let overview: String = page(&dashboard(admin).router(), "").await;
+    for expected in ["Paused by a`b` at", "“see `&lt;i&gt;`”"] {
+        assert!(overview.contains(expected), "{expected}: {overview}");
+    }
 }
