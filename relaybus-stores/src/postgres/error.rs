@@ -185,14 +185,6 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
             "because another transaction holds a required lock: keep transactions short, and try again",
             error,
         ),
-        "53100" => retryable(
-            "because the server's disk is full and the transaction was rolled back: free some space",
-            error,
-        ),
-        "53200" => retryable(
-            "because the server is out of memory: if its lock table is full, raise `max_locks_per_transaction`",
-            error,
-        ),
         "53300" => retryable(
             "because the server has reached its connection limit: reduce the pool size, or raise the server's `max_connections`",
             error,
@@ -266,6 +258,14 @@ fn of_class(code: &str) -> Option<&'static str> {
         )
     } else if is_of(["57P", "08"]) {
         Some("because the server closed the connection: try again")
+    } else if code == "53100" {
+        Some(
+            "because the server's disk is full and the transaction was rolled back: free some space",
+        )
+    } else if code == "53200" {
+        Some(
+            "because the server is out of memory: if its lock table is full, raise `max_locks_per_transaction`",
+        )
     } else if is_of(["53", "58"]) {
         Some("because the server has insufficient resources: see the cause")
     } else {
