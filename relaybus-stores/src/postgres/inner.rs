@@ -20,6 +20,7 @@ use super::connection::shares::Shares;
 use super::connection::spare::Spare;
 use super::error::address_of;
 use super::handler_numbers::Remembered;
+use super::marks::Marks;
 use super::options::{PostgresStoreBuilder, WORK_CONNECTIONS};
 use super::purge_candidates::Candidates;
 use super::sql::{Names, Statements};
@@ -63,6 +64,8 @@ pub(super) struct Inner {
     pub(super) purge_candidates: Mutex<Option<Candidates>>,
     /// Whether `erase` can look up every delivery, once that has been checked.
     pub(super) lookup_finds_all: Mutex<Option<bool>>,
+    /// See [`Inner::count_marks`].
+    pub(super) marks: Mutex<Option<Marks>>,
     pub(super) share: Share,
     /// Major version of the server, 0 before the first look.
     version: AtomicU32,
@@ -112,6 +115,7 @@ impl Inner {
             login,
             handlers: RwLock::default(),
             sightings: Mutex::default(),
+            marks: Mutex::default(),
             share: Share::default(),
             version: AtomicU32::new(0),
             builder,

@@ -65,6 +65,7 @@ mod event_columns;
 mod handler_numbers;
 mod inner;
 mod lease;
+mod marks;
 mod operate;
 mod options;
 mod purge;

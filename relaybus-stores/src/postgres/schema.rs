@@ -134,6 +134,11 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         // Replaces the BRIN index, whose ranges all match a purge once new events reuse the pages of purged ones.
         index("{events_age}", "{events} (created_at)"),
         index("{sessions_expiry}", "{sessions} (lease_expires_at)"),
+        // Deliveries that may be older than a completed one of their key: see `claim/key_marks`.
+        index(
+            "{returned}",
+            "{deliveries} (handler, key, sequence) WHERE dead < true AND key IS NOT NULL AND (claims > 0 OR updated_at IS NOT NULL)",
+        ),
     ],
 ];
 

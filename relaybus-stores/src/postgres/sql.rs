@@ -57,7 +57,8 @@ const TABLES: [(&str, &str); 20] = [
 ];
 
 /// Suffixes of indexes; an index has no schema of its own.
-const INDEXES: [(&str, &str); 16] = [
+const INDEXES: [(&str, &str); 17] = [
+    ("returned", "deliveries_returned"),
     ("events_age", "events_age"),
     ("sessions_expiry", "sessions_expiry"),
     ("deliveries_key", "deliveries_pkey"),
@@ -138,7 +139,8 @@ impl Names {
     }
 }
 
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
+    include_str!("sql/marks.sql"),
     include_str!("sql/queues.sql"),
     include_str!("sql/subscriptions.sql"),
     include_str!("sql/append.sql"),
@@ -175,6 +177,10 @@ statements! {
         end_batch;
         notify;
         turn;
+        turn_marked = turn + marks;
+        due_keys;
+        survey;
+        rename_session;
         turn_unkeyed;
         turn_queued;
         oldest_queued;

@@ -26,6 +26,7 @@ use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Row, Transaction};
 use super::args::{Binds, key_number, key_slot};
 use super::error::{sqlstate, store_error};
 use super::inner::Inner;
+use super::lease::rename::session_name;
 use super::schema::{DROP_REPLACED, SCHEDULING, Step, UpgradeStep, latest, numbered, required};
 use super::sql::BEGIN;
 use crate::background::{instant, passed_since, pause};
@@ -228,7 +229,10 @@ impl Inner {
 
     /// The revision that each session has recorded, by owner.
     pub(super) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
-        self.settings().await.map(of_sessions)
+        let recorded: Vec<(String, i64)> = of_sessions(self.settings().await?);
+        let by_name =
+            |(owner, revision): (String, i64)| (session_name(&owner).to_owned(), revision);
+        Ok(recorded.into_iter().map(by_name).collect())
     }
 
     /// Raises the minimum reader, and then drops what only older code needs.

@@ -139,8 +139,9 @@ impl QueueRead {
 pub struct QueueSearch {
     /// The handler.
     pub handler: HandlerId,
-    /// If set, the store returns the first delivery of each queue whose name sorts after this one, due or not, in the
-    /// byte order of the names. Otherwise it returns the handler's oldest due deliveries, oldest first.
+    /// If set, the store returns the first delivery of each queue whose name sorts after this one, in the byte order of
+    /// the names. It may omit a queue in which nothing is due. Otherwise it returns
+    /// the handler's oldest due deliveries, oldest first.
     pub after: Option<QueueId>,
 }
 

@@ -24,6 +24,11 @@ impl Cursor {
         at: Timestamp::MAX,
         id: i64::MAX,
     };
+
+    /// Before everything that is due at `at`.
+    pub(super) const fn before(at: Timestamp) -> Self {
+        Self { at, id: 0 }
+    }
 }
 
 /// The two kinds of turns.

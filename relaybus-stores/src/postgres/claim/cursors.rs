@@ -1,8 +1,10 @@
 //! The scan positions in one handler's deliveries. This is pure state without I/O; `search` documents the rules.
 
+use relaybus::clock::Timestamp;
 use relaybus::store::LANES;
 
 use super::asks::{Ask, Cursor, Found, Free, KEYED_ROWS, KeyLook, Look, MAX_KEYS, NextKeys, Pass};
+use crate::postgres::marks::{Mark, NO_MARK};
 
 /// Rows that a keyed scan reads while keys are looked up one by one.
 const ROWS_BESIDE_KEYS: usize = 1;
@@ -39,6 +41,11 @@ pub(super) struct Cursors {
     keyed_rows: usize,
     pub(super) find_keys: FindKeys,
     pub(super) next_keys: NextKeys,
+    pub(super) mark: Option<Mark>,
+    /// A sweep has found every keyed delivery up to here claimed or blocked. Without a mark, this is the start.
+    passed: Cursor,
+    /// How far the current sweep may move `passed`.
+    may_pass: Cursor,
 }
 
 impl Cursors {
@@ -56,13 +63,28 @@ impl Cursors {
             behind: None,
             keys: 0,
         },
+        mark: None,
+        passed: Cursor::START,
+        may_pass: Cursor::START,
     };
+
+    pub(super) fn set_mark(&mut self, mark: Option<Mark>) {
+        self.mark = mark;
+        self.rewind(mark.map_or(NO_MARK, |mark| mark.changed));
+    }
+
+    /// Makes the next sweep read the keyed deliveries from this due time on again.
+    pub(super) fn rewind(&mut self, to: Timestamp) {
+        self.passed = self.passed.min(Cursor::before(to));
+        self.may_pass = self.may_pass.min(Cursor::before(to));
+    }
 
     pub(super) fn is_being_swept(&self) -> bool {
         self.swept_unkeyed.is_some() || self.swept_keyed.is_some()
     }
 
-    pub(super) fn begin_sweep(&mut self) {
+    pub(super) fn begin_sweep(&mut self, may_pass: Timestamp) {
+        self.may_pass = Cursor::before(self.mark.map_or(NO_MARK, |_| may_pass));
         self.swept_unkeyed = (!self.is_scheduled).then_some(Cursor::START);
         self.swept_keyed = Some(Cursor::START);
         self.find_keys = FindKeys::ByDueTime;
@@ -91,6 +113,10 @@ impl Cursors {
             ),
             Pass::Sweep => (self.swept_unkeyed, self.swept_keyed),
         };
+        let mark = |of: fn(Mark) -> Timestamp| Cursor::before(self.mark.map_or(NO_MARK, of));
+        let unkeyed: Option<Cursor> = unkeyed.map(|from| from.max(mark(|mark| mark.unkeyed)));
+        let keyed: Option<Cursor> =
+            keyed.map(|from| from.max(mark(|mark| mark.keyed)).max(self.passed));
         let look = |rows: usize| move |from: Cursor| Look { rows, from };
         let keys = (free.slots + SPARE_KEYS).max(self.next_keys.keys);
         Ask {
@@ -149,7 +175,11 @@ impl Cursors {
         if rows >= look.rows && heads == 0 {
             self.keyed_rows = (self.keyed_rows * 2).min(KEYED_ROWS.1);
             let strangers = found.scan.map_or(0, |scan| scan.strangers);
-            if look.rows >= KEYED_ROWS.1 && strangers * FOLLOWERS_OF_OTHERS < look.rows {
+            // A lookup of every key would visit all dead index entries.
+            if self.mark.is_none()
+                && look.rows >= KEYED_ROWS.1
+                && strangers * FOLLOWERS_OF_OTHERS < look.rows
+            {
                 self.find_keys = FindKeys::OneByOne;
                 // On from where the last look ended: else those behind many keys were never reached.
                 self.next_keys.behind.get_or_insert(i64::MIN);
@@ -167,7 +197,10 @@ impl Cursors {
         };
         match turn.pass {
             Pass::Normal => self.keyed = next.unwrap_or(turn.recent),
-            Pass::Sweep => self.swept_keyed = next,
+            Pass::Sweep => {
+                self.swept_keyed = next;
+                self.passed = next.unwrap_or(Cursor::END).min(self.may_pass);
+            }
         }
         is_full || is_cut
     }

@@ -13,7 +13,8 @@
 //! deliveries in one snapshot. A session parks only a key that it holds, and claims that key again only after the
 //! settlement has returned, so no claim can miss the row.
 //!
-//! `search` decides which deliveries are scanned and which are skipped.
+//! `search` decides which deliveries are scanned and which are skipped. While vacuum is held back, scans start at
+//! low-water marks: see `survey` and `key_marks`.
 //!
 //! # Races and failures
 //!
@@ -35,10 +36,13 @@ pub(super) mod clock;
 mod cursors;
 #[cfg(test)]
 mod histories;
+pub(super) mod horizon;
+pub(super) mod key_marks;
 mod keys;
 mod queues;
 pub(super) mod search;
 mod statement;
+mod survey;
 mod unreadable;
 
 use std::collections::{HashMap, HashSet};
@@ -54,6 +58,7 @@ use self::unreadable::Parked;
 use crate::postgres::args::{Binds, Time};
 use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
+use crate::postgres::lease::rename::session_name;
 use crate::postgres::lease::session::PostgresSession;
 
 /// Deliveries in hand beyond which nothing is claimed: what fits into the session's row. The turn
@@ -70,9 +75,11 @@ impl Inner {
         if request.sweep && self.way.has_row_security() {
             self.check_row_security().await?;
         }
+        self.update_marks(session, request).await;
         if request.sweep || request.renew.is_some() || session.unsure || self.must_sign(session) {
             self.look_around(session, request).await?;
         }
+        self.rename_if_due(session).await?;
         session.finish(request.finished);
         self.follow_the_clock(session, request).await?;
         // These reads come first, so that nothing can fail between a claim and its return.
@@ -109,6 +116,8 @@ impl Inner {
         };
         let mut turn = self.conclude(session, request, ended, answer).await?;
         (turn.more, turn.found, turn.rate_limits) = (more, found, rate_limits);
+        turn.more |=
+            claim.is_some_and(|claim| claim.queues.is_none()) && session.search.has_skipped_keys();
         turn.full = room == 0 && request.claim.is_some_and(|claim| claim.limit > 0);
         Ok(turn)
     }
@@ -146,9 +155,13 @@ impl Inner {
         if self.builder.margin == Duration::MAX {
             return Ok(());
         }
-        session
-            .ended
-            .retain(|other| !request.living.contains(&other.owner));
+        let lives = |owner: &str| {
+            request
+                .living
+                .iter()
+                .any(|name| name == session_name(owner))
+        };
+        session.ended.retain(|other| !lives(&other.owner));
         let halted = self.halt_silent(session, &silent).await?;
         let mut taken = 0;
         if session.may_take_over() {

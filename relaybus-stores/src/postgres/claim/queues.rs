@@ -10,13 +10,13 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::answer::{Answer, Ended};
-use super::asks::Cursor;
 use super::statement::{int, long, read_picked};
 use crate::postgres::args::{Binds, Time};
 use crate::postgres::decode::each_row;
 use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
+use crate::postgres::marks::{Marks, NO_MARK};
 
 impl Inner {
     pub(super) async fn send_queued(
@@ -37,9 +37,10 @@ impl Inner {
         let reads = &queues.reads;
         let names: Vec<&str> = reads.iter().map(|read| read.queue.as_str()).collect();
         let limits: Vec<i32> = reads.iter().map(|read| int(read.limit)).collect();
+        let start: (Timestamp, i64) = (mark_of(session, place), 0);
         let cursors = reads
             .iter()
-            .map(|read| read.after.unwrap_or((Cursor::START.at, Cursor::START.id)));
+            .map(|read| read.after.map_or(start, |after| after.max(start)));
         let (times, ids): (Vec<Time>, Vec<i64>) =
             cursors.map(|(at, id)| (Time::from(at), id)).unzip();
         let binds = |session: &PostgresSession, binds: Binds| {
@@ -84,18 +85,52 @@ impl Inner {
         let Some(place) = session.place_of(&search.handler) else {
             return Ok(Vec::new());
         };
-        let binds = Binds::default()
-            .bind("handler", session.handlers[place].id)
-            .bind("limit", int(SEARCH_STEP));
-        let (statement, binds) = match &search.after {
-            None => (&self.sql.oldest_queued, binds.bind("now", Time::from(now))),
-            Some(after) => (
-                &self.sql.first_of_queues,
-                binds.bind("after", after.as_str()),
-            ),
+        let (handler, mark): (i16, Timestamp) =
+            (session.handlers[place].id, mark_of(session, place));
+        let binds = || {
+            Binds::default()
+                .bind("handler", handler)
+                .bind("limit", int(SEARCH_STEP))
+                .bind("mark", Time::from(mark))
         };
-        each_row(TURN, &session.ask(TURN, statement, binds).await?, entry)
+        let mut oldest = async || {
+            let binds: Binds = binds().bind("now", Time::from(now));
+            each_row(
+                TURN,
+                &session.ask(TURN, &self.sql.oldest_queued, binds).await?,
+                entry,
+            )
+        };
+        let Some(after) = &search.after else {
+            return oldest().await;
+        };
+        // A visit to each queue steps over all dead index entries. A short backlog shows the due queues without that.
+        if mark != NO_MARK {
+            let mut entries: Vec<QueueEntry> = oldest().await?;
+            if entries.len() < SEARCH_STEP {
+                entries.retain(|entry| entry.queue > *after);
+                entries.sort_by(|one, other| one.queue.cmp(&other.queue));
+                entries.dedup_by(|one, other| one.queue == other.queue);
+                return Ok(entries);
+            }
+        }
+        let binds: Binds = binds().bind("after", after.as_str());
+        each_row(
+            TURN,
+            &session.ask(TURN, &self.sql.first_of_queues, binds).await?,
+            entry,
+        )
     }
+}
+
+/// No delivery in the queues of this handler is due before the returned time.
+fn mark_of(session: &PostgresSession, place: usize) -> Timestamp {
+    let of = |marks: &Marks| marks.of(session.handlers[place].id);
+    session
+        .marks
+        .as_ref()
+        .and_then(of)
+        .map_or(NO_MARK, |mark| mark.unkeyed)
 }
 
 fn entry(row: &PgRow) -> sqlx::Result<QueueEntry> {

@@ -22,6 +22,10 @@
 //!    the next sweep tries a scan again.
 //! 6. *Claim freed keys directly*, from their first delivery, regardless of the cursor. While such keys fill the
 //!    claims, the scan for other keys is skipped.
+//! 7. *Start at the low-water marks*, while there are any. A blocked key would hold its handler's mark back, so a sweep
+//!    then also skips the keyed deliveries that earlier sweeps have passed. Rule 6 finds those when their key's run ends.
+//!    They are swept again after a late commit, an admin action or a change of lanes, and if a freed key is not
+//!    claimed between two sweeps.
 //!
 //! No delivery is starved: a claimable delivery is either ahead of a cursor or is reached by the next sweep. The
 //! randomized tests in `histories` check this.
@@ -38,6 +42,7 @@ use super::asks::{
     Ask, Asks, Claim, Cursor, Free, GoesOn, KEYED_ROWS, Keyed, MAX_KEYS, Pass, Read, Scan,
 };
 use super::cursors::{Cursors, FindKeys, Learned};
+use crate::postgres::marks::{Mark, NO_MARK};
 
 /// A sweep begins at least this often,
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
@@ -90,8 +95,8 @@ pub(crate) struct Search {
     /// The start of the oldest transaction that was open at the last sweep, where that is known.
     open_since: Option<Timestamp>,
     /// Keys whose run ended and that no claim has gone on with since, and their lanes. What follows
-    /// may be older than a claim looks.
-    freed: HashMap<(usize, i64), u8>,
+    /// may be older than a claim looks. The flag is set once a sweep has begun since.
+    freed: HashMap<(usize, i64), (u8, bool)>,
 }
 
 impl Search {
@@ -119,7 +124,7 @@ impl Search {
     pub(crate) fn ask(&mut self, mut free: Vec<Free>, claim: Claim) -> Asks {
         free.retain(|one| one.slots > 0 && one.lanes > 0);
         if free.is_empty() {
-            self.unseen = 0;
+            (self.unseen, self.last) = (0, Pass::Normal);
             return Asks::default();
         }
         let pass = self.choose_pass(&mut free, claim);
@@ -184,7 +189,14 @@ impl Search {
         if !self.is_sweeping && (is_wanted || is_time) {
             self.is_sweeping = true;
             self.swept_at = Some(claim.now);
-            self.handlers.iter_mut().for_each(Cursors::begin_sweep);
+            for (&(handler, _), (_, has_waited)) in &mut self.freed {
+                if std::mem::replace(has_waited, true) {
+                    self.handlers[handler].rewind(NO_MARK);
+                }
+            }
+            for handler in &mut self.handlers {
+                handler.begin_sweep(claim.now.before(LOOK_BACK_MARGIN));
+            }
         }
         // What came meanwhile is behind a sweep that is past it.
         let is_normals_turn = self.last == Pass::Sweep && self.was_full;
@@ -306,6 +318,17 @@ impl Search {
     pub(crate) fn begin_anew(&mut self, handler: usize) {
         let handler = &mut self.handlers[handler];
         (handler.unkeyed, handler.keyed) = (Cursor::START, Cursor::START);
+        handler.rewind(NO_MARK);
+    }
+
+    pub(crate) fn set_mark(&mut self, handler: usize, mark: Option<Mark>) {
+        self.handlers[handler].set_mark(mark);
+    }
+
+    /// Whether the last turn was a sweep that may have skipped the deliveries of a freed key.
+    pub(crate) fn has_skipped_keys(&self) -> bool {
+        let is_marked = |&(handler, _): &(usize, i64)| self.handlers[handler].mark.is_some();
+        self.last == Pass::Sweep && self.freed.keys().any(is_marked)
     }
 
     /// An unkeyed delivery was given back as it was: the next look begins before it.
@@ -317,12 +340,13 @@ impl Search {
 
     /// The run of a key ended.
     pub(crate) fn key_freed(&mut self, handler: usize, key: i64, lane: u8) {
-        self.freed.insert((handler, key), lane);
+        self.freed.insert((handler, key), (lane, false));
         if self.freed.len() > MAX_FREED {
             // The scans find them, from the beginning.
             self.freed.clear();
             for handler in &mut self.handlers {
                 handler.keyed = Cursor::START;
+                handler.rewind(NO_MARK);
             }
         }
     }
@@ -344,7 +368,7 @@ impl Search {
             return Vec::new();
         }
         self.freed
-            .retain(|&(handler, _), lane| is_owned(handler, *lane));
+            .retain(|&(handler, _), (lane, _)| is_owned(handler, *lane));
         let is_asked = |wanted: usize| asks.handlers.iter().any(|ask| ask.handler == wanted);
         let keys = self.freed.keys().filter(|(handler, _)| is_asked(*handler));
         keys.take(most.min(MAX_KEYS))

@@ -10,11 +10,14 @@ use std::collections::{HashMap, HashSet};
 
 use relaybus::store::{ClaimRequest, TurnRequest};
 use relaybus::{Error, Result};
+use sqlx::FromRow;
 use sqlx::postgres::PgRow;
 
 use super::answer::{Answer, Ended, Picked, Summary, broken};
 use super::asks::{Ask, Asks, Cursor, Look};
+use super::key_marks::Key;
 use crate::postgres::args::{Binds, Tid, Time};
+use crate::postgres::decode::each_row;
 use crate::postgres::error::TURN;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
@@ -112,14 +115,21 @@ impl Inner {
         let goes_on = goes_on.await?;
         asks.go_on_with(goes_on);
         let unkeyed = asks.want_only_unkeyed() && ended.is_plain() && session.runs.is_empty();
-        let text = if unkeyed {
-            &self.sql.turn_unkeyed
-        } else {
-            &self.sql.turn
+        let mut marks: Vec<String> = Vec::new();
+        if !unkeyed && session.marks.is_some() {
+            marks = self.key_marks(session, asks).await?;
+        }
+        let text: &Statement = match (unkeyed, marks.is_empty()) {
+            (true, _) => &self.sql.turn_unkeyed,
+            (false, true) => &self.sql.turn,
+            (false, false) => &self.sql.turn_marked,
         };
-        let binds = |session: &PostgresSession, binds| match unkeyed {
-            true => unkeyed_binds(binds, session, claim, asks),
-            false => claim_binds(binds, session, ended, claim, asks),
+        let binds = |session: &PostgresSession, binds| match (unkeyed, marks.is_empty()) {
+            (true, _) => unkeyed_binds(binds, session, claim, asks),
+            (false, true) => claim_binds(binds, session, ended, claim, asks),
+            (false, false) => {
+                claim_binds(binds, session, ended, claim, asks).bind("key_marks", marks.as_slice())
+            }
         };
         let (summary, rows) = self.send_turn(session, request, ended, text, binds).await?;
         let (picked, unread) = read_picked(session, rows)?;
@@ -131,6 +141,35 @@ impl Inner {
             picked,
             broken: unread,
         })
+    }
+
+    /// Reads which keys a claim will find, and returns their marks.
+    async fn key_marks(&self, session: &mut PostgresSession, asks: &Asks) -> Result<Vec<String>> {
+        let named = asks.goes_on.iter();
+        let mut keys: Vec<Key> = named
+            .map(|one| (session.handlers[one.handler].id, one.key))
+            .collect();
+        if asks.handlers.iter().any(Ask::looks_at_keyed) {
+            let (rows, ats, ids) = part(&asks.handlers, |ask| ask.keyed);
+            let binds: Binds = Binds::default()
+                .bind("now", Time::from(asks.now))
+                .bind("handlers", ids_of(session, &asks.handlers))
+                .bind("masks", masks_of(session, &asks.handlers))
+                .bind("keyed_rows", rows)
+                .bind("keyed_at", ats)
+                .bind("keyed_id", ids)
+                .bind("keyed_limit", int(asks.keyed_limit()));
+            let rows: Vec<PgRow> = session.ask(TURN, &self.sql.due_keys, binds).await?;
+            let found: Vec<(i16, i64, i64)> = each_row(TURN, &rows, |row| FromRow::from_row(row))?;
+            for (handler, key, sequence) in found {
+                session.key_marks.saw((handler, key), sequence);
+                keys.push((handler, key));
+            }
+        }
+        if session.connection.is_new {
+            return Ok(Vec::new());
+        }
+        Ok(session.key_marks.pairs(keys))
     }
 }
 

@@ -42,6 +42,8 @@ pub(crate) struct SessionConnection {
     way: Arc<Way>,
     /// A transaction was begun by [`SessionConnection::run`].
     in_transaction: bool,
+    /// Set whenever a connection is opened. The server may then have restarted, or be another one.
+    pub(crate) is_new: bool,
 }
 
 impl SessionConnection {
@@ -53,6 +55,7 @@ impl SessionConnection {
             statement_timeout,
             way,
             in_transaction: false,
+            is_new: false,
         }
     }
 
@@ -154,6 +157,7 @@ impl SessionConnection {
                 return Ok(connection);
             }
         }
+        self.is_new = true;
         within(SERVER_TIMEOUT, self.open())
             .await
             .unwrap_or_else(timed_out)

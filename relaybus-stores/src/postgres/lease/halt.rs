@@ -36,13 +36,18 @@ impl Inner {
             session.unsigned = true;
             let binds = Binds::default()
                 .bind("owner", session.owner.as_str())
+                .bind("renamed", session.renamed.as_deref())
                 .bind("turn", turn)
                 .bind("wants", wants)
                 .bind("life", mark.map(|mark| mark.key));
             let rows = session.ask(SIGNING, &self.sql.sign, binds).await?;
             let row = rows.first().ok_or(Error::SessionLost)?;
-            if row.try_get_unchecked(1).map_err(failed)? {
+            if let Some(owner) = row.try_get_unchecked(1).map_err(failed)? {
+                (session.owner, session.no) = (owner, row.try_get_unchecked(2).map_err(failed)?);
                 (session.mark, session.wants, session.unsigned) = (mark, wants, false);
+                if session.renamed.take().is_some() {
+                    self.record_session_revision(&session.owner).await;
+                }
                 return Ok(());
             }
             session.halted(row.try_get_unchecked(0).map_err(failed)?);

@@ -29,6 +29,7 @@ use crate::postgres::args::{Binds, Time, clock_number};
 use crate::postgres::decode::first_or_default;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
+use crate::postgres::marks::{Marks, NO_MARK};
 
 const SHARING: &str = "distribute lanes among the workers";
 impl Inner {
@@ -88,11 +89,18 @@ impl Inner {
             .iter()
             .map(|other| other.owner.as_str())
             .collect();
+        let mark: Timestamp = session.marks.as_ref().map_or(NO_MARK, Marks::sessions);
         let binds = Binds::default()
             .bind("owner", session.owner.as_str())
-            .bind("ended", ended);
+            .bind("ended", ended)
+            .bind("sessions_mark", Time::from(mark))
+            .bind("checks_horizon", session.horizon.needs_check());
         let rows = session.ask(SHARING, &self.sql.shares, binds).await?;
         let first = rows.first().ok_or(Error::SessionLost)?;
+        let horizon: Option<[Option<i64>; 2]> = first.try_get("horizon").map_err(failed)?;
+        if let Some([Some(next_id), age]) = horizon {
+            session.horizon.saw(next_id, age);
+        }
         self.learn_pauses(session, first).await.map_err(failed)?;
         let (mut seen, mut silent, mut others, mut open_for) =
             (Vec::new(), Vec::new(), Vec::new(), None);

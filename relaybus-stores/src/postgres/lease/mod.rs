@@ -5,6 +5,7 @@
 pub(super) mod halt;
 pub(super) mod lanes;
 pub(super) mod liveness_lock;
+pub(super) mod rename;
 mod row_place;
 pub(super) mod session;
 pub(super) mod takeover;

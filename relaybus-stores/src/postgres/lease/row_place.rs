@@ -16,6 +16,8 @@ pub(crate) struct RowPlace {
     at: Tid,
     wanders: bool,
     turns: u32,
+    /// How often the row has moved to another page since it was last renamed.
+    pub(crate) pages: usize,
 }
 
 impl RowPlace {
@@ -33,6 +35,7 @@ impl RowPlace {
     pub(crate) fn moved(&mut self, to: Tid) {
         if self.at != Tid::default() && to.block != self.at.block {
             self.wanders = true;
+            self.pages += 1;
         } else if self.turns.is_multiple_of(LOOK_BY_OWNER) && to.place < self.at.place {
             self.wanders = false;
         }

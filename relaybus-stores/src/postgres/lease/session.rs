@@ -21,9 +21,12 @@ use crate::lanes::sharing::Owned;
 use crate::postgres::args::{Binds, Tid, Time, claims_column, key_number};
 use crate::postgres::background::passed_since;
 use crate::postgres::claim::clock::Seen;
+use crate::postgres::claim::horizon::Horizon;
+use crate::postgres::claim::key_marks::KeyMarks;
 use crate::postgres::claim::search::Search;
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::error::store_error;
+use crate::postgres::marks::Marks;
 use crate::statements::Statement;
 
 /// A handler of this session, and the lanes of it that the session owns.
@@ -52,6 +55,8 @@ pub(crate) struct Held {
 #[derive(Debug)]
 pub struct PostgresSession {
     pub(crate) owner: String,
+    /// The owner that the row has instead, if a rename with an unknown outcome was applied.
+    pub(crate) renamed: Option<String>,
     pub(crate) no: i16,
     pub(crate) epoch: i64,
     turn: i64,
@@ -74,6 +79,10 @@ pub struct PostgresSession {
     pub(crate) unswept: HashSet<(i16, i64)>,
     /// Where it looks for deliveries.
     pub(crate) search: Search,
+    pub(crate) horizon: Horizon,
+    /// Present only while vacuum is held back.
+    pub(crate) marks: Option<Marks>,
+    pub(crate) key_marks: KeyMarks,
     /// What the row of the session lists is more than what is held.
     pub(crate) dirty: bool,
     /// A statement about lanes has not been answered: what is owned must be read again.
@@ -116,6 +125,7 @@ impl PostgresSession {
             .collect();
         Self {
             owner,
+            renamed: None,
             no: 0,
             epoch: 0,
             turn: 0,
@@ -124,6 +134,9 @@ impl PostgresSession {
             after_crash: AfterCrash::default(),
             siblings: 0,
             search: Search::new(handlers.len()),
+            horizon: Horizon::default(),
+            marks: None,
+            key_marks: KeyMarks::default(),
             handlers,
             by_name,
             parking: Vec::new(),
@@ -240,10 +253,11 @@ impl PostgresSession {
                 self.search.key_claimed(place, key);
             }
             self.rejoining.claimed(&(held.handler, key), id);
-            self.runs
-                .entry((held.handler, key))
-                .or_default()
-                .push_back(id);
+            let run: &mut VecDeque<i64> = self.runs.entry((held.handler, key)).or_default();
+            if run.is_empty() && self.marks.is_some() {
+                self.key_marks.claimed((held.handler, key), held.sequence);
+            }
+            run.push_back(id);
         }
         self.held.insert(id, held);
     }

@@ -8,6 +8,7 @@ use super::admin_query::AdminQuery;
 use super::rows;
 use crate::postgres::args::{Binds, Time};
 use crate::postgres::inner::Inner;
+use crate::postgres::marks::Marks;
 
 pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> Result<Vec<Queue>> {
     let counted = counting.limit();
@@ -15,6 +16,7 @@ pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> 
         .bind("now", Time::from(now))
         .bind("counted", rows::bigint(counted))
         .bind("exact", counting == Counting::Exact);
+    let binds: Binds = current_marks(store, now).await?.bind(binds);
     let question = AdminQuery::new("count deliveries", &store.sql.queues, binds);
     let queues = question.reading(counting).ask(store, |row| {
         let mut queue = Queue::new(rows::handler(row, "name")?);
@@ -27,6 +29,24 @@ pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> 
         Ok((row.try_get("unfinished")? || !queue.dead.is_zero()).then_some(queue))
     });
     Ok(queues.await?.into_iter().flatten().collect())
+}
+
+/// Surveys all handlers, if a session of this process has found that vacuum is held back.
+async fn current_marks(store: &Inner, now: Timestamp) -> Result<Marks> {
+    let Some(mut marks) = store.count_marks().clone() else {
+        return Ok(Marks::default());
+    };
+    let query = AdminQuery::new(
+        "count deliveries",
+        &store.sql.survey,
+        marks.survey(None, now),
+    );
+    let mut found: Vec<Marks> = query.ask(store, |row| marks.after(row, now)).await?;
+    let marks: Marks = found.pop().unwrap_or_default();
+    if let Some(kept) = store.count_marks().as_mut() {
+        kept.clone_from(&marks);
+    }
+    Ok(marks)
 }
 
 pub(super) async fn retries(

@@ -8,6 +8,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use crate::postgres::args::{Time, decode_id};
+use crate::postgres::lease::rename::session_name;
 
 /// A row of the text `shown`.
 pub(super) fn delivery(row: &PgRow) -> sqlx::Result<Delivery> {
@@ -24,7 +25,8 @@ pub(super) fn delivery(row: &PgRow) -> sqlx::Result<Delivery> {
     delivery.position = row.try_get("id")?;
     delivery.claims = row.try_get::<i32, _>("claims")?.into();
     delivery.attempts = u32::try_from(row.try_get::<i32, _>("attempts")?).unwrap_or(0);
-    delivery.session = row.try_get("session")?;
+    let owner: Option<&str> = row.try_get("session")?;
+    delivery.session = owner.map(|owner| session_name(owner).to_owned());
     let error: Option<&str> = row.try_get_unchecked("last_error")?;
     delivery.error = error.and_then(ErrorInfo::from_json);
     let lines: Option<Vec<String>> = row.try_get("failures")?;

@@ -10,6 +10,7 @@ use super::rows;
 use crate::postgres::args::{Binds, clock_number};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::inner::Inner;
+use crate::postgres::lease::rename::session_name;
 use crate::postgres::lease::takeover::{Freeing, Locked};
 
 pub(super) async fn list(store: &Inner, now: Timestamp, steady: Timestamp) -> Result<Vec<Session>> {
@@ -23,7 +24,7 @@ pub(super) async fn list(store: &Inner, now: Timestamp, steady: Timestamp) -> Re
             ends = ends.saturating_add(ahead.saturating_sub(row.try_get("ahead")?));
         }
         Ok(Session {
-            owner: row.try_get("owner")?,
+            owner: session_name(row.try_get("owner")?).to_owned(),
             handlers: rows::handlers(row)?,
             expires_at: Timestamp::from_micros(ends),
         })

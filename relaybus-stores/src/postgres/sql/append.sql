@@ -174,6 +174,7 @@ SELECT id, handlers, sequence, key, headers::text AS headers, {#copies}type, sou
 
 -- name: add_handlers
 -- Deliveries for handlers that events never had. An event to which somebody else has added one of them meanwhile gets none.
+-- `updated_at` puts those with a key into the index of returned deliveries: see `claim/key_marks`.
 -- binds: ids handlers sequences key_numbers lanes due_times due now
 WITH n AS MATERIALIZED (
   SELECT * FROM unnest(:ids::bytea[], :handlers::smallint[], :sequences::bigint[], :key_numbers::bigint[], :lanes::smallint[], :due_times::timestamptz[])
@@ -186,7 +187,7 @@ WITH n AS MATERIALIZED (
 ), i AS (
   INSERT INTO {deliveries} (id, available_at, sequence, key, lane, handler, event_id, size, updated_at{>queue_columns})
   SELECT nextval({numbers_literal}), {>available_at_by_column}, sequence, number, lane, handler, id, size,
-    CASE WHEN number IS NULL THEN statement_timestamp() END{>queue_columns}
+    statement_timestamp(){>queue_columns}
   FROM (SELECT n.*, u.size{#queues}, u.queue, u.tenant{/queues} FROM n JOIN u ON u.id = n.id ORDER BY n.ord) x
 )
 SELECT id FROM u

@@ -5,12 +5,16 @@
 -- name: handler_number
 (SELECT id FROM {handlers} WHERE name = :handler::text)
 
+-- name: all_sessions
+-- Through an index, because the table stays large after vacuum was held back.
+{sessions} s WHERE s.lease_expires_at >= '-infinity'
+
 -- name: is_not_held
-d.id NOT IN (SELECT unnest(in_flight) FROM {sessions})
+d.id NOT IN (SELECT unnest(in_flight) FROM {>all_sessions})
 
 -- name: shown
 -- The deliveries `found`, as operators see them.
-live AS MATERIALIZED (SELECT owner, in_flight FROM {sessions})
+live AS MATERIALIZED (SELECT owner, in_flight FROM {>all_sessions})
 SELECT d.id, d.event_id, d.attempts, d.claims, d.available_at, d.dead, d.updated_at, d.last_error, d.failures,
   coalesce(d.error_id, 0) AS error_id, coalesce(d.sequence, d.id) AS sequence, d.key AS key_number, {>shown_parked},
   (SELECT h.name FROM {handlers} h WHERE h.id = d.handler) AS handler,
@@ -20,30 +24,37 @@ SELECT d.id, d.event_id, d.attempts, d.claims, d.available_at, d.dead, d.updated
 FROM found d LEFT JOIN LATERAL (SELECT f.created_at, f.type, f.key FROM {events} f WHERE f.id = d.event_id OFFSET 0) e ON true
 
 -- name: pending_times
-SELECT d.available_at FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND {>is_not_held}
+SELECT d.available_at FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.id NOT IN (SELECT unnest(in_flight) FROM live)
 
 -- name: claimed
-SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND NOT ({>is_not_held})
+SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND (d.id IN (SELECT unnest(in_flight) FROM live)) IS TRUE
+
+-- name: unkeyed_from_mark
+d.key IS NULL AND d.available_at >= {>unkeyed_mark}
+
+-- name: keyed_from_mark
+d.key IS NOT NULL AND d.available_at >= {>keyed_mark}
 
 -- name: queues
--- binds: now counted exact
+-- binds: now counted exact marked unkeyed_marks keyed_marks sessions_mark
+WITH live AS MATERIALIZED (SELECT handlers, in_flight FROM {sessions} WHERE lease_expires_at >= :sessions_mark::timestamptz)
 SELECT h.name, w.waiting, w.oldest,
   (SELECT count(*) FROM (
     ({>pending_times} AND d.key IS NULL AND d.available_at > :now::timestamptz ORDER BY 1) UNION ALL
     ({>pending_times} AND d.key IS NOT NULL AND d.available_at > :now ORDER BY 1) LIMIT :counted::bigint) x) AS later,
   (SELECT count(*) FROM (
     SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND d.dead > false ORDER BY coalesce(d.error_id, 0) LIMIT :counted) x) AS dead,
-  CASE WHEN :exact::boolean AND EXISTS (SELECT 1 FROM {sessions} s WHERE h.id = ANY(s.handlers) AND cardinality(s.in_flight) > 0) THEN (
+  CASE WHEN :exact::boolean AND EXISTS (SELECT 1 FROM live s WHERE h.id = ANY(s.handlers) AND cardinality(s.in_flight) > 0) THEN (
     SELECT count(*) FROM (
-      ({>claimed} AND d.key IS NULL ORDER BY d.available_at) UNION ALL
-      ({>claimed} AND d.key IS NOT NULL ORDER BY d.available_at)) x) ELSE 0 END AS processing,
+      ({>claimed} AND {>unkeyed_from_mark} ORDER BY d.available_at) UNION ALL
+      ({>claimed} AND {>keyed_from_mark} ORDER BY d.available_at)) x) ELSE 0 END AS processing,
   w.waiting > 0 OR EXISTS (
-    (SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.key IS NULL ORDER BY d.available_at DESC LIMIT 1) UNION ALL
-    (SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.key IS NOT NULL ORDER BY d.available_at DESC LIMIT 1)) AS unfinished
+    (SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND {>unkeyed_from_mark} ORDER BY d.available_at DESC LIMIT 1) UNION ALL
+    (SELECT 1 FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND {>keyed_from_mark} ORDER BY d.available_at DESC LIMIT 1)) AS unfinished
 FROM {handlers} h CROSS JOIN LATERAL (
   SELECT count(*) AS waiting, min(x.available_at) AS oldest FROM (
-    ({>pending_times} AND d.key IS NULL AND d.available_at <= :now ORDER BY 1) UNION ALL
-    ({>pending_times} AND d.key IS NOT NULL AND d.available_at <= :now ORDER BY 1) ORDER BY 1 LIMIT :counted) x) w
+    ({>pending_times} AND {>unkeyed_from_mark} AND d.available_at <= :now ORDER BY 1) UNION ALL
+    ({>pending_times} AND {>keyed_from_mark} AND d.available_at <= :now ORDER BY 1) ORDER BY 1 LIMIT :counted) x) w
 
 -- name: due_after
 d.handler = {>handler_number} AND d.available_at > :after::timestamptz ORDER BY d.available_at LIMIT :counted::bigint
@@ -188,7 +199,7 @@ WHERE (length(e.id) = 16) = r.uuid LIMIT :limit
 
 -- name: open_sessions
 SELECT s.owner, s.lease_expires_at, s.ahead, s.clock, ARRAY(SELECT h.name FROM {handlers} h WHERE h.id = ANY(s.handlers)) AS handlers
-FROM {sessions} s
+FROM {>all_sessions}
 
 -- name: vacuum_holder
 -- What holds the oldest transaction id that vacuum must respect. Every snapshot on the server inherits the id of the oldest

@@ -32,19 +32,19 @@ SELECT {>no_summary},
 d.handler = :handler::smallint AND d.dead < true AND d.key IS NULL
 
 -- name: oldest_queued
--- binds: handler limit now
+-- binds: handler limit mark now
 SELECT d.queue, d.available_at FROM {deliveries} d
-WHERE d.handler = :handler::smallint AND NOT d.dead AND d.key IS NULL AND d.available_at <= :now::timestamptz
+WHERE d.handler = :handler::smallint AND NOT d.dead AND d.key IS NULL AND d.available_at BETWEEN :mark::timestamptz AND :now::timestamptz
 ORDER BY d.available_at, d.id LIMIT :limit::int
 
 -- name: first_of_queues
 -- One index lookup for each queue.
--- binds: handler limit after
+-- binds: handler limit mark after
 WITH RECURSIVE q AS (
   SELECT :after::text COLLATE "C" AS queue, NULL::timestamptz AS available_at, 0 AS n
   UNION ALL
   SELECT x.queue, x.available_at, q.n + 1 FROM q CROSS JOIN LATERAL (
-    SELECT d.queue, d.available_at FROM {deliveries} d WHERE {>is_queued} AND d.queue > q.queue
+    SELECT d.queue, d.available_at FROM {deliveries} d WHERE {>is_queued} AND d.queue > q.queue AND d.available_at >= :mark::timestamptz
     ORDER BY d.queue, d.available_at, d.id LIMIT 1) x
   WHERE q.n < :limit::int
 )

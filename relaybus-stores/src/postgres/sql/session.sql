@@ -21,11 +21,11 @@ SELECT array_agg(s.owner::text) AS owners, array_agg({>ends}) AS ends,
 FROM {sessions} s WHERE s.owner <> :owner
 
 -- name: sign
--- binds: owner turn wants life
+-- binds: owner renamed turn wants life
 WITH u AS (
-  UPDATE {sessions} SET turn = :turn, wants = :wants, life = :life WHERE owner = :owner AND turn < :turn RETURNING 1
+  UPDATE {sessions} SET turn = :turn, wants = :wants, life = :life WHERE owner IN (:owner, :renamed) AND turn < :turn RETURNING owner, no
 )
-SELECT s.turn, EXISTS (SELECT 1 FROM u) AS applied FROM {sessions} s WHERE s.owner = :owner
+SELECT s.turn, u.owner, u.no FROM {sessions} s LEFT JOIN u ON true WHERE s.owner IN (:owner, :renamed)
 
 -- name: locks_since
 -- When the server's locks began, in microseconds: with its start, or with the crash of a backend, at
@@ -70,20 +70,23 @@ UPDATE {sessions} SET turn = turn + 1099511627776 WHERE owner = :owner
 -- name: shares
 -- What the session owns, what is free, and among how many it is shared. With the first row comes what
 -- tells which of the others have ended, and each has the server's time.
--- binds: owner ended
-WITH others AS MATERIALIZED (
+-- binds: owner ended sessions_mark checks_horizon
+WITH live AS MATERIALIZED (
+  SELECT owner, no, handlers, wants, life, lease_expires_at, ahead, lease, clock FROM {sessions} WHERE lease_expires_at >= :sessions_mark::timestamptz
+), others AS MATERIALIZED (
   SELECT s.owner::text AS owner, s.handlers, s.wants, s.life, s.owner <> ALL(:ended::text[]) AS lives,
     s.owner <> ALL(:ended::text[]) AND {>silent} AS silent,
     {>ends} AS ends, coalesce(s.lease, 0) * 1000::bigint AS lease, coalesce(s.clock, 0)::bigint AS clock
-  FROM {sessions} s WHERE s.owner <> :owner
+  FROM live s WHERE s.owner <> :owner
 )
 SELECT h.id, h.owners, h.epoch, me.no,
   (SELECT count(*) + 1 FROM others s WHERE s.lives AND NOT s.silent AND h.id = ANY(s.handlers)) AS workers,
   (SELECT count(*) FROM others s WHERE s.lives AND s.wants AND NOT s.silent AND h.id = ANY(s.handlers)) AS wanting,
   clock_timestamp() AS told,
   h.name, o.age AS open_age, o.hidden AS open_hidden, ARRAY(SELECT s.life FROM others s WHERE s.silent) AS silent,
-  x.owners AS others, x.ends, x.leases, x.clocks, EXISTS (SELECT 1 FROM {pauses}) AS has_pauses
-FROM {sessions} me LEFT JOIN {handlers} h ON h.id = ANY(me.handlers) 
+  x.owners AS others, x.ends, x.leases, x.clocks, EXISTS (SELECT 1 FROM {pauses}) AS has_pauses,
+  (SELECT {>horizon} WHERE :checks_horizon::boolean) AS horizon
+FROM live me LEFT JOIN {handlers} h ON h.id = ANY(me.handlers)
 CROSS JOIN (
   -- How long the oldest open transaction has been open that may have written, or waits to. Those of other users are not told, nor when a prepared one began.
   SELECT extract(epoch FROM clock_timestamp()

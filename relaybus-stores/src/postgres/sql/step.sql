@@ -66,7 +66,7 @@ ON CONFLICT (handler, tenant, key) DO NOTHING RETURNING 1
 DELETE FROM {pauses} WHERE handler = {>handler_number} AND tenant = 0 AND key = :key AND name IS NOT DISTINCT FROM :name::text RETURNING 1
 
 -- name: lock_session
-SELECT owner, no, in_flight, scan_to FROM {sessions} WHERE owner = :owner FOR UPDATE
+SELECT owner, no, in_flight, scan_to FROM {sessions} WHERE owner = :owner OR starts_with(owner, :owner || ' (row ') FOR UPDATE
 
 -- name: lock_lanes
 SELECT 1 FROM {handlers} WHERE id = :from::smallint FOR SHARE

@@ -88,6 +88,20 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
   NULL::bytea AS event_id, NULL::timestamptz AS created_at, NULL::timestamptz AS occurred_at, NULL::text AS type, NULL::text AS source,
   NULL::text AS event_key, NULL::bytea AS correlation_id, NULL::bytea AS causation_id, NULL::json AS headers, NULL::json AS payload
 
+-- name: scan_keyed
+-- The mask is behind the limit: followers in the lanes of others may be a million, and are no reason to read on.
+SELECT x.*, get_bit(h.mask, x.lane) <> 0 AS ours
+FROM unnest(:handlers::smallint[], :keyed_rows::int[], :keyed_at::timestamptz[], :keyed_id::bigint[], :masks::bytea[]) AS h(hid, cap, cat, cid, mask)
+CROSS JOIN LATERAL (
+  SELECT d.id, d.handler, d.key, d.sequence, d.available_at, d.lane FROM {deliveries} d
+  WHERE d.handler = h.hid AND NOT d.dead AND d.key IS NOT NULL AND d.available_at <= :now::timestamptz
+    AND (d.available_at, d.id) > (h.cat, h.cid)
+  ORDER BY d.available_at, d.id LIMIT h.cap) x
+LIMIT :keyed_limit::int
+
+-- name: after_mark
+{#marks} AND d.sequence > h.mark{/marks}
+
 -- name: turn
 -- Everything. `on_handlers`, `on_keys` and `on_after` are keys that go on behind a sequence, `busy_*`
 -- those that are in hand or paused, and `rejoining_*` those whose runs this session has released. The `unkeyed_*` and `keyed_*` say how many rows to read behind which cursor.
@@ -95,7 +109,7 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
 -- binds: owner now turn running done_at done_ids done_claims expiry always late run_length
 -- binds: run_budget busy_handlers busy_keys rejoining_handlers rejoining_keys on_handlers on_keys on_after limit handlers slots
 -- binds: masks unkeyed_rows unkeyed_at unkeyed_id keyed_rows keyed_at keyed_id keyed_limit bytes
--- binds: row_at
+-- binds: key_marks row_at
 {>completed}{>kept}, own AS MATERIALIZED (
   SELECT unnest(:running::bigint[] || :done_ids::bigint[]) AS id
 ), unkeyed AS MATERIALIZED (
@@ -106,17 +120,9 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
       {>due_unkeyed_rows}) x
     LIMIT :limit::int) c
 ), scanned AS MATERIALIZED (
-  -- The mask is behind the limit: followers in the lanes of others may be a million, and are no reason to read on.
-  SELECT x.*, get_bit(h.mask, x.lane) <> 0 AS ours
-  FROM unnest(:handlers::smallint[], :keyed_rows::int[], :keyed_at::timestamptz[], :keyed_id::bigint[], :masks::bytea[]) AS h(hid, cap, cat, cid, mask)
-  CROSS JOIN LATERAL (
-    SELECT d.id, d.handler, d.key, d.available_at, d.lane FROM {deliveries} d
-    WHERE d.handler = h.hid AND NOT d.dead AND d.key IS NOT NULL AND d.available_at <= :now::timestamptz
-      AND (d.available_at, d.id) > (h.cat, h.cid)
-    ORDER BY d.available_at, d.id LIMIT h.cap) x
-  LIMIT :keyed_limit::int
+  {>scan_keyed}
 ), heads AS MATERIALIZED (
-  SELECT u.handler, u.key, max(u.after) AS after, min(u.at) AS at{#revised},
+  SELECT u.handler, u.key, max(u.after) AS after, min(u.at) AS at{#marks}, {>key_mark} AS mark{/marks}{#revised},
     -- Where a parked dead letter ends the run. While these handlers have none, one lookup serves all keys.
     coalesce(CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = ANY(:handlers::smallint[]) AND {>is_parked} LIMIT 1)
       THEN {>parked_at} END, 9223372036854775807) AS parked_at{/revised} FROM (
@@ -131,7 +137,7 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
     FROM (
       SELECT d.id, d.event_id, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid AS tid
       FROM {deliveries} d
-      WHERE d.handler = h.handler AND d.key = h.key AND d.key IS NOT NULL AND NOT d.dead AND d.sequence > h.after{#revised}
+      WHERE d.handler = h.handler AND d.key = h.key AND d.key IS NOT NULL AND NOT d.dead AND d.sequence > h.after{>after_mark}{#revised}
         AND d.sequence < h.parked_at{/revised}
         AND d.id NOT IN (SELECT id FROM own)
       ORDER BY d.sequence LIMIT least(:run_length::int, 1 + :run_budget::int / (SELECT greatest(1, count(*))::int FROM heads))) x
@@ -140,7 +146,7 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
   WHERE r.due AND (r.clean OR (r.pos = 1 OR r.uncharged
     AND (h.handler, h.key) IN (SELECT * FROM unnest(:rejoining_handlers::smallint[], :rejoining_keys::bigint[]))) AND (h.after < 0 OR r.first = (
     SELECT d.id FROM {deliveries} d
-    WHERE d.handler = h.handler AND d.key = h.key AND NOT d.dead AND d.id <> ALL(:done_ids::bigint[]) ORDER BY d.sequence LIMIT 1)))
+    WHERE d.handler = h.handler AND d.key = h.key AND NOT d.dead{>after_mark} AND d.id <> ALL(:done_ids::bigint[]) ORDER BY d.sequence LIMIT 1)))
 ), firsts AS MATERIALIZED (
   SELECT handler, key, row_number() OVER (PARTITION BY handler ORDER BY after DESC, at NULLS FIRST) AS n FROM runs WHERE pos = 1
 ), chosen AS MATERIALIZED (

@@ -1,0 +1,62 @@
+//! Starts, updates and drops a session's low-water marks. `marks` has their invariant.
+
+use std::sync::{MutexGuard, PoisonError};
+
+use relaybus::clock::Timestamp;
+use relaybus::store::TurnRequest;
+use sqlx::postgres::PgRow;
+
+use super::key_marks::KeyMarks;
+use crate::postgres::args::Binds;
+use crate::postgres::inner::Inner;
+use crate::postgres::lease::session::PostgresSession;
+use crate::postgres::marks::Marks;
+
+impl Inner {
+    /// Surveys at every sweep while vacuum is held back. A failure must not keep the turn from renewing its lease.
+    pub(super) async fn update_marks(
+        &self,
+        session: &mut PostgresSession,
+        request: &TurnRequest<'_>,
+    ) {
+        // A claim without a known outcome may have skipped keys, and a new server may have lost completions.
+        let are_doubtful: bool = std::mem::take(&mut session.connection.is_new) || session.dirty;
+        if are_doubtful || !session.horizon.is_held_back {
+            return self.drop_marks(session);
+        }
+        let is_stale = |marks: &Marks| marks.are_stale(request.now);
+        if (request.sweep || session.marks.as_ref().is_none_or(is_stale))
+            && let Err(error) = self.survey(session, request.now).await
+        {
+            tracing::warn!(%error, "could not skip the completed deliveries that vacuum cannot remove yet: claims are slower until the next attempt");
+            session.horizon.pause();
+            self.drop_marks(session);
+        }
+    }
+
+    async fn survey(&self, session: &mut PostgresSession, now: Timestamp) -> sqlx::Result<()> {
+        let ids: Vec<i16> = session.handlers.iter().map(|own| own.id).collect();
+        let marks: &mut Marks = session.marks.get_or_insert_default();
+        let binds: Binds = marks.survey(Some(ids), now);
+        let rows: Vec<PgRow> = session.connection.rows(&self.sql.survey, binds).await?;
+        *marks = marks.after(rows.first().ok_or(sqlx::Error::RowNotFound)?, now)?;
+        for (place, own) in session.handlers.iter().enumerate() {
+            session.search.set_mark(place, marks.of(own.id));
+        }
+        self.count_marks().get_or_insert_default();
+        Ok(())
+    }
+
+    fn drop_marks(&self, session: &mut PostgresSession) {
+        if session.marks.take().is_some() {
+            session.key_marks = KeyMarks::default();
+            (0..session.handlers.len()).for_each(|place| session.search.set_mark(place, None));
+            *self.count_marks() = None;
+        }
+    }
+
+    /// The marks for counting the deliveries of all handlers. There are none unless a session has marks.
+    pub(crate) fn count_marks(&self) -> MutexGuard<'_, Option<Marks>> {
+        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

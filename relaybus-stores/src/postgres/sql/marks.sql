@@ -1,0 +1,84 @@
+-- What keeps the cost of a claim flat while vacuum is held back. `marks` and `claim/key_marks` have the invariants.
+
+-- name: next_xid
+(pg_snapshot_xmax(pg_current_snapshot())::text::bigint + age(pg_snapshot_xmax(pg_current_snapshot())::xid))
+
+-- name: horizon
+-- The next transaction id, and how many ids before it vacuum must still respect. The second is null where marks would not pay
+-- off or lack their index. This connection's own `backend_xmin` covers every open writer, prepared or not.
+ARRAY[{>next_xid}, CASE WHEN pg_relation_size('{deliveries}') >= 262144
+    AND EXISTS (SELECT 1 FROM pg_index WHERE indexrelid = to_regclass('{schema}.{returned}') AND indisvalid) THEN greatest(
+  (SELECT max(age(a.backend_xmin)) FROM pg_stat_get_activity(NULL) a
+   WHERE a.usesysid IS NOT NULL AND (a.datid IS NULL OR a.datid = (SELECT datid FROM pg_stat_get_activity(pg_backend_pid())))),
+  (SELECT max(age(r.xmin)) FROM pg_get_replication_slots() r)) END]
+
+-- name: unkeyed_mark
+coalesce((:unkeyed_marks::timestamptz[])[array_position(:marked::smallint[], h.id)], '-infinity')
+
+-- name: keyed_mark
+coalesce((:keyed_marks::timestamptz[])[array_position(:marked::smallint[], h.id)], '-infinity')
+
+-- name: survey
+-- The new marks of the handlers `wanted`, or of all. It ignores the old marks unless `steps` is still the number of admin steps.
+-- binds: wanted ceiling first_action steps number writers writer_numbers marked unkeyed_marks keyed_marks sessions_mark
+WITH actions AS MATERIALIZED (
+  SELECT f.first, (SELECT coalesce(sum(a.steps), 0)::bigint FROM {actions} a WHERE a.number >= f.first) AS steps FROM (
+    -- The margin covers actions that have a number and have not committed their first step.
+    SELECT coalesce(:first_action::bigint,
+      (SELECT least(min(number) FILTER (WHERE NOT finished), max(number) - 64) FROM {actions}), 0) AS first OFFSET 0) f
+), s AS MATERIALIZED (
+  SELECT a.*, a.steps IS DISTINCT FROM :steps::bigint AS is_full, coalesce(pg_sequence_last_value({numbers_literal}), 0) AS number,
+    ARRAY(SELECT x::text::bigint FROM pg_snapshot_xip(pg_current_snapshot()) x
+      UNION ALL SELECT generate_series(pg_snapshot_xmax(pg_current_snapshot())::text::bigint, {>next_xid} - 1)) AS writers
+  FROM actions a
+), arrived AS MATERIALIZED (
+  SELECT d.handler, min(d.available_at) FILTER (WHERE d.key IS NULL) AS unkeyed, min(d.available_at) FILTER (WHERE d.key IS NOT NULL) AS keyed
+  FROM {deliveries} d WHERE NOT (SELECT is_full FROM s) AND d.id > (
+    SELECT least(:number::bigint, min(w.number)) FROM unnest(:writers::bigint[], :writer_numbers::bigint[]) AS w(id, number)
+    WHERE pg_visible_in_snapshot(w.id::text::xid8, pg_current_snapshot()))
+  GROUP BY 1
+), marks AS MATERIALIZED (
+  SELECT h.id, CASE WHEN s.is_full THEN '-infinity' ELSE least(a.keyed, :ceiling::timestamptz) END AS changed,
+    least(a.unkeyed, :ceiling, ({>oldest_live} AND d.key IS NULL
+      AND d.available_at >= CASE WHEN s.is_full THEN '-infinity' ELSE {>unkeyed_mark} END ORDER BY 1 LIMIT 1)) AS unkeyed,
+    least(a.keyed, :ceiling, ({>oldest_live} AND d.key IS NOT NULL
+      AND d.available_at >= CASE WHEN s.is_full THEN '-infinity' ELSE {>keyed_mark} END ORDER BY 1 LIMIT 1)) AS keyed
+  FROM s, unnest(coalesce(:wanted::smallint[], ARRAY(SELECT id FROM {handlers}))) AS h(id) LEFT JOIN arrived a ON a.handler = h.id
+)
+SELECT s.*, ARRAY(SELECT id FROM marks) AS handlers, ARRAY(SELECT unkeyed FROM marks) AS unkeyed, ARRAY(SELECT keyed FROM marks) AS keyed,
+  ARRAY(SELECT changed FROM marks) AS changed,
+  least(:ceiling, (SELECT x.lease_expires_at FROM {sessions} x
+    WHERE x.lease_expires_at BETWEEN :sessions_mark::timestamptz AND :ceiling ORDER BY 1 LIMIT 1)) AS sessions
+FROM s
+
+-- name: oldest_live
+SELECT d.available_at FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.available_at < :ceiling
+
+-- name: due_keys
+-- The keys that a claim with the same binds will find, and the lowest sequence number that it will see of each.
+-- binds: now handlers masks keyed_rows keyed_at keyed_id keyed_limit
+SELECT s.handler, s.key, min(s.sequence) FROM ({>scan_keyed}) s WHERE s.ours GROUP BY 1, 2
+
+-- name: key_mark
+-- The mark of the handler and key of `u`, lowered to before the first delivery that has returned to that key.
+coalesce((SELECT least(m.mark, (
+      SELECT r.sequence - 1 FROM {deliveries} r WHERE r.handler = u.handler AND r.key = u.key AND r.sequence <= m.mark
+        AND r.dead < true AND (r.claims > 0 OR r.updated_at IS NOT NULL) ORDER BY r.sequence LIMIT 1))
+    FROM (SELECT ((SELECT jsonb_object(:key_marks::text[])) ->> (u.handler || ' ' || u.key))::bigint AS mark OFFSET 0) m), -1)
+
+-- name: rename_session
+-- Gives the session's row a new owner and the next free number, and moves its lanes to that number.
+-- binds: owner turn no renamed
+WITH free AS MATERIALIZED (
+  SELECT n.no FROM (SELECT ((:no::smallint + g - 1) % 255 + 1)::smallint AS no FROM generate_series(1, 254) g) n
+  WHERE (SELECT true FROM {sessions} s WHERE s.no = n.no) IS NULL LIMIT 1
+), me AS MATERIALIZED (
+  UPDATE {sessions} SET turn = :turn, owner = :renamed, no = coalesce((SELECT no FROM free), no)
+  WHERE owner = :owner AND turn < :turn RETURNING no, handlers
+), h AS MATERIALIZED (
+  SELECT id, owners FROM {handlers} WHERE id = ANY((SELECT handlers FROM me)::smallint[]) ORDER BY id FOR UPDATE
+)
+UPDATE {handlers} t SET owners = (
+  SELECT string_agg(set_byte(decode('00', 'hex'), 0, coalesce(nullif(get_byte(h.owners, g.lane), :no), (SELECT no FROM me))), ''::bytea ORDER BY g.lane)
+  FROM generate_series(0, 255) AS g(lane))
+FROM h WHERE t.id = h.id
