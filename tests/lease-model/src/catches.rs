@@ -1,21 +1,21 @@
 //! Each mutant, and a configuration that catches it.
 
 use crate::config::Config;
-use crate::configurations::{A, AB, B};
+use crate::configurations::{A, AB, B, requeued};
 use crate::mutant::Mutant;
 use crate::mutant::Mutant::{
     BusyKeys, CompletionWithoutClaims, ConnectionEndsDeadline, DirtyForgotten, DoubtIsSuccess,
     FollowersKept, FreeLeftAlone, HaltFreesBusy, HaltWithoutNumber, HaltedKeepsMask,
     HandBackAnyByte, HandBackBusy, HandBackDirty, LanesWithoutOwnRow, LeaseByServersClock,
-    LeaveBusy, LeaveKeepsLanes, MaskKept, MovedForgetsDone, MovedIsLost, NoGrace, NoLocalDeadline,
-    NoReread, NoShortDeadline, NoTurnNumber, NumberByLanes, OrphansForgotten, RenewalBeforeLoss,
-    RereadOnce, RestartEndsPassedDeadline, RunsOfReturned, SameOwner, SessionByNumber,
-    SettleKeepsInFlight, ShareAmongAll, ShareRoundedDown, SignOfAnyStart, SilenceNotTested,
-    StartWhenWritten, StrictGoesOn, TakeUnknown, TakeoverBeyondLanes, TakeoverChargesAll,
-    TakeoverFencesKnown, TakeoverKeepsRow, TakeoverLeavesBytes, TakeoverNeedsLanes,
-    TakeoverNeedsSession, TakeoverOfRenewed, TakeoverPartial, TakeoverPastLocks,
-    TakeoverReadsBeforeLock, TakeoverWithoutBump, TakeoverWithoutCharge, TurnBeforeSettled,
-    TurnWithoutRow, UnnumberedReread,
+    LeaveBusy, LeaveKeepsLanes, MarksIgnoreReturned, MaskKept, MovedForgetsDone, MovedIsLost,
+    NoGrace, NoLocalDeadline, NoReread, NoShortDeadline, NoTurnNumber, NumberByLanes,
+    OrphansForgotten, RenameNotLearned, RenewalBeforeLoss, RereadOnce, RestartEndsPassedDeadline,
+    RunsOfReturned, SameOwner, SessionByNumber, SettleKeepsInFlight, ShareAmongAll,
+    ShareRoundedDown, SignOfAnyStart, SilenceNotTested, StartWhenWritten, StrictGoesOn,
+    TakeUnknown, TakeoverBeyondLanes, TakeoverChargesAll, TakeoverFencesKnown, TakeoverKeepsRow,
+    TakeoverLeavesBytes, TakeoverNeedsLanes, TakeoverNeedsSession, TakeoverOfRenewed,
+    TakeoverPartial, TakeoverPastLocks, TakeoverReadsBeforeLock, TakeoverWithoutBump,
+    TakeoverWithoutCharge, TurnBeforeSettled, TurnWithoutRow, UnnumberedReread,
 };
 
 /// What is left out, and where that shows.
@@ -115,6 +115,8 @@ fn takeovers() -> Vec<Catch> {
 
 fn statements() -> Vec<Catch> {
     vec![
+        catch(&[MarksIgnoreReturned], requeued("qv")),
+        catch(&[RenameNotLearned], unkeyed(&[A, A], "nn").numbers(3)),
         catch(&[NoTurnNumber], unkeyed(&[A, A], "llh")),
         catch(&[LanesWithoutOwnRow], unkeyed(&[A, A], "lh")),
         catch(&[SessionByNumber], unkeyed(&[A, A], "clr")),

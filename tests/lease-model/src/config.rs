@@ -54,6 +54,8 @@ pub struct Budget {
     pub restart: u8,
     /// Times that the server's clock is set forwards, by more than a lease.
     pub clock: u8,
+    /// Times that a session gives its row a new number.
+    pub rename: u8,
 }
 
 /// A configuration.
@@ -85,6 +87,8 @@ pub struct Config {
     pub apart: bool,
     /// Whether workers have signs of life.
     pub signs: bool,
+    /// Whether claims start at their keys' marks, as they do while vacuum is held back.
+    pub key_marks: bool,
     /// Whether leases end.
     pub leases_end: bool,
     /// The rules that are left out.
@@ -119,6 +123,7 @@ impl Config {
             bury: false,
             apart: false,
             signs: false,
+            key_marks: false,
             leases_end: true,
             mutants: Vec::new(),
         }
@@ -128,7 +133,7 @@ impl Config {
     /// `h` hand back, `q` requeue, `x` leave, `k` the server's clock is set, `r` every worker
     /// restarts with its own handlers, `m` workers have signs of life, `d` the connection with one
     /// is lost, `s` the server restarts, `o` no lease ever ends, so that only signs free what a
-    /// dead process held.
+    /// dead process held, `n` a session renames its row, `v` claims use key marks.
     #[must_use]
     pub fn with(mut self, letters: &str) -> Self {
         for letter in letters.chars() {
@@ -144,6 +149,8 @@ impl Config {
                 's' => self.budget.restart += 1,
                 'o' => self.leases_end = false,
                 'k' => self.budget.clock += 1,
+                'n' => self.budget.rename += 1,
+                'v' => self.key_marks = true,
                 'r' => {
                     for worker in &mut self.workers {
                         worker.later = worker.handlers;

@@ -4,7 +4,8 @@
 //! each time: `c` a process dies, `r` it may start again, `p` it stands still, `l` an answer is
 //! lost, `f` an attempt fails, `h` a lane is given away, `q` a dead letter is requeued, `x` a
 //! worker leaves, `k` the server's clock is set; with signs of life (`m`), `d` the connection with
-//! one is lost, `s` the server starts again, `o` no lease ends.
+//! one is lost, `s` the server starts again, `o` no lease ends. With `n` a session renames its row, and with `v`
+//! claims use key marks.
 
 use crate::config::Config;
 
@@ -37,6 +38,8 @@ pub fn few() -> Vec<Config> {
     all.push(arrives("l"));
     all.push(key_and_unkeyed("fh"));
     all.push(requeued("cfq"));
+    all.push(requeued("fhqv"));
+    all.push(one_delivery("cnnl").numbers(3));
     for letters in ["cmo", "d", "s"] {
         all.push(one_delivery(letters));
         all.push(run_of_two(letters));
@@ -55,6 +58,11 @@ pub fn every() -> Vec<Config> {
     all.extend(handlers());
     all.extend(sessions());
     all.extend(signs());
+    all.extend(["cfqv", "lqv", "pqv"].map(requeued));
+    all.push(requeued("fqv").bury().transactional(A).late());
+    all.extend(
+        ["nnlp", "nnd", "nnlh", "nnlx", "nnlcr"].map(|letters| one_delivery(letters).numbers(3)),
+    );
     all
 }
 
@@ -118,7 +126,7 @@ fn key_and_unkeyed(letters: &str) -> Config {
     config.runs(2).with(letters)
 }
 
-fn requeued(letters: &str) -> Config {
+pub(crate) fn requeued(letters: &str) -> Config {
     let config = Config::new(&format!("dead, requeued while hot, {letters}"), &[A, A])
         .keyed(0, 0)
         .dead();

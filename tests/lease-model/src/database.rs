@@ -5,7 +5,9 @@
 //! by `claims` alone.
 
 use crate::config::{Config, bits};
-use crate::invariants::{CLAIM_ENDED, CLAIM_OF_OTHER, EFFECT_TWICE, FOREIGN_LANE, NO_EFFECT};
+use crate::invariants::{
+    CLAIM_ENDED, CLAIM_OF_OTHER, EFFECT_TWICE, FOREIGN_LANE, MARK_HIDES, NO_EFFECT,
+};
 use crate::mutant::Mutant;
 use crate::sign::key_bit;
 use crate::state::{D, H, Life, Lock, Owner, Ran, Row, Session, State, Tx, worker_of};
@@ -41,6 +43,7 @@ pub(crate) fn execute(config: &Config, state: &mut State, owner: Owner, stmt: &S
         Stmt::Shares => Some(Ok(shares(config, state, owner))),
         Stmt::Take { turn, counts, no } => take(config, state, owner, *turn, counts, *no),
         Stmt::HandBack { turn, lanes, no } => hand_back(config, state, owner, *turn, lanes, *no),
+        Stmt::Rename { turn, no } => rename(config, state, owner, *turn, *no),
         Stmt::Turn(turn) => execute_turn(config, state, owner, turn),
         Stmt::Settle {
             turn,
@@ -244,6 +247,18 @@ fn hand_back(
     Some(Ok(Answer::Ok))
 }
 
+/// The row's new owner is left out: it only rejects statements that their numbers reject too.
+fn rename(config: &Config, state: &mut State, owner: Owner, turn: u8, old: u8) -> Outcome {
+    let free: Option<u8> = free_number(config, state);
+    if let Some(row) = me(config, state, owner, 0, turn)? {
+        let new: u8 = free.unwrap_or(row.no);
+        (row.turn, row.no) = (turn, new);
+        let lanes = state.owners.iter_mut().flatten();
+        lanes.filter(|no| **no == old).for_each(|no| *no = new);
+    }
+    Some(Ok(Answer::Ok))
+}
+
 /// What a turn would pick, by what is committed now.
 pub(crate) fn picks(config: &Config, state: &State, turn: &Turn) -> u8 {
     let own = turn.running | turn.done;
@@ -257,10 +272,22 @@ pub(crate) fn picks(config: &Config, state: &State, turn: &Turn) -> u8 {
         if delivery.key.is_none() {
             picked |= (1 << place) & !own;
         } else if turn.busy & chain == 0 || config.lacks(Mutant::BusyKeys) {
-            picked |= run(config, state, chain, own, turn.goes_on & chain);
+            let skipped: u8 = skipped(config, state, turn.marked & chain);
+            picked |= run(config, state, chain & !skipped, own, turn.goes_on & chain);
         }
     }
     picked
+}
+
+/// Of one key's marked deliveries, those before the first that has returned.
+fn skipped(config: &Config, state: &State, marked: u8) -> u8 {
+    let has_returned = |place: &usize| {
+        let delivery = &state.deliveries[*place];
+        delivery.is_live() && delivery.claims > 0 && !config.lacks(Mutant::MarksIgnoreReturned)
+    };
+    bits(marked)
+        .find(has_returned)
+        .map_or(marked, |first| marked & config.before(first))
 }
 
 /// The run of a key: from the first one that is neither in hand nor dead on, behind
@@ -287,6 +314,11 @@ fn run(config: &Config, state: &State, chain: u8, own: u8, ended: u8) -> u8 {
 fn execute_turn(config: &Config, state: &mut State, owner: Owner, turn: &Turn) -> Outcome {
     let fits = me(config, state, owner, turn.no, turn.turn)?.is_some();
     let picked = turn.read.unwrap_or_else(|| picks(config, state, turn));
+    if turn.marked != 0
+        && picks(config, state, turn) != picks(config, state, &Turn { marked: 0, ..*turn })
+    {
+        return Some(Err(MARK_HIDES));
+    }
     let done = match delete_done(config, state, owner, turn)? {
         Ok(done) => done,
         Err(rule) => return Some(Err(rule)),

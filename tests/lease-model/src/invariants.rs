@@ -9,6 +9,7 @@ pub(crate) const STALE_START: &str = "nothing starts under a claim that has ende
 pub(crate) const EFFECT_TWICE: &str = "a handler's own transaction commits at most once";
 pub(crate) const NO_EFFECT: &str =
     "what a handler completes in its own transaction is not completed without its effect";
+pub(crate) const MARK_HIDES: &str = "a key's mark does not change what a claim returns";
 pub(crate) const CHARGED_AFTER: &str = "a takeover charges nothing whose attempt had ended";
 pub(crate) const CHARGED_FOLLOWER: &str = "a takeover charges no follower that never started";
 pub(crate) const CHARGED_TWICE: &str = "nobody is charged twice for another";

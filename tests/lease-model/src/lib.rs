@@ -22,6 +22,7 @@
 //!   its local deadline.
 //! - Every lane belongs to nobody, or to a session that has a row and lists the handler. A
 //!   number has one row.
+//! - A key's low-water mark does not change what a claim returns.
 //! - From every state there is a way to the end of all work.
 //!
 //! # What is not modelled

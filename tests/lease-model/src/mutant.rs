@@ -120,4 +120,8 @@ pub enum Mutant {
     HaltedKeepsMask,
     /// Free lanes that nobody takes are left alone; alone this only costs time.
     FreeLeftAlone,
+    /// A claim starts at its key's mark even if an earlier delivery has returned.
+    MarksIgnoreReturned,
+    /// A session does not read its number again after a rename.
+    RenameNotLearned,
 }

@@ -69,7 +69,12 @@ pub(crate) fn send_sign(state: &mut State, worker: usize) {
 }
 
 /// The `sign` was answered.
-pub(crate) fn signed(state: &mut State, worker: usize, life: u8, fresh: bool) {
+pub(crate) fn signed(config: &Config, state: &mut State, worker: usize, life: u8, fresh: bool) {
+    if let Some(row) = state.row(state.owner(worker))
+        && !config.lacks(Mutant::RenameNotLearned)
+    {
+        state.workers[worker].no = row.no;
+    }
     let me = &mut state.workers[worker];
     (me.mark, me.refused) = (life, false);
     if fresh {

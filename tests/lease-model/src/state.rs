@@ -185,6 +185,8 @@ pub(crate) struct Worker {
     pub(crate) orphans: u8,
     /// Handlers whose lanes were seen free, and that nobody has changed since.
     pub(crate) seen_free: u8,
+    /// Deliveries at or below the marks of their keys.
+    pub(crate) marked: u8,
     pub(crate) plan: Option<Plan>,
     pub(crate) out: Option<Out>,
     /// The key that its listening connection has locked, what its row says of that, and how
@@ -251,6 +253,7 @@ impl Worker {
             repeated: 0,
             orphans: 0,
             seen_free: 0,
+            marked: 0,
             plan: None,
             out: None,
             sign: 0,

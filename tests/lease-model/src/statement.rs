@@ -32,6 +32,11 @@ pub(crate) enum Stmt {
         lanes: Lanes,
         no: u8,
     },
+    /// Moves the row and its lanes from the number `no` to a free one.
+    Rename {
+        turn: u8,
+        no: u8,
+    },
     Turn(Turn),
     Settle {
         turn: u8,
@@ -65,6 +70,8 @@ pub(crate) struct Turn {
     pub(crate) busy: u8,
     /// What ended of keys that go on behind it.
     pub(crate) goes_on: u8,
+    /// Deliveries at or below the marks of their keys.
+    pub(crate) marked: u8,
     /// What it read, when it reads and writes apart.
     pub(crate) read: Option<u8>,
     /// The session's row is not where it was when this began.
@@ -119,6 +126,7 @@ impl Stmt {
             | Self::Take { turn, .. }
             | Self::HandBack { turn, .. }
             | Self::Settle { turn, .. }
+            | Self::Rename { turn, .. }
             | Self::Close { turn } => *turn,
             Self::Turn(turn) => turn.turn,
         }
@@ -132,6 +140,7 @@ impl Stmt {
             | Self::Take { turn, .. }
             | Self::HandBack { turn, .. }
             | Self::Settle { turn, .. }
+            | Self::Rename { turn, .. }
             | Self::Close { turn } => *turn = number,
             Self::Turn(turn) => turn.turn = number,
         }
@@ -149,6 +158,7 @@ impl Stmt {
             Self::Settle { .. } => 6,
             Self::Close { .. } => 7,
             Self::Sign { .. } => 8,
+            Self::Rename { .. } => 9,
         }
     }
 
@@ -157,6 +167,7 @@ impl Stmt {
             Self::InsertSession { .. } => "insert_session",
             Self::TouchSession { .. } => "touch_session",
             Self::Sign { .. } => "sign",
+            Self::Rename { .. } => "rename_session",
             Self::Shares => "shares",
             Self::Take { .. } => "take",
             Self::HandBack { .. } => "hand_back",

@@ -225,6 +225,15 @@ impl Steps<'_> {
 
     fn session(&mut self, worker: usize) {
         let (config, from) = (self.config, self.from);
+        if from.budget.rename > 0 {
+            self.add(false, worker, ("sends", "rename_session", None), |state| {
+                let (turn, no): (u8, u8) =
+                    (state.workers[worker].turn + 1, state.workers[worker].no);
+                state.budget.rename -= 1;
+                crate::work::send(state, worker, Stmt::Rename { turn, no });
+                Some(Ok(()))
+            });
+        }
         if must_settle(from, worker) {
             self.add(true, worker, ("sends", "settle", None), |state| {
                 send_settlement(config, state, worker);
@@ -511,7 +520,9 @@ fn hear(config: &Config, state: &mut State, worker: usize) -> Result<(), &'stati
             lost_answer(config, state, worker, stmt);
             halted(config, state, worker, *number);
         }
-        (Stmt::Sign { life, fresh, .. }, Answer::Ok) => signed(state, worker, *life, *fresh),
+        (Stmt::Sign { life, fresh, .. }, Answer::Ok) => {
+            signed(config, state, worker, *life, *fresh)
+        }
         (Stmt::Sign { .. }, _) => lose_session(config, state, worker),
         (Stmt::InsertSession { fresh, life, .. }, Answer::Number(no)) => {
             let me = &mut state.workers[worker];
@@ -519,6 +530,7 @@ fn hear(config: &Config, state: &mut State, worker: usize) -> Result<(), &'stati
             look(config, state, worker);
         }
         (Stmt::InsertSession { .. }, _) => {}
+        (Stmt::Rename { .. }, _) => state.workers[worker].refused = true,
         (Stmt::Shares, Answer::Seen { .. }) => seen(config, state, worker, &answer),
         (Stmt::Turn(turn), _) => return turned(config, state, worker, turn, &answer),
         (Stmt::Settle { .. }, _) => settled(config, state, worker, &out.stmt, &answer),

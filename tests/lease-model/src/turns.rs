@@ -40,6 +40,7 @@ pub(crate) fn compose(config: &Config, state: &State, worker: usize, sweep: bool
         lanes: if claiming { me.mask } else { [0; H] },
         busy,
         goes_on: if claiming { goes_on } else { 0 },
+        marked: me.marked,
         read: None,
         moved: false,
         kept: 0,
@@ -145,6 +146,9 @@ pub(crate) fn turned(
     }
     for place in bits(picks) {
         (me.held[place], me.claims[place]) = (Hold::Queued, claims[place]);
+        if config.key_marks && picks & config.before(place) == 0 {
+            me.marked = me.marked & !config.chain(place) | config.before(place);
+        }
     }
     Ok(())
 }
@@ -217,7 +221,7 @@ pub(crate) fn lost_answer(config: &Config, state: &mut State, worker: usize, stm
     match stmt {
         // The next try has another owner.
         Stmt::InsertSession { .. } => me.incarnation += u8::from(!config.lacks(Mutant::SameOwner)),
-        Stmt::Sign { .. } => me.refused = true,
+        Stmt::Sign { .. } | Stmt::Rename { .. } => me.refused = true,
         Stmt::Shares | Stmt::Take { .. } | Stmt::HandBack { .. } | Stmt::TouchSession { .. } => {
             me.unsure = true
         }

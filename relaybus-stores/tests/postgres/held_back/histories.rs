@@ -9,8 +9,8 @@ use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::store::operate::{Change, Count, Counting, Delivery, Pause, PauseTarget};
 use relaybus::store::{
-    ClaimRequest, Completed, DeliveryId, EventStore, HandlerSlots, Lease, RunPart, Turn,
-    TurnRequest, Verdict,
+    ClaimRequest, Completed, DeliveryId, EventStore, HandleOf, HandlerSlots, Lease, RunPart,
+    StoreTransaction, Turn, TurnRequest, Verdict,
 };
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::PgTransaction;
@@ -66,15 +66,15 @@ async fn marks_change_neither_what_is_delivered_nor_its_order() {
 async fn a_prepared_transaction_is_delivered_by_the_first_sweep_after_its_commit() {
     let mut database: Database = Database::start(false).await;
     let mut workers: [Worker; 1] = [Worker::open(&database.store, &[HANDLER], at(0)).await];
-    let mut publisher: PgConnection = database.run("BEGIN").await;
+    let mut publisher: PgTransaction = begin(&*database.store).await;
     let late = batch([event("late"), event("late-keyed").key("k")], at(0));
     database
         .store
-        .append((&mut publisher).into(), &late)
+        .append(publisher.handle(), &late)
         .await
         .unwrap();
     sqlx::raw_sql("PREPARE TRANSACTION 'late'")
-        .execute(&mut publisher)
+        .execute(publisher.connection())
         .await
         .unwrap();
     database.await_marks(&mut workers, true, at(0)).await;
@@ -157,11 +157,11 @@ impl History {
         let draft: Draft = self.draft(key);
         match kind {
             0..=2 => match self.open.take() {
-                Some((transaction, _)) => store.commit(transaction).await.unwrap(),
+                Some((transaction, _)) => transaction.commit().await.unwrap(),
                 None => {
                     let mut transaction: PgTransaction = begin(&*store).await;
                     store
-                        .append(transaction.connection().into(), &batch([draft], now))
+                        .append(transaction.handle(), &batch([draft], now))
                         .await
                         .unwrap();
                     self.open = Some((transaction, key));

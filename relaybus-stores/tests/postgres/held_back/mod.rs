@@ -38,7 +38,7 @@ impl Database {
         let store: Arc<PostgresStore> = Arc::new(builder.build().unwrap());
         store.setup().await.unwrap();
         // Workers use no marks on a tiny table.
-        let ballast = (0..3_000).map(|n| event(&format!("ballast-{n}")).to(&["ballast"]).fresh());
+        let ballast = (0..4_000).map(|n| event(&format!("ballast-{n}")).to(&["ballast"]).fresh());
         store.append_alone(&batch(ballast, at(0))).await.unwrap();
         let watch: PgConnection = PgConnection::connect(server.address()).await.unwrap();
         let database: Self = Self {
