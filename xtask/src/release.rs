@@ -64,9 +64,21 @@ const NEED_NEWER_POSTGRES: [&str; 2] = [
 const WAKES_TWICE: &str = "a_commit_wakes_once_or_not_at_all";
 
 /// The test target, the filter, and the variable and value that enlarge those tests.
-const FULL_SIZES: [(&str, &str, &str, &str); 11] = [
+const FULL_SIZES: [(&str, &str, &str, &str); 13] = [
     ("mongodb", "fail_points::", "RELAYBUS_EVERY_FAULT", "1"),
     ("mongodb", "questions::", "RELAYBUS_CROWD", "200000"),
+    (
+        "postgres_failures",
+        "held_back::costs",
+        "RELAYBUS_PINNED_EVENTS",
+        "200000",
+    ),
+    (
+        "postgres_failures",
+        "held_back::histories",
+        "RELAYBUS_PINNED_SEEDS",
+        "6",
+    ),
     ("postgres", "scale::", "RELAYBUS_CROWD", "1000000"),
     ("postgres", "plans::", "RELAYBUS_CROWD", "1000000"),
     ("postgres", "no_question_", "RELAYBUS_CROWD", "1000000"),

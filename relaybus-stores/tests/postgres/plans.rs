@@ -8,7 +8,7 @@ use sqlx::{AssertSqlSafe, Row};
 use crate::kit::{Schema, connect};
 
 /// The settings of a session's connection.
-const SESSION: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; SET enable_bitmapscan = off; SET jit = off";
+const SESSION: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_sort = off; SET jit = off";
 
 /// Statements that a session sends. Every plan must be one of indexes and places, before the tables
 /// were analysed too.

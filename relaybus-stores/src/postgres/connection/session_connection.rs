@@ -20,11 +20,13 @@ use crate::postgres::error::{is_disconnect, is_outdated};
 use crate::postgres::sql::BEGIN;
 use crate::statements::Statement;
 
-const SETTINGS: [(&str, &str); 5] = [
+const SETTINGS: [(&str, &str); 6] = [
     ("synchronous_commit", "on"),
     ("plan_cache_mode", "force_generic_plan"),
     ("enable_seqscan", "off"),
     ("enable_bitmapscan", "off"),
+    // With few live rows among many dead ones, the planner would read the smallest index and sort.
+    ("enable_sort", "off"),
     ("jit", "off"),
 ];
 

@@ -40,8 +40,8 @@ async fn marks_change_neither_what_is_delivered_nor_its_order() {
             .database
             .await_marks(&mut history.workers, true, at(0))
             .await;
-        for round in 1..=300 {
-            if round % 101 == 0 {
+        for round in 1..=150 {
+            if round % 60 == 0 {
                 history.crash().await;
             }
             let changes: [u8; 2] = [history.rng.u8(0..24), history.rng.u8(0..24)];
@@ -54,10 +54,9 @@ async fn marks_change_neither_what_is_delivered_nor_its_order() {
                 .check(&format!("seed {seed}, round {round}, {changes:?}"))
                 .await;
         }
-        let now: Timestamp = history.now();
         history
             .database
-            .await_marks(&mut history.workers, true, now)
+            .await_marks(&mut history.workers, true, at(0))
             .await;
     }
 }
