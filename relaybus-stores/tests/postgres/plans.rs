@@ -12,7 +12,10 @@ const SESSION: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqs
 
 /// Statements that a session sends. Every plan must be one of indexes and places, before the tables
 /// were analysed too.
-const OF_A_SESSION: [&str; 12] = [
+const OF_A_SESSION: [&str; 15] = [
+    "turn_marked",
+    "due_keys",
+    "survey",
     "turn",
     "settle_turn",
     "loose",
