@@ -75,6 +75,26 @@ pub(crate) fn duration(text: &str) -> Result<u64, String> {
     number.checked_mul(millis).ok_or_else(refuse)
 }
 
+/// The calls and the period, in milliseconds, of a rate such as `100/m` or `5/10s`.
+pub(crate) fn rate(text: &str) -> Result<(u32, u64), String> {
+    let parsed: Option<(u32, u64)> = text.split_once('/').and_then(|(calls, period)| {
+        let period: &str = period.trim();
+        let millis = duration(period).or_else(|_| duration(&format!("1{period}")));
+        Some((calls.trim().parse().ok()?, millis.ok()?))
+    });
+    match parsed {
+        None | Some((_, 0)) => Err(format!(
+            "`{}` is not a rate: write a number of calls and a period, such as `10/s`, `100/m` or `5/10s`",
+            shown(text)
+        )),
+        Some((calls, millis)) if millis > u64::from(calls) * 60_000 => Err(format!(
+            "the rate `{}` is below one call per minute: write at least `1/m`",
+            shown(text)
+        )),
+        Some(rate) => Ok(rate),
+    }
+}
+
 /// An event type that goes with the name of a Rust type, to propose in a message: `OrderPlaced` is
 /// `order.placed.v1`.
 pub(crate) fn proposed_event_type(rust_name: &str) -> String {

@@ -110,6 +110,8 @@ pub fn derive_event(input: TokenStream) -> TokenStream {
 ///   timeout.
 /// - `concurrency = 4`: the maximum number of deliveries that this handler processes at once in this process.
 ///   Defaults to the bus's concurrency.
+/// - `global_concurrency = 3` and `global_rate = "100/m"`: limits for the calls on all workers together. One worker at a
+///   time then runs the handler. See `relaybus::docs::rate_limits`.
 /// - `transactional`: runs the handler in a database transaction, and marks the delivery as completed in that same
 ///   transaction.
 /// - `batch = 100`: lets up to this many events share one transaction. A function that takes `&[OrderPlaced]` or
@@ -182,7 +184,7 @@ pub fn consumer(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// ```
 ///
 /// The handler ids are `<prefix>.on_<event>`, where `prefix` defaults to the name of the implementing type. `retry`,
-/// `timeout`, `concurrency`, `order` and `on_dead` work as for [`consumer`] and apply to every method. Implement
+/// `timeout`, `concurrency`, the global limits, `order` and `on_dead` work as for [`consumer`] and apply to every method. Implement
 /// `OrderEventsTxHandlers<H>` instead to run each method in a transaction. If the same type handles a second catalog,
 /// give the second block a companion, such as `companion = ShippingReturns`.
 #[proc_macro_attribute]

@@ -170,10 +170,9 @@ async fn handlers(
 ) -> Result<(), Failure> {
     let overview = admin.overview().await?;
     let Some(id) = id else {
-        return out.show(
-            &overview.handlers,
-            tables.handlers(&overview.handlers, &overview.figures),
-        );
+        let mut text: Text = tables.handlers(&overview.handlers, &overview.figures);
+        text.append(views::global_limits(&overview.handlers));
+        return out.show(&overview.handlers, text);
     };
     let subscribed: Vec<SubscriptionView> = subscriptions::read(admin, Some(&id)).await?;
     let view = match overview
@@ -191,6 +190,7 @@ async fn handlers(
         admin.errors_in(&overview, Some(&id), 0..5).await?,
     );
     let mut text = tables.handlers(std::slice::from_ref(view), &overview.figures);
+    text.append(views::global_limits(std::slice::from_ref(view)));
     for part in [
         views::handler(view, overview.read_at),
         tables.deliveries(&next.items),

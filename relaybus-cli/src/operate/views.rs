@@ -47,6 +47,25 @@ pub(super) fn totals(
     )
 }
 
+/// One line for each handler that has global limits.
+pub(super) fn global_limits(handlers: &[HandlerView]) -> Text {
+    let mut text: Text = Text::default();
+    for view in handlers {
+        if let Some(limits) = view
+            .policy
+            .as_ref()
+            .and_then(|policy| policy.global_limits())
+        {
+            if text.lines().is_empty() {
+                text.line("");
+            }
+            let owner: &str = view.owner.as_deref().unwrap_or("none");
+            text.line(format!("{}: {limits}; owner: {owner}", view.queue.handler));
+        }
+    }
+    text
+}
+
 /// How many rate limits `status` lists. A provider may limit thousands of tenants at once.
 const RATE_LIMITS_SHOWN: usize = 10;
 

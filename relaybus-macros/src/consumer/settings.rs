@@ -17,6 +17,8 @@ pub(crate) struct Settings {
     retry: Retry,
     timeout: Option<Timeout>,
     concurrency: Option<usize>,
+    global_concurrency: Option<usize>,
+    global_rate: Option<(u32, u64)>,
     batch: Option<usize>,
     replay: bool,
     parks: bool,
@@ -57,6 +59,8 @@ impl Settings {
                 .unwrap_or_default(),
             timeout: timeout(arguments, diag),
             concurrency: arguments.count("concurrency", diag),
+            global_concurrency: global_concurrency(arguments, diag),
+            global_rate: global_rate(arguments, diag),
             batch: batch(arguments, diag),
             replay: choice(arguments, "order", &["strict", "replay"], diag) == Some("replay"),
             parks: choice(arguments, "on_dead", &["release", "park"], diag) == Some("park"),
@@ -67,6 +71,14 @@ impl Settings {
     pub(crate) fn options(&self) -> TokenStream {
         let mut options = self.basic_options();
         options.extend(self.batch.map(|events| quote!(.with_batch(#events))));
+        options.extend(
+            self.global_concurrency
+                .map(|calls| quote!(.with_global_concurrency(#calls))),
+        );
+        if let Some((calls, millis)) = self.global_rate {
+            let period: TokenStream = duration(millis);
+            options.extend(quote!(.with_global_rate(#calls, #period)));
+        }
         match self.backfill {
             Some(Backfill::Last(millis)) => {
                 let period = duration(millis);
@@ -172,6 +184,24 @@ fn timeout(arguments: &Arguments, diag: &mut Diagnostics) -> Option<Timeout> {
     arguments
         .duration("timeout", diag)
         .map(|duration| Timeout::After(duration.value))
+}
+
+fn global_concurrency(arguments: &Arguments, diag: &mut Diagnostics) -> Option<usize> {
+    let calls: usize = arguments.count("global_concurrency", diag)?;
+    if let Some(local) = arguments.expr("concurrency") {
+        diag.over(
+            local,
+            "`concurrency` has no effect with `global_concurrency`, because only one worker at a time runs the handler: remove `concurrency`",
+        );
+    }
+    Some(calls)
+}
+
+fn global_rate(arguments: &Arguments, diag: &mut Diagnostics) -> Option<(u32, u64)> {
+    let text: LitStr = arguments.text("global_rate", diag)?;
+    grammar::rate(&text.value())
+        .map_err(|message| diag.over(&text, message))
+        .ok()
 }
 
 fn batch(arguments: &Arguments, diag: &mut Diagnostics) -> Option<usize> {

@@ -60,6 +60,7 @@ fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
     let is_calm = match &found.why {
         Why::Done { actions } => actions.is_empty(),
         Why::Running { lease_until, .. } => *lease_until > found.read_at,
+        Why::GlobalLimit { owner, .. } => owner.is_some(),
         why => *why == Why::Next { is_late: false },
     };
     let error = |delivery: &Delivery| html! { @if let Some(error) = &delivery.error { div.told { (error.message) } } };
@@ -184,6 +185,7 @@ pub(super) fn policy(policy: &HandlerPolicy) -> Markup {
             ", with backoff from " (span(policy.initial_delay)) " to " (span(policy.max_delay))
         }
         @if policy.parks { dt { "Dead letters" } dd { "block their key until they are requeued or discarded" } }
+        @if let Some(limits) = policy.global_limits() { dt { "Global limits" } dd.mono { (limits) } }
         dt { "Timeout" } dd { (or_dash(policy.timeout.map(span))) }
     }
 }

@@ -249,6 +249,7 @@ fn facts(request: &AuthorizedRequest, overview: &Overview, view: &HandlerView) -
                 @if let Some(policy) = &view.policy { dt { "Events" } dd.mono { (policy.events.join(", ")) } (delivery::policy(policy)) }
                 dt { "Run time" } dd { "p50 " (run(0.5)) ", p95 " (run(0.95)) }
                 dt { "Failed" } dd { (number(view.recent.failed + view.recent.dead)) " attempts in the last five minutes" }
+                @if let Some(owner) = &view.owner { dt { "Owner" } dd.mono { (owner) } }
                 dt { "Workers" } dd.mono { @if view.workers.is_empty() { "none" } (view.workers.join(", ")) }
             }
             @if request.may_act() && view.workers.is_empty() {

@@ -11,7 +11,7 @@ use super::deliveries::EventView;
 use super::handle::Admin;
 use super::records::ActionRecord;
 use super::why::Why;
-use super::workers::{Worker, rejects, successor};
+use super::workers::{Worker, claiming, owner, rejects, successor};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::Scheduling;
@@ -258,7 +258,8 @@ fn may_have_removed(record: &ActionRecord, handler: &HandlerId, event: &StoredEv
 impl Facts {
     fn why(&self, delivery: &Delivery, event: &StoredEvent) -> Why {
         let (handler, key) = (delivery.id.handler(), delivery.key.as_ref());
-        let workers = self.workers.iter().filter(|worker| worker.runs(handler));
+        let claiming: Vec<&Worker> = claiming(&self.workers, handler);
+        let workers = claiming.iter();
         let reports = workers.clone().map(|worker| worker.report_of(handler));
         let tenant = Scheduling::of(&event.envelope.headers).tenant;
         let rate_limit = self.rate_limits.on(handler, tenant.as_deref(), self.now);
@@ -286,6 +287,13 @@ impl Facts {
         } else if workers.clone().next().is_none() {
             Why::NoWorker {
                 similar: successor(&self.workers, handler, event),
+            }
+        } else if let [only] = claiming[..]
+            && let Some(limits) = only.global_limits(handler)
+        {
+            Why::GlobalLimit {
+                limits,
+                owner: owner(&claiming, handler),
             }
         } else if reports
             .clone()

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::deliveries::waited;
 use super::figures::Figures;
 use super::keys::HeldKey;
-use super::workers::Worker;
+use super::workers::{Worker, claiming, owner};
 use crate::clock::Timestamp;
 use crate::handler_id::HandlerId;
 use crate::reports::{Figure, HandlerPolicy, MINUTE};
@@ -57,6 +57,15 @@ pub struct HandlerView {
     ///
     /// Up to ten keys that are parked by a dead letter come before these.
     pub held_keys: Vec<HeldKey>,
+    /// The limit of concurrent calls on all workers together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub global_concurrency: Option<u64>,
+    /// The limit of calls per period on all workers together, such as `100/m`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub global_rate: Option<String>,
+    /// The id of the one worker that runs a handler with global limits. Its other workers stand by.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }
 
 impl HandlerView {
@@ -145,14 +154,19 @@ impl Scene {
     ) -> HandlerView {
         let id = &queue.handler;
         let workers = self.workers.iter().filter(|worker| worker.runs(id));
-        let reports = workers.clone().filter_map(|worker| worker.report_of(id));
+        let claiming: Vec<&Worker> = claiming(&self.workers, id);
+        let reports = claiming.iter().filter_map(|worker| worker.report_of(id));
+        let policy: Option<&HandlerPolicy> = reports.clone().next().map(|report| &report.policy);
         held_keys.retain(|HeldKey { first, behind, .. }| {
             let lasts = first.attempts > 2 || first.due_at.since(first.stored_at) >= MINUTE;
             first.is_parked || lasts && !behind.is_zero()
         });
         let mut view = HandlerView {
             state: HandlerState::Running,
-            policy: reports.clone().next().map(|report| report.policy.clone()),
+            policy: policy.cloned(),
+            global_concurrency: policy.and_then(|policy| policy.global_concurrency),
+            global_rate: policy.and_then(|policy| policy.global_rate.clone()),
+            owner: owner(&claiming, id),
             workers: workers.map(|worker| worker.id.clone()).collect(),
             running: reports.clone().map(|report| report.running).sum(),
             slots: reports.map(|report| report.slots).sum(),

@@ -518,13 +518,21 @@ fn failing(view: &HandlerView, now: Timestamp) -> Need {
 
 fn behind(view: &HandlerView, now: Timestamp) -> Need {
     let handler = &view.queue.handler;
-    let detail = format!(
+    let mut detail: String = format!(
         "{} The handler completes {} deliveries per minute and is running {} at once, out of a concurrency limit of {}.",
         waiting(&view.queue, now),
         number(view.per_minute),
         view.running,
         view.slots
     );
+    if let Some(limits) = view
+        .policy
+        .as_ref()
+        .and_then(|policy| policy.global_limits())
+    {
+        detail +=
+            &format!(" More workers will not help, because it has a global limit ({limits}).");
+    }
     Need::new(
         NeedKind::Behind,
         handler,

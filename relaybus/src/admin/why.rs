@@ -100,6 +100,14 @@ pub enum Why {
     },
     /// The handler has reported a rate limit, for all its deliveries or for this one's tenant.
     RateLimited(RateLimit),
+    /// The delivery is due, and starts when its handler's global limits allow it.
+    #[non_exhaustive]
+    GlobalLimit {
+        /// The limits as the handler's attribute writes them, such as `global_concurrency = 3`.
+        limits: String,
+        /// The id of the worker that enforces them, or `None` while the workers elect one.
+        owner: Option<String>,
+    },
 }
 
 impl Why {
@@ -178,6 +186,7 @@ impl Why {
                     "The handler cannot start more attempts, because all of its concurrency slots are in use ({slots}); {ahead} due before this one"
                 )
             }
+            Self::GlobalLimit { limits, owner } => global_limit(limits, owner.as_deref()),
             Self::Next { is_late: false } => NEXT.into(),
             Self::Next { is_late: true } => LATE.into(),
         }
@@ -248,6 +257,14 @@ fn rate_limited(limit: &RateLimit, now: Timestamp) -> String {
     };
     let (at, wait) = (time(limit.until, now), span(limit.until.since(now)));
     format!("The delivery's {what} is rate limited until {at}, which is in {wait}")
+}
+
+fn global_limit(limits: &str, owner: Option<&str>) -> String {
+    let waits: String = format!("The delivery waits for the handler's global limit ({limits})");
+    match owner {
+        Some(owner) => format!("{waits}, which worker {owner} enforces"),
+        None => format!("{waits}, and for a worker to become its owner"),
+    }
 }
 
 fn paused(pause: &Pause, now: Timestamp) -> String {

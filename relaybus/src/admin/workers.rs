@@ -59,7 +59,7 @@ impl WorkerState {
 }
 
 impl Worker {
-    /// Returns whether the worker is alive and runs `handler`.
+    /// Returns whether the worker is alive and runs `handler`, or stands by to run a handler with global limits.
     #[must_use]
     pub fn runs(&self, handler: &HandlerId) -> bool {
         self.handlers().any(|own| own == handler)
@@ -74,11 +74,21 @@ impl Worker {
     }
 
     pub(super) fn handlers(&self) -> impl Iterator<Item = &HandlerId> {
-        let sessions = self
-            .sessions
-            .iter()
-            .filter(|_| self.state == WorkerState::Alive);
-        sessions.flat_map(|session| &session.handlers)
+        let reported = self.report.iter().flat_map(|report| report.handlers.keys());
+        let in_sessions = self.sessions.iter().flat_map(|session| &session.handlers);
+        in_sessions
+            .chain(reported.filter(|handler| self.stands_by(handler)))
+            .filter(|_| self.state == WorkerState::Alive)
+    }
+
+    pub(super) fn global_limits(&self, handler: &HandlerId) -> Option<String> {
+        self.report_of(handler)?.policy.global_limits()
+    }
+
+    /// Whether the worker has `handler` with global limits, and is not its owner.
+    pub(super) fn stands_by(&self, handler: &HandlerId) -> bool {
+        let has_it = |session: &Session| session.handlers.contains(handler);
+        self.global_limits(handler).is_some() && !self.sessions.iter().any(has_it)
     }
 
     /// The problems in the worker's report, unless the worker has stopped reporting.
@@ -162,6 +172,24 @@ impl Admin {
             .map(|(_, report)| Worker::of(report.id.clone(), Some(report)))
             .collect())
     }
+}
+
+/// The live workers that claim the deliveries of `handler`. While a handler with global limits has no owner, this is one
+/// of its standbys.
+pub(super) fn claiming<'w>(workers: &'w [Worker], handler: &HandlerId) -> Vec<&'w Worker> {
+    let (mut standbys, active): (Vec<&Worker>, Vec<&Worker>) = workers
+        .iter()
+        .filter(|worker| worker.runs(handler))
+        .partition(|worker| worker.stands_by(handler));
+    standbys.truncate(1);
+    if active.is_empty() { standbys } else { active }
+}
+
+/// The id of the worker that runs `handler` alone, under its global limits.
+pub(super) fn owner(claiming: &[&Worker], handler: &HandlerId) -> Option<String> {
+    let [only] = claiming else { return None };
+    let is_owner: bool = only.global_limits(handler).is_some() && !only.stands_by(handler);
+    is_owner.then(|| only.id.clone())
 }
 
 /// Whether live workers run `handler`, and none of them takes this event type. A route sends events of any type.

@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 
 use super::guarded::{Interrupted, guarded};
 use super::outcome::Ending;
+use super::throttle::Permit;
 use super::work::{Progress, Runner};
 use crate::cancel::Cancel;
 use crate::cause;
@@ -24,6 +25,7 @@ pub(super) struct Call<'a> {
     pub(super) states: &'a Arc<States>,
     pub(super) spec: &'a Arc<HandlerSpec>,
     pub(super) cancel: &'a Cancel,
+    permit: Option<&'a Permit>,
     claimed: &'a Claimed,
     /// The other deliveries of the call, if the handler takes a batch.
     others: &'a [Claimed],
@@ -53,6 +55,7 @@ impl<'a> Call<'a> {
             states,
             spec,
             cancel,
+            permit: runner.permit,
             claimed,
             others,
             context: if others.is_empty() {
@@ -72,11 +75,18 @@ impl<'a> Call<'a> {
             Ok(slot) => slot,
             Err(error) => return Ending::Failed(error),
         };
+        self.spend_permit();
         let future = match &self.engine.middleware {
             None => call(self.spec, slot.as_mut(), &self.context, self.states, None),
             Some(layers) => layers.call(self.layered_call(None).0),
         };
         ending_of(self.guard(future).await, &self.context, self.cancel)
+    }
+
+    pub(super) fn spend_permit(&self) {
+        if let Some(permit) = self.permit {
+            permit.spend(self.engine.clock.as_ref());
+        }
     }
 
     /// Decodes the event, unless there is middleware. In that case the innermost service decodes it.

@@ -12,6 +12,7 @@ mod outcome;
 mod reports;
 mod run;
 mod send;
+mod throttle;
 mod transactional;
 mod uncharged;
 mod verdict;
@@ -19,6 +20,7 @@ mod work;
 
 pub(crate) use outcome::{Ending, Outcome};
 pub(crate) use run::Tried;
+pub(crate) use throttle::{Permit, Throttle};
 pub(crate) use transactional::Chain;
 pub(crate) use uncharged::Uncharged;
 pub(crate) use verdict::{Decision, Judge, Judgement, Standing, Trouble, held_back};

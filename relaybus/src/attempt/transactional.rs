@@ -107,6 +107,9 @@ pub(super) async fn run(
             () = cancel.token.cancelled() => return Ending::of_cancelled(cancel),
             () = engine.pause_after_conflict(runs) => {}
         }
+        if !runner.wait_for_rate().await {
+            return Ending::Stopped;
+        }
     }
 }
 
@@ -147,8 +150,10 @@ async fn complete(
         .iter()
         .map(|member| member.claimed.stored_at)
         .min();
-    // Middleware and other batches may make the next call wait, which must not happen inside a transaction.
-    let may_chain: bool = runner.spec.batch.is_none() && runner.engine.middleware.is_none();
+    // Middleware, a global rate and other batches may make the next call wait, which must not happen inside a transaction.
+    let may_chain: bool = runner.spec.batch.is_none()
+        && runner.engine.middleware.is_none()
+        && runner.permit.is_none();
     let continues: bool = count < members.len();
     let chains_runs: bool = may_chain && !continues && chain.runs < MAX_CHAINED_RUNS;
     chain.last_work = chains_runs.then(runner.promise).flatten();
@@ -248,6 +253,7 @@ impl Call<'_> {
         let store = &self.engine.store;
         let around = transaction.database().or(store.database()).cloned();
         let database = around.as_ref();
+        self.spend_permit();
         let answer = if let Some(layers) = layers {
             let (call, travelling) = self.layered_call(Some(transaction));
             let answer = inside(database, self.guard(layers.call(call))).await;

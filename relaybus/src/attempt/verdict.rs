@@ -332,6 +332,7 @@ mod tests {
             },
             timeout: None,
             concurrency: None,
+            global: crate::registry::GlobalLimits::NONE,
             order: Order::Strict,
             on_dead: crate::OnDead::Release,
             backfill: None,

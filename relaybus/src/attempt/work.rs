@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::throttle::Permit;
 use crate::cancel::Cancel;
 use crate::engine::{Engine, HandlerSpec};
 use crate::registry::States;
@@ -26,6 +27,18 @@ pub(crate) struct Runner<'a> {
     pub(crate) cancel: &'a Cancel,
     /// If more work of this handler waits for the slot, returns the number of the latest work that was claimed.
     pub(crate) promise: &'a (dyn Fn() -> Option<u64> + Sync),
+    /// Set if the handler has a global rate.
+    pub(crate) permit: Option<&'a Permit>,
+}
+
+impl Runner<'_> {
+    /// Waits until the handler's global rate allows a call, if it has one. Returns false if the call must not start.
+    pub(crate) async fn wait_for_rate(&self) -> bool {
+        match self.permit {
+            Some(permit) => Box::pin(permit.acquire(self.engine.clock.as_ref(), self.cancel)).await,
+            None => true,
+        }
+    }
 }
 
 /// How far a call has come.

@@ -224,6 +224,22 @@ impl Handler {
         self
     }
 
+    /// Limits how many calls of this handler run at the same time on all workers together. One worker at a time then runs
+    /// the handler. It cannot be combined with [`concurrency`](Self::concurrency). By default there is no such limit.
+    #[must_use]
+    pub fn global_concurrency(mut self, calls: usize) -> Self {
+        self.given.options = self.given.options.with_global_concurrency(calls);
+        self
+    }
+
+    /// Limits how many calls of this handler start in any `period` on all workers together, and spaces them evenly. One
+    /// worker at a time then runs the handler. The rate must be at least one per minute. By default there is no such limit.
+    #[must_use]
+    pub fn global_rate(mut self, calls: u32, period: Duration) -> Self {
+        self.given.options = self.given.options.with_global_rate(calls, period);
+        self
+    }
+
     /// Lets up to `events` events share one transaction. The handler must be [transactional](Self::transactional). By
     /// default, each event has its own transaction.
     #[must_use]

@@ -248,6 +248,7 @@ impl Lifecycle {
         } else {
             engine.store.verify().await?;
         }
+        self.check_global_limits()?;
         self.check_parking().await?;
         self.check_older_workers().await?;
         engine.asked_now().await?;
@@ -290,6 +291,19 @@ impl Lifecycle {
             background: background::start(engine),
             watch,
         })
+    }
+
+    /// Rejects global limits on a store that cannot list its sessions.
+    fn check_global_limits(&self) -> Result<()> {
+        let (store, handlers) = (&self.engine.store, &self.engine.handlers);
+        match handlers.by_id.values().find(|spec| spec.global.are_set()) {
+            Some(spec) if store.operate().is_none() => Err(Error::configuration(format!(
+                "handler `{}` has a global limit, which the store `{}` does not support: remove the limit, or implement `EventStore::operate`",
+                spec.id,
+                store.name()
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Rejects a parking handler on a store that would release its keys.

@@ -131,7 +131,9 @@ impl Reporter {
             .or_default();
         let mut taken = BTreeMap::<_, u64>::new();
         for spec in specs.clone() {
-            *taken.entry(transport_of(spec)).or_default() += spec.meter.running();
+            if !spec.global.are_set() {
+                *taken.entry(transport_of(spec)).or_default() += spec.meter.running();
+            }
             let figure = spec.meter.take();
             if figure != Figure::default() {
                 minute.entry(spec.id.clone()).or_default().add(&figure);
@@ -315,7 +317,13 @@ fn handler_report(engine: &Engine, spec: &HandlerSpec, taken: u64) -> HandlerRep
     } else {
         options.concurrency
     };
-    let slots = spec.concurrency.map_or(shared, |own| own.min(shared)) as u64;
+    let slots = spec.slots(shared) as u64;
+    // A handler with global limits has slots of its own.
+    let room: u64 = if spec.global.are_set() {
+        slots
+    } else {
+        (shared as u64).saturating_sub(taken)
+    };
     let running = spec.meter.running();
     HandlerReport {
         policy: HandlerPolicy {
@@ -333,12 +341,12 @@ fn handler_report(engine: &Engine, spec: &HandlerSpec, taken: u64) -> HandlerRep
             initial_delay: spec.retry.initial_delay,
             max_delay: spec.retry.max_delay,
             timeout: spec.timeout,
+            global_concurrency: spec.global.concurrency.map(|calls| calls as u64),
+            global_rate: spec.global.rate.map(|rate| rate.to_string()),
         },
         slots,
         running,
         missed: None,
-        free: slots
-            .saturating_sub(running)
-            .min((shared as u64).saturating_sub(taken)),
+        free: slots.saturating_sub(running).min(room),
     }
 }

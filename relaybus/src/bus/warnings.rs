@@ -45,10 +45,13 @@ pub(super) fn warn_about_connections(engine: &Engine, capabilities: Capabilities
         .by_id
         .values()
         .filter(|handler| handler.transactional);
-    let wanted = transactional
-        .map(|handler| handler.concurrency.unwrap_or(concurrency))
-        .fold(0, usize::saturating_add);
-    let wanted = wanted.min(concurrency);
+    let slots = |has_own: bool| -> usize {
+        let handlers = transactional
+            .clone()
+            .filter(|handler| handler.global.are_set() == has_own);
+        handlers.map(|handler| handler.slots(concurrency)).sum()
+    };
+    let wanted: usize = slots(false).min(concurrency) + slots(true);
     if engine.options.dispatcher.enabled && wanted > most {
         tracing::warn!(
             handlers = wanted,

@@ -65,6 +65,16 @@ impl CatalogOptions {
         self.set(|options| options.concurrency = Some(concurrency))
     }
 
+    /// Gives each of the catalog's handlers its own [global concurrency limit](crate::Handler::global_concurrency).
+    pub fn global_concurrency(self, calls: usize) -> Self {
+        self.set(|options| *options = options.with_global_concurrency(calls))
+    }
+
+    /// Gives each of the catalog's handlers its own [global rate](crate::Handler::global_rate).
+    pub fn global_rate(self, calls: u32, period: Duration) -> Self {
+        self.set(|options| *options = options.with_global_rate(calls, period))
+    }
+
     /// Lets up to `events` events of one handler share a transaction. The handlers must be transactional. By default,
     /// each event has its own transaction.
     pub fn batch(self, events: usize) -> Self {

@@ -1,9 +1,10 @@
 //! Assigns a bus's handlers and routes to its dispatchers, and divides the limits among them.
 //!
 //! ```text
-//! handlers             -> `sessions` dispatchers, which divide the limits between them
-//! routes of transport A -> a dispatcher
-//! routes of transport B -> a dispatcher
+//! handlers                   -> `sessions` dispatchers, which divide the limits between them
+//! handler with global limits -> a dispatcher
+//! routes of transport A      -> a dispatcher
+//! routes of transport B      -> a dispatcher
 //! ```
 //!
 //! Each dispatcher has its own session, slots and limit of bytes in flight, so a broker that hangs cannot block
@@ -27,6 +28,8 @@ pub(crate) struct Assignment {
     pub(super) options: DispatcherOptions,
     /// The number of other dispatchers of the bus that run the same handlers.
     pub(super) siblings: usize,
+    /// The dispatcher's only handler, if it enforces that handler's global limits.
+    pub(super) limited: Option<Arc<HandlerSpec>>,
 }
 
 impl Assignment {
@@ -38,16 +41,44 @@ impl Assignment {
             handlers: specs.map(|spec| (spec.clone(), limit_of(spec))).collect(),
             options: engine.options.dispatcher.clone(),
             siblings: 0,
+            limited: None,
         }
     }
 
-    /// The assignments of a running bus. Dispatchers that would have no handlers are omitted.
+    /// The assignments of a running bus.
     pub(crate) fn of_a_bus(engine: &Engine) -> impl Iterator<Item = Self> {
         let sessions = engine.options.dispatcher.sessions;
         let local = (0..sessions).map(|number| Self::of_handlers(engine, number));
         let transports = engine.transports.keys().zip(sessions..);
         let routes = transports.map(|(name, number)| Self::of_routes(engine, name, number));
-        local.chain(routes).filter(|one| !one.handlers.is_empty())
+        let mut all: Vec<Self> = local
+            .chain(routes)
+            .filter(|one| !one.handlers.is_empty())
+            .collect();
+        if all.is_empty() {
+            // Only a session can take over a dead owner, so a standby needs one, even without handlers.
+            all.push(Self::of_handlers(engine, 0));
+        }
+        let limited = engine
+            .handlers
+            .by_id
+            .values()
+            .filter(|spec| spec.global.are_set());
+        let numbered = limited.zip(sessions + engine.transports.len()..);
+        all.into_iter()
+            .chain(numbered.map(|(spec, number)| Self::of_limited(engine, spec, number)))
+    }
+
+    fn of_limited(engine: &Engine, spec: &Arc<HandlerSpec>, number: usize) -> Self {
+        let mut options: DispatcherOptions = engine.options.dispatcher.clone();
+        options.concurrency = spec.slots(options.concurrency);
+        Self {
+            number,
+            handlers: vec![(spec.clone(), usize::MAX)],
+            options,
+            siblings: 0,
+            limited: Some(spec.clone()),
+        }
     }
 
     fn of_handlers(engine: &Engine, number: usize) -> Self {
@@ -61,7 +92,7 @@ impl Assignment {
         options.bytes_in_flight = part(options.bytes_in_flight, 0).max(1);
         let specs = engine.handlers.by_id.values();
         let handlers = specs
-            .filter(|spec| !spec.kind.is_route())
+            .filter(|spec| !spec.kind.is_route() && !spec.global.are_set())
             .enumerate()
             .map(|(index, spec)| (spec.clone(), part(limit_of(spec), index)))
             .filter(|(_, limit)| *limit > 0);
@@ -70,6 +101,7 @@ impl Assignment {
             handlers: handlers.collect(),
             options,
             siblings: sessions - 1,
+            limited: None,
         }
     }
 
@@ -93,6 +125,7 @@ impl Assignment {
             handlers: routes.map(|spec| (spec.clone(), limit)).collect(),
             options,
             siblings: 0,
+            limited: None,
         }
     }
 }

@@ -32,7 +32,11 @@ impl DispatchLoop {
         if self.completions.fall_behind() {
             return 0;
         }
-        self.free() + self.completions.ending_runs().count()
+        let free: usize = self.free() + self.completions.ending_runs().count();
+        match &self.rate_budget {
+            Some(budget) => free.min(budget.calls(self.engine.clock.monotonic())),
+            None => free,
+        }
     }
 
     /// Whether the timer drives claiming. It does not during shutdown or in a manual run.

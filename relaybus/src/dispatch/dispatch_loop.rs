@@ -41,6 +41,7 @@ use super::overdue;
 use super::planner::Planner;
 use super::poison::PoisonIsolation;
 use super::process_dispatchers::{Activity, ProcessDispatchers};
+use super::rate_budget::RateBudget;
 use super::rate_limits::KnownLimits;
 use super::shared::Shared;
 use super::slots::{Report, Slots};
@@ -66,6 +67,9 @@ pub(crate) struct DispatchLoop {
     pub(super) cancel: Cancel,
     pub(super) timer: ClaimTimer,
     pub(super) planner: Planner,
+    pub(super) rate_budget: Option<RateBudget>,
+    /// When a dispatcher that is not its handler's owner next tries to become it.
+    pub(super) stands_by_until: Duration,
     /// Whether the store keeps rate limits.
     pub(super) stores_rate_limits: bool,
     pub(super) poison: PoisonIsolation,
@@ -114,15 +118,26 @@ impl DispatchLoop {
         } else {
             shared.rate_limits.clone()
         };
+        let slots: Slots = Slots::start(&engine, states, &assignment, rate_limits);
+        let limited = assignment.limited.as_ref();
+        let batch: Option<usize> = limited.and_then(|spec| Some(spec.batch.as_ref()?.size));
+        // Waiting for a group of free slots would leave a part of a global limit unused.
+        let refill: usize = limited.map_or(options.claim_limit(), |_| 1);
         Self {
-            slots: Slots::start(&engine, states, &assignment, rate_limits),
+            rate_budget: slots
+                .board
+                .throttle
+                .clone()
+                .map(|one| RateBudget::new(one, batch)),
+            stands_by_until: Duration::ZERO,
+            slots,
             planner: Planner::new(std::iter::empty(), Arc::default()),
             stores_rate_limits,
             in_slots: 0,
             session: None,
             lease_deadline: LeaseDeadline::new(options.lease),
             cancel: Cancel::default(),
-            timer: ClaimTimer::new(options.claim_limit(), options.poll_interval),
+            timer: ClaimTimer::new(refill, options.poll_interval),
             poison: PoisonIsolation::new(process_dispatchers.join(wake.clone()), options.lease),
             in_flight: InFlight::new(&assignment),
             completions: Completions::new(options),
@@ -206,11 +221,15 @@ impl DispatchLoop {
         }
         if self.session.is_none() {
             // A bus that stops needs no new session: what it holds belongs to the lost one.
-            if self.claiming {
-                self.open_session().await;
-                return None;
+            if !self.claiming {
+                return Some(now + self.assignment.options.poll_interval);
             }
-            return Some(now + self.assignment.options.poll_interval);
+            match self.assignment.limited {
+                Some(_) if now < self.stands_by_until => return Some(self.stands_by_until),
+                Some(_) => self.stand_for_election().await,
+                None => drop(self.open_session().await),
+            }
+            return None;
         }
         if self.settles_first().await {
             return None;
@@ -243,6 +262,13 @@ impl DispatchLoop {
         if let Next::WaitUntil(at) = next {
             until = until.min(at);
         }
+        if let Some(at) = self
+            .rate_budget
+            .as_ref()
+            .and_then(|budget| budget.opens_at(now))
+        {
+            until = until.min(at);
+        }
         Some(until.min(self.deadline()))
     }
 
@@ -254,6 +280,9 @@ impl DispatchLoop {
         }
         if self.lease_deadline.is_told_something() {
             self.heed_alarm();
+        }
+        if let Some(budget) = &mut self.rate_budget {
+            budget.catch_up();
         }
         self.expire(now);
         self.release_waiting(now);

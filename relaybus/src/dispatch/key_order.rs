@@ -151,6 +151,9 @@ impl DispatchLoop {
         let active: &ActiveRun = self.in_flight.get_mut(last)?;
         let (spec, handler, is_light) = (active.spec.clone(), active.handler, active.is_light);
         let since: Duration = active.running.as_ref()?.began;
+        if let Some(budget) = &mut self.rate_budget {
+            budget.book(members.len(), since);
+        }
         self.slots.board.queue.submit(Work {
             spec,
             handler,

@@ -44,8 +44,13 @@ impl DispatchLoop {
             rules = rules.with_handler(spec.id.clone(), spec.retry.attempts, longest, room);
             if spec.claims_ahead() {
                 let all: &DispatcherOptions = &self.engine.options.dispatcher;
-                let slots: usize = spec.concurrency.unwrap_or(usize::MAX).min(all.concurrency);
-                rules = rules.claiming_ahead(&spec.id, slots.div_ceil(all.sessions));
+                let sessions: usize = if spec.global.are_set() {
+                    1
+                } else {
+                    all.sessions
+                };
+                rules =
+                    rules.claiming_ahead(&spec.id, spec.slots(all.concurrency).div_ceil(sessions));
             }
         }
         rules
@@ -104,10 +109,14 @@ impl DispatchLoop {
         }
     }
 
-    pub(super) async fn open_session(&mut self) {
+    /// Returns the name of the session, if it could be opened.
+    pub(super) async fn open_session(&mut self) -> Option<String> {
         let now = match self.engine.asked_now().await {
             Ok(now) => now,
-            Err(error) => return self.store_failed(Stage::Claim, error),
+            Err(error) => {
+                self.store_failed(Stage::Claim, error);
+                return None;
+            }
         };
         let options = &self.assignment.options;
         let sent = self.engine.clock.monotonic();
@@ -139,11 +148,11 @@ impl DispatchLoop {
         request.siblings = self.assignment.siblings;
         request.alarm = self.lease_deadline.begin();
         let opened = self.engine.store.open_session(&request).await;
+        let owner: Option<String> = opened.is_ok().then_some(request.owner);
         if self.manual_run.is_none() {
-            let owner = opened.is_ok().then_some(request.owner);
             self.shared
                 .bus_sessions
-                .enter(self.assignment.number, owner);
+                .enter(self.assignment.number, owner.clone());
         }
         match opened {
             Ok(session) => {
@@ -154,6 +163,7 @@ impl DispatchLoop {
             }
             Err(error) => self.store_failed(Stage::Claim, error),
         }
+        owner
     }
 
     /// Records that the store acknowledged a renewal. It was sent at `sent`, when the alarm had rung `rings` times.

@@ -18,6 +18,7 @@
 //! - [`in_flight`] tracks the claimed runs.
 //! - [`lease_deadline`] computes how long the session's lease is certainly valid.
 //! - [`poison`] isolates a delivery that may have crashed its process.
+//! - [`election`] and [`rate_budget`] serve a handler with global limits.
 //! - [`overdue`] reports handlers that run for too long.
 //!
 //! A bus can have several dispatchers, and [`assignment`] divides the handlers and routes among them.
@@ -30,6 +31,7 @@ mod claim_timer;
 mod claiming;
 mod completions;
 mod dispatch_loop;
+mod election;
 mod failures;
 mod in_flight;
 mod key_order;
@@ -42,6 +44,7 @@ mod pace;
 mod planner;
 mod poison;
 mod process_dispatchers;
+mod rate_budget;
 mod rate_limits;
 mod reports;
 mod settling;

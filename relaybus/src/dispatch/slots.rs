@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::assignment::Assignment;
 use super::rate_limits::KnownLimits;
 use super::work_queue::{Work, WorkQueue};
-use crate::attempt::{Chain, Ending, Member, Outcome, Runner, Tried};
+use crate::attempt::{Chain, Ending, Member, Outcome, Permit, Runner, Throttle, Tried};
 use crate::cancel::Cancel;
 use crate::engine::Engine;
 use crate::panics::lock;
@@ -49,6 +49,7 @@ pub(super) struct Board {
     /// again and again.
     pub(super) paused: Arc<Mutex<PauseSet>>,
     pub(super) rate_limits: KnownLimits,
+    pub(super) throttle: Option<Arc<Throttle>>,
 }
 
 impl Board {
@@ -87,6 +88,9 @@ impl Board {
 
     pub(super) fn drain(&self) {
         self.draining.store(true, Ordering::Release);
+        if let Some(throttle) = &self.throttle {
+            throttle.closed.cancel();
+        }
     }
 
     fn report(&self, reports: impl IntoIterator<Item = Report>) {
@@ -122,6 +126,11 @@ impl Slots {
         let board = Arc::new(Board {
             queue: WorkQueue::new(assignment.handlers.iter().map(|(_, limit)| *limit)),
             rate_limits,
+            throttle: assignment
+                .limited
+                .as_ref()
+                .and_then(|spec| spec.global.rate)
+                .map(|rate| Arc::new(Throttle::new(rate))),
             ..Board::default()
         });
         let tasks = (0..assignment.options.concurrency)
@@ -145,7 +154,9 @@ async fn slot(engine: Arc<Engine>, states: Arc<States>, board: Arc<Board>) {
     let mut work: Work = board.queue.next().await;
     loop {
         let handler: usize = work.handler;
+        let permit: Option<Permit> = board.throttle.clone().map(Permit::of);
         let runner = Runner {
+            permit: permit.as_ref(),
             engine: &engine,
             states: &states,
             spec: &work.spec,
@@ -160,6 +171,7 @@ async fn slot(engine: Arc<Engine>, states: Arc<States>, board: Arc<Board>) {
             &mut chain,
         )
         .await;
+        drop(permit);
         let next: Option<Work> = board.queue.take(Some(handler));
         let same: Option<&Work> = next.as_ref().filter(|next| next.handler == handler);
         chain.keep_for(same.map(|next| next.number));
@@ -187,6 +199,7 @@ async fn run_members(
     let (mut size, mut has_begun, mut must_stop) = (usize::MAX, is_ahead, false);
     let began: Option<Duration> = spec.claims_ahead().then(|| engine.clock.monotonic());
     while rest.len() > 0 {
+        must_stop = must_stop || !runner.wait_for_rate().await;
         let members: &[Member] = rest.as_slice();
         size = size.min(spec.batch_size(|| engine.clock.monotonic()));
         let may_run = |&index: &usize| {

@@ -99,6 +99,9 @@ impl DispatchLoop {
                 .bytes(plan.room.bytes.max(1));
             claim.queues = plan.queues.as_ref();
             self.planner.fit(&mut claim);
+            if let Some(budget) = &self.rate_budget {
+                budget.fit(&mut claim, plan.room.runs);
+            }
             claim
         });
         let living = self.shared.bus_sessions.beside(self.assignment.number);
@@ -252,6 +255,9 @@ impl DispatchLoop {
             let left = if turn.more { Left::More } else { Left::Nothing };
             self.timer.claimed(sent.at, left);
             self.timer.answered(sent.at, answered);
+            if let Some(budget) = &mut self.rate_budget {
+                budget.claim_took(answered.saturating_sub(sent.at));
+            }
         }
         let is_set = turn
             .store_time

@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::event::{EventType, TakenType, TakenTypes};
 use crate::handler_id::HandlerId;
 use crate::on_dead::OnDead;
-use crate::registry::{Backfill, CallFn, DecodeFn, DecodedBatch, Order, Parts};
+use crate::registry::{Backfill, CallFn, DecodeFn, DecodedBatch, GlobalLimits, Order, Parts};
 use crate::reports::Meter;
 use crate::retry::RetryPolicy;
 use crate::transport::Transport;
@@ -32,6 +32,7 @@ pub(crate) struct HandlerSpec {
     pub(crate) retry: RetryPolicy,
     pub(crate) timeout: Option<Duration>,
     pub(crate) concurrency: Option<usize>,
+    pub(crate) global: GlobalLimits,
     pub(crate) order: Order,
     pub(crate) on_dead: OnDead,
     pub(crate) transactional: bool,
@@ -84,7 +85,16 @@ impl HandlerSpec {
     /// Whether a dispatcher may claim more runs than it has slots. A single attempt promises at most one start, so a
     /// takeover must count it for every claimed delivery.
     pub(crate) fn claims_ahead(&self) -> bool {
-        self.transactional && self.batch.is_none() && self.retry.attempts != Some(1)
+        self.transactional
+            && self.batch.is_none()
+            && self.retry.attempts != Some(1)
+            && self.global.rate.is_none()
+    }
+
+    /// How many calls can run at once on a worker that has `shared` slots.
+    pub(crate) fn slots(&self, shared: usize) -> usize {
+        let local: usize = self.concurrency.map_or(shared, |own| own.min(shared));
+        self.global.concurrency.unwrap_or(local)
     }
 
     /// The most deliveries that may run together at the monotonic time `now`.

@@ -297,7 +297,7 @@ impl DispatcherOptions {
 const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Each running handler has a task of its own; more than this is a mistake.
-const MAX_CONCURRENCY: usize = 100_000;
+pub(super) const MAX_CONCURRENCY: usize = 100_000;
 
 /// No store divides the work of a handler into fewer parts than this.
 const MAX_SESSIONS: usize = 32;

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use super::batching::Batching;
 use super::handlers::{HandlerSpec, Handlers, Kind, RouteTarget};
+use super::options::MAX_CONCURRENCY;
 use crate::error::{Error, Result};
 use crate::event::{EventType, HashedType, TakenType, TakenTypes};
 use crate::handler_id::HandlerId;
-use crate::registry::{ConsumerOptions, Entry, Needs, Order, SetTimeout, States};
+use crate::registry::{ConsumerOptions, Entry, GlobalLimits, Needs, Order, SetTimeout, States};
 use crate::reports::Meter;
 use crate::retry::RetryPolicy;
 use crate::store::TypeRef;
@@ -177,6 +178,7 @@ fn local_spec(
         retry,
         timeout,
         concurrency: handler.options.concurrency,
+        global: handler.options.global,
         order: handler.options.order,
         on_dead: handler.options.on_dead,
         transactional: handler.transactional,
@@ -188,12 +190,24 @@ fn check_limits(handler: &Given) -> Vec<String> {
     let (id, options) = (&handler.id, &handler.options);
     let limits = [
         ("concurrency", options.concurrency),
+        ("global_concurrency", options.global.concurrency),
         ("batch", options.batch),
     ];
     let zeros = limits.iter().filter(|(_, limit)| *limit == Some(0));
     let mut faults: Vec<String> = zeros
         .map(|(name, _)| format!("{name} of handler `{id}` is 0: expected at least 1"))
         .collect();
+    if options.global.concurrency > Some(MAX_CONCURRENCY) {
+        faults.push(format!(
+            "global_concurrency of handler `{id}` is too high: expected at most {MAX_CONCURRENCY}"
+        ));
+    }
+    if options.global.concurrency.is_some() && options.concurrency.is_some() {
+        faults.push(format!("handler `{id}` has both `concurrency` and `global_concurrency`, but only one worker at a time runs it: remove `concurrency`"));
+    }
+    if let Some(rate) = options.global.rate.filter(|rate| !rate.is_valid()) {
+        faults.push(format!("global_rate of handler `{id}` is `{rate}`: expected at least one call per minute, and a period above zero"));
+    }
     if options.batch.is_some() && !handler.transactional && !handler.takes_batch {
         faults.push(format!(
             "handler `{id}` has a batch size, but is not transactional and takes one event at a time: make it transactional, or remove the batch size"
@@ -283,6 +297,7 @@ fn add_route(
         retry,
         timeout: Some(route.timeout),
         concurrency: None,
+        global: GlobalLimits::NONE,
         order: if transport.takes_runs() {
             Order::Replay
         } else {

@@ -9,6 +9,7 @@ use super::backfill::Backfill;
 use super::batch::{check_batch, has_batch};
 use super::consumable::Consumable;
 use super::extract::{Needs, Parts, check_arguments};
+use super::global_limits::{GlobalLimits, Rate};
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
 use crate::event::HashedType;
@@ -208,6 +209,7 @@ pub struct ConsumerOptions {
     pub on_dead: OnDead,
     /// The maximum number of events that share one transaction, or one call of a handler that takes a batch.
     pub batch: Option<usize>,
+    pub(crate) global: GlobalLimits,
 }
 
 impl ConsumerOptions {
@@ -220,6 +222,7 @@ impl ConsumerOptions {
         order: Order::Strict,
         on_dead: OnDead::Release,
         batch: None,
+        global: GlobalLimits::NONE,
     };
 
     /// Returns these settings with a backfill. Used by generated code.
@@ -233,6 +236,20 @@ impl ConsumerOptions {
     #[must_use]
     pub const fn with_batch(mut self, events: usize) -> Self {
         self.batch = Some(events);
+        self
+    }
+
+    /// Returns these settings with a limit of concurrent calls for all workers together. Used by generated code.
+    #[must_use]
+    pub const fn with_global_concurrency(mut self, calls: usize) -> Self {
+        self.global.concurrency = Some(calls);
+        self
+    }
+
+    /// Returns these settings with a rate for all workers together. Used by generated code.
+    #[must_use]
+    pub const fn with_global_rate(mut self, calls: u32, period: Duration) -> Self {
+        self.global.rate = Some(Rate { calls, period });
         self
     }
 
@@ -252,6 +269,7 @@ impl ConsumerOptions {
             order,
             on_dead: OnDead::Release,
             batch: None,
+            global: GlobalLimits::NONE,
         }
     }
 

@@ -9,6 +9,7 @@ mod batch;
 mod consumable;
 mod entry;
 mod extract;
+mod global_limits;
 mod list;
 mod output;
 mod state;
@@ -24,6 +25,7 @@ pub use entry::{
     SetTimeout, check, decode_any, linked,
 };
 pub use extract::{FromDelivery, Handle, Needs, Part, Parts, Payload, SameEvent};
+pub(crate) use global_limits::{GlobalLimits, Rate};
 pub use list::HandlerList;
 pub use output::{HandlerError, HandlerOutput, boxed};
 pub use state::{State, States};

@@ -119,6 +119,30 @@ pub struct HandlerPolicy {
     /// The timeout for one attempt.
     #[serde(with = "seconds::optional")]
     pub timeout: Option<Duration>,
+    /// The limit of concurrent calls on all workers together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub global_concurrency: Option<u64>,
+    /// The limit of calls per period on all workers together, such as `100/m`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub global_rate: Option<String>,
+}
+
+impl HandlerPolicy {
+    /// Returns the handler's global limits as its attribute writes them, or `None` if it has none.
+    #[must_use]
+    pub fn global_limits(&self) -> Option<String> {
+        let concurrency = self
+            .global_concurrency
+            .iter()
+            .map(|calls| format!("global_concurrency = {calls}"));
+        let rate = self
+            .global_rate
+            .iter()
+            .map(|rate| format!("global_rate = \"{rate}\""));
+        concurrency
+            .chain(rate)
+            .reduce(|one, other| format!("{one}, {other}"))
+    }
 }
 
 /// A slow attempt: one that has been running for at least the bus's configured lease duration.

@@ -21,6 +21,7 @@ mod error_codes;
 mod errors;
 mod event_types;
 mod forgotten;
+mod global_limits;
 mod handlers;
 mod identity;
 mod impaired;

@@ -1,0 +1,106 @@
+//! Spaces the calls of a handler with `global_rate`.
+//!
+//! **Invariant:** no period contains more starts than the rate allows. There is one permit. A slot takes it before its attempt
+//! begins, and spends it when it calls the handler, so a slow `BEGIN` cannot bring two calls closer together.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::OwnedMutexGuard;
+use tokio_util::sync::CancellationToken;
+
+use crate::cancel::Cancel;
+use crate::clock::Clock;
+use crate::panics::lock;
+use crate::registry::Rate;
+
+/// Timers fire about a millisecond late, which would noticeably lengthen an interval that is shorter than this.
+const SHORT_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_TOLERANCE: Duration = Duration::from_millis(5);
+
+#[derive(Debug)]
+pub(crate) struct Throttle {
+    pub(crate) interval: Duration,
+    /// A call that is at most this late does not delay the next. The period is lengthened by as much.
+    tolerance: Duration,
+    /// When the next call may start, on the monotonic clock.
+    next: Mutex<Duration>,
+    permit: Arc<tokio::sync::Mutex<()>>,
+    /// Ends all waits at shutdown.
+    pub(crate) closed: CancellationToken,
+}
+
+impl Throttle {
+    pub(crate) fn new(Rate { calls, period }: Rate) -> Self {
+        let tolerance: Duration = if period / calls < SHORT_INTERVAL {
+            MAX_TOLERANCE.min(period / 50)
+        } else {
+            Duration::ZERO
+        };
+        let rounding_up: Duration = Duration::from_nanos(u64::from(calls - 1));
+        Self {
+            interval: (period + tolerance + rounding_up) / calls,
+            tolerance,
+            next: Mutex::default(),
+            permit: Arc::default(),
+            closed: CancellationToken::new(),
+        }
+    }
+
+    pub(crate) fn next(&self) -> Duration {
+        *lock(&self.next)
+    }
+
+    /// Assumes that the previous owner has started a call at `now`.
+    pub(crate) fn restart(&self, now: Duration) {
+        *lock(&self.next) = now + self.interval;
+    }
+
+    fn started(&self, now: Duration) {
+        let mut next = lock(&self.next);
+        let is_punctual: bool = now <= *next + self.tolerance;
+        *next = if is_punctual { *next } else { now } + self.interval;
+    }
+}
+
+/// One slot's access to the throttle's permit.
+pub(crate) struct Permit {
+    throttle: Arc<Throttle>,
+    held: Mutex<Option<OwnedMutexGuard<()>>>,
+}
+
+impl Permit {
+    pub(crate) fn of(throttle: Arc<Throttle>) -> Self {
+        Self {
+            throttle,
+            held: Mutex::default(),
+        }
+    }
+
+    /// Waits until a call may start. Returns false if the dispatcher stops or loses its lease first.
+    pub(super) async fn acquire(&self, clock: &dyn Clock, cancel: &Cancel) -> bool {
+        // An attempt that never reached the handler has not spent it.
+        *lock(&self.held) = None;
+        let waiting = async {
+            let guard: OwnedMutexGuard<()> = self.throttle.permit.clone().lock_owned().await;
+            let wait: Duration = self.throttle.next().saturating_sub(clock.monotonic());
+            if !wait.is_zero() {
+                clock.sleep(wait).await;
+            }
+            *lock(&self.held) = Some(guard);
+        };
+        tokio::select! {
+            biased;
+            () = cancel.token.cancelled() => false,
+            () = waiting => true,
+            () = self.throttle.closed.cancelled() => false,
+        }
+    }
+
+    /// Records that the call starts now. The later events of a shared transaction belong to the same call.
+    pub(super) fn spend(&self, clock: &dyn Clock) {
+        if let Some(_guard) = lock(&self.held).take() {
+            self.throttle.started(clock.monotonic());
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Limits the claims of a handler with `global_rate` to the calls that can start soon, so that the other deliveries stay
+//! pending. This is only an estimate: the [`Throttle`] enforces the rate.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::attempt::Throttle;
+use crate::store::ClaimRequest;
+
+/// A delivery is claimed this long before its call, plus the duration of the previous claim.
+const LEAD: Duration = Duration::from_millis(20);
+const MAX_LEAD: Duration = Duration::from_millis(200);
+
+#[derive(Debug)]
+pub(super) struct RateBudget {
+    pub(super) throttle: Arc<Throttle>,
+    batch: Option<usize>,
+    /// When a call can follow those that are already claimed.
+    booked_until: Duration,
+    lead: Duration,
+}
+
+impl RateBudget {
+    pub(super) fn new(throttle: Arc<Throttle>, batch: Option<usize>) -> Self {
+        Self {
+            throttle,
+            batch,
+            booked_until: Duration::ZERO,
+            lead: LEAD,
+        }
+    }
+
+    /// Takes in that calls have started later than they were booked. The budget then stays fixed until the next claim.
+    pub(super) fn catch_up(&mut self) {
+        self.booked_until = self.booked_until.max(self.throttle.next());
+    }
+
+    fn next_free(&self, now: Duration) -> Duration {
+        self.booked_until.max(now)
+    }
+
+    /// When the next claim is possible, if that is later than `now`.
+    pub(super) fn opens_at(&self, now: Duration) -> Option<Duration> {
+        self.next_free(now)
+            .checked_sub(self.lead)
+            .filter(|at| *at > now)
+    }
+
+    /// The number of calls that a claim may take at `now`.
+    pub(super) fn calls(&self, now: Duration) -> usize {
+        let room: Option<Duration> = (now + self.lead).checked_sub(self.next_free(now));
+        room.map_or(0, |room| self.calls_in(room))
+    }
+
+    fn calls_in(&self, time: Duration) -> usize {
+        usize::try_from(1 + time.as_nanos() / self.throttle.interval.as_nanos())
+            .unwrap_or(usize::MAX)
+    }
+
+    /// Shortens the runs of a claim that has `slots` slots.
+    pub(super) fn fit(&self, claim: &mut ClaimRequest<'_>, slots: usize) {
+        let longest: usize = match self.batch {
+            Some(size) => slots.saturating_mul(size) / claim.limit.max(1),
+            None => self.calls_in(self.lead),
+        };
+        claim.run_length = claim.run_length.min(longest.max(1));
+    }
+
+    pub(super) fn claim_took(&mut self, took: Duration) {
+        self.lead = (LEAD + took).min(MAX_LEAD);
+    }
+
+    /// Records that a slot has been given this many deliveries.
+    pub(super) fn book(&mut self, deliveries: usize, now: Duration) {
+        let calls: u32 =
+            u32::try_from(deliveries.div_ceil(self.batch.unwrap_or(1))).unwrap_or(u32::MAX);
+        self.booked_until = self.next_free(now) + self.throttle.interval * calls;
+    }
+}

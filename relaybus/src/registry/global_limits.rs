@@ -1,0 +1,54 @@
+//! The limits of a handler that apply to all workers together.
+
+use std::fmt;
+use std::time::Duration;
+
+/// A new owner waits for one interval, so a slower rate might never start a call between two deployments.
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct GlobalLimits {
+    pub(crate) concurrency: Option<usize>,
+    pub(crate) rate: Option<Rate>,
+}
+
+impl GlobalLimits {
+    pub(crate) const NONE: Self = Self {
+        concurrency: None,
+        rate: None,
+    };
+
+    /// Whether only one worker at a time may run the handler.
+    pub(crate) fn are_set(&self) -> bool {
+        *self != Self::NONE
+    }
+}
+
+/// At most `calls` calls start in any `period`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Rate {
+    pub(crate) calls: u32,
+    pub(crate) period: Duration,
+}
+
+impl Rate {
+    pub(crate) fn is_valid(self) -> bool {
+        !self.period.is_zero() && self.period <= MAX_INTERVAL * self.calls
+    }
+}
+
+/// As the `global_rate` argument writes it.
+impl fmt::Display for Rate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (calls, seconds): (u32, u64) = (self.calls, self.period.as_secs());
+        let units: [(u64, char); 4] = [(86_400, 'd'), (3_600, 'h'), (60, 'm'), (1, 's')];
+        let fits = |(unit, _): &(u64, char)| {
+            seconds > 0 && seconds.is_multiple_of(*unit) && self.period.subsec_nanos() == 0
+        };
+        match units.into_iter().find(fits) {
+            Some((unit, name)) if seconds == unit => write!(f, "{calls}/{name}"),
+            Some((unit, name)) => write!(f, "{calls}/{}{name}", seconds / unit),
+            None => write!(f, "{calls}/{:?}", self.period),
+        }
+    }
+}

@@ -1,0 +1,359 @@
+//! `global_concurrency` and `global_rate` over several buses on one store, in virtual time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use relaybus::bus::RelayBusBuilder;
+use relaybus::clock::{Clock, VirtualClock};
+use relaybus::store::{DeliveryId, DeliveryStatus};
+use relaybus::{
+    AnyTransaction, Envelope, Error, EventBatch, Handler, MemoryStore, RelayBus, State, consumer,
+    handlers,
+};
+use tokio::sync::Semaphore;
+
+use crate::kit::{
+    Fault, Note, Placed, Probe, Seen, deliveries, memory, ms, note, pass, placed, refusal, secs,
+    soon, start_time,
+};
+
+#[derive(Clone, Debug)]
+struct Call {
+    worker: u64,
+    at: Duration,
+    events: usize,
+}
+
+/// One store and one clock for several workers, and the calls of their handler.
+#[derive(Clone)]
+struct Cluster {
+    store: MemoryStore,
+    clock: Arc<VirtualClock>,
+    calls: Seen<Call>,
+}
+
+impl Cluster {
+    async fn with_backlog(events: u32, keys: u32) -> Self {
+        let cluster: Self = Self {
+            store: MemoryStore::new(),
+            clock: Arc::new(VirtualClock::starting_at(start_time())),
+            calls: Seen::default(),
+        };
+        cluster.publish(events, keys).await;
+        cluster
+    }
+
+    async fn publish(&self, events: u32, keys: u32) {
+        let bus: RelayBus<Probe> = self
+            .builder(fastrand::u64(100..))
+            .handler(self.handler(0, ms(0)))
+            .build()
+            .unwrap();
+        let batch: EventBatch = (0..events)
+            .map(|n| placed(&format!("k{}", n % keys), n))
+            .collect();
+        bus.publish_all_detached(batch).await.unwrap();
+    }
+
+    fn builder(&self, worker: u64) -> RelayBusBuilder<Probe> {
+        RelayBus::builder(Probe::new(self.store.clone()))
+            .shared_clock(self.clock.clone())
+            .seed(worker)
+            .provide(self.clone())
+    }
+
+    fn called(&self, worker: u64, events: usize) {
+        self.calls.push(Call {
+            worker,
+            at: self.clock.monotonic(),
+            events,
+        });
+    }
+
+    fn handler(&self, worker: u64, takes: Duration) -> Handler {
+        let cluster: Self = self.clone();
+        Handler::new("sync", move |_: Envelope<Placed>, _| {
+            cluster.called(worker, 1);
+            async move {
+                if !takes.is_zero() {
+                    pass(takes).await;
+                }
+            }
+        })
+    }
+
+    async fn worker(
+        &self,
+        worker: u64,
+        takes: Duration,
+        limit: impl Fn(Handler) -> Handler,
+    ) -> RelayBus<Probe> {
+        started(
+            self.builder(worker)
+                .handler(limit(self.handler(worker, takes))),
+        )
+        .await
+    }
+
+    /// The calls that start in the next `time`.
+    async fn during(&self, time: Duration) -> Vec<Call> {
+        let before: usize = self.calls.count();
+        pass(time).await;
+        self.calls.all().split_off(before)
+    }
+}
+
+async fn started(builder: RelayBusBuilder<Probe>) -> RelayBus<Probe> {
+    let bus: RelayBus<Probe> = builder.build().unwrap();
+    bus.start().await.unwrap();
+    pass(ms(1)).await;
+    bus
+}
+
+/// The most starts in any `period`. For calls that last this long, it is also their highest concurrency.
+fn most_in(period: Duration, calls: &[Call]) -> usize {
+    let from =
+        |first: usize| calls[first..].partition_point(|call| call.at < calls[first].at + period);
+    (0..calls.len()).map(from).max().unwrap_or(0)
+}
+
+fn workers(calls: &[Call]) -> Vec<u64> {
+    let all: BTreeSet<u64> = calls.iter().map(|call| call.worker).collect();
+    all.into_iter().collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn six_rivals_elect_one_owner_which_fills_the_concurrency_limit() {
+    let cluster: Cluster = Cluster::with_backlog(400, 50).await;
+    // All six find no session before the first one opens.
+    let gate: Arc<Semaphore> = Arc::new(Semaphore::new(0));
+    let mut buses: Vec<RelayBus<Probe>> = Vec::new();
+    for worker in 1..=6 {
+        let handler: Handler = cluster.handler(worker, ms(100)).global_concurrency(3);
+        let bus: RelayBus<Probe> = cluster.builder(worker).handler(handler).build().unwrap();
+        bus.store()
+            .always("open_session", Fault::Wait(gate.clone()));
+        bus.start().await.unwrap();
+        buses.push(bus);
+    }
+    pass(ms(1)).await;
+    gate.add_permits(100);
+    let calls: Vec<Call> = cluster.during(secs(10)).await;
+    assert_eq!((workers(&calls).len(), most_in(ms(100), &calls)), (1, 3));
+    assert!(calls.len() >= 285, "{}", calls.len());
+    assert!(buses.iter().all(RelayBus::is_ready));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_reaches_the_rate_and_never_exceeds_it_across_a_change_of_owner() {
+    for (rate, period) in [
+        (1, secs(60)),
+        (5, secs(10)),
+        (20, secs(1)),
+        (300, secs(1)),
+        (200, ms(100)),
+    ] {
+        for keys in [1, 1_000] {
+            let cluster: Cluster = Cluster::with_backlog(rate * 9, keys).await;
+            let limit = |handler: Handler| handler.global_rate(rate, period);
+            let owner: RelayBus<Probe> = cluster.worker(1, ms(0), limit).await;
+            let _standby: RelayBus<Probe> = cluster.worker(2, ms(0), limit).await;
+            pass(period + ms(1)).await;
+            let (calls, rate): (usize, usize) =
+                (cluster.during(period * 4).await.len(), rate as usize);
+            assert!(
+                calls * 100 >= rate * 4 * 95,
+                "{calls} calls at {rate} with {keys} keys"
+            );
+            owner.stop().await.unwrap();
+            cluster.calls.until(rate * 9).await;
+            assert!(
+                most_in(period, &cluster.calls.all()) <= rate,
+                "{rate} with {keys} keys"
+            );
+            assert_eq!(workers(&cluster.calls.all()), [1, 2]);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_after_idle_time_stays_pending_and_delays_neither_others_nor_a_shutdown() {
+    let (cluster, notes): (Cluster, Seen) = (Cluster::with_backlog(1, 1).await, Seen::default());
+    let seen: Seen = notes.clone();
+    let other: Handler = Handler::new("other", move |event: Envelope<Note>, _| {
+        seen.handled(event.payload.text)
+    });
+    let limited: Handler = cluster
+        .handler(1, ms(0))
+        .global_rate(1, secs(60))
+        .timeout(ms(5));
+    let bus: RelayBus<Probe> = started(cluster.builder(1).handler(limited).handler(other)).await;
+    pass(secs(600)).await;
+    cluster.publish(30, 3).await;
+    bus.publish_detached(note("n")).await.unwrap();
+    assert_eq!((cluster.during(ms(50)).await.len(), notes.count()), (1, 1));
+    assert_eq!(cluster.during(secs(90)).await.len(), 1);
+    let waiting = deliveries(&bus).await;
+    assert_eq!(waiting.len(), 28);
+    assert!(
+        waiting
+            .iter()
+            .all(|one| one.status == DeliveryStatus::Pending && one.attempts == 0)
+    );
+    let before: Duration = cluster.clock.monotonic();
+    assert!(bus.stop().await.unwrap().graceful);
+    assert_eq!(cluster.clock.monotonic(), before);
+}
+
+#[consumer(Placed, id = "sync", batch = 10, global_rate = "2/s")]
+async fn in_batches(events: &[Placed], cluster: State<Cluster>) -> relaybus::Result {
+    cluster.called(1, events.len());
+    match events.iter().any(|event| event.number == 150) {
+        true => Err(Error::lifecycle("poison")),
+        false => Ok(()),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_is_one_call_and_so_is_each_split_and_retry() {
+    for keys in [1, 7, 1_000] {
+        let cluster: Cluster = Cluster::with_backlog(200, keys).await;
+        let bus: RelayBus<Probe> = started(
+            cluster
+                .builder(1)
+                .retry(soon(3))
+                .handlers(handlers![in_batches]),
+        )
+        .await;
+        pass(ms(2_250)).await;
+        assert_eq!(bus.statistics().await.unwrap().processing, 0, "{keys} keys");
+        pass(secs(30)).await;
+        assert_eq!(deliveries(&bus).await.len(), 1, "{keys} keys");
+        assert_eq!(most_in(ms(500), &cluster.calls.all()), 1);
+        assert!(cluster.calls.all().iter().any(|call| call.events > 5));
+    }
+}
+
+#[consumer(
+    Placed,
+    id = "sync",
+    transactional,
+    global_concurrency = 3,
+    global_rate = "5 / 10s"
+)]
+async fn in_transaction(_: &Placed, _: &mut AnyTransaction, cluster: State<Cluster>) {
+    cluster.called(1, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_whose_transactions_were_held_up_do_not_start_together() {
+    let cluster: Cluster = Cluster::with_backlog(10, 10).await;
+    let bus: RelayBus<Probe> =
+        started(cluster.builder(1).handlers(handlers![in_transaction])).await;
+    let gate: Arc<Semaphore> = Arc::new(Semaphore::new(0));
+    bus.store().always("begin", Fault::Wait(gate.clone()));
+    assert_eq!(cluster.during(secs(9)).await.len(), 0);
+    gate.add_permits(100);
+    assert_eq!(cluster.during(secs(1)).await.len(), 1);
+    assert_eq!(
+        bus.store().begun().count(),
+        1,
+        "no transaction waits for the rate"
+    );
+    cluster.calls.until(10).await;
+    assert_eq!(most_in(secs(2), &cluster.calls.all()), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frozen_owner_is_replaced_after_its_lease_and_then_stands_by() {
+    let cluster: Cluster = Cluster::with_backlog(600, 5).await;
+    let limit = |handler: Handler| handler.global_concurrency(2).global_rate(10, secs(1));
+    let frozen: RelayBus<Probe> = cluster.worker(1, ms(150), limit).await;
+    let next: RelayBus<Probe> = cluster.worker(2, ms(150), limit).await;
+    let gate: Arc<Semaphore> = Arc::new(Semaphore::new(0));
+    pass(secs(1)).await;
+    frozen.store().always("turn", Fault::Wait(gate.clone()));
+    assert!(!workers(&cluster.during(secs(25)).await).contains(&2));
+    assert_eq!(workers(&cluster.during(secs(10)).await), [2]);
+    frozen.store().heal("turn");
+    gate.add_permits(100);
+    assert_eq!(workers(&cluster.during(secs(10)).await), [2]);
+    assert!(frozen.is_ready());
+    next.stop().await.unwrap();
+    assert_eq!(workers(&cluster.during(secs(2)).await), [1]);
+    let calls: Vec<Call> = cluster.calls.all();
+    assert_eq!(
+        (most_in(ms(150), &calls), most_in(secs(1), &calls)),
+        (2, 10)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rolling_deployment_adds_changes_and_removes_a_limit() {
+    let cluster: Cluster = Cluster::with_backlog(500, 100).await;
+    let mut old: RelayBus<Probe> = cluster.worker(1, secs(1), |handler| handler).await;
+    for (worker, limit) in [(2, Some(3)), (3, Some(12)), (4, None)] {
+        let limited =
+            |handler: Handler| limit.into_iter().fold(handler, Handler::global_concurrency);
+        let new: RelayBus<Probe> = cluster.worker(worker, secs(1), limited).await;
+        assert_eq!(
+            workers(&cluster.during(secs(3)).await).contains(&worker),
+            limit.is_none()
+        );
+        old.stop().await.unwrap();
+        assert_eq!(
+            most_in(secs(1), &cluster.during(secs(4)).await),
+            limit.unwrap_or(10)
+        );
+        old = new;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn operators_see_the_limits_and_the_owner_and_drain_ignores_them() {
+    let cluster: Cluster = Cluster::with_backlog(20, 20).await;
+    let limit = |handler: Handler| handler.global_concurrency(3).global_rate(1, secs(60));
+    let owner: RelayBus<Probe> = cluster.worker(1, ms(0), limit).await;
+    let name: String = owner.admin().workers().await.unwrap().remove(0).id;
+    let standby: RelayBus<Probe> = cluster.worker(2, ms(0), limit).await;
+    let view = standby.admin().overview().await.unwrap().handlers.remove(0);
+    let json: serde_json::Value = serde_json::to_value(&view).unwrap();
+    assert_eq!((view.workers.len(), view.slots), (2, 3));
+    assert!(
+        json["globalConcurrency"] == 3 && json["globalRate"] == "1/m" && json["owner"] == name,
+        "{json}"
+    );
+    let id: DeliveryId = deliveries(&standby).await.remove(0).id;
+    assert_eq!(
+        standby.admin().explain(&id).await.unwrap().sentence,
+        format!(
+            "The delivery waits for the handler's global limit (global_concurrency = 3, global_rate = \"1/m\"), which worker {name} enforces"
+        )
+    );
+    assert_eq!(standby.drain().await.unwrap(), 20);
+    assert_eq!(most_in(secs(1), &cluster.calls.all()), 20);
+}
+
+#[test]
+fn build_rejects_limits_that_cannot_work() {
+    let handler = || Handler::new("h", async |_: Envelope<Note>, _| {});
+    for (bad, message) in [
+        (handler().global_concurrency(0), "is 0"),
+        (handler().global_concurrency(usize::MAX), "at most 100000"),
+        (
+            handler().global_concurrency(2).concurrency(1),
+            "remove `concurrency`",
+        ),
+        (handler().global_rate(0, secs(1)), "`0/s`"),
+        (handler().global_rate(1, secs(0)), "a period above zero"),
+        (handler().global_rate(1, secs(120)), "`1/2m`"),
+        (
+            handler().global_rate(u32::MAX, Duration::MAX),
+            "one call per minute",
+        ),
+    ] {
+        let refused: String = refusal(memory().handler(bad));
+        assert!(refused.contains(message), "{refused}");
+    }
+}
