@@ -89,7 +89,7 @@ async fn a_long_reader_delays_the_upgrade_but_not_publishers() {
     setup.await.unwrap().unwrap();
     assert_eq!(marker(&desk, "version").await, 3);
     assert_eq!(marker(&desk, "revision").await, 5);
-    assert_eq!(indexes(&desk).await, (11, 0));
+    assert_eq!(indexes(&desk).await, (12, 0));
     let filled = "SELECT count(*) FROM @deliveries WHERE updated_at IS NOT NULL";
     assert_eq!(number(&desk, filled).await, 4_503);
     let transactions = "SELECT count(DISTINCT xmin::text) FROM @deliveries";
@@ -122,10 +122,10 @@ async fn others_start_during_an_index_build_and_an_interrupted_build_is_repeated
     ))
     .await;
     setup.await.unwrap().unwrap_err();
-    assert_eq!(indexes(&desk).await, (7, 1));
+    assert_eq!(indexes(&desk).await, (8, 1));
     end(reader).await;
     other.setup().await.unwrap();
-    assert_eq!(indexes(&desk).await, (11, 0));
+    assert_eq!(indexes(&desk).await, (12, 0));
     assert_eq!(marker(&desk, "revision").await, 5);
 }
 
@@ -167,7 +167,7 @@ async fn the_listed_steps_replace_setup_and_can_be_repeated() {
     }
     desk.store.verify().await.unwrap();
     assert_eq!(marker(&desk, "revision").await, 5);
-    assert_eq!(indexes(&desk).await, (11, 0));
+    assert_eq!(indexes(&desk).await, (12, 0));
     let new_tables: Vec<&String> = steps.iter().flat_map(|step| &step.new_tables).collect();
     let expected = ["busy_keys", "pauses", "actions", "reports", "subscriptions"]
         .map(|table| format!("\"{}\".\"relaybus_{table}\"", desk.schema.name));
@@ -181,9 +181,9 @@ async fn the_single_script_also_replaces_an_invalid_index() {
         "UPDATE pg_index SET indisvalid = false WHERE indexrelid = '@deliveries_moved'::regclass",
     )
     .await;
-    assert_eq!(indexes(&desk).await, (10, 1));
+    assert_eq!(indexes(&desk).await, (11, 1));
     desk.run(&desk.schema.builder().schema_sql().unwrap()).await;
-    assert_eq!(indexes(&desk).await, (11, 0));
+    assert_eq!(indexes(&desk).await, (12, 0));
 }
 
 /// Teams that run their own migrations upgrade the program without touching the tables.

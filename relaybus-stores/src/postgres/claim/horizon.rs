@@ -20,14 +20,15 @@ pub(crate) struct Horizon {
 }
 
 impl Horizon {
-    pub(crate) fn needs_check(&self) -> bool {
+    /// The transaction id to compare the horizon with, if it is time for a check.
+    pub(crate) fn due_check(&self) -> Option<i64> {
         self.checked
             .is_none_or(|(at, wait)| passed_since(at) >= wait)
+            .then_some(self.next_id)
     }
 
-    /// Records the next transaction id, and how far the horizon is behind it.
-    pub(crate) fn saw(&mut self, next_id: i64, age: Option<i64>) {
-        self.is_held_back = age.is_some_and(|age| next_id - age < self.next_id);
+    pub(crate) fn saw(&mut self, next_id: i64, is_held_back: bool) {
+        self.is_held_back = is_held_back;
         (self.checked, self.next_id) = (Some((instant(), CHECK_EVERY)), next_id);
     }
 

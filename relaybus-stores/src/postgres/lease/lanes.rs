@@ -94,12 +94,12 @@ impl Inner {
             .bind("owner", session.owner.as_str())
             .bind("ended", ended)
             .bind("sessions_mark", Time::from(mark))
-            .bind("checks_horizon", session.horizon.needs_check());
+            .bind("earlier_xid", session.horizon.due_check());
         let rows = session.ask(SHARING, &self.sql.shares, binds).await?;
         let first = rows.first().ok_or(Error::SessionLost)?;
-        let horizon: Option<[Option<i64>; 2]> = first.try_get("horizon").map_err(failed)?;
-        if let Some([Some(next_id), age]) = horizon {
-            session.horizon.saw(next_id, age);
+        let horizon: Option<[i64; 2]> = first.try_get("horizon").map_err(failed)?;
+        if let Some([next_id, held_back]) = horizon {
+            session.horizon.saw(next_id, held_back == 1);
         }
         self.learn_pauses(session, first).await.map_err(failed)?;
         let (mut seen, mut silent, mut others, mut open_for) =

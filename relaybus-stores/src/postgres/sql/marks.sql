@@ -4,13 +4,14 @@
 (pg_snapshot_xmax(pg_current_snapshot())::text::bigint + age(pg_snapshot_xmax(pg_current_snapshot())::xid))
 
 -- name: horizon
--- The next transaction id, and how many ids before it vacuum must still respect. The second is null where marks would not pay
--- off or lack their index. This connection's own `backend_xmin` covers every open writer, prepared or not.
-ARRAY[{>next_xid}, CASE WHEN pg_relation_size('{deliveries}') >= 262144
-    AND EXISTS (SELECT 1 FROM pg_index WHERE indexrelid = to_regclass('{schema}.{returned}') AND indisvalid) THEN greatest(
-  (SELECT max(age(a.backend_xmin)) FROM pg_stat_get_activity(NULL) a
-   WHERE a.usesysid IS NOT NULL AND (a.datid IS NULL OR a.datid = (SELECT datid FROM pg_stat_get_activity(pg_backend_pid())))),
-  (SELECT max(age(r.xmin)) FROM pg_get_replication_slots() r)) END]
+-- The next transaction id, and 1 if vacuum must still respect one before `earlier_xid`, provided that marks pay off and have their
+-- index. This connection's own `backend_xmin` covers every open writer, prepared or not.
+ARRAY[{>next_xid}, CASE WHEN {>next_xid} - :earlier_xid::bigint >= greatest(0,
+    (SELECT max(age(a.backend_xmin)) FROM pg_stat_get_activity(NULL) a
+     WHERE a.usesysid IS NOT NULL AND (a.datid IS NULL OR a.datid = (SELECT datid FROM pg_stat_get_activity(pg_backend_pid())))),
+    (SELECT max(age(r.xmin)) FROM pg_get_replication_slots() r)) THEN 0
+  ELSE (SELECT count(*) FROM pg_index
+    WHERE indexrelid = to_regclass('{schema}.{returned}') AND indisvalid AND pg_stat_get_dead_tuples(indrelid) >= 2000) END]
 
 -- name: unkeyed_mark
 coalesce((:unkeyed_marks::timestamptz[])[array_position(:marked::smallint[], h.id)], '-infinity')

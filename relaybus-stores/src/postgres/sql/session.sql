@@ -70,7 +70,7 @@ UPDATE {sessions} SET turn = turn + 1099511627776 WHERE owner = :owner
 -- name: shares
 -- What the session owns, what is free, and among how many it is shared. With the first row comes what
 -- tells which of the others have ended, and each has the server's time.
--- binds: owner ended sessions_mark checks_horizon
+-- binds: owner ended sessions_mark earlier_xid
 WITH live AS MATERIALIZED (
   SELECT owner, no, handlers, wants, life, lease_expires_at, ahead, lease, clock FROM {sessions} WHERE lease_expires_at >= :sessions_mark::timestamptz
 ), others AS MATERIALIZED (
@@ -85,7 +85,7 @@ SELECT h.id, h.owners, h.epoch, me.no,
   clock_timestamp() AS told,
   h.name, o.age AS open_age, o.hidden AS open_hidden, ARRAY(SELECT s.life FROM others s WHERE s.silent) AS silent,
   x.owners AS others, x.ends, x.leases, x.clocks, EXISTS (SELECT 1 FROM {pauses}) AS has_pauses,
-  (SELECT {>horizon} WHERE :checks_horizon::boolean) AS horizon
+  (SELECT {>horizon} WHERE :earlier_xid IS NOT NULL) AS horizon
 FROM live me LEFT JOIN {handlers} h ON h.id = ANY(me.handlers)
 CROSS JOIN (
   -- How long the oldest open transaction has been open that may have written, or waits to. Those of other users are not told, nor when a prepared one began.

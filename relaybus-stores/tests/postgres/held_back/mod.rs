@@ -12,7 +12,6 @@ use relaybus::store::EventStore;
 use relaybus::store::operate::{AdminStore, Change, Step};
 use relaybus_servers::{Started, postgres};
 use relaybus_stores::PostgresStore;
-use relaybus_testing::store_suite::kit::{at, batch, event};
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
 type Worker = relaybus_testing::store_suite::kit::Worker<PostgresStore>;
@@ -20,6 +19,10 @@ type Worker = relaybus_testing::store_suite::kit::Worker<PostgresStore>;
 const READER: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
 const WRITER: &str = "BEGIN; SELECT txid_current()";
 const SURVEYS: &str = "SELECT coalesce(sum(calls), 0)::bigint FROM pg_stat_statements WHERE query LIKE 'WITH actions AS%'";
+
+/// Workers use no marks while the table has few dead rows.
+const DEAD_ROWS: &str = "INSERT INTO relaybus_deliveries (id, available_at, lane, handler, event_id)
+    SELECT -n, now(), 0, 0, '' FROM generate_series(1, 2000) n; DELETE FROM relaybus_deliveries WHERE handler = 0";
 
 struct Database {
     store: Arc<PostgresStore>,
@@ -37,18 +40,13 @@ impl Database {
         let builder = PostgresStore::builder(server.address()).scheduling(scheduling);
         let store: Arc<PostgresStore> = Arc::new(builder.build().unwrap());
         store.setup().await.unwrap();
-        // Workers use no marks on a tiny table.
-        let ballast = (0..4_000).map(|n| event(&format!("ballast-{n}")).to(&["ballast"]).fresh());
-        store.append_alone(&batch(ballast, at(0))).await.unwrap();
         let watch: PgConnection = PgConnection::connect(server.address()).await.unwrap();
         let database: Self = Self {
             store,
             watch,
             server,
         };
-        database
-            .run("CREATE EXTENSION pg_stat_statements; DELETE FROM relaybus_deliveries")
-            .await;
+        database.run("CREATE EXTENSION pg_stat_statements").await;
         database
     }
 
@@ -72,6 +70,7 @@ impl Database {
 
     /// Lets the workers sweep until all of them, or none, survey their marks.
     async fn await_marks(&mut self, workers: &mut [Worker], are_used: bool, now: Timestamp) {
+        self.run(DEAD_ROWS).await;
         let wanted: usize = if are_used { workers.len() } else { 0 };
         for _ in 0..300 {
             let before: i64 = self.number(SURVEYS).await;
