@@ -122,7 +122,7 @@ pub fn numbers(journal: &Path, label: &str) -> Vec<u32> {
 pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
     let [address, name, journal, role, number] = arguments else {
         return Err(
-            "usage: deployment-member <address> <name> <journal> api|v1|v2 <number>".into(),
+            "usage: deployment-member <address> <name> <journal> api|v1|v2|limited <number>".into(),
         );
     };
     let (journal, number): (&Path, u32) = (journal.as_ref(), number.parse()?);
@@ -136,6 +136,9 @@ pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
             let input = tokio::task::spawn_blocking(|| {
                 std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink())
             });
+            if role == "limited" {
+                return crate::limited::work(store, journal, input).await;
+            }
             if role == "api" {
                 return publish(store, journal, number, || input.is_finished()).await;
             }

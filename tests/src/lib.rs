@@ -24,6 +24,8 @@ pub mod crash;
 pub mod deployment;
 #[cfg(all(unix, feature = "brokers"))]
 pub mod exchange;
+#[cfg(unix)]
+pub mod limited;
 #[cfg(doctest)]
 mod pages;
 pub mod sim;

@@ -66,3 +66,35 @@ fn status_and_explain_show_rate_limits_and_resume_ends_them() {
     evening.sh(0, "relaybus resume mail.send --yes");
     assert_eq!(limits(), 0);
 }
+
+#[test]
+fn handlers_shows_global_limits_and_their_owner() {
+    let evening: Evening = Evening::on_sqlite();
+    let (bus, owner): (RelayBus<SqliteStore>, String) = evening.runtime.block_on(async {
+        let store = SqliteStore::builder(evening.folder.path().join("orders.db"));
+        let sync: Handler = Handler::raw("erp.sync", ["invoice.issued.v1"], async |_, _| {})
+            .global_concurrency(3)
+            .global_rate(100, Duration::from_secs(60));
+        let bus = RelayBus::builder(store.build().await.unwrap())
+            .handler(sync)
+            .build()
+            .unwrap();
+        bus.start().await.unwrap();
+        for _ in 0..600 {
+            let handlers = bus.admin().overview().await.unwrap().handlers;
+            if let Some(owner) = handlers.into_iter().find_map(|view| view.owner) {
+                return (bus, owner);
+            }
+            // sleep: `start` does not wait for the election.
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        (bus, "no worker became the owner".to_owned())
+    });
+    let line: String =
+        format!("erp.sync: global_concurrency = 3, global_rate = \"100/m\"; owner: {owner}");
+    for command in ["relaybus handlers", "relaybus handlers erp.sync"] {
+        let text: String = evening.sh(0, command);
+        assert!(text.contains(&line), "{text}");
+    }
+    evening.runtime.block_on(bus.stop()).unwrap();
+}

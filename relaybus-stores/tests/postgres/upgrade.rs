@@ -241,7 +241,7 @@ async fn only_older_sessions_prevent_a_finalization() {
 async fn revision_5_adds_two_indexes_and_only_a_finalization_drops_the_replaced_one() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk: Desk = Desk::new().await;
-    desk.run("DROP INDEX @events_age, @sessions_expiry; UPDATE @meta SET value = 4 WHERE name = 'revision'").await;
+    desk.run("DROP INDEX @events_age, @sessions_expiry, @deliveries_returned; UPDATE @meta SET value = 4 WHERE name = 'revision'").await;
     let valid: &str = "SELECT count(*) FROM pg_index WHERE indisvalid
         AND indexrelid IN (to_regclass('@events_age'), to_regclass('@sessions_expiry'))";
     let replaced: &str = "SELECT count(to_regclass('@events_created'))";

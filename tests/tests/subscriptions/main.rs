@@ -69,6 +69,7 @@ on! { sqlite:
     poison::a_crash_spares_suspects_that_were_not_isolated
     poison::a_rate_limit_does_not_unbatch_a_busy_key
     processes::a_rolling_deployment_with_a_kill_loses_nothing
+    processes::global_limits_hold_through_a_kill_and_a_stop
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }
 
@@ -93,6 +94,7 @@ on! { postgres:
     poison::a_crash_spares_suspects_that_were_not_isolated
     poison::a_rate_limit_does_not_unbatch_a_busy_key
     processes::a_rolling_deployment_with_a_kill_loses_nothing
+    processes::global_limits_hold_through_a_kill_and_a_stop
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }
 
@@ -116,5 +118,6 @@ on! { mongodb:
     poison::a_crash_spares_suspects_that_were_not_isolated
     poison::a_rate_limit_does_not_unbatch_a_busy_key
     processes::a_rolling_deployment_with_a_kill_loses_nothing
+    processes::global_limits_hold_through_a_kill_and_a_stop
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }

@@ -3,10 +3,12 @@
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Instant;
 
 use relaybus::store::EventStore;
 use relaybus::{EventBatch, RelayBus};
 use relaybus_tests::deployment::{numbers, opened};
+use relaybus_tests::limited::owners;
 
 use crate::place::{Place, by_key, until};
 
@@ -136,4 +138,46 @@ pub(crate) async fn a_backfill_that_is_killed_twice_delivers_each_event_once(pla
     let events = finish(place, api, &bus).await;
     assert_eq!(by_key(numbers(&journal(place), "audit")), by_key(0..events));
     worker.stop().await;
+}
+
+pub(crate) async fn global_limits_hold_through_a_kill_and_a_stop(place: &Place) {
+    const EVENTS: u32 = 120;
+    let (bus, journal): (RelayBus, PathBuf) = (observer(place).await, journal(place));
+    let mut workers: Vec<Process> = Vec::new();
+    for _ in 0..3 {
+        workers.push(Process::worker(place, "limited").await);
+    }
+    for first in [0, 40, 80] {
+        let (before, since): (usize, Instant) = (numbers(&journal, "began").len(), Instant::now());
+        bus.publish_all_detached((first..first + 40).map(opened).collect::<EventBatch>())
+            .await
+            .unwrap();
+        until("the owner is in the middle of these events", async || {
+            let calls: usize = numbers(&journal, "began").len() - before;
+            // Load can only lower this count. Each slot may have started a call before it was journalled.
+            assert!(calls as u128 <= 3 + since.elapsed().as_millis() / 50);
+            calls >= 25
+        })
+        .await;
+        let owner: u32 = owners(&journal).last().unwrap().0;
+        let owner: usize = workers.iter().position(|one| one.0.id() == owner).unwrap();
+        match first {
+            0 => drop(workers.remove(owner)),
+            40 => workers.remove(owner).stop().await,
+            _ => {}
+        }
+    }
+    until("every event is handled", async || {
+        let left = bus.statistics().await.unwrap();
+        left.pending + left.processing == 0
+    })
+    .await;
+    let mut handled: Vec<Vec<u32>> = by_key(numbers(&journal, "ended"));
+    handled.iter_mut().for_each(Vec::dedup);
+    assert_eq!(handled, by_key(0..EVENTS));
+    let owners: Vec<(u32, i32)> = owners(&journal);
+    assert!(
+        owners.len() == 3 && owners.iter().all(|(_, most)| *most <= 3),
+        "{owners:?}"
+    );
 }
