@@ -18,7 +18,8 @@ const COMMONEST: &str = "_bson-2";
 /// When a choice does not compile or has a warning.
 pub(crate) fn commonest() -> Outcome {
     let postgres_only: &str = "--package relaybus-stores --no-default-features \
-        --features deadpool-postgres-0_15,diesel-2,diesel-async-0_10,sea-orm-2,sqlx-0_8 --edges no-dev";
+        --features deadpool-postgres-0_15,diesel-2,diesel-async-0_10,sea-orm-2,sqlx-0_8 \
+        --features deadpool-postgres-0_14,diesel-async-0_9,sea-orm-1 --edges no-dev";
     require_absent(postgres_only, &["libsqlite3-sys"])?;
     // Without arguments, these are the packages of plain `cargo test`.
     require_absent("", &["diesel", "sea-orm", "tokio-postgres"])?;

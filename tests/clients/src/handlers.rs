@@ -116,7 +116,9 @@ pub fn effect(number: i64) -> String {
 
 /// A statement that fails with this SQLSTATE.
 pub fn raise(sqlstate: &str) -> String {
-    format!("DO $$ BEGIN RAISE 'injected' USING ERRCODE = '{sqlstate}'; END $$")
+    // Diesel 2.3 reveals a deadlock only through the server's message.
+    let message: &str = if sqlstate == "40P01" { "deadlock detected" } else { "injected" };
+    format!("DO $$ BEGIN RAISE '{message}' USING ERRCODE = '{sqlstate}'; END $$")
 }
 
 /// Runs a nested transaction, and drops it at its await point number `point`. Returns whether it had that many.

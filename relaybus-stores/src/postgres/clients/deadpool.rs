@@ -1,18 +1,18 @@
-//! The adapter for deadpool-postgres.
+//! The adapter for deadpool-postgres. The parent module chooses the release.
 
 use std::error::Error;
 use std::fmt;
 use std::ops::Deref;
 
-use deadpool_postgres::{Object, Pool, PoolError, StatementCache, Transaction};
 use relaybus::store::Lends;
 use tokio_postgres::Client;
 use tokio_postgres::error::DbError;
 use tokio_postgres::types::{ToSql, Type};
 
-use super::checkout::Checkout;
-use super::pool::{ClientResult, PgClientPool};
-use super::tokio_postgres::{
+use super::client::{Object, Pool, PoolError, StatementCache, Transaction};
+use crate::postgres::clients::checkout::Checkout;
+use crate::postgres::clients::pool::{ClientResult, PgClientPool};
+use crate::postgres::clients::tokio_postgres::{
     Parameter, failed, parameter, read, run_unprepared, send_ahead, sqlstate,
 };
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};

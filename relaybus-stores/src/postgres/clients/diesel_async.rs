@@ -7,13 +7,16 @@ use diesel::ConnectionError::CouldntSetupConfiguration;
 use diesel_async::pooled_connection::PoolError::ConnectionError;
 use diesel_async::pooled_connection::deadpool::{Object, Pool, PoolError};
 use diesel_async::{
-    AnsiTransactionManager as Manager, AsyncPgConnection, RunQueryDsl, SimpleAsyncConnection,
+    AnsiTransactionManager as Manager, AsyncPgConnection, SimpleAsyncConnection,
     TransactionManager,
 };
+use diesel_async::methods::{ExecuteDsl, LoadQuery};
+use futures_util::TryStreamExt;
 use relaybus::store::{HandleOf, Lends};
 
 use super::checkout::Checkout;
-use super::diesel_query::{Sql, answer, depth, failed, require_outermost, sqlstate};
+use super::diesel_query::{Sql, UntypedRow, answer, depth, failed, require_outermost};
+use super::diesel_sqlstate::sqlstate;
 use super::pool::{ClientResult, PgClientPool};
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
 
@@ -56,11 +59,13 @@ async fn run(
     }
     let sql = Sql::new(statement, values, prepared);
     if columns.is_empty() {
-        let affected: usize = sql.execute(connection).await.map_err(failed)?;
+        let affected: usize = ExecuteDsl::execute(sql, connection).await.map_err(failed)?;
         return Ok(PgAnswer::affecting(affected as u64));
     }
-    let rows = sql.load(connection).await;
-    rows.and_then(|rows| answer(&rows, columns)).map_err(failed)
+    // `RunQueryDsl` cannot be implemented for `Sql` in a way that both releases accept.
+    let rows = LoadQuery::<_, UntypedRow>::internal_load(sql, connection).await.map_err(failed)?;
+    let rows: Vec<UntypedRow> = rows.try_collect().await.map_err(failed)?;
+    answer(&rows, columns).map_err(failed)
 }
 
 fn not_connected(error: PoolError) -> PgClientError {

@@ -11,7 +11,8 @@ use diesel::{PgConnection, QueryResult, RunQueryDsl};
 use relaybus::store::{HandleOf, Lends};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use super::diesel_query::{Sql, answer, depth, failed, require_outermost, sqlstate, unfinished};
+use super::diesel_query::{Sql, answer, depth, failed, require_outermost, unfinished};
+use super::diesel_sqlstate::sqlstate;
 use super::pool::{ClientResult, PgClientPool};
 use crate::background::blocking;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};

@@ -7,13 +7,13 @@ use diesel::deserialize::{self, QueryableByName};
 use diesel::pg::Pg;
 use diesel::pg::data_types::PgTimestamp;
 use diesel::query_builder::{AstPass, Query, QueryFragment, QueryId};
-use diesel::query_dsl::RunQueryDslSupport;
-use diesel::result::{DatabaseErrorKind, Error};
+use diesel::result::Error;
 use diesel::row::{Field, NamedRow, Row};
 use diesel::sql_types::{Array, Bytea, Int2, Int4, Int8, Nullable, Text, Timestamptz, Untyped};
-use diesel::{IntoSql, QueryResult};
+use diesel::{IntoSql, QueryResult, RunQueryDsl};
 use relaybus::clock::Timestamp;
 
+use super::diesel_sqlstate::sqlstate;
 use super::pool::ClientResult;
 use crate::postgres::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue};
@@ -66,7 +66,7 @@ impl Query for Sql {
     type SqlType = Untyped;
 }
 
-impl RunQueryDslSupport for Sql {}
+impl<C> RunQueryDsl<C> for Sql {}
 
 fn parameter(value: &PgValue<'_>) -> Parameter {
     fn owned<T: ToOwned + ?Sized>(value: &Option<Cow<'_, T>>) -> Option<T::Owned> {
@@ -133,18 +133,6 @@ pub(super) fn answer(rows: &[UntypedRow], columns: &[PgColumn]) -> QueryResult<P
             PgColumn::Int2s => PgValue::Int2s(Vec::new()),
         }))
     })
-}
-
-pub(super) fn sqlstate(error: &Error) -> Option<String> {
-    let Error::DatabaseError(kind, details) = error else {
-        return None;
-    };
-    let is_lost: bool = matches!(
-        kind,
-        DatabaseErrorKind::ClosedConnection | DatabaseErrorKind::UnableToSendCommand
-    );
-    let code: Option<String> = details.sqlstate().map(|code| code.to_string());
-    code.or_else(|| is_lost.then(|| PgClientError::LOST.to_owned()))
 }
 
 pub(super) fn failed(error: Error) -> PgClientError {

@@ -3,6 +3,7 @@
 //! Enabling a client's Cargo feature is enough to publish in that client's transactions. To let the bus open its own
 //! transactions with the client too, call [`PostgresStore::transactions_on`](super::PostgresStore::transactions_on).
 //! The manual page `relaybus::docs::clients` has an example for each client.
+#![allow(clippy::duplicate_mod, reason = "an adapter is compiled once for each release of its client")]
 
 /// Implements `PgClient` and `HandleOf` for a client's type.
 ///
@@ -50,19 +51,25 @@ macro_rules! adapter {
     };
 }
 
-#[cfg(any(feature = "deadpool-postgres-0_15", feature = "diesel-async-0_10"))]
+#[cfg(any(feature = "deadpool-postgres-0_14", feature = "deadpool-postgres-0_15", feature = "diesel-async-0_10"))]
 mod checkout;
+#[cfg(feature = "deadpool-postgres-0_14")]
+pub mod deadpool_0_14;
 #[cfg(feature = "deadpool-postgres-0_15")]
-mod deadpool;
+mod deadpool_0_15;
 #[cfg(feature = "diesel-async-0_10")]
 mod diesel_async;
 #[cfg(feature = "diesel-2")]
 mod diesel_blocking;
 #[cfg(any(feature = "diesel-2", feature = "diesel-async-0_10"))]
 mod diesel_query;
+#[cfg(any(feature = "diesel-2", feature = "diesel-async-0_10"))]
+mod diesel_sqlstate;
 mod pool;
+#[cfg(feature = "sea-orm-1")]
+mod sea_orm_1;
 #[cfg(feature = "sea-orm-2")]
-mod sea_orm;
+mod sea_orm_2;
 #[cfg(feature = "sqlx-0_8")]
 mod sqlx_0_8;
 mod store;
@@ -71,7 +78,7 @@ mod tokio_postgres;
 mod transaction;
 
 #[cfg(feature = "deadpool-postgres-0_15")]
-pub use deadpool::DeadpoolTransaction;
+pub use deadpool_0_15::DeadpoolTransaction;
 #[cfg(feature = "diesel-2")]
 pub use diesel_blocking::{BlockingPublish, DieselTransaction};
 pub use pool::{ClientResult, PgClientPool};

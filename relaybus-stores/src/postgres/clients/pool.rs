@@ -19,6 +19,7 @@ pub type ClientResult<T> = Result<T, PgClientError>;
     message = "relaybus cannot open transactions on `{Self}`",
     label = "not a supported connection pool",
     note = "enable your client's feature of `relaybus-stores`: `sqlx-0_8`, `sea-orm-2`, `diesel-2` (r2d2), `diesel-async-0_10` (deadpool) or `deadpool-postgres-0_15`",
+    note = "for a client's previous release, enable `sea-orm-1`, `diesel-async-0_9` or `deadpool-postgres-0_14`",
     note = "pass a clone of the pool, not a reference; for a pool of sqlx 0.9, use `PostgresStore::with_pool` instead"
 )]
 pub trait PgClientPool: Clone + Send + Sync + 'static {

@@ -1,4 +1,4 @@
-//! The adapter for SeaORM 2.
+//! The adapter for SeaORM. The parent module chooses the release, and supplies what differs between releases.
 //!
 //! SeaORM panics on an array that contains a null, and has no timestamp type without further features. Such values are
 //! therefore bound as text, which the statements cast. SeaORM always prepares a statement that has parameters.
@@ -7,15 +7,15 @@ use std::error::Error;
 use std::fmt::Write as _;
 
 use relaybus::store::Lends;
-use sea_orm::{
-    ConnAcquireErr, ConnectionTrait, DatabaseConnection, DatabaseConnectionType,
+
+use super::client::{
+    ConnAcquireErr, ConnectionTrait, DatabaseConnection,
     DatabaseTransaction, DbBackend, DbErr, QueryResult, RuntimeErr, Statement, TransactionTrait,
     Value,
 };
-
-use super::pool::{ClientResult, PgClientPool};
+use super::{execute, is_postgres, query_all, sqlstate};
+use crate::postgres::clients::pool::{ClientResult, PgClientPool};
 use crate::postgres::args::Time;
-use crate::postgres::error::{is_connection_lost, sqlstate};
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};
 
 adapter!(DatabaseTransaction, run, |_| true);
@@ -37,10 +37,10 @@ async fn run(
     let values = values.iter().map(value);
     let statement = Statement::from_sql_and_values(DbBackend::Postgres, statement, values);
     if columns.is_empty() {
-        let done = transaction.execute_raw(statement).await.map_err(failed)?;
+        let done = execute(transaction, statement).await.map_err(failed)?;
         return Ok(PgAnswer::affecting(done.rows_affected()));
     }
-    let rows: Vec<QueryResult> = transaction.query_all_raw(statement).await.map_err(failed)?;
+    let rows: Vec<QueryResult> = query_all(transaction, statement).await.map_err(failed)?;
     let answer = PgAnswer::read(&rows, columns, |row, index, column| {
         Ok(match column {
             PgColumn::Int8 => PgValue::Int8(row.try_get_by(index)?),
@@ -97,13 +97,6 @@ fn not_postgres() -> PgClientError {
     PgClientError::new(None::<String>, message)
 }
 
-fn is_postgres(database: &DatabaseConnection) -> bool {
-    matches!(
-        database.inner,
-        DatabaseConnectionType::SqlxPostgresPoolConnection(_)
-    )
-}
-
 impl PgClientPool for DatabaseConnection {
     type Handle = DatabaseTransaction;
     type Transaction = DatabaseTransaction;
@@ -158,6 +151,5 @@ impl PgClientPool for DatabaseConnection {
             return None;
         };
         sqlstate(error)
-            .or_else(|| is_connection_lost(error).then(|| PgClientError::LOST.to_owned()))
     }
 }

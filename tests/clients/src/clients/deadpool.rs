@@ -4,9 +4,12 @@ use deadpool_postgres::{Manager, Object, Pool};
 use futures_util::future::BoxFuture;
 use relaybus::bus::RelayBusBuilder;
 use relaybus_stores::PostgresStore;
-use relaybus_stores::postgres::clients::{ClientStore, ClientTransaction, DeadpoolTransaction};
+use relaybus_stores::postgres::clients::{ClientStore, ClientTransaction, PgClientPool};
 
 use crate::{Client, End, Fallible, POOL_SIZE, Work};
+
+/// The type's path depends on the release of deadpool-postgres.
+type DeadpoolTransaction = <Pool as PgClientPool>::Handle;
 
 crate::handlers::handlers_of!(Deadpool, ClientStore<Pool>, DeadpoolTransaction);
 

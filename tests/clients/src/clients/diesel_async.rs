@@ -1,4 +1,4 @@
-//! diesel-async 0.10.
+//! diesel-async.
 
 use diesel_async::pooled_connection::deadpool::Pool;
 use diesel_async::pooled_connection::{

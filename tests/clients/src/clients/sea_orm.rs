@@ -1,4 +1,4 @@
-//! SeaORM 2.
+//! SeaORM.
 
 use futures_util::future::BoxFuture;
 use relaybus::bus::RelayBusBuilder;
