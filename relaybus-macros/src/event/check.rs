@@ -3,7 +3,7 @@
 use quote::ToTokens;
 use syn::{Attribute, Data, DeriveInput, Fields, Member};
 
-use super::parse::{Key, Model, Priority, is_enum};
+use super::parse::{FIXED_PRIORITY, Key, Model, Priority, is_enum};
 use crate::diag::Diagnostics;
 use crate::grammar::{self, nearest};
 
@@ -116,15 +116,19 @@ fn no_inner_attributes(input: &DeriveInput, diag: &mut Diagnostics) {
 fn key_field(input: &DeriveInput, argument: &str, first: &Member, diag: &mut Diagnostics) {
     let written = first.to_token_stream().to_string();
     let event = &input.ident;
+    let fixed: String = match argument {
+        "priority" => format!("{FIXED_PRIORITY}; otherwise, "),
+        _ => String::new(),
+    };
     if is_enum(input) {
-        let function = as_function(first);
+        let function = as_function(argument, first);
         let value = if argument == "key" {
             "ordering key"
         } else {
             argument
         };
         let what = format!(
-            "is an enum, so its {value} cannot be a field: name a function that returns the {argument}, such as"
+            "is an enum, so its {value} cannot be a field: {fixed}name a function that returns the {argument}, such as"
         );
         diag.over(first, format!("`{event}` {what} `{argument} = {function}`"));
         return;
@@ -144,18 +148,21 @@ fn key_field(input: &DeriveInput, argument: &str, first: &Member, diag: &mut Dia
             };
             format!(
                 "its fields are: {names}; to compute the {argument} with a function instead, write the function's path, such as `{}`",
-                as_function(first)
+                as_function(argument, first)
             )
         }
     };
-    diag.over(first, format!("`{event}` has no field `{written}`: {hint}"));
+    diag.over(
+        first,
+        format!("`{event}` has no field `{written}`: {fixed}{hint}"),
+    );
 }
 
 /// The function that was perhaps meant by the name of a field.
-fn as_function(field: &Member) -> String {
+fn as_function(argument: &str, field: &Member) -> String {
     match field {
         Member::Named(name) => format!("Self::{name}"),
-        Member::Unnamed(_) => "Self::key".to_owned(),
+        Member::Unnamed(_) => format!("Self::{argument}"),
     }
 }
 

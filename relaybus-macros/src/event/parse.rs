@@ -10,6 +10,11 @@ use syn::{
 use crate::args::{Arguments, Place};
 use crate::diag::Diagnostics;
 use crate::grammar::proposed_event_type;
+
+/// The advice for a `priority` that is neither a field nor a function.
+pub(crate) const FIXED_PRIORITY: &str =
+    r#"for a fixed priority, write `priority = "high"`, `"normal"` or `"low"`"#;
+const PRIORITIES: [&str; 3] = ["High", "Normal", "Low"];
 use crate::krate;
 use crate::value::{literal, text_of, ungrouped};
 
@@ -141,11 +146,18 @@ fn proposal(input: &DeriveInput) -> String {
 }
 
 fn priority(expr: &Expr, diag: &mut Diagnostics) -> Option<Priority> {
+    if is_constant_priority(expr) {
+        diag.over(
+            expr,
+            format!("this is not a valid `priority`: {FIXED_PRIORITY}"),
+        );
+        return None;
+    }
     let Some(text) = text_of(expr) else {
         return key("priority", expr, diag).map(Priority::Computed);
     };
     let written = text.value();
-    let variant = ["High", "Normal", "Low"]
+    let variant = PRIORITIES
         .into_iter()
         .find(|name| name.eq_ignore_ascii_case(&written));
     if variant.is_none() {
@@ -155,6 +167,19 @@ fn priority(expr: &Expr, diag: &mut Diagnostics) -> Option<Priority> {
         );
     }
     variant.map(|name| Priority::Fixed(Ident::new(name, text.span())))
+}
+
+/// Whether `expr` is an attempt at a fixed priority, such as `Priority::High` or `-1`. `100` could be a tuple field.
+fn is_constant_priority(expr: &Expr) -> bool {
+    match ungrouped(expr) {
+        Expr::Path(path) => {
+            let last = path.path.segments.iter().skip(1).next_back();
+            last.is_some_and(|last| PRIORITIES.iter().any(|name| last.ident == name))
+        }
+        Expr::Lit(_) => text_of(expr).is_none() && field_path(expr).is_none(),
+        Expr::Unary(_) => true,
+        _ => false,
+    }
 }
 
 fn key(argument: &str, expr: &Expr, diag: &mut Diagnostics) -> Option<Key> {

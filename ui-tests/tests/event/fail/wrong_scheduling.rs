@@ -19,4 +19,28 @@ struct Sent {
     account: String,
 }
 
+#[derive(Event, Serialize, Deserialize)]
+#[event("mail.number.v1", priority = 100)]
+struct Number {
+    account: String,
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("mail.negative.v1", priority = -1)]
+struct Negative {
+    account: String,
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("mail.unquoted.v1", priority = high)]
+struct Unquoted {
+    account: String,
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("mail.variant.v1", priority = Priority::High)]
+struct Variant {
+    account: String,
+}
+
 fn main() {}
