@@ -123,25 +123,40 @@ impl JobRef {
 }
 
 fn mailbox(field: &str, text: &str) -> Result<Mailbox, Failure> {
+    // The first line of a saved list may start with a byte order mark.
+    let text: &str = text.trim_start_matches('\u{feff}');
     let problem: &str = if text.contains(char::is_control) {
         "contains a line break or another control character"
-    } else if let Ok(mailbox) = text.parse() {
-        return Ok(mailbox);
+    } else if let Ok(mailbox) = text.parse::<Mailbox>() {
+        // Display names may need joiners and direction marks. Addresses do not.
+        if !mailbox.email.to_string().contains(is_invisible) {
+            return Ok(mailbox);
+        }
+        "contains an invisible character"
+    } else if text.contains(is_deceptive) {
+        "contains an invisible character"
     } else {
         "is not a mail address"
     };
     Err(Failure::new(
         "ADDRESS",
         format!(
-            "the `{field}` address `{text}` {problem}: write one address, as `ada@example.com` or `Ada <ada@example.com>`"
+            "the `{field}` address `{text}` {problem}: write one address, as `ada@example.com` or `Ada <ada@example.com>`, \
+             and quote a name that has punctuation, as in `\"Example, Inc.\" <ada@example.com>`"
         ),
     ))
+}
+
+fn is_invisible(character: char) -> bool {
+    is_deceptive(character)
+        || (character.is_whitespace() && character != ' ')
+        || matches!(character, '\u{200c}' | '\u{200d}' | '\u{fe00}'..='\u{fe0f}')
 }
 
 fn check_name(what: &str, name: &str) -> Result {
     if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains(is_deceptive) {
         return Err(format!(
-            "the {what} is not valid: use 1 to {MAX_NAME_BYTES} bytes without control characters"
+            "the {what} is not valid: use 1 to {MAX_NAME_BYTES} bytes without control or invisible characters"
         )
         .into());
     }

@@ -64,7 +64,8 @@ impl Templates {
 
     fn add(&mut self, path: &Path, name: String) -> Result {
         let shown = path.display();
-        match fs::read_to_string(path) {
+        // Some editors start a file with a byte order mark.
+        match fs::read_to_string(path).map(|text| text.trim_start_matches('\u{feff}').to_owned()) {
             Ok(source) => self.0.add_template_owned(name, source).map_err(|error| {
                 format!("the template `{shown}` is malformed: fix the {error}").into()
             }),

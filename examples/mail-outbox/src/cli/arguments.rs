@@ -1,6 +1,6 @@
 //! The commands and their arguments.
 
-use std::io::stdin;
+use std::io::{read_to_string, stdin};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -95,11 +95,14 @@ pub(crate) struct Enqueue {
 
 impl Enqueue {
     pub(crate) fn into_job(self) -> Result<NewJob> {
-        // Parsing into `Value` yields only syntax errors, which do not quote the input.
-        let context: serde_json::Result<Value> = match self.context.as_str() {
-            "-" => serde_json::from_reader(stdin().lock()),
-            json => serde_json::from_str(json),
+        let json: String = match self.context.as_str() {
+            "-" => read_to_string(stdin())
+                .map_err(|error| format!("cannot read the context ({error}): pass it as UTF-8"))?,
+            _ => self.context,
         };
+        // Parsing into `Value` yields only syntax errors, which do not quote the input.
+        let context: serde_json::Result<Value> =
+            serde_json::from_str(json.trim_start_matches('\u{feff}'));
         let fix: &str = r#"write a JSON object, such as `{"name": "Ada"}`"#;
         let context = match context {
             Ok(Value::Object(context)) => context,

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use mail_outbox::{Job, JobState, Kind, NewJob, Receipt};
+use mail_outbox::{Job, JobState, Kind, NewJob, Receipt, Templates};
 use serde_json::{Value, json};
 
 use crate::kit::{Mailpit, Rig, TOKEN, job, on_sqlite};
@@ -45,6 +45,11 @@ fn enqueue_rejects_a_malformed_job_and_names_the_fix() {
                 "--tenant=\u{1b}[2J",
                 "the tenant is not valid: use 1 to 255 bytes",
             ),
+            ("--to=\u{200b}a@example.com", "an invisible character"),
+            ("--to=a@exam\u{ad}ple.com", "an invisible character"),
+            ("--from=A <a\u{200d}@example.com>", "an invisible character"),
+            ("--from=Example, Inc. <a@example.com>", "quote a name"),
+            ("--context=\u{feff}[]", "the context is not an object"),
             ("--key=", "the idempotency key is not valid"),
             ("--priority=\u{202e}urgent", "--priority"),
             (
@@ -231,5 +236,24 @@ fn output_escapes_the_text_of_a_server() {
         assert!(output.is_ascii());
         let shown: Value = serde_json::from_slice(&output).unwrap();
         assert_eq!(shown["result"]["providerMessageId"], text);
+    });
+}
+
+#[test]
+fn byte_order_marks_are_not_sent() {
+    on_sqlite(async |rig| {
+        let folder: PathBuf = rig.folder.path().join("templates");
+        fs::create_dir_all(folder.join("reset-password")).unwrap();
+        for file in ["subject.txt", "body.txt", "body.html"] {
+            fs::write(folder.join("reset-password").join(file), "\u{feff}Hello").unwrap();
+        }
+        let mut job: NewJob = job("ada");
+        job.mail.from = "\"Example, Inc.\" <a@example.com>".to_owned();
+        job.mail.to = "\u{feff}ada@example.com".to_owned();
+        let message = Templates::load(&folder).unwrap().compose(&job.mail, "id");
+        let text: String = String::from_utf8(message.unwrap().formatted()).unwrap();
+        assert!(text.contains("To: ada@example.com\r\n"), "{text}");
+        assert!(text.contains("Subject: Hello\r\n"), "{text}");
+        assert_eq!(text.matches("\r\n\r\nHello").count(), 2, "{text}");
     });
 }

@@ -180,7 +180,7 @@ impl Rig {
     }
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_mail-outbox"));
+        let mut command = Command::new(std::env::var("CARGO_BIN_EXE_mail-outbox").unwrap());
         command.env_clear().env("MAIL_STORE", &self.options.store);
         command
             .current_dir(env!("CARGO_MANIFEST_DIR"))
