@@ -69,7 +69,7 @@ impl Admin {
         let mut progress = Progress::new(
             plan,
             worker,
-            "the handler is new and declares a backfill",
+            "the handler is new and needs past events",
             now,
         );
         let change = self

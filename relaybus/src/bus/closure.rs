@@ -123,6 +123,7 @@ impl Handler {
             id,
             types: TakenTypes::one(TakenType {
                 is_scheduled: E::SCHEDULED,
+                is_keyless: E::KEY.is_none(),
                 ..TakenType::new(E::TYPE, E::FORMERLY)
             }),
             // It needs nothing else than its transaction.

@@ -36,6 +36,7 @@ pub(crate) struct Lifecycle {
     /// Subscriptions, in their order, that earlier starts have made: a start that is repeated
     /// makes the others.
     subscribed: AtomicUsize,
+    manual: Option<subscribing::Manual>,
     pub(super) stopped: Notify,
 }
 
@@ -91,6 +92,7 @@ impl Lifecycle {
         transports: Owned,
     ) -> Self {
         Self {
+            manual: subscribing::Manual::of(&engine),
             engine,
             declarations,
             provided,
@@ -237,6 +239,15 @@ impl Lifecycle {
         starting.finish(running)
     }
 
+    /// Subscribes the handlers before a manual run, unless `start` is responsible for that.
+    pub(super) async fn prepare_manual_run(&self) -> Result<()> {
+        let is_idle: bool = matches!(*self.lock(), State::Idle);
+        match &self.manual {
+            Some(manual) if is_idle => Box::pin(manual.subscribe(&self.engine)).await,
+            _ => Ok(()),
+        }
+    }
+
     async fn start_parts(self: &Arc<Self>) -> Result<Running> {
         let engine = &self.engine;
         self.declarations.check(&engine.handlers, &|id| {
@@ -255,7 +266,7 @@ impl Lifecycle {
         engine.reload_subscriptions().await?;
         self.warn().await?;
         // Before the transports: a message that arrives earlier could be discarded by an older member of the group.
-        Box::pin(subscribing::subscribe(engine)).await?;
+        Box::pin(subscribing::subscribe(engine, None)).await?;
         self.connect().await?;
         let dispatches = engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty();
         let reports = engine.options.reports && dispatches;
@@ -357,6 +368,7 @@ impl Lifecycle {
         let _ = engine
             .store_reports_commits
             .set(capabilities.reports_commits);
+        warnings::warn_about_parking_without_keys(engine);
         warnings::warn_about_connections(engine, capabilities);
         warnings::warn_about_unknown_handlers(engine).await
     }

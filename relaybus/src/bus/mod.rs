@@ -250,6 +250,10 @@ impl<S: EventStore> RelayBus<S> {
     /// Fetches one batch of due deliveries from the store, runs their handlers to completion, and returns the number of
     /// attempts that finished. Use it in tests and in processes that have background dispatching disabled.
     ///
+    /// On a bus with durable subscriptions that has not been started, the first call subscribes the handlers, and like
+    /// `start` waits for open publishing transactions. A new subscriber also gets the events that were stored from one
+    /// second before this bus was built. The same applies to [`RelayBus::drain`].
+    ///
     /// # Errors
     /// Returns the store's error, or `RELAYBUS_LIFECYCLE` if the bus is stopping or has stopped.
     ///
@@ -274,6 +278,7 @@ impl<S: EventStore> RelayBus<S> {
 
     async fn run_manually(&self, until: Until) -> Result<usize> {
         let lifecycle = &self.lifecycle;
+        lifecycle.prepare_manual_run().await?;
         run_manually(
             &self.engine,
             lifecycle.states(),

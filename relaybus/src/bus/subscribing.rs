@@ -3,9 +3,13 @@
 //! [`crate::store::subscriptions`] describes the registration protocol.
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
 
 use super::supervise;
 use crate::admin::Admin;
+use crate::clock::Timestamp;
 use crate::engine::{Engine, Kind};
 use crate::error::{Error, Result};
 use crate::event::TakenType;
@@ -17,15 +21,63 @@ use crate::store::subscriptions::{Subscription, SubscriptionStore};
 use crate::store::{EventStore, announce};
 use crate::task::AbortOnDrop;
 
-/// Subscribes the handlers of a starting bus, if it has durable subscriptions.
-pub(super) async fn subscribe(engine: &Engine) -> Result {
+/// Allows for the error in the bus's estimate of the store's time.
+const CLOCK_MARGIN: Duration = Duration::from_secs(1);
+
+/// Does the work of [`subscribe`] and [`start`] for a bus that only calls `run_once` or `drain`.
+pub(super) struct Manual {
+    built_at: Timestamp,
+    /// The monotonic time of the last registration.
+    registered_at: Mutex<Option<Duration>>,
+}
+
+impl Manual {
+    /// Returns `None` for a bus that subscribes nothing.
+    pub(super) fn of(engine: &Engine) -> Option<Self> {
+        is_subscribing(engine).then(|| Self {
+            built_at: engine.clock.now(),
+            registered_at: Mutex::new(None),
+        })
+    }
+
+    /// `build` cannot reach the store, so new handlers get the events since then through a backfill.
+    pub(super) async fn subscribe(&self, engine: &Engine) -> Result {
+        if engine.store.subscription_store().is_none() {
+            return Ok(());
+        }
+        let can_backfill: bool = engine.store.operate().is_some();
+        let mut registered_at = self.registered_at.lock().await;
+        match *registered_at {
+            Some(at) if engine.clock.monotonic().saturating_sub(at) < INTERVAL => return Ok(()),
+            Some(_) => register(engine, None).await?,
+            None => {
+                let now: Timestamp = engine.asked_now().await?;
+                let age: Duration = engine.clock.now().since(self.built_at);
+                let since: Timestamp = now.before(age).before(CLOCK_MARGIN);
+                subscribe(engine, can_backfill.then_some(since)).await?;
+            }
+        }
+        if can_backfill {
+            let handlers: Vec<HandlerId> = engine.handlers.by_id.keys().cloned().collect();
+            admin(engine)
+                .continue_backfills(&handlers, engine.worker_id())
+                .await?;
+        }
+        *registered_at = Some(engine.clock.monotonic());
+        Ok(())
+    }
+}
+
+/// Subscribes the handlers of a bus, if it has durable subscriptions. New handlers that declare no backfill get the
+/// events from `since`, or no past events.
+pub(super) async fn subscribe(engine: &Engine, since: Option<Timestamp>) -> Result {
     if !is_subscribing(engine) {
         return Ok(());
     }
     let feature = "durable subscriptions";
     engine.store.require_revision(feature).await?;
     warn_about_default_ids(engine);
-    register(engine).await
+    register(engine, since).await
 }
 
 /// Starts the tasks of a bus with durable subscriptions.
@@ -63,7 +115,7 @@ fn warn_about_default_ids(engine: &Engine) {
 }
 
 /// Registers the subscriptions that are missing or not ready, and records that this bus has been seen.
-async fn register(engine: &Engine) -> Result {
+async fn register(engine: &Engine, since: Option<Timestamp>) -> Result {
     let store = subscription_store(engine)?;
     let known = engine.reload_subscriptions().await?;
     let wanted = subscriptions_of(engine);
@@ -72,7 +124,7 @@ async fn register(engine: &Engine) -> Result {
         stored.any(|stored| stored.is_same(wanted) && stored.is_ready)
     };
     if !wanted.iter().all(is_ready) {
-        begin_backfills(engine, &known.subscriptions).await?;
+        begin_backfills(engine, &known.subscriptions, since).await?;
         store.add_subscriptions(&wanted).await?;
         announce(store, engine.clock.as_ref()).await?;
         engine.reload_subscriptions().await?;
@@ -102,11 +154,17 @@ fn subscriptions_of(engine: &Engine) -> Vec<Subscription> {
 
 /// Pauses each new handler that has a backfill. The pause commits before the handler's first subscription, so no live
 /// event overtakes a past one. If the process dies in between, the next `start` finds the unfinished backfill.
-async fn begin_backfills(engine: &Engine, stored: &[Subscription]) -> Result {
+async fn begin_backfills(
+    engine: &Engine,
+    stored: &[Subscription],
+    since: Option<Timestamp>,
+) -> Result {
     for spec in engine.handlers.by_id.values() {
         let since = match spec.backfill {
             Some(Backfill::Last(period)) => Some(engine.now().before(period)),
             Some(Backfill::All) => None,
+            // A backfill would send received events back to a route's broker.
+            None if since.is_some() && !spec.id.is_route() => since,
             None => continue,
         };
         if stored.iter().all(|stored| stored.handler != spec.id) {
@@ -122,7 +180,7 @@ async fn begin_backfills(engine: &Engine, stored: &[Subscription]) -> Result {
 async fn keep_alive(engine: Arc<Engine>) {
     loop {
         engine.clock.sleep(INTERVAL).await;
-        if let Err(error) = register(&engine).await {
+        if let Err(error) = register(&engine, None).await {
             engine.observers.failure(Stage::Renew, &error);
         }
     }

@@ -103,6 +103,7 @@ impl CatalogOptions {
             name: EventType::from_static(event.name),
             formerly: event.formerly,
             is_scheduled: event.is_scheduled,
+            is_keyless: event.is_keyless,
         };
         let given = |entry: &CatalogEntry| Given {
             id: format!("{prefix}.{}", entry.method),

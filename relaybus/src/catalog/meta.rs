@@ -28,6 +28,7 @@ pub struct EventMeta {
     pub formerly: &'static [EventType],
     /// Whether events of this type have a priority or a tenant.
     pub is_scheduled: bool,
+    is_keyless: bool,
     /// The name of the event's method in the handler trait, such as `on_order_placed`.
     pub method: &'static str,
     /// The custom name that identifies this event in broker messages, as set with `#[wire("..")]`. If it is `None`,
@@ -53,6 +54,7 @@ impl EventMeta {
             hash,
             formerly,
             is_scheduled,
+            is_keyless,
         } = HashedType::of::<E>();
         Self {
             name,
@@ -60,6 +62,7 @@ impl EventMeta {
             hash,
             formerly,
             is_scheduled,
+            is_keyless,
             method,
             wire,
             rust_type: TypeRef::of::<E>(),
@@ -75,6 +78,7 @@ impl EventMeta {
             hash: self.hash,
             formerly: self.formerly,
             is_scheduled: self.is_scheduled,
+            is_keyless: self.is_keyless,
         }
     }
 }

@@ -214,6 +214,7 @@ mod tests {
             hash,
             formerly: &[],
             is_scheduled: false,
+            is_keyless: false,
         }
     }
 

@@ -35,6 +35,7 @@ impl Given {
                 name: EventType::new(event.name)?,
                 formerly: event.formerly,
                 is_scheduled: event.is_scheduled,
+                is_keyless: event.is_keyless,
             })
         };
         Ok(Self {

@@ -18,6 +18,8 @@ pub struct HashedType {
     pub formerly: &'static [EventType],
     /// Whether events of this type have a priority or a tenant.
     pub is_scheduled: bool,
+    /// Whether the type declares no ordering key.
+    pub(crate) is_keyless: bool,
 }
 
 impl HashedType {
@@ -28,6 +30,7 @@ impl HashedType {
             hash: fnv1a(name),
             formerly: &[],
             is_scheduled: false,
+            is_keyless: false,
         }
     }
 
@@ -37,6 +40,7 @@ impl HashedType {
         Self {
             formerly: E::FORMERLY,
             is_scheduled: E::SCHEDULED,
+            is_keyless: E::KEY.is_none(),
             ..Self::named(type_name_of::<E>())
         }
     }

@@ -10,6 +10,8 @@ pub(crate) struct TakenType {
     pub(crate) formerly: &'static [EventType],
     /// Whether its events have a priority or a tenant. Routes ignore both, and leave this `false`.
     pub(crate) is_scheduled: bool,
+    /// Whether it declares no ordering key. This is `false` for routes and raw handlers, which keep only its name.
+    pub(crate) is_keyless: bool,
 }
 
 impl TakenType {
@@ -19,6 +21,7 @@ impl TakenType {
             name,
             formerly,
             is_scheduled: false,
+            is_keyless: false,
         }
     }
 

@@ -102,6 +102,7 @@ impl NewEvent {
     pub fn needs_alias(&self, stored: &StoredCopy<'_>) -> Result<bool> {
         let event = &self.envelope;
         if self.alias.is_some() && is_another(event, stored) {
+            warn_about_copy(event, stored);
             return Ok(true);
         }
         if event.event_type != stored.event_type
@@ -171,6 +172,22 @@ fn is_another(event: &Envelope, stored: &StoredCopy<'_>) -> bool {
             let times = record_time(event.occurred_at).zip(record_time(stored.occurred_at));
             times.is_some_and(|(own, other)| own != other) || payloads_differ(event, stored)
         }
+    }
+}
+
+/// Two sources that agree on the id, the type and the payload probably mean one event.
+fn warn_about_copy(event: &Envelope, stored: &StoredCopy<'_>) {
+    if *event.source != *stored.source
+        && event.event_type == stored.event_type
+        && is_same_json(event.payload.as_str(), stored.payload)
+    {
+        tracing::warn!(
+            event_id = ?event.id.as_str(),
+            event_type = %event.event_type,
+            source = ?event.source,
+            stored_source = ?stored.source,
+            "two sources published the same id, type and payload, and handlers run for both because ids are deduplicated per source: if this is one event, give both publishers the same `source`"
+        );
     }
 }
 

@@ -175,3 +175,27 @@ async fn an_id_that_another_source_commits_first_is_not_lost() {
     bus.drain().await.unwrap();
     assert_eq!(handled.count(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_same_event_from_two_sources_is_reported_once() {
+    let (logged, store) = (Logged::capture(), MemoryStore::new());
+    for (source, text) in [
+        ("api", "a"),
+        ("api", "a"),
+        ("other", "b"),
+        ("cron", "a"),
+        ("cron", "a"),
+    ] {
+        let bus = RelayBus::builder(store.clone())
+            .source(source)
+            .build()
+            .unwrap();
+        bus.publish_detached(note(text)).id("1").await.unwrap();
+    }
+    let lines: Vec<String> = logged.with("two sources published");
+    assert_eq!(lines.len(), 1, "{lines:?}");
+    assert!(
+        lines[0].contains("\"api\"") && lines[0].contains("\"cron\""),
+        "{lines:?}"
+    );
+}

@@ -185,3 +185,26 @@ fn routes_to_one_destination_must_agree_on_parking() {
     let message = refusal(routed().route(Route::to("kafka", "orders").event::<Shipped>()));
     assert!(message.contains("differ in `on_dead`"), "{message}");
 }
+
+#[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
+#[event("parking.keyless.v1")]
+struct Keyless {}
+
+#[relaybus::consumer(Keyless, id = "keyless.function", on_dead = "park")]
+async fn keyless(_: Keyless) {}
+
+#[tokio::test(start_paused = true)]
+async fn start_warns_about_parking_without_a_key() {
+    let logged: Logged = Logged::capture();
+    let notes = |id: &str| Handler::new(id, |_: Envelope<Note>, _: HandlerContext| async {});
+    let builder = memory()
+        .handler(ledger(&Seen::default()))
+        .handler(notes("releases"))
+        .handler(Handler::raw("raw", ["note.v1"], |_, _| async {}).on_dead(OnDead::Park))
+        .handler(notes("keyless.closure").on_dead(OnDead::Park))
+        .handlers(relaybus::handlers![keyless]);
+    builder.build().unwrap().start().await.unwrap();
+    let lines: Vec<String> = logged.with("declares an ordering key");
+    assert_eq!(lines.len(), 2, "{lines:?}");
+    assert!(lines.iter().all(|line| line.contains("keyless.")));
+}

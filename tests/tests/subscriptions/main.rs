@@ -33,6 +33,7 @@ macro_rules! on {
 on! { memory:
     scenarios::every_event_arrives_from_any_publisher
     scenarios::start_waits_for_an_open_transaction
+    scenarios::drain_handles_what_another_bus_published
     scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
     scheduling::priorities_go_first_and_tenants_take_turns
     scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
@@ -53,6 +54,7 @@ on! { memory:
 on! { sqlite:
     scenarios::every_event_arrives_from_any_publisher
     scenarios::start_waits_for_an_open_transaction
+    scenarios::drain_handles_what_another_bus_published
     scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
     scheduling::priorities_go_first_and_tenants_take_turns
     scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
@@ -77,6 +79,7 @@ on! { sqlite:
 on! { postgres:
     scenarios::every_event_arrives_from_any_publisher
     scenarios::start_waits_for_an_open_transaction
+    scenarios::drain_handles_what_another_bus_published
     scenarios::an_old_snapshot_sees_a_new_subscription
     scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
     scheduling::priorities_go_first_and_tenants_take_turns
@@ -102,6 +105,7 @@ on! { postgres:
 on! { mongodb:
     scenarios::every_event_arrives_from_any_publisher
     scenarios::start_waits_for_an_open_transaction
+    scenarios::drain_handles_what_another_bus_published
     scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
     scheduling::priorities_go_first_and_tenants_take_turns
     scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant

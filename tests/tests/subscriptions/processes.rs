@@ -17,7 +17,7 @@ struct Process(Child);
 
 impl Process {
     fn spawn(place: &Place, role: &str, number: u32) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_deployment-member"));
+        let mut command = Command::new(std::env::var("CARGO_BIN_EXE_deployment-member").unwrap());
         command
             .args([&place.address, &place.name])
             .arg(journal(place))

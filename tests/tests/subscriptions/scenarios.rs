@@ -178,3 +178,25 @@ pub(crate) async fn a_backfill_and_an_unsubscribe_cover_many_pages(place: &Place
     assert_eq!(api.statistics().await.unwrap().pending, 0);
     api.stop().await.unwrap();
 }
+
+pub(crate) async fn drain_handles_what_another_bus_published(place: &Place) {
+    let ledger: Handled = Handled::default();
+    let api: RelayBus = bus(place, []).await;
+    let worker: RelayBus = bus(place, [ledger.handler("ledger")]).await;
+    api.store().setup().await.unwrap();
+    for numbers in [0..30, 30..60] {
+        for number in numbers {
+            publish(&api, number).await;
+        }
+        let attempts: usize = loop {
+            match worker.drain().await {
+                Err(error) if error.to_string().contains("of the MongoDB session") => {}
+                done => break done.unwrap(),
+            }
+        };
+        assert_eq!(attempts, 30);
+    }
+    ledger.expect(0..60).await;
+    worker.stop().await.unwrap();
+    api.stop().await.unwrap();
+}

@@ -364,3 +364,26 @@ async fn a_wrapper_that_hides_subscriptions_publishes_but_cannot_subscribe() {
         .unwrap_err();
     assert!(error.to_string().contains("subscription_store"), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_manual_run_subscribes_from_when_its_bus_was_built() {
+    let service = Service::new();
+    let api = service.api();
+    api.publish_detached(placed("older", 0)).await.unwrap();
+    pass(secs(5)).await;
+    let build = |builder: relaybus::bus::RelayBusBuilder<MemoryStore>, id: &str| {
+        builder.handler(recording(id, &[PLACED]).0).build().unwrap()
+    };
+    let worker = build(service.durable(), "worker");
+    let stopped = build(service.durable(), "stopped");
+    let plain = build(service.builder(), "plain");
+    for number in 1..=2 {
+        api.publish_detached(placed("o", number)).await.unwrap();
+        pass(secs(60)).await;
+        assert_eq!(worker.run_once().await.unwrap(), 1);
+    }
+    stopped.stop().await.unwrap();
+    stopped.drain().await.unwrap_err();
+    assert_eq!(plain.drain().await.unwrap(), 0);
+    assert_eq!(service.subscribed().await, [format!("worker {PLACED}")]);
+}
