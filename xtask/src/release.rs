@@ -9,11 +9,13 @@ use relaybus_servers::{Folder, Started, halves, postgres, tools, variable};
 use crate::steps::Steps;
 use crate::suites::{Servers, Suite, gated};
 use crate::tally::Tally;
-use crate::{Outcome, bench, checks, features, fuzz, new_user, newest, packages, test_command};
+use crate::{
+    Outcome, bench, checks, features, fuzz, new_user, newest, packages, test_command, workspace,
+};
 
 type Part = (&'static str, fn(&mut Tally) -> Outcome);
 
-const PARTS: [Part; 18] = [
+const PARTS: [Part; 19] = [
     ("features", |_| features::others()),
     ("docs", |_| checks::rustdoc()),
     ("new-user", |_| new_user::run()),
@@ -25,6 +27,7 @@ const PARTS: [Part; 18] = [
     ("pooler", |tally| {
         Servers::start(&[])?.run(gated("pooler"), tally)
     }),
+    ("previous-clients", on_previous_clients),
     ("mongodb-sharded", on_sharded_mongodb),
     ("mongodb-failover", |tally| {
         Servers::start(&[])?.run(gated("mongodb-failover"), tally)
@@ -140,6 +143,25 @@ fn on_oldest_postgres(tally: &mut Tally) -> Outcome {
     let suite: Suite =
         Suite::ungated("postgres", &skipped).with(postgres::SERVICE.variable, server.address());
     Servers::start(&[])?.run(vec![suite], tally)
+}
+
+/// The contract of the adapters. The versions are resolved anew, as for a new application.
+fn on_previous_clients(tally: &mut Tally) -> Outcome {
+    let cargo = |verb: &str| {
+        let mut command: Command = workspace::cargo();
+        command.args([verb, "--manifest-path", "tests/clients/previous/Cargo.toml"]);
+        // Its `client-worker` must not replace the workspace's.
+        command.env(
+            "CARGO_TARGET_DIR",
+            workspace::target().join("previous-clients"),
+        );
+        command
+    };
+    test_command::finished(&mut cargo("generate-lockfile"))?;
+    let mut command: Command = cargo("test");
+    command.args(["--test", "clients"]);
+    let name: String = "previous clients".to_owned();
+    Servers::start(&[])?.run(vec![Suite { name, command }], tally)
 }
 
 fn on_sharded_mongodb(tally: &mut Tally) -> Outcome {

@@ -71,8 +71,8 @@ pub(crate) fn gated(part: &str) -> Vec<Suite> {
 
 /// One `cargo test` command.
 pub(crate) struct Suite {
-    name: String,
-    command: Command,
+    pub(crate) name: String,
+    pub(crate) command: Command,
 }
 
 impl Suite {

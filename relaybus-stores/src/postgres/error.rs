@@ -114,6 +114,9 @@ pub(super) fn is_outdated(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| matches!(&*code, "0A000" | "XX000"))
 }
 
+/// The fix for a build without TLS. The TLS features of other clients and other sqlx versions do not apply to the store.
+pub(super) const ENABLE_TLS: &str = r#"enable a TLS feature of sqlx 0.9, or, if you use another client or version, add the dependency `sqlx-tls = { package = "sqlx", version = "0.9", default-features = false, features = ["tls-rustls"] }`"#;
+
 /// What an append does, for messages.
 pub(super) const STORING: &str = "store events";
 /// What the end of a handler's transaction does, for messages.
@@ -334,9 +337,9 @@ fn without_code(what: &str, error: sqlx::Error) -> Error {
             )
         }
         sqlx::Error::Tls(cause) if cause.to_string().contains("without TLS support") => {
-            Error::configuration(
-                "the PostgreSQL URL requires TLS, but this program was built without it: enable a TLS feature of the crate `sqlx`, such as `tls-rustls`",
-            )
+            Error::configuration(format!(
+                "the PostgreSQL URL requires TLS, but the store's client was built without it: {ENABLE_TLS}"
+            ))
         }
         error
             if matches!(error, sqlx::Error::Tls(_))

@@ -35,6 +35,7 @@ impl Inner {
             inner.add_scheduling().await?;
             inner.advance_sequences().await?;
             inner.look_for_additions_and(true).await?;
+            inner.check_tls().await?;
             inner.check_search_path().await
         });
         let ended = ended.await;
@@ -93,6 +94,7 @@ impl Inner {
         }
         self.look_for_additions().await?;
         self.require_queues()?;
+        self.check_tls().await?;
         self.check_search_path().await?;
         self.advance_sequences().await?;
         if self.has_history().await? {

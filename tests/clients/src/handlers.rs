@@ -117,7 +117,11 @@ pub fn effect(number: i64) -> String {
 /// A statement that fails with this SQLSTATE.
 pub fn raise(sqlstate: &str) -> String {
     // Diesel 2.3 reveals a deadlock only through the server's message.
-    let message: &str = if sqlstate == "40P01" { "deadlock detected" } else { "injected" };
+    let message: &str = if sqlstate == "40P01" {
+        "deadlock detected"
+    } else {
+        "injected"
+    };
     format!("DO $$ BEGIN RAISE '{message}' USING ERRCODE = '{sqlstate}'; END $$")
 }
 

@@ -4,13 +4,12 @@ use std::borrow::{Borrow, BorrowMut};
 use std::error::Error;
 
 use diesel::ConnectionError::CouldntSetupConfiguration;
+use diesel_async::methods::{ExecuteDsl, LoadQuery};
 use diesel_async::pooled_connection::PoolError::ConnectionError;
 use diesel_async::pooled_connection::deadpool::{Object, Pool, PoolError};
 use diesel_async::{
-    AnsiTransactionManager as Manager, AsyncPgConnection, SimpleAsyncConnection,
-    TransactionManager,
+    AnsiTransactionManager as Manager, AsyncPgConnection, SimpleAsyncConnection, TransactionManager,
 };
-use diesel_async::methods::{ExecuteDsl, LoadQuery};
 use futures_util::TryStreamExt;
 use relaybus::store::{HandleOf, Lends};
 
@@ -63,7 +62,9 @@ async fn run(
         return Ok(PgAnswer::affecting(affected as u64));
     }
     // `RunQueryDsl` cannot be implemented for `Sql` in a way that both releases accept.
-    let rows = LoadQuery::<_, UntypedRow>::internal_load(sql, connection).await.map_err(failed)?;
+    let rows = LoadQuery::<_, UntypedRow>::internal_load(sql, connection)
+        .await
+        .map_err(failed)?;
     let rows: Vec<UntypedRow> = rows.try_collect().await.map_err(failed)?;
     answer(&rows, columns).map_err(failed)
 }

@@ -48,7 +48,9 @@ pub(super) fn sqlstate(error: &Error) -> Option<String> {
 
 fn of_kind(kind: &DatabaseErrorKind) -> Option<&'static str> {
     Some(match kind {
-        DatabaseErrorKind::ClosedConnection | DatabaseErrorKind::UnableToSendCommand => PgClientError::LOST,
+        DatabaseErrorKind::ClosedConnection | DatabaseErrorKind::UnableToSendCommand => {
+            PgClientError::LOST
+        }
         DatabaseErrorKind::SerializationFailure => "40001",
         DatabaseErrorKind::ReadOnlyTransaction => "25006",
         DatabaseErrorKind::RestrictViolation => "23001",
@@ -61,11 +63,16 @@ fn of_kind(kind: &DatabaseErrorKind) -> Option<&'static str> {
     })
 }
 
-#[allow(dead_code, reason = "since Diesel 2.4, the trait object's own method takes precedence")]
+#[allow(
+    dead_code,
+    reason = "since Diesel 2.4, the trait object's own method takes precedence"
+)]
 trait InferredSqlstate: DatabaseErrorInformation {
     fn sqlstate(&self) -> Option<&'static str> {
         let message: &str = self.message();
-        let found = MESSAGES.iter().find(|(start, end, _)| message.starts_with(start) && message.ends_with(end));
+        let found = MESSAGES
+            .iter()
+            .find(|(start, end, _)| message.starts_with(start) && message.ends_with(end));
         found.map(|(_, _, code)| *code)
     }
 }

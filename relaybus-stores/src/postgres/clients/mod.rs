@@ -3,7 +3,10 @@
 //! Enabling a client's Cargo feature is enough to publish in that client's transactions. To let the bus open its own
 //! transactions with the client too, call [`PostgresStore::transactions_on`](super::PostgresStore::transactions_on).
 //! The manual page `relaybus::docs::clients` has an example for each client.
-#![allow(clippy::duplicate_mod, reason = "an adapter is compiled once for each release of its client")]
+#![allow(
+    clippy::duplicate_mod,
+    reason = "an adapter is compiled once for each release of its client"
+)]
 
 /// Implements `PgClient` and `HandleOf` for a client's type.
 ///
@@ -51,7 +54,11 @@ macro_rules! adapter {
     };
 }
 
-#[cfg(any(feature = "deadpool-postgres-0_14", feature = "deadpool-postgres-0_15", feature = "diesel-async-0_10"))]
+#[cfg(any(
+    feature = "deadpool-postgres-0_14",
+    feature = "deadpool-postgres-0_15",
+    feature = "diesel-async-0_10"
+))]
 mod checkout;
 #[cfg(feature = "deadpool-postgres-0_14")]
 pub mod deadpool_0_14;

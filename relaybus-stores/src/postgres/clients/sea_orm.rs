@@ -9,13 +9,12 @@ use std::fmt::Write as _;
 use relaybus::store::Lends;
 
 use super::client::{
-    ConnAcquireErr, ConnectionTrait, DatabaseConnection,
-    DatabaseTransaction, DbBackend, DbErr, QueryResult, RuntimeErr, Statement, TransactionTrait,
-    Value,
+    ConnAcquireErr, ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, DbErr,
+    QueryResult, RuntimeErr, Statement, TransactionTrait, Value,
 };
 use super::{execute, is_postgres, query_all, sqlstate};
-use crate::postgres::clients::pool::{ClientResult, PgClientPool};
 use crate::postgres::args::Time;
+use crate::postgres::clients::pool::{ClientResult, PgClientPool};
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};
 
 adapter!(DatabaseTransaction, run, |_| true);

@@ -3,7 +3,10 @@
 #[path = "sea_orm.rs"]
 mod adapter;
 
-use sea_orm_1::{self as client, ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbErr, ExecResult, QueryResult, SqlxError, Statement};
+use sea_orm_1::{
+    self as client, ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbErr, ExecResult,
+    QueryResult, SqlxError, Statement,
+};
 
 use super::pool::PgClientPool;
 

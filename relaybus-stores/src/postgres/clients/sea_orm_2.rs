@@ -3,7 +3,10 @@
 #[path = "sea_orm.rs"]
 mod adapter;
 
-use sea_orm::{self as client, ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbErr, ExecResult, QueryResult, SqlxError, Statement};
+use sea_orm::{
+    self as client, ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbErr, ExecResult,
+    QueryResult, SqlxError, Statement,
+};
 
 use crate::postgres::{PgClientError, error};
 
@@ -16,9 +19,13 @@ async fn query_all(tx: &DatabaseTransaction, sql: Statement) -> Result<Vec<Query
 }
 
 fn is_postgres(database: &DatabaseConnection) -> bool {
-    matches!(database.inner, client::DatabaseConnectionType::SqlxPostgresPoolConnection(_))
+    matches!(
+        database.inner,
+        client::DatabaseConnectionType::SqlxPostgresPoolConnection(_)
+    )
 }
 
 fn sqlstate(error: &SqlxError) -> Option<String> {
-    error::sqlstate(error).or_else(|| error::is_connection_lost(error).then(|| PgClientError::LOST.to_owned()))
+    error::sqlstate(error)
+        .or_else(|| error::is_connection_lost(error).then(|| PgClientError::LOST.to_owned()))
 }

@@ -20,5 +20,6 @@ pub(super) mod read_only;
 pub(super) mod session_connection;
 pub(super) mod shares;
 pub(super) mod spare;
+mod tls;
 pub(super) mod transaction;
 pub(super) mod values;

@@ -15,7 +15,7 @@ struct Worker(Child);
 
 impl Worker {
     fn start(arguments: &[&str]) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_client-worker"));
+        let mut command = Command::new(std::env::var("CARGO_BIN_EXE_client-worker").unwrap());
         Self(
             command
                 .args(arguments)

@@ -12,8 +12,12 @@ mod atomicity;
 mod crash;
 mod handlers;
 mod lab;
+#[allow(unreachable_pub, reason = "shared with the store's tests")]
+#[path = "../../../../relaybus-stores/tests/postgres/log.rs"]
+mod log;
 mod misuse;
 mod publishing;
+mod tls;
 
 macro_rules! contract {
     ($($module:ident: $client:ident),*) => {$(

@@ -1,0 +1,32 @@
+//! Warns when sqlx silently connects without TLS to a server that offers it.
+
+use relaybus::Result;
+use sqlx::postgres::PgSslMode;
+
+use crate::postgres::error::{ENABLE_TLS, store_error};
+use crate::postgres::inner::Inner;
+
+/// Returns a row if the server offers TLS.
+const OFFERS_TLS: &str = "SELECT 1 WHERE current_setting('ssl', true) = 'on'";
+
+impl Inner {
+    /// Decides from the client's side, because behind a pooler `pg_stat_ssl` describes the pooler's connection.
+    pub(in crate::postgres) async fn check_tls(&self) -> Result<()> {
+        let options = self.pool.connect_options();
+        let is_socket: bool = options.get_socket().is_some() || options.get_host().starts_with('/');
+        let fix: &str = match options.get_ssl_mode() {
+            _ if is_socket => return Ok(()),
+            PgSslMode::Prefer if !sqlx_core::net::tls::available() => ENABLE_TLS,
+            PgSslMode::Allow => "replace `sslmode=allow` with `sslmode=require`",
+            _ => return Ok(()),
+        };
+        let rows = sqlx::raw_sql(OFFERS_TLS).fetch_all(&self.pool).await;
+        let rows = rows.map_err(|error| store_error("ask whether the server offers TLS", error))?;
+        if !rows.is_empty() {
+            tracing::warn!(
+                "the store's connections, which carry the payloads, are not encrypted although the server offers TLS: {fix}; if that is intended, set `sslmode=disable`"
+            );
+        }
+        Ok(())
+    }
+}
