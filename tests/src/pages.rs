@@ -33,6 +33,7 @@ page!(Subscriptions, include_str!("../../docs/subscriptions.md"));
 page!(Scheduling, include_str!("../../docs/scheduling.md"));
 page!(RateLimits, include_str!("../../docs/rate-limits.md"));
 page!(DataAtRest, include_str!("../../docs/data-at-rest.md"));
+#[cfg(feature = "postgres")]
 page!(Testing, include_str!("../../docs/testing.md"));
 page!(Production, include_str!("../../docs/production.md"));
 page!(Telemetry, include_str!("../../docs/telemetry.md"));
