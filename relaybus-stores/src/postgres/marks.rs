@@ -12,6 +12,7 @@
 //! - *An admin action requeues or hands over deliveries.* Each step is counted in its own transaction. When the count
 //!   has changed, the survey is *full*: it starts at the beginning.
 //! - *The clock goes back*, and workers move due times with it. The survey is then full too.
+//! - *A failover undoes completions.* The first survey on the new server is full.
 //! - *Rows are edited by hand.* A survey is full every five minutes.
 
 use std::collections::HashMap;
@@ -48,6 +49,8 @@ pub(crate) struct Marks {
     /// The lowest number of an admin action that can still change, and the steps of all actions from there on.
     first_action: Option<i64>,
     steps: Option<i64>,
+    /// When the server started.
+    pub(crate) server: String,
     /// The sequence's value at the last two surveys. A transaction that the last one did not see has ids above the
     /// earlier value. The later one would not do, because a transaction can draw an id before it becomes a writer.
     numbers: [i64; 2],
@@ -88,6 +91,7 @@ impl Marks {
                 .bind("ceiling", Time::from(now.before(MARGIN)))
                 .bind("first_action", self.first_action)
                 .bind("steps", self.steps)
+                .bind("server", self.server.as_str())
                 .bind("number", self.numbers[0])
                 .bind("writers", writers)
                 .bind("writer_numbers", numbers),
@@ -133,6 +137,7 @@ impl Marks {
             sessions: Some(row.try_get_unchecked::<Time, _>("sessions")?.into()),
             first_action: row.try_get("first")?,
             steps: row.try_get("steps")?,
+            server: row.try_get("server")?,
             numbers: [earlier, number],
             writers: writers.into_iter().map(|id| (id, below(id))).collect(),
             surveyed_at: Some(now),

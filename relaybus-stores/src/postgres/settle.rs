@@ -213,7 +213,10 @@ impl Inner {
             .bind("failures", column(&endings, failure));
         let (statement, binds) =
             session.dead_lettering(&self.sql.settle, &self.sql.settle_parking, binds);
-        session.dirty = true;
+        if std::mem::replace(&mut session.dirty, true) {
+            // The next turn would not see that a claim was incomplete.
+            self.drop_marks(session);
+        }
         let rows = session.ask(SETTLING, statement, binds).await?;
         let Some(row) = rows.first() else {
             return Err(Error::SessionLost);

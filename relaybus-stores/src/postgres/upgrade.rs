@@ -27,6 +27,7 @@ use super::args::{Binds, key_number, key_slot};
 use super::error::{sqlstate, store_error};
 use super::inner::Inner;
 use super::lease::rename::session_name;
+use super::lease::session::PostgresSession;
 use super::schema::{DROP_REPLACED, SCHEDULING, Step, UpgradeStep, latest, numbered, required};
 use super::sql::BEGIN;
 use crate::background::{instant, passed_since, pause};
@@ -217,12 +218,15 @@ impl Inner {
 
     /// Records the revision of this code for a session that has just opened, and removes the records of
     /// sessions that have ended. A missing record only delays a finalization, so a failure is logged.
-    pub(super) async fn record_session_revision(&self, owner: &str) {
+    pub(super) async fn record_session_revision(&self, session: &mut PostgresSession) {
         const RECORDING: &str = "record the session's schema revision";
         let binds = Binds::default()
-            .bind("owner", owner)
+            .bind("owner", session.owner.as_str())
             .bind("revision", REVISION);
-        if let Err(error) = self.ask(RECORDING, &self.sql.record_session, binds).await {
+        if let Err(error) = session
+            .ask(RECORDING, &self.sql.record_session, binds)
+            .await
+        {
             tracing::warn!(%error, "`setup --finalize` will mistake this worker for one of an older release: check that its role can write to the `meta` table");
         }
     }

@@ -40,6 +40,7 @@ impl Inner {
         let binds: Binds = marks.survey(Some(ids), now);
         let rows: Vec<PgRow> = session.connection.rows(&self.sql.survey, binds).await?;
         *marks = marks.after(rows.first().ok_or(sqlx::Error::RowNotFound)?, now)?;
+        session.key_marks.keep_for(&marks.server);
         for (place, own) in session.handlers.iter().enumerate() {
             session.search.set_mark(place, marks.of(own.id));
         }
@@ -47,7 +48,7 @@ impl Inner {
         Ok(())
     }
 
-    fn drop_marks(&self, session: &mut PostgresSession) {
+    pub(crate) fn drop_marks(&self, session: &mut PostgresSession) {
         if session.marks.take().is_some() {
             session.key_marks = KeyMarks::default();
             (0..session.handlers.len()).for_each(|place| session.search.set_mark(place, None));

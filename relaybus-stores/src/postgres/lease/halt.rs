@@ -46,7 +46,7 @@ impl Inner {
                 (session.owner, session.no) = (owner, row.try_get_unchecked(2).map_err(failed)?);
                 (session.mark, session.wants, session.unsigned) = (mark, wants, false);
                 if session.renamed.take().is_some() {
-                    self.record_session_revision(&session.owner).await;
+                    self.record_session_revision(session).await;
                 }
                 return Ok(());
             }

@@ -90,7 +90,7 @@ impl Inner {
             .await
             .unwrap_or_default();
         session.clock = Seen::new(request.now, newest);
-        self.record_session_revision(&session.owner).await;
+        self.record_session_revision(&mut session).await;
         Ok(session)
     }
 

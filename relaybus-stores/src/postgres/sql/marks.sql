@@ -13,6 +13,10 @@ ARRAY[{>next_xid}, CASE WHEN {>next_xid} - :earlier_xid::bigint >= greatest(0,
   ELSE (SELECT count(*) FROM pg_index
     WHERE indexrelid = to_regclass('{schema}.{returned}') AND indisvalid AND pg_stat_get_dead_tuples(indrelid) >= 2000) END]
 
+-- name: server
+-- Tells a failover or a restart, which a pooler can hide from the connection.
+extract(epoch FROM pg_postmaster_start_time())::text
+
 -- name: unkeyed_mark
 coalesce((:unkeyed_marks::timestamptz[])[array_position(:marked::smallint[], h.id)], '-infinity')
 
@@ -20,15 +24,16 @@ coalesce((:unkeyed_marks::timestamptz[])[array_position(:marked::smallint[], h.i
 coalesce((:keyed_marks::timestamptz[])[array_position(:marked::smallint[], h.id)], '-infinity')
 
 -- name: survey
--- The new marks of the handlers `wanted`, or of all. It ignores the old marks unless `steps` is still the number of admin steps.
--- binds: wanted ceiling first_action steps number writers writer_numbers marked unkeyed_marks keyed_marks sessions_mark
+-- The new marks of the handlers `wanted`, or of all. It ignores the old marks if the number of admin steps or the server has changed.
+-- binds: wanted ceiling first_action steps server number writers writer_numbers marked unkeyed_marks keyed_marks sessions_mark
 WITH actions AS MATERIALIZED (
   SELECT f.first, (SELECT coalesce(sum(a.steps), 0)::bigint FROM {actions} a WHERE a.number >= f.first) AS steps FROM (
     -- The margin covers actions that have a number and have not committed their first step.
     SELECT coalesce(:first_action::bigint,
       (SELECT least(min(number) FILTER (WHERE NOT finished), max(number) - 64) FROM {actions}), 0) AS first OFFSET 0) f
 ), s AS MATERIALIZED (
-  SELECT a.*, a.steps IS DISTINCT FROM :steps::bigint AS is_full, coalesce(pg_sequence_last_value({numbers_literal}), 0) AS number,
+  SELECT a.*, {>server} AS server, (a.steps, {>server}) IS DISTINCT FROM (:steps::bigint, :server::text) AS is_full,
+    coalesce(pg_sequence_last_value({numbers_literal}), 0) AS number,
     ARRAY(SELECT x::text::bigint FROM pg_snapshot_xip(pg_current_snapshot()) x
       UNION ALL SELECT generate_series(pg_snapshot_xmax(pg_current_snapshot())::text::bigint, {>next_xid} - 1)) AS writers
   FROM actions a
@@ -65,7 +70,8 @@ SELECT s.handler, s.key, min(s.sequence) FROM ({>scan_keyed}) s WHERE s.ours GRO
 coalesce((SELECT least(m.mark, (
       SELECT r.sequence - 1 FROM {deliveries} r WHERE r.handler = u.handler AND r.key = u.key AND r.sequence <= m.mark
         AND r.dead < true AND (r.claims > 0 OR r.updated_at IS NOT NULL) ORDER BY r.sequence LIMIT 1))
-    FROM (SELECT ((SELECT jsonb_object(:key_marks::text[])) ->> (u.handler || ' ' || u.key))::bigint AS mark OFFSET 0) m), -1)
+    FROM (SELECT ((SELECT j FROM jsonb_object(:key_marks::text[]) j WHERE j ->> 'server' = {>server})
+      ->> (u.handler || ' ' || u.key))::bigint AS mark OFFSET 0) m), -1)
 
 -- name: rename_session
 -- Gives the session's row a new owner and the next free number, and moves its lanes to that number.

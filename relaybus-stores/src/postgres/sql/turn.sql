@@ -122,7 +122,7 @@ LIMIT :keyed_limit::int
 ), scanned AS MATERIALIZED (
   {>scan_keyed}
 ), heads AS MATERIALIZED (
-  SELECT u.handler, u.key, max(u.after) AS after, min(u.at) AS at{#marks}, {>key_mark} AS mark{/marks}{#revised},
+  SELECT u.handler, u.key, max(u.after) AS after, min(u.at) AS at{#marks}, CASE WHEN max(u.after) < 0 THEN {>key_mark} ELSE -1 END AS mark{/marks}{#revised},
     -- Where a parked dead letter ends the run. While these handlers have none, one lookup serves all keys.
     coalesce(CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = ANY(:handlers::smallint[]) AND {>is_parked} LIMIT 1)
       THEN {>parked_at} END, 9223372036854775807) AS parked_at{/revised} FROM (

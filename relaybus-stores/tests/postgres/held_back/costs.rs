@@ -69,7 +69,12 @@ async fn stays_flat(load: Load, pin: &str) {
     assert!(after.idle <= 1.5 * free.idle, "{all}");
     // These two fail at a size at which the targets above would still hold without marks.
     assert!(late.event <= 1.5 * early.event, "{all}");
-    assert!(late.idle <= 2.0 * early.idle, "{all}");
+    // A count of the queues starts at the blocked key's deliveries, and a page holds about 50 dead rows.
+    let counted: f64 = match load {
+        Load::Keys(_) => pinned_events() as f64 / 50.0 / f64::from(PERIOD),
+        Load::Unkeyed | Load::Scheduled => 0.0,
+    };
+    assert!(late.idle - counted <= 2.0 * early.idle, "{all}");
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
