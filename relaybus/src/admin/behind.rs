@@ -4,6 +4,7 @@
 use super::deliveries::waited;
 use super::handle::Admin;
 use super::handlers::{HandlerState, HandlerView, STALE, Scene};
+use super::workers::claiming;
 use crate::error::Result;
 use crate::event::{EventId, Scheduling};
 use crate::handler_id::HandlerId;
@@ -53,8 +54,7 @@ impl Admin {
 }
 
 fn is_saturated(handler: &HandlerId, scene: &Scene) -> bool {
-    let mut workers = scene.workers.iter().filter(|worker| worker.runs(handler));
-    workers.all(|worker| {
+    claiming(&scene.workers, handler).iter().all(|worker| {
         worker
             .report_of(handler)
             .is_some_and(|report| report.free == 0)

@@ -75,10 +75,19 @@ impl<'a> Call<'a> {
             Ok(slot) => slot,
             Err(error) => return Ending::Failed(error),
         };
-        self.spend_permit();
-        let future = match &self.engine.middleware {
-            None => call(self.spec, slot.as_mut(), &self.context, self.states, None),
-            Some(layers) => layers.call(self.layered_call(None).0),
+        let mut ready: Option<ReadyLayers> = None;
+        if self.permit.is_some() {
+            // Calls that waited for the middleware after the rate would start together.
+            match Box::pin(self.ready_layers()).await {
+                Ok(layers) => ready = layers,
+                Err(ending) => return ending,
+            }
+            self.spend_permit();
+        }
+        let future = match (ready, &self.engine.middleware) {
+            (_, None) => call(self.spec, slot.as_mut(), &self.context, self.states, None),
+            (Some(ready), _) => ready.call(self.layered_call(None).0),
+            (None, Some(layers)) => layers.call(self.layered_call(None).0),
         };
         ending_of(self.guard(future).await, &self.context, self.cancel)
     }

@@ -3,6 +3,7 @@
 //! **Invariant:** no period contains more starts than the rate allows. There is one permit. A slot takes it before its attempt
 //! begins, and spends it when it calls the handler, so a slow `BEGIN` cannot bring two calls closer together.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ pub(crate) struct Throttle {
     /// When the next call may start, on the monotonic clock.
     next: Mutex<Duration>,
     permit: Arc<tokio::sync::Mutex<()>>,
+    /// The number of slots that wait for the permit.
+    waiting: AtomicU32,
     /// Ends all waits at shutdown.
     pub(crate) closed: CancellationToken,
 }
@@ -43,11 +46,17 @@ impl Throttle {
             tolerance,
             next: Mutex::default(),
             permit: Arc::default(),
+            waiting: AtomicU32::new(0),
             closed: CancellationToken::new(),
         }
     }
 
-    pub(crate) fn next(&self) -> Duration {
+    /// When a call can start that is not waiting yet.
+    pub(crate) fn next_free(&self) -> Duration {
+        self.next() + self.interval * self.waiting.load(Ordering::Relaxed)
+    }
+
+    fn next(&self) -> Duration {
         *lock(&self.next)
     }
 
@@ -89,12 +98,15 @@ impl Permit {
             }
             *lock(&self.held) = Some(guard);
         };
-        tokio::select! {
+        self.throttle.waiting.fetch_add(1, Ordering::Relaxed);
+        let is_acquired: bool = tokio::select! {
             biased;
             () = cancel.token.cancelled() => false,
             () = waiting => true,
             () = self.throttle.closed.cancelled() => false,
-        }
+        };
+        self.throttle.waiting.fetch_sub(1, Ordering::Relaxed);
+        is_acquired
     }
 
     /// Records that the call starts now. The later events of a shared transaction belong to the same call.

@@ -50,6 +50,13 @@ impl DispatchLoop {
             return Next::WaitUntil(Duration::MAX);
         }
         let later = now + self.assignment.options.poll_interval;
+        if let Some(budget) = &self.rate_budget
+            && self.poison.waits()
+            && budget.opens_at(later).is_some()
+        {
+            // The process's other handlers must not wait for this one's rate.
+            self.poison.open(now);
+        }
         match self.poison.gate(now, self.unfinished()) {
             Gate::Nothing(until) => Next::WaitUntil(until),
             Gate::One if free == 0 => Next::WaitUntil(later),

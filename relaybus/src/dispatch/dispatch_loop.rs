@@ -193,7 +193,9 @@ impl DispatchLoop {
             if !self.claiming && self.unfinished() == 0 {
                 break;
             }
-            if let Some(until) = self.step().await {
+            if self.is_election_due() {
+                self.stand_for_election(&phase).await;
+            } else if let Some(until) = self.step().await {
                 self.rest(until, &mut phase).await;
             }
         }
@@ -224,11 +226,10 @@ impl DispatchLoop {
             if !self.claiming {
                 return Some(now + self.assignment.options.poll_interval);
             }
-            match self.assignment.limited {
-                Some(_) if now < self.stands_by_until => return Some(self.stands_by_until),
-                Some(_) => self.stand_for_election().await,
-                None => drop(self.open_session().await),
+            if self.assignment.limited.is_some() {
+                return Some(self.stands_by_until);
             }
+            self.open_session().await;
             return None;
         }
         if self.settles_first().await {

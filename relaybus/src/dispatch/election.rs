@@ -11,9 +11,13 @@
 
 use std::time::Duration;
 
+use tokio::sync::watch::Receiver;
+
+use super::Phase;
 use super::dispatch_loop::DispatchLoop;
 use crate::clock::Timestamp;
 use crate::error::Result;
+use crate::handler_id::HandlerId;
 use crate::observe::Stage;
 use crate::store::EventStore;
 use crate::store::operate::Session;
@@ -23,64 +27,72 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl DispatchLoop {
-    /// Opens a session and keeps it, if this dispatcher can become the owner. Otherwise it sets the time of the next try.
-    pub(super) async fn stand_for_election(&mut self) {
-        let elected: Result<bool> = self.is_elected().await;
-        let now: Duration = self.engine.clock.monotonic();
-        if let Ok(true) = elected {
-            // Rivals may have held some of the handler's lanes.
-            self.sweep_at = now;
-            if let Some(budget) = &self.rate_budget {
-                budget.throttle.restart(now);
-            }
-            return;
-        }
-        self.close().await;
-        self.shared.bus_sessions.leave(self.assignment.number);
-        let half: Duration = self.assignment.options.poll_interval / 2;
-        let jitter: u8 = self.engine.chance.bits().to_le_bytes()[0];
-        self.stands_by_until = now + half + half / 256 * u32::from(jitter);
-        if let Err(error) = elected {
-            self.store_failed(Stage::Claim, error);
-        }
+    pub(super) fn is_election_due(&self) -> bool {
+        self.assignment.limited.is_some()
+            && self.session.is_none()
+            && self.claiming
+            && self.engine.clock.monotonic() >= self.stands_by_until
     }
 
-    async fn is_elected(&mut self) -> Result<bool> {
-        if !self.sessions_with_handler().await?.is_empty() {
-            return Ok(false);
-        }
-        let Some(own) = self.open_session().await else {
-            return Ok(false);
-        };
-        let gives_up_at: Duration = self.engine.clock.monotonic() + PATIENCE;
-        loop {
-            let all: Vec<String> = self.sessions_with_handler().await?;
-            if all.iter().all(|name| *name == own) {
-                return Ok(true);
+    /// Opens a session and keeps it, if this dispatcher can become the owner. Otherwise it sets the time of the next try.
+    pub(super) async fn stand_for_election(&mut self, phase: &Receiver<Phase>) {
+        let is_vacant: bool = self
+            .sessions_with_handler(phase)
+            .await
+            .is_some_and(|all| all.is_empty());
+        if !is_vacant {
+            self.shared.bus_sessions.leave(self.assignment.number);
+        } else if let Some(own) = self.open_session().await {
+            if self.outlasts_rivals(&own, phase).await {
+                // Rivals may have held some of the handler's lanes.
+                self.sweep_at = self.engine.clock.monotonic();
+                if let Some(budget) = &self.rate_budget {
+                    budget.throttle.restart(self.sweep_at);
+                }
+                return;
             }
-            if all.iter().any(|name| *name < own) || self.engine.clock.monotonic() >= gives_up_at {
-                return Ok(false);
+            self.close().await;
+            self.shared.bus_sessions.leave(self.assignment.number);
+        }
+        let half: Duration = self.assignment.options.poll_interval / 2;
+        let jitter: u8 = self.engine.chance.bits().to_le_bytes()[0];
+        self.stands_by_until =
+            self.engine.clock.monotonic() + half + half / 256 * u32::from(jitter);
+    }
+
+    async fn outlasts_rivals(&mut self, own: &str, phase: &Receiver<Phase>) -> bool {
+        let gives_up_at: Duration = self.engine.clock.monotonic() + PATIENCE;
+        while let Some(all) = self.sessions_with_handler(phase).await {
+            if all.iter().all(|name| name == own) {
+                return true;
+            }
+            if all.iter().any(|name| name.as_str() < own)
+                || self.engine.clock.monotonic() >= gives_up_at
+            {
+                break;
             }
             self.engine.clock.sleep(LOOK_EVERY).await;
         }
+        false
     }
 
-    /// The names of all sessions that have this dispatcher's handler, whether or not their leases have ended.
-    async fn sessions_with_handler(&mut self) -> Result<Vec<String>> {
+    /// The names of all sessions that have this dispatcher's handler, whether or not their leases have ended. Returns `None`
+    /// if the read fails or a shutdown begins.
+    async fn sessions_with_handler(&mut self, phase: &Receiver<Phase>) -> Option<Vec<String>> {
         let steady: Timestamp = Timestamp::EPOCH.after(self.engine.clock.monotonic());
-        let Some(store) = self.engine.store.operate() else {
-            // `start` has rejected such a store.
-            return Ok(Vec::new());
+        let mut phase: Receiver<Phase> = phase.clone();
+        let read: Result<Vec<Session>> = tokio::select! {
+            biased;
+            _ = phase.changed() => return None,
+            read = self.engine.store.operate()?.sessions(self.engine.now(), steady) => read,
         };
-        let all: Vec<Session> = store.sessions(self.engine.now(), steady).await?;
-        let has_it = |session: &Session| {
-            let mut own = self.assignment.handlers.iter();
-            own.any(|(spec, _)| session.handlers.contains(&spec.id))
-        };
-        Ok(all
+        let all: Vec<Session> = read
+            .map_err(|error| self.store_failed(Stage::Claim, error))
+            .ok()?;
+        let handler: &HandlerId = &self.assignment.limited.as_ref()?.id;
+        let rivals = all
             .into_iter()
-            .filter(has_it)
-            .map(|session| session.owner)
-            .collect())
+            .filter(|session| session.handlers.contains(handler));
+        Some(rivals.map(|session| session.owner).collect())
     }
 }

@@ -30,9 +30,10 @@ impl RateBudget {
         }
     }
 
-    /// Takes in that calls have started later than they were booked. The budget then stays fixed until the next claim.
+    /// Accounts for calls that started late or were not booked, such as those of a split batch.
+    /// The budget then stays fixed until the next claim.
     pub(super) fn catch_up(&mut self) {
-        self.booked_until = self.booked_until.max(self.throttle.next());
+        self.booked_until = self.booked_until.max(self.throttle.next_free());
     }
 
     fn next_free(&self, now: Duration) -> Duration {

@@ -228,7 +228,11 @@ async fn a_batch_is_one_call_and_so_is_each_split_and_retry() {
         .await;
         pass(ms(2_250)).await;
         assert_eq!(bus.statistics().await.unwrap().processing, 0, "{keys} keys");
-        pass(secs(30)).await;
+        for _ in 0..60 {
+            pass(ms(500)).await;
+            let claimed: u64 = bus.statistics().await.unwrap().processing;
+            assert!(claimed <= 20, "{claimed} wait in slots with {keys} keys");
+        }
         assert_eq!(deliveries(&bus).await.len(), 1, "{keys} keys");
         assert_eq!(most_in(ms(500), &cluster.calls.all()), 1);
         assert!(cluster.calls.all().iter().any(|call| call.events > 5));
@@ -333,6 +337,37 @@ async fn operators_see_the_limits_and_the_owner_and_drain_ignores_them() {
     );
     assert_eq!(standby.drain().await.unwrap(), 20);
     assert_eq!(most_in(secs(1), &cluster.calls.all()), 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_middleware_has_held_up_do_not_start_together() {
+    let cluster: Cluster = Cluster::with_backlog(10, 10).await;
+    let gate: Arc<Semaphore> = Arc::new(Semaphore::new(0));
+    let layer = tower::limit::GlobalConcurrencyLimitLayer::with_semaphore(gate.clone());
+    let limited: Handler = cluster.handler(1, ms(0)).global_rate(1, secs(1));
+    let _bus: RelayBus<Probe> = started(cluster.builder(1).layer(layer).handler(limited)).await;
+    assert_eq!(cluster.during(secs(5)).await.len(), 0);
+    gate.add_permits(100);
+    cluster.calls.until(10).await;
+    assert_eq!(most_in(secs(1), &cluster.calls.all()), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_that_cannot_open_a_session_for_a_vacant_handler_is_not_ready() {
+    let cluster: Cluster = Cluster::with_backlog(1, 1).await;
+    let limit = |handler: Handler| handler.global_concurrency(1);
+    let owner: RelayBus<Probe> = cluster.worker(1, ms(0), limit).await;
+    let standby: RelayBus<Probe> = cluster.worker(2, ms(0), limit).await;
+    standby.store().always("open_session", Fault::Fail);
+    owner.stop().await.unwrap();
+    pass(secs(1)).await;
+    for _ in 0..30 {
+        pass(ms(100)).await;
+        assert!(!standby.is_ready());
+    }
+    standby.store().heal("open_session");
+    pass(secs(2)).await;
+    assert!(standby.is_ready());
 }
 
 #[test]
