@@ -10,6 +10,8 @@ mod catalog;
 mod consumer;
 mod consumers;
 mod contract;
+#[cfg(feature = "cron")]
+mod cron;
 mod diag;
 mod event;
 #[cfg(test)]
@@ -375,4 +377,14 @@ pub fn module_contract(input: TokenStream) -> TokenStream {
 #[proc_macro]
 pub fn handler_list(input: TokenStream) -> TokenStream {
     handlers::expand(input.into()).into()
+}
+
+/// Checks the arguments of `relaybus::recurring::cron!`.
+#[cfg(feature = "cron")]
+#[doc(hidden)]
+#[proc_macro]
+pub fn cron_arguments(input: TokenStream) -> TokenStream {
+    cron::expand(input.into())
+        .unwrap_or_else(syn::Error::into_compile_error)
+        .into()
 }

@@ -6,6 +6,8 @@
 mod incidents;
 #[path = "http/rate_limits.rs"]
 mod rate_limits;
+#[path = "http/recurring.rs"]
+mod recurring;
 #[path = "http/releases.rs"]
 mod releases;
 #[path = "http/subscriptions.rs"]

@@ -142,6 +142,8 @@ pub mod observe;
 mod on_dead;
 mod panics;
 pub mod publish;
+#[cfg(feature = "cron")]
+pub mod recurring;
 pub mod registry;
 mod reports;
 pub mod retry;

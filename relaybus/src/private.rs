@@ -40,6 +40,8 @@ pub use crate::registry::{
 pub use crate::retry::{Attempts, RetryOverrides};
 pub use crate::store::{Family, IsolationLevel, TypeRef};
 pub use futures_util::future::BoxFuture;
+#[cfg(feature = "cron")]
+pub use relaybus_macros::cron_arguments;
 pub use relaybus_macros::{handler_list, module_contract};
 pub use std::boxed::Box;
 pub use std::convert::From;

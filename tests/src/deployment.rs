@@ -2,11 +2,13 @@
 //!
 //! Version 1 has the handler `ledger` for [`Opened`]. In version 2, `ledger` also takes [`Closed`], and the new handler
 //! `audit` takes both types with a backfill. The processes write what they publish and handle to one journal.
+//! A `cron` process only publishes a recurring event every second.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use relaybus::recurring::{CatchUp, Recurring, cron};
 use relaybus::store::{AnyFamily, AnySession, AnyStore, EventStore, forward_store};
 use relaybus::{AnyTransaction, Backfill, BoxError, Envelope, Event, Handler, RelayBus, Result};
 use relaybus_stores::SqliteStore;
@@ -122,7 +124,8 @@ pub fn numbers(journal: &Path, label: &str) -> Vec<u32> {
 pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
     let [address, name, journal, role, number] = arguments else {
         return Err(
-            "usage: deployment-member <address> <name> <journal> api|v1|v2|limited <number>".into(),
+            "usage: deployment-member <address> <name> <journal> api|v1|v2|limited|cron <number>"
+                .into(),
         );
     };
     let (journal, number): (&Path, u32) = (journal.as_ref(), number.parse()?);
@@ -141,6 +144,19 @@ pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
             }
             if role == "api" {
                 return publish(store, journal, number, || input.is_finished()).await;
+            }
+            if role == "cron" {
+                let every_second =
+                    Recurring::new("second", cron!("* * * * * *", "UTC"), |_| opened(0))
+                        .catch_up(CatchUp::All);
+                let bus = RelayBus::builder(store)
+                    .source(format!("cron-{}", std::process::id()))
+                    .recurring(every_second)
+                    .build()?;
+                start(&bus).await?;
+                Journal::open(journal)?.write(&format_args!("started {}", std::process::id()));
+                input.await??;
+                return Ok(());
             }
             let worker = worker(
                 Doomed {

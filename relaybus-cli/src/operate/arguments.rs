@@ -118,6 +118,8 @@ pub(crate) enum Question {
         #[arg(value_parser = handler)]
         handler: Option<HandlerId>,
     },
+    /// List the schedules of recurring events, with their last and next ticks.
+    Recurring,
     /// List workers with their versions, concurrency slots and session leases.
     Workers {
         /// List the last 100 workers that stopped or died instead.

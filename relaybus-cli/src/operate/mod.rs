@@ -8,6 +8,7 @@ mod arguments;
 mod output;
 mod progress;
 mod questions;
+mod recurring;
 mod save;
 mod scans;
 mod selection;

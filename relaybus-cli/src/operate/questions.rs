@@ -13,7 +13,7 @@ use super::output::Output;
 use super::subscriptions::{self, SubscriptionView};
 use super::tables::Tables;
 use super::text::Tone;
-use super::{scans, selection, views};
+use super::{recurring, scans, selection, views};
 use crate::outcome::{Failure, Outcome};
 
 pub(super) async fn ask(
@@ -42,6 +42,7 @@ pub(super) async fn ask(
         Question::Subscriptions { handler } => {
             subscriptions::list(admin, handler.as_ref(), tables, out).await?;
         }
+        Question::Recurring => recurring::list(admin, tables, out).await?,
         Question::Workers { ended: true } => {
             let workers = admin.ended_workers(100).await?;
             out.show(&workers, tables.workers(&workers))?;

@@ -14,6 +14,7 @@ mod evening;
 mod incidents;
 mod managed;
 mod rate_limits;
+mod recurring;
 mod releases;
 mod subscriptions;
 mod terminal;

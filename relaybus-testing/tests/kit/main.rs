@@ -6,5 +6,6 @@ mod in_memory_transport;
 mod memory;
 mod memory_details;
 mod planted_faults;
+mod recurring;
 mod suite_table;
 mod transports;

@@ -7,6 +7,7 @@ mod delivery;
 mod lists;
 mod overview;
 mod rate_limits;
+mod recurring;
 mod subscriptions;
 
 use maud::html;

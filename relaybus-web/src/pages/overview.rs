@@ -58,6 +58,7 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
             (totals_card(overview, &overview.handlers, (totals.running, totals.slots, totals.workers)))
             (charts)
             (card("Handlers", all, tables::handlers(request, overview, HANDLERS)))
+            (super::recurring::of(&overview.recurring, now))
         }
     };
     Ok(Page::new(title, "relaybus status", body)

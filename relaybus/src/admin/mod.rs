@@ -53,6 +53,7 @@ mod next_change;
 mod overview;
 mod plan;
 mod records;
+mod recurring;
 mod redaction;
 mod refusals;
 mod retries;
@@ -85,8 +86,8 @@ pub use workers::{Worker, WorkerState};
 
 pub use crate::handler_id::HandlerId;
 pub use crate::reports::{
-    Figure, HandlerPolicy, HandlerReport, Histogram, LongRun, MissedEvents, VersionMark,
-    WorkerReport,
+    Figure, HandlerPolicy, HandlerReport, Histogram, LongRun, MissedEvents, RecurringSchedule,
+    VersionMark, WorkerReport,
 };
 pub use crate::store::operate::{
     Count, Delivery, ErrorId, Failure, Page, Pause, PauseTarget, Queue, Session,

@@ -17,6 +17,7 @@ use super::workers::{Worker, WorkerState};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
+use crate::reports::RecurringSchedule;
 use crate::reports::{HOUR, MINUTE};
 use crate::store::operate::{Count, DeadGroup, Queue};
 
@@ -42,6 +43,9 @@ pub struct Overview {
     pub handlers: Vec<HandlerView>,
     /// The workers, as returned by [`Admin::workers`].
     pub workers: Vec<Worker>,
+    /// The schedules, as returned by [`Admin::recurring`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub recurring: Vec<RecurringSchedule>,
     /// The metrics for the last hour. This field is not serialized, because it is many times larger than the
     /// rest of the overview.
     #[serde(skip)]
@@ -104,6 +108,7 @@ impl Admin {
         let glances = with_dead.map(|view| self.glance(Some(&view.queue.handler)));
         let dead_groups = answers(glances.collect()).await?.concat();
         let needs = self.needs_in(&scene, &handlers, &dead_groups).await?;
+        let recurring: Vec<RecurringSchedule> = self.recurring_at(scene.now).await?;
         let alive = scene
             .workers
             .iter()
@@ -135,6 +140,7 @@ impl Admin {
             },
             handlers,
             workers: scene.workers,
+            recurring,
             figures: scene.figures,
             dead_groups,
         })

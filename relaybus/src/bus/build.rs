@@ -59,6 +59,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
             options.dispatcher.faults(),
             options.retention.faults(),
             same_names,
+            #[cfg(feature = "cron")]
+            crate::recurring::faults(&self.schedules),
             check_subscriptions(&options.subscriptions, transports),
         ];
         faults.extend(listed.into_iter().flatten().map(Error::configuration));
@@ -140,6 +142,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             store_answers: StoreAnswers::default(),
             warned_unrouted: std::sync::Mutex::default(),
             failure_streaks: Default::default(),
+            schedule_problems: Default::default(),
             warned_ignored: std::sync::Mutex::default(),
             commit_polls: Arc::default(),
             store_reports_commits: OnceLock::new(),
@@ -154,6 +157,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
             Shared::of(process_dispatchers),
             owned,
         );
+        #[cfg(feature = "cron")]
+        let lifecycle: Lifecycle = lifecycle.with_schedules(self.schedules);
         RelayBus {
             engine,
             lifecycle: Arc::new(lifecycle),

@@ -37,6 +37,8 @@ pub struct RelayBusBuilder<S: EventStore> {
     pub(super) handler_timeout: Option<Duration>,
     pub(super) given: Vec<Result<Given>>,
     pub(super) routes: Vec<Route>,
+    #[cfg(feature = "cron")]
+    pub(super) schedules: Vec<crate::recurring::Recurring>,
     pub(super) transports: Vec<Arc<dyn Transport>>,
     pub(super) declarations: Declarations,
     pub(super) provided: States,
@@ -80,6 +82,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
             handler_timeout: None,
             given: Vec::new(),
             routes: Vec::new(),
+            #[cfg(feature = "cron")]
+            schedules: Vec::new(),
             transports: Vec::new(),
             declarations: Declarations::default(),
             provided: States::default(),

@@ -12,6 +12,7 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo, Result};
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
+use crate::panics::lock;
 use crate::store::{DeliveryQuery, EventQuery, EventStore, Statistics};
 use crate::task;
 
@@ -105,7 +106,7 @@ impl Lifecycle {
 }
 
 impl Engine {
-    /// What currently keeps the dispatcher or a transport from doing its work.
+    /// What currently keeps the dispatcher, a transport or a schedule from doing its work.
     pub(super) fn problems(&self) -> Vec<String> {
         let of_store = self.store_answers.dispatch_error();
         let of_store =
@@ -115,7 +116,12 @@ impl Engine {
             let problem: String = transport.problem().or_else(unready)?;
             Some(format!("Its transport `{name}` has a problem: {problem}."))
         });
-        of_store.into_iter().chain(of_transports).collect()
+        let of_schedules = lock(&self.schedule_problems).clone().into_values();
+        of_store
+            .into_iter()
+            .chain(of_transports)
+            .chain(of_schedules)
+            .collect()
     }
 
     /// Probes the store by querying its time. Returns whether the store has a clock of its own.

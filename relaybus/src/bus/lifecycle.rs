@@ -38,6 +38,8 @@ pub(crate) struct Lifecycle {
     subscribed: AtomicUsize,
     manual: Option<subscribing::Manual>,
     pub(super) stopped: Notify,
+    #[cfg(feature = "cron")]
+    pub(super) tickers: Vec<Arc<crate::recurring::Ticker>>,
 }
 
 /// Adds the typed and the erased bus to the provided values.
@@ -102,6 +104,8 @@ impl Lifecycle {
             state: Mutex::default(),
             subscribed: AtomicUsize::new(0),
             stopped: Notify::new(),
+            #[cfg(feature = "cron")]
+            tickers: Vec::new(),
         }
     }
 
@@ -267,6 +271,9 @@ impl Lifecycle {
         self.warn().await?;
         // Before the transports: a message that arrives earlier could be discarded by an older member of the group.
         Box::pin(subscribing::subscribe(engine, None)).await?;
+        let mut tasks: Vec<AbortOnDrop> = Vec::new();
+        #[cfg(feature = "cron")]
+        tasks.extend(self.start_schedules().await?);
         self.connect().await?;
         let dispatches = engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty();
         let reports = engine.options.reports && dispatches;
@@ -296,10 +303,11 @@ impl Lifecycle {
             let start = |one| Dispatcher::start(engine, self.states(), &self.dispatchers, one);
             dispatchers.extend(Assignment::of_a_bus(engine).map(start));
         }
+        tasks.extend(background::start(engine));
         Ok(Running {
             reporting: reporter.map(|reporter| background::Reporting::start(engine, reporter)),
             dispatchers,
-            background: background::start(engine),
+            background: tasks,
             watch,
         })
     }

@@ -12,6 +12,8 @@ mod health;
 mod lifecycle;
 mod missed_events;
 mod receive;
+#[cfg(feature = "cron")]
+mod recurring;
 mod reporter;
 mod scope;
 mod stop;
@@ -279,13 +281,19 @@ impl<S: EventStore> RelayBus<S> {
     async fn run_manually(&self, until: Until) -> Result<usize> {
         let lifecycle = &self.lifecycle;
         lifecycle.prepare_manual_run().await?;
-        run_manually(
+        #[cfg(feature = "cron")]
+        let checked: Result = lifecycle.check_schedules().await;
+        let attempts: usize = run_manually(
             &self.engine,
             lifecycle.states(),
             &lifecycle.dispatchers,
             until,
         )
-        .await
+        .await?;
+        // A failing schedule must not hold up the deliveries, so its error is returned last.
+        #[cfg(feature = "cron")]
+        checked?;
+        Ok(attempts)
     }
 
     /// Returns the administration API. It lists the problems that need an operator, explains their causes, and provides

@@ -94,6 +94,8 @@ pub(crate) struct Engine {
     pub(crate) is_running: AtomicBool,
     pub(crate) store_answers: StoreAnswers,
     pub(crate) failure_streaks: FailureStreaks,
+    /// Why recurring events cannot be published, by the name of the schedule.
+    pub(crate) schedule_problems: Mutex<BTreeMap<String, String>>,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,
     pub(crate) warned_ignored: Mutex<HashSet<EventType>>,
     pub(crate) commit_polls: Arc<CommitPolls>,

@@ -89,6 +89,8 @@ pub enum Stage {
     Stop,
     /// Running several events together. The batch is split, and no attempt is counted.
     Batch,
+    /// Publishing a recurring event.
+    Recurring,
 }
 
 impl Stage {
@@ -107,6 +109,7 @@ impl Stage {
             Self::Backlog => "backlog",
             Self::Observer => "observer",
             Self::Stop => "stop",
+            Self::Recurring => "recurring",
         }
     }
 }

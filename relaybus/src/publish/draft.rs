@@ -31,6 +31,18 @@ impl Draft {
             content: Content::of(event),
         }
     }
+
+    #[cfg(feature = "cron")]
+    pub(crate) fn has_no_key_or_scheduling(&self) -> bool {
+        matches!(
+            self.content,
+            Ok(Content {
+                key: Ok(None),
+                scheduling: None,
+                ..
+            })
+        )
+    }
 }
 
 impl Content {

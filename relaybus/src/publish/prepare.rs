@@ -25,6 +25,8 @@ pub(crate) struct PublishSettings {
     pub(super) correlation_id: Option<Arc<str>>,
     pub(super) causation_id: Option<Arc<str>>,
     pub(super) id: Option<EventId>,
+    /// Whether the id alone identifies the event, whatever its source.
+    pub(super) is_global_id: bool,
     pub(super) occurred_at: Option<crate::clock::Timestamp>,
     fault: Option<Error>,
 }
@@ -142,7 +144,7 @@ pub(super) fn prepare(
         }
         envelope.causation_id = causation.clone();
         let mut event = NewEvent::new(envelope, Arc::default(), due_at);
-        if !fresh_id {
+        if !fresh_id && !settings.is_global_id {
             event.allow_alias();
         }
         engine.seal(&mut event.envelope)?;

@@ -165,6 +165,13 @@ impl<'a, S: EventStore> Publish<'a, S> {
         self.settings.id(id.into());
         self
     }
+
+    /// Sets an id that identifies the event whatever its source.
+    #[cfg(feature = "cron")]
+    pub(crate) fn global_id(mut self, id: String) -> Self {
+        self.settings.is_global_id = true;
+        self.id(id)
+    }
 }
 
 /// A builder for publishing several events with one call to the store. Set any options, then await it to write the

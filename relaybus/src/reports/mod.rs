@@ -12,6 +12,7 @@
 mod figure;
 mod merge;
 mod meter;
+mod recurring;
 mod stored;
 mod worker;
 
@@ -19,6 +20,7 @@ pub(crate) use figure::ByHandler;
 pub use figure::{Figure, Histogram};
 pub(crate) use merge::{by_step, merge_hours, merge_minutes, retire};
 pub(crate) use meter::Meter;
+pub use recurring::RecurringSchedule;
 pub(crate) use stored::{ALWAYS, HOUR, INTERVAL, KEPT, MINUTE, figures, floor, read, report};
 pub use worker::{HandlerPolicy, HandlerReport, LongRun, MissedEvents, VersionMark, WorkerReport};
 pub(crate) use worker::{Reading, session_owner, worker_of};

@@ -21,7 +21,7 @@ pub(crate) const KEPT: Duration = Duration::from_secs(90 * 86_400);
 pub(crate) const ALWAYS: Range<Timestamp> = Timestamp::EPOCH..Timestamp::MAX;
 
 /// More rows of figures than merging ever leaves.
-const ALL_ROWS: usize = 100_000;
+pub(super) const ALL_ROWS: usize = 100_000;
 
 /// The beginning of the step that `at` is in.
 pub(crate) fn floor(at: Timestamp, step: Duration) -> Timestamp {

@@ -72,6 +72,7 @@ on! { sqlite:
     poison::a_rate_limit_does_not_unbatch_a_busy_key
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::global_limits_hold_through_a_kill_and_a_stop
+    processes::each_tick_has_one_event_although_its_publishers_are_killed
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }
 
@@ -98,6 +99,7 @@ on! { postgres:
     poison::a_rate_limit_does_not_unbatch_a_busy_key
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::global_limits_hold_through_a_kill_and_a_stop
+    processes::each_tick_has_one_event_although_its_publishers_are_killed
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }
 
@@ -123,5 +125,6 @@ on! { mongodb:
     poison::a_rate_limit_does_not_unbatch_a_busy_key
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::global_limits_hold_through_a_kill_and_a_stop
+    processes::each_tick_has_one_event_although_its_publishers_are_killed
     processes::a_backfill_that_is_killed_twice_delivers_each_event_once
 }

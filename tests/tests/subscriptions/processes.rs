@@ -5,9 +5,11 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Instant;
 
+use relaybus::clock::Timestamp;
 use relaybus::store::EventStore;
 use relaybus::{EventBatch, RelayBus};
-use relaybus_tests::deployment::{numbers, opened};
+use relaybus_testing::published;
+use relaybus_tests::deployment::{Opened, numbers, opened};
 use relaybus_tests::limited::owners;
 
 use crate::place::{Place, by_key, until};
@@ -180,4 +182,48 @@ pub(crate) async fn global_limits_hold_through_a_kill_and_a_stop(place: &Place) 
         owners.len() == 3 && owners.iter().all(|(_, most)| *most <= 3),
         "{owners:?}"
     );
+}
+
+pub(crate) async fn each_tick_has_one_event_although_its_publishers_are_killed(place: &Place) {
+    let bus: RelayBus = RelayBus::builder(place.open().await).build().unwrap();
+    let now = async || -> Timestamp { bus.admin().now().await.unwrap() };
+    let next_tick = async || {
+        let since: Timestamp = now().await;
+        until("a tick is published", async || {
+            published::<Opened>(&bus)
+                .await
+                .iter()
+                .any(|event| event.occurred_at > since)
+        })
+        .await;
+    };
+    let mut processes: Vec<Process> = Vec::new();
+    for _ in 0..4 {
+        processes.push(Process::worker(place, "cron").await);
+    }
+    for process in &mut processes {
+        next_tick().await;
+        *process = Process::worker(place, "cron").await;
+    }
+    processes.clear();
+    let killed_at: Timestamp = now().await;
+    until("three ticks are missed", async || {
+        now().await.since(killed_at).as_secs() >= 3
+    })
+    .await;
+    processes.extend((0..4).map(|_| Process::spawn(place, "cron", 0)));
+    next_tick().await;
+    processes.clear();
+
+    let events = published::<Opened>(&bus).await;
+    let mut ticks: Vec<i64> = events
+        .iter()
+        .map(|event| event.occurred_at.as_millis())
+        .collect();
+    ticks.sort_unstable();
+    assert!(
+        ticks.len() >= 8 && ticks.windows(2).all(|pair| pair[1] - pair[0] == 1_000),
+        "{ticks:?}"
+    );
+    assert_eq!(bus.admin().recurring().await.unwrap().len(), 1);
 }

@@ -61,7 +61,7 @@ impl ManualRuns {
     }
 
     /// Whether another run may be claimed.
-    pub(super) fn check_open(&self) -> Result<()> {
+    pub(crate) fn check_open(&self) -> Result<()> {
         if self.is_closed.load(Ordering::SeqCst) {
             return Err(Error::lifecycle(
                 "the bus is stopping or has stopped: build a new bus to run the remaining deliveries",

@@ -21,6 +21,8 @@ pub enum ReportKind {
     Minute = 6,
     /// The built-in metrics of all workers for one hour.
     Hour = 7,
+    /// The state of a recurring event's schedule. The report's time is always [`Timestamp::EPOCH`].
+    Recurring = 8,
 }
 
 /// A status or metrics record that a worker saves in the store. The combination of kind, time and name is unique.

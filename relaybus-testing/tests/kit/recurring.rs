@@ -1,0 +1,341 @@
+//! Recurring events, tested with a fake clock as an application would test them.
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    reason = "tests in virtual time, whose helpers fail by panicking"
+)]
+
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use relaybus::bus::RelayBusBuilder;
+use relaybus::clock::{Timestamp, VirtualClock};
+use relaybus::recurring::{CatchUp, Cron, Recurring, cron};
+use relaybus::store::operate::AdminStore;
+use relaybus::store::{EventStore, forward_store};
+use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus};
+use relaybus_testing::fault::{Fault, FaultPlan, FaultyStore, Op};
+use relaybus_testing::{FakeClock, Recorder, published};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[derive(Event, Clone, serde::Serialize, serde::Deserialize)]
+#[event("report.due.v1")]
+struct Due {
+    tick: Timestamp,
+}
+
+/// A time in 2027, written as `03-28T01:00`.
+fn at(time: &str) -> Timestamp {
+    format!("2027-{time}:00Z").parse().unwrap()
+}
+
+fn schedule(expression: &str) -> Recurring {
+    Recurring::new("report", Cron::new(expression, "UTC").unwrap(), |tick| {
+        Due { tick }
+    })
+}
+
+/// A store, a clock and a handler, which outlive the buses.
+struct Service {
+    store: MemoryStore,
+    clock: FakeClock,
+    recorder: Recorder<Due>,
+}
+
+impl Service {
+    fn new() -> Self {
+        Self {
+            store: MemoryStore::new(),
+            clock: FakeClock::new(at("01-01T02:00")),
+            recorder: Recorder::new(),
+        }
+    }
+
+    fn builder(&self, schedule: Recurring) -> RelayBusBuilder<MemoryStore> {
+        RelayBus::builder(self.store.clone())
+            .clock(self.clock.clone())
+            .handler(Handler::new("report", self.recorder.handler()))
+            .recurring(schedule)
+    }
+
+    async fn deploy(&self, time: &str, schedule: Recurring) -> RelayBus<MemoryStore> {
+        self.clock.set(at(time));
+        let bus = self.builder(schedule).build().unwrap();
+        bus.drain().await.unwrap();
+        bus
+    }
+
+    async fn drain(&self, time: &str, bus: &RelayBus<MemoryStore>) {
+        self.clock.set(at(time));
+        bus.drain().await.unwrap();
+    }
+
+    fn ticks(&self) -> Vec<Timestamp> {
+        self.recorder
+            .handled()
+            .iter()
+            .map(|event| event.payload.tick)
+            .collect()
+    }
+}
+
+#[test]
+fn daylight_saving_gives_the_same_ticks_from_every_starting_time() {
+    for (expression, ticks) in [
+        ("30 2 * * *", ["03-27T01:30", "03-28T01:00", "03-29T00:30"]),
+        (
+            "0 2,14 * * *",
+            ["03-27T13:00", "03-28T01:00", "03-28T12:00"],
+        ),
+        ("30 2 * * *", ["10-30T00:30", "10-31T00:30", "11-01T01:30"]),
+        ("0 * * * *", ["10-31T00:00", "10-31T01:00", "10-31T02:00"]),
+        (
+            "*/20 * * * *",
+            ["10-31T00:40", "10-31T01:00", "10-31T01:20"],
+        ),
+        ("@daily", ["03-26T23:00", "03-27T23:00", "03-28T22:00"]),
+    ] {
+        let cron: Cron = Cron::new(expression, "Europe/Berlin").unwrap();
+        for pair in ticks.map(at).windows(2) {
+            let minutes = (0..)
+                .map(|count| pair[0].after(count * MINUTE))
+                .take_while(|time| *time < pair[1]);
+            for time in minutes.chain([pair[1].before(Duration::from_micros(1))]) {
+                assert_eq!(
+                    cron.next_after(time),
+                    Some(pair[1]),
+                    "`{expression}` after {time}"
+                );
+            }
+        }
+        assert_eq!(cron.next_after(Timestamp::MAX), None);
+    }
+}
+
+#[test]
+fn bad_schedules_are_configuration_errors() {
+    for expression in [
+        "",
+        "* * * *",
+        "0 0 0 1 1 * 2030",
+        "60 * * * *",
+        "*/0 * * * *",
+        "é * * éL é#ß",
+        "@reboot",
+        "0 0 30 2 *",
+    ] {
+        assert_eq!(
+            Cron::new(expression, "UTC").unwrap_err().code(),
+            "RELAYBUS_CONFIGURATION"
+        );
+    }
+    for zone in ["", "Berlin", "../UTC"] {
+        assert!(
+            Cron::new("@daily", zone)
+                .unwrap_err()
+                .to_string()
+                .contains("not a time zone")
+        );
+    }
+    let never = Recurring::new("a b", cron!("0 0 30 2 *", "UTC"), |tick| Due { tick });
+    let error: String = Service::new()
+        .builder(never.clone())
+        .recurring(never)
+        .build()
+        .unwrap_err()
+        .to_string();
+    for part in ["never occurs", "not a schedule name", "two schedules"] {
+        assert!(error.contains(part), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_tick_is_one_event_whatever_the_source_and_the_type() {
+    #[derive(Event, serde::Serialize, serde::Deserialize)]
+    #[event("report.due.v2", key = region)]
+    struct Keyed {
+        region: u32,
+    }
+    let keyed =
+        |name: &str| Recurring::new(name, cron!("* * * * *", "UTC"), |_| Keyed { region: 7 });
+    let service = Service::new();
+    let buses = [
+        service.builder(schedule("* * * * *")).source("a"),
+        service.builder(schedule("* * * * *")).source("b"),
+        service
+            .builder(keyed("report"))
+            .recurring(keyed("other"))
+            .source("c"),
+    ]
+    .map(|builder| builder.build().unwrap());
+    for time in ["01-01T02:00", "01-01T02:01"] {
+        for bus in &buses {
+            service.drain(time, bus).await;
+        }
+    }
+    assert_eq!(service.ticks(), [at("01-01T02:01")]);
+    let event: Envelope<Due> = service.recorder.handled().remove(0);
+    assert_eq!(event.id.as_str(), "recurring:report:2027-01-01T02:01:00Z");
+    assert_eq!(event.key.unwrap().as_str(), "recurring:report");
+    assert_eq!(event.occurred_at, event.payload.tick);
+    let others: Vec<Envelope<Keyed>> = published(&buses[0]).await;
+    assert_eq!(
+        (others.len(), others[0].key.as_ref().unwrap().as_str()),
+        (1, "7")
+    );
+}
+
+#[tokio::test]
+async fn catch_up_selects_among_the_missed_ticks() {
+    for (catch_up, restart, newest, count) in [
+        (CatchUp::Latest, "01-01T05:30", "01-01T05:00", 1),
+        (CatchUp::All, "01-01T05:30", "01-01T05:00", 3),
+        (CatchUp::All, "12-01T05:30", "12-01T05:00", 1_000),
+        (CatchUp::Skip, "01-01T05:01", "01-01T05:00", 1),
+        (CatchUp::Skip, "01-01T05:02", "01-01T05:00", 0),
+    ] {
+        let service = Service::new();
+        for time in ["01-01T02:00", restart] {
+            service
+                .deploy(time, schedule("@hourly").catch_up(catch_up))
+                .await;
+        }
+        let expected: Vec<Timestamp> = (0..count)
+            .rev()
+            .map(|hours: u32| at(newest).before(hours * 60 * MINUTE))
+            .collect();
+        assert_eq!(service.ticks(), expected, "{catch_up:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_changed_schedule_continues_from_the_last_check() {
+    let (old, new): (&str, &str) = ("0 3 * * *", "0 4 * * *");
+    let (three, four): (Timestamp, Timestamp) = (at("01-01T03:00"), at("01-01T04:00"));
+    for (running, expected) in [
+        (vec![old], vec![three]),
+        (vec![], vec![four]),
+        (vec![old, new], vec![three, four]),
+    ] {
+        let service = Service::new();
+        service.deploy("01-01T02:00", schedule(old)).await;
+        let buses: Vec<RelayBus<MemoryStore>> = running
+            .iter()
+            .map(|it| service.builder(schedule(it)).build().unwrap())
+            .collect();
+        for minutes in 1..=180 {
+            service.clock.set(at("01-01T02:00").after(minutes * MINUTE));
+            for bus in &buses {
+                bus.drain().await.unwrap();
+            }
+        }
+        service.deploy("01-01T05:00", schedule(new)).await;
+        assert_eq!(service.ticks(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_tick_in_an_outage_is_not_repeated_for_a_new_handler_or_after_a_purge() {
+    let (service, monthly) = (Service::new(), schedule("@monthly").catch_up(CatchUp::All));
+    let frozen = service.deploy("01-31T00:00", monthly.clone()).await;
+    service.deploy("02-02T00:00", monthly.clone()).await;
+    let added = Handler::new("added", service.recorder.handler());
+    let bus = service
+        .builder(monthly.clone())
+        .handler(added)
+        .build()
+        .unwrap();
+    service.drain("02-27T00:00", &bus).await;
+    assert_eq!(bus.purge_expired().await.unwrap().events, 1);
+    service.drain("02-27T00:00", &frozen).await;
+    service.deploy("02-28T00:00", monthly).await;
+    assert_eq!(service.ticks(), [at("02-01T00:00")]);
+    assert_eq!(
+        bus.admin().recurring().await.unwrap()[0].last_tick,
+        Some(at("02-01T00:00"))
+    );
+
+    bus.stop().await.unwrap();
+    service.clock.set(at("03-31T00:00"));
+    bus.drain().await.unwrap_err();
+    assert_eq!(frozen.admin().recurring().await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn ticks_continue_after_the_clock_has_jumped_ahead_and_back() {
+    for restarts in [false, true] {
+        let service = Service::new();
+        let mut bus = service.deploy("01-01T02:00", schedule("0 3 * * *")).await;
+        service.drain("12-31T23:00", &bus).await;
+        if restarts {
+            bus = service.deploy("01-01T02:10", schedule("0 3 * * *")).await;
+        }
+        service.drain("01-01T03:01", &bus).await;
+        assert_eq!(service.ticks(), ["12-31T03:00", "01-01T03:00"].map(at));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_started_bus_is_impaired_until_it_has_published_a_failed_tick() {
+    static IS_BROKEN: AtomicBool = AtomicBool::new(true);
+    let hourly = Recurring::new("report", cron!("@hourly", "UTC"), |tick| {
+        assert!(!IS_BROKEN.load(SeqCst), "no template");
+        Due { tick }
+    });
+    let plan = FaultPlan::new().on(Op::AppendAlone, 1, Fault::Fail).on(
+        Op::AppendAlone,
+        2,
+        Fault::LoseAnswer,
+    );
+    let bus = RelayBus::builder(FaultyStore::new(MemoryStore::new(), plan))
+        .clock(VirtualClock::starting_at(at("01-01T02:59")))
+        .reports(false)
+        .recurring(hourly)
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    assert_eq!(
+        bus.admin().recurring().await.unwrap()[0].next_tick,
+        Some(at("01-01T03:00"))
+    );
+    // sleep: virtual time.
+    tokio::time::sleep(MINUTE + MINUTE / 10).await;
+    let problems: String = bus.health().await.problems.concat();
+    assert!(
+        problems.contains("`report`") && problems.contains("no template"),
+        "{problems}"
+    );
+    bus.drain().await.unwrap_err();
+
+    IS_BROKEN.store(false, SeqCst);
+    // sleep: virtual time.
+    tokio::time::sleep(10 * MINUTE).await;
+    assert!(bus.health().await.problems.is_empty());
+    assert_eq!(published::<Due>(&bus).await.len(), 1);
+    assert!(bus.admin().recurring().await.unwrap()[0].checked_at >= at("01-01T03:09"));
+}
+
+#[tokio::test]
+async fn start_rejects_a_store_without_admin_operations() {
+    struct Plain(MemoryStore);
+    impl EventStore for Plain {
+        type Family = <MemoryStore as EventStore>::Family;
+        type Transaction = <MemoryStore as EventStore>::Transaction;
+        type Session = <MemoryStore as EventStore>::Session;
+
+        fn operate(&self) -> Option<&dyn AdminStore> {
+            None
+        }
+
+        forward_store!(0, except operate);
+    }
+    let bus = RelayBus::builder(Plain(MemoryStore::new()))
+        .recurring(schedule("@daily"))
+        .build()
+        .unwrap();
+    assert_eq!(
+        bus.start().await.unwrap_err().code(),
+        "RELAYBUS_CONFIGURATION"
+    );
+}

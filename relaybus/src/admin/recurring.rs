@@ -1,0 +1,32 @@
+//! Lists the schedules of recurring events.
+
+use std::time::Duration;
+
+use super::handle::Admin;
+use crate::clock::Timestamp;
+use crate::error::Result;
+use crate::reports::RecurringSchedule;
+
+/// How long a schedule is listed after its last check.
+const LISTED: Duration = Duration::from_secs(30 * 86_400);
+
+impl Admin {
+    /// Returns the schedules of recurring events that a bus has checked in the last 30 days, sorted by name.
+    ///
+    /// # Errors
+    /// Returns the store's error if a query fails.
+    ///
+    /// # Cancel safety
+    /// This method only reads from the store, so it is safe to cancel.
+    #[doc(alias("cron", "schedules"))]
+    pub async fn recurring(&self) -> Result<Vec<RecurringSchedule>> {
+        self.recurring_at(self.now().await?).await
+    }
+
+    pub(super) async fn recurring_at(&self, now: Timestamp) -> Result<Vec<RecurringSchedule>> {
+        let mut schedules: Vec<RecurringSchedule> = RecurringSchedule::all(self.store()?).await?;
+        schedules.retain(|schedule| now.since(schedule.checked_at) <= LISTED);
+        schedules.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(schedules)
+    }
+}

@@ -1,0 +1,58 @@
+//! Connects recurring events to the builder, to startup and to manual runs.
+
+use std::sync::Arc;
+
+use super::builder::RelayBusBuilder;
+use super::lifecycle::Lifecycle;
+use super::supervise;
+use crate::error::Result;
+use crate::observe::Stage;
+use crate::recurring::{Recurring, Ticker};
+use crate::store::EventStore;
+use crate::task::AbortOnDrop;
+
+impl<S: EventStore> RelayBusBuilder<S> {
+    /// Adds a [recurring event](crate::recurring). A started bus publishes it on schedule, even if its dispatcher is
+    /// disabled. `run_once` and `drain` publish the due ticks before they run handlers.
+    #[doc(alias = "cron")]
+    pub fn recurring(mut self, schedule: Recurring) -> Self {
+        self.schedules.push(schedule);
+        self
+    }
+}
+
+impl Lifecycle {
+    pub(super) fn with_schedules(mut self, schedules: Vec<Recurring>) -> Self {
+        self.tickers = schedules
+            .into_iter()
+            .map(|schedule| Ticker::new(&self.engine, schedule))
+            .collect();
+        self
+    }
+
+    pub(super) async fn start_schedules(&self) -> Result<Vec<AbortOnDrop>> {
+        let mut tasks: Vec<AbortOnDrop> = Vec::new();
+        for ticker in &self.tickers {
+            ticker.start().await?;
+            let ticker: Arc<Ticker> = ticker.clone();
+            let run = move |_| ticker.clone().run();
+            tasks.push(supervise::spawn(
+                &self.engine,
+                "recurring event task",
+                Stage::Recurring,
+                run,
+            ));
+        }
+        Ok(tasks)
+    }
+
+    /// Checks every schedule, and returns the first error.
+    pub(super) async fn check_schedules(&self) -> Result {
+        let mut result: Result = Ok(());
+        for ticker in &self.tickers {
+            self.dispatchers.manual_runs.check_open()?;
+            result = result.and(ticker.check().await.map(drop));
+        }
+        result
+    }
+}

@@ -1,0 +1,200 @@
+//! Publishes the ticks of one schedule.
+//!
+//! There is no leader. Every bus publishes every tick under the same id, and the store keeps the first. A report row
+//! records how far the schedule has been checked, so that a restart neither loses ticks nor repeats purged ones. The row is
+//! written after the events. A crash in between, or a lost or late write, only makes a bus publish known ids again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+
+use super::schedule::Recurring;
+use crate::clock::Timestamp;
+use crate::engine::Engine;
+use crate::error::{Error, ErrorInfo, Result};
+use crate::observe::Stage;
+use crate::panics::{guarded_sync, lock};
+use crate::publish::{Draft, Publish};
+use crate::reports::{self, MINUTE, RecurringSchedule};
+use crate::store::EventStore;
+use crate::store::operate::{AdminStore, Existing, Report, ReportKind};
+
+/// A running bus checks every minute, so a longer gap than this means an outage or a jump of the clock.
+const GAP: Duration = Duration::from_secs(120);
+
+pub(crate) struct Ticker {
+    engine: Arc<Engine>,
+    schedule: Recurring,
+    /// When the bus was built, by its own clock.
+    built_at: Timestamp,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// Every tick up to this time has been published or skipped.
+    checked_at: Option<Timestamp>,
+    last_tick: Option<Timestamp>,
+    /// When the row was written, unless it is out of date.
+    saved_at: Option<Timestamp>,
+}
+
+impl Ticker {
+    pub(crate) fn new(engine: &Arc<Engine>, schedule: Recurring) -> Arc<Self> {
+        Arc::new(Self {
+            engine: engine.clone(),
+            schedule,
+            built_at: engine.clock.now(),
+            progress: Mutex::default(),
+        })
+    }
+
+    /// Makes the first check. If that fails, the bus starts anyway and [`Ticker::run`] retries.
+    pub(crate) async fn start(&self) -> Result {
+        self.store()?;
+        let _ = self.check().await;
+        Ok(())
+    }
+
+    pub(crate) async fn run(self: Arc<Self>) {
+        let engine: &Engine = &self.engine;
+        loop {
+            let wait: Duration = match self.check().await {
+                Ok(next) => next.since(engine.now()).min(MINUTE),
+                Err(_) => engine.options.dispatcher.poll_interval,
+            };
+            engine.clock.sleep(wait).await;
+        }
+    }
+
+    /// Publishes the due ticks, and returns the time of the next check. A failure marks the worker as impaired.
+    pub(crate) async fn check(&self) -> Result<Timestamp> {
+        let (engine, name): (&Engine, &String) = (&self.engine, &self.schedule.name);
+        let mut progress = self.progress.lock().await;
+        let result: Result<Timestamp> = Box::pin(self.advance(&mut progress)).await;
+        if let Err(error) = &result {
+            let cause: String = ErrorInfo::of(error).message;
+            let problem: String =
+                format!("It cannot publish the recurring event `{name}`: {cause}.");
+            let is_new: bool = lock(&engine.schedule_problems)
+                .insert(name.clone(), problem)
+                .is_none();
+            if is_new {
+                tracing::warn_span!("recurring", schedule = name)
+                    .in_scope(|| engine.observers.failure(Stage::Recurring, error));
+            }
+        } else {
+            lock(&engine.schedule_problems).remove(name);
+        }
+        result
+    }
+
+    async fn advance(&self, progress: &mut Progress) -> Result<Timestamp> {
+        let now: Timestamp = self.engine.asked_now().await?;
+        let from: Timestamp = match progress.checked_at {
+            Some(at) if (now.before(GAP)..=now.after(GAP)).contains(&at) => at,
+            _ => self.resume(progress, now).await?,
+        };
+        for tick in self.schedule.due(from, now) {
+            self.publish(tick).await?;
+            *progress = Progress {
+                checked_at: Some(tick),
+                last_tick: Some(tick),
+                saved_at: None,
+            };
+        }
+        let checked_at: Timestamp = from.max(now);
+        progress.checked_at = Some(checked_at);
+        if progress.saved_at.is_none_or(|at| now.since(at) >= MINUTE) {
+            self.save(checked_at, progress.last_tick, Existing::Replace)
+                .await?;
+            progress.saved_at = Some(now);
+        }
+        let next_save: Timestamp = progress.saved_at.unwrap_or(now).after(MINUTE);
+        let next_tick: Option<Timestamp> = self.schedule.cron.next_after(checked_at);
+        Ok(next_tick.map_or(next_save, |tick| tick.min(next_save)))
+    }
+
+    /// Returns the time to continue from at startup or after a gap, during which other buses may have published.
+    async fn resume(&self, progress: &mut Progress, now: Timestamp) -> Result<Timestamp> {
+        let built_at: Timestamp = now.before(self.engine.clock.now().since(self.built_at));
+        let rows: Vec<RecurringSchedule> = RecurringSchedule::all(self.store()?).await?;
+        let row: Option<&RecurringSchedule> =
+            rows.iter().find(|row| row.name == self.schedule.name);
+        // A time in the future comes from a clock that has been corrected since.
+        let latest = |times: [Option<Timestamp>; 2]| {
+            times
+                .into_iter()
+                .flatten()
+                .filter(|at| *at <= now.after(GAP))
+                .max()
+        };
+        let from: Timestamp = match [progress.checked_at, row.map(|row| row.checked_at)] {
+            [None, None] => {
+                // Without this row, a crash during the first check would lose its remaining ticks.
+                self.save(built_at, None, Existing::Keep).await?;
+                built_at
+            }
+            times => latest(times).unwrap_or(built_at.max(now.before(GAP))),
+        };
+        *progress = Progress {
+            checked_at: Some(from),
+            last_tick: latest([progress.last_tick, row.and_then(|row| row.last_tick)]),
+            saved_at: None,
+        };
+        Ok(from)
+    }
+
+    async fn publish(&self, tick: Timestamp) -> Result {
+        let draft: Draft = guarded_sync(|| Ok((self.schedule.draft)(tick)))?;
+        let needs_key: bool = draft.has_no_key_or_scheduling();
+        let key: String = format!("recurring:{}", self.schedule.name);
+        let mut publish = Publish::alone(&self.engine, &self.engine.store, draft)
+            .global_id(format!("{key}:{}", tick.to_string().replace(".000000", "")))
+            .occurred_at(tick);
+        if needs_key {
+            publish = publish.key(key);
+        }
+        match publish.await {
+            // A conflict means that another version has published this tick with another event type.
+            Ok(_) | Err(Error::EventIdConflict { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn save(
+        &self,
+        checked_at: Timestamp,
+        last_tick: Option<Timestamp>,
+        existing: Existing,
+    ) -> Result {
+        let Recurring {
+            name,
+            cron,
+            event_type,
+            ..
+        } = &self.schedule;
+        let row = RecurringSchedule {
+            name: name.clone(),
+            expression: cron.expression.clone(),
+            time_zone: cron.time_zone.clone(),
+            event_type: event_type.clone(),
+            last_tick,
+            next_tick: cron.next_after(checked_at),
+            checked_at,
+        };
+        let report: Report = reports::report(ReportKind::Recurring, Timestamp::EPOCH, name, &row);
+        self.store()?.put_reports(&[report], existing).await
+    }
+
+    fn store(&self) -> Result<&dyn AdminStore> {
+        self.engine.store.operate().ok_or_else(|| {
+            Error::configuration(format!(
+                "the store `{}` cannot record the schedule `{}`: implement `EventStore::operate` for it",
+                self.engine.store.name(),
+                self.schedule.name
+            ))
+        })
+    }
+}
