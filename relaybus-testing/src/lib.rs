@@ -4,6 +4,7 @@
 //! - [`published()`] returns the events that your code published, without needing a handler.
 //! - [`Recorder`] is a handler that records its events and can be told to fail. A test can wait until it has handled a
 //!   given number of events.
+//! - [`simulation`] runs your handlers under duplicates, delays and errors, and names the one that gives a wrong result.
 //! - [`FakeClock`] is frozen until the test advances it, and can also control the bus's timers.
 //! - [`InMemoryTransport`] records sent events, simulates outages and delivers incoming events. Transports that share
 //!   an [`InMemoryBroker`] connect several services in one test.
@@ -31,6 +32,7 @@ mod in_memory_transport;
 mod linked_handlers;
 mod published;
 mod recorder;
+pub mod simulation;
 pub mod store_suite;
 pub mod transport_suite;
 

@@ -52,3 +52,9 @@ pub use std::primitive::{bool, str, usize};
 pub use std::result::Result as Outcome;
 pub use std::sync::Arc;
 pub use std::time::Duration;
+
+/// Whether a handler's error is a postponement or a rate limit, even inside a wrapper. For `relaybus-testing`.
+#[must_use]
+pub fn asks_to_wait(error: &Error) -> bool {
+    crate::error::Wait::of(error).is_some()
+}

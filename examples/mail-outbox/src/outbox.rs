@@ -1,10 +1,13 @@
 //! Opens the database, builds the bus and enqueues jobs.
 
+use std::convert::identity;
 use std::sync::Arc;
 
+use relaybus::bus::RelayBusBuilder;
 use relaybus::clock::{Clock, Timestamp};
 use relaybus::store::EventStore;
 use relaybus::{AnyTransaction, DispatcherOptions, RelayBus, handlers};
+use relaybus_stores::SqliteStore;
 use serde::Serialize;
 
 use crate::Result;
@@ -45,17 +48,38 @@ impl Outbox {
         match options.store.split_once(':') {
             Some(("sqlite", _)) => {
                 let (store, tables) = tables::sqlite::open(&options.store).await?;
-                Self::build(store, Arc::new(tables), options, work, clock)
+                Self::build(store, Arc::new(tables), options, work, clock, identity)
             }
             #[cfg(feature = "mongodb")]
             Some(("mongodb", _)) => {
                 let (store, tables) = tables::mongodb::open(&options.store).await?;
-                Self::build(store, Arc::new(tables), options, work, clock)
+                Self::build(store, Arc::new(tables), options, work, clock, identity)
             }
             _ => Err("the store URL is not supported: write `sqlite://<path>`, \
                 or `mongodb://..` in a build with `--features mongodb`"
                 .into()),
         }
+    }
+
+    /// Opens a worker on SQLite, and lets a test change its bus, for example to attach a simulation.
+    ///
+    /// # Errors
+    /// The same as for [`Outbox::open`].
+    pub async fn open_sqlite_with(
+        options: &StoreOptions,
+        work: &WorkOptions,
+        clock: impl Clock,
+        configure: impl FnOnce(RelayBusBuilder<SqliteStore>) -> RelayBusBuilder<SqliteStore>,
+    ) -> Result<Self> {
+        let (store, tables) = tables::sqlite::open(&options.store).await?;
+        Self::build(
+            store,
+            Arc::new(tables),
+            options,
+            Some(work),
+            clock,
+            configure,
+        )
     }
 
     fn build<S: EventStore>(
@@ -64,6 +88,7 @@ impl Outbox {
         options: &StoreOptions,
         work: Option<&WorkOptions>,
         clock: impl Clock,
+        configure: impl FnOnce(RelayBusBuilder<S>) -> RelayBusBuilder<S>,
     ) -> Result<Self> {
         let keyring: Option<Keyring> = options
             .seal_keys
@@ -89,7 +114,7 @@ impl Outbox {
             None => builder.dispatcher(DispatcherOptions::default().enabled(false)),
         };
         Ok(Self {
-            bus: builder.build()?.any(),
+            bus: configure(builder).build()?.any(),
             tables,
             namespace: options.namespace.clone(),
         })

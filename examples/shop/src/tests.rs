@@ -1,13 +1,15 @@
 //! Tests without a server: endpoints are functions, handlers run when a test says so, and
 //! days pass at once.
 
+use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::{Json, Router};
 use relaybus::{RelayBus, handlers, store::EventStore};
+use relaybus_testing::simulation::{Run, Simulation};
 use relaybus_testing::{FakeClock, published};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -93,6 +95,27 @@ async fn only_who_has_not_paid_is_reminded() {
     );
 }
 
+#[tokio::test]
+async fn duplicates_delays_and_lost_responses_change_nothing() {
+    let scenario = async |run: &Run| {
+        let test = Test::with(None, Some(run)).await;
+        let [paid, _open] = [test.place(1).await, test.place(2).await];
+        pay(test.shop(), Path(paid)).await.unwrap();
+        run.drain(&test.shop.bus).await?;
+        test.clock.advance(3 * DAY).await;
+        run.drain(&test.shop.bus).await?;
+        let Json(ann) = customer(test.shop(), Path(ANN.to_owned())).await.unwrap();
+        let mut done: Vec<String> = test.done();
+        done.sort();
+        Ok((ann.owed, ann.spent, done))
+    };
+    Simulation::new()
+        .random_runs(10)
+        .check(scenario)
+        .await
+        .unwrap();
+}
+
 /// A shop with a database and partners of its own.
 struct Test {
     shop: Shop,
@@ -104,6 +127,10 @@ struct Test {
 impl Test {
     /// The partners give this answer first; then they do what they are asked for.
     async fn new(answer: Option<StatusCode>) -> Self {
+        Self::with(answer, None).await
+    }
+
+    async fn with(answer: Option<StatusCode>, run: Option<&Run>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let store = Store::open(folder.path().join("test.db")).await.unwrap();
         store.setup().await.unwrap();
@@ -112,8 +139,12 @@ impl Test {
         let bus = RelayBus::builder(store)
             .clock(clock.clone())
             .handlers(handlers![sum, confirm, ship, remind]);
+        let bus = match run {
+            Some(run) => run.attach(bus),
+            None => bus,
+        };
         let bus = bus
-            .provide(partners(answer, Arc::clone(&done)).await)
+            .provide(partners(answer, run.cloned(), Arc::clone(&done)).await)
             .build()
             .unwrap();
         let mut tx = bus.begin().await.unwrap();
@@ -160,15 +191,29 @@ impl Test {
     }
 }
 
-async fn partners(answer: Option<StatusCode>, done: Arc<Mutex<Vec<String>>>) -> Partners {
+async fn partners(
+    answer: Option<StatusCode>,
+    run: Option<Run>,
+    done: Arc<Mutex<Vec<String>>>,
+) -> Partners {
     let answer = Arc::new(Mutex::new(answer));
-    let work = async move |Json(body): Json<Value>| {
+    let keys = Arc::new(Mutex::new(HashSet::new()));
+    let work = async move |headers: HeaderMap, Json(body): Json<Value>| {
         if let Some(answer) = answer.lock().unwrap().take() {
             return answer;
         }
-        done.lock()
+        if keys
+            .lock()
             .unwrap()
-            .push(body["text"].as_str().unwrap_or("a parcel").to_owned());
+            .insert(headers["idempotency-key"].clone())
+        {
+            done.lock()
+                .unwrap()
+                .push(body["text"].as_str().unwrap_or("a parcel").to_owned());
+        }
+        if run.as_ref().is_some_and(|run| run.fault_point().is_err()) {
+            return StatusCode::GATEWAY_TIMEOUT;
+        }
         StatusCode::OK
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

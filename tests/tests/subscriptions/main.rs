@@ -15,6 +15,7 @@ mod poison;
 mod processes;
 mod scenarios;
 mod scheduling;
+mod simulated;
 
 /// One test for each scenario on the store that `Place::$store` creates.
 macro_rules! on {
@@ -49,6 +50,7 @@ on! { memory:
     poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
     poison::a_crash_spares_suspects_that_were_not_isolated
     poison::a_rate_limit_does_not_unbatch_a_busy_key
+    simulated::the_simulation_reports_each_mistake_and_passes_its_correction
 }
 
 on! { sqlite:
@@ -70,6 +72,7 @@ on! { sqlite:
     poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
     poison::a_crash_spares_suspects_that_were_not_isolated
     poison::a_rate_limit_does_not_unbatch_a_busy_key
+    simulated::the_simulation_reports_each_mistake_and_passes_its_correction
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::global_limits_hold_through_a_kill_and_a_stop
     processes::each_tick_has_one_event_although_its_publishers_are_killed
@@ -97,6 +100,7 @@ on! { postgres:
     poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
     poison::a_crash_spares_suspects_that_were_not_isolated
     poison::a_rate_limit_does_not_unbatch_a_busy_key
+    simulated::the_simulation_reports_each_mistake_and_passes_its_correction
     processes::a_rolling_deployment_with_a_kill_loses_nothing
     processes::global_limits_hold_through_a_kill_and_a_stop
     processes::each_tick_has_one_event_although_its_publishers_are_killed

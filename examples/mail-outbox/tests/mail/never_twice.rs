@@ -5,8 +5,11 @@ use std::thread;
 use mail_outbox::{Job, JobRef, JobState, Key, Kind, Outbox, Receipt, Result};
 use relaybus::clock::Timestamp;
 use relaybus_servers::{Process, free_port};
+use relaybus_testing::simulation::{Run, Simulation};
 
-use crate::kit::{Mailpit, Reply, Rig, Scripted, eventually, job, on_both_stores, on_sqlite};
+use crate::kit::{
+    Mailpit, Reply, Rig, Scripted, eventually, job, on_both_stores, on_sqlite, work_options,
+};
 
 /// Checks that a job has failed as an unknown delivery, and that only `retry --force` sends it again.
 async fn assert_unknown_until_forced(rig: &Rig, server: &Scripted, failed: Job) {
@@ -260,4 +263,29 @@ fn a_graceful_shutdown_lets_the_running_send_finish() {
         assert_eq!(rig.get(&id).await.state, JobState::Completed);
         assert_eq!(server.taken(), ["ada"]);
     });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn simulated_duplicates_and_delays_send_each_mail_once() {
+    let scenario = async |run: &Run| {
+        let (rig, server) = (Rig::empty(false).await, Scripted::start(Reply::Accept));
+        rig.outbox.setup().await?;
+        rig.enqueue(job("ada")).await;
+        rig.enqueue(job("bob")).await;
+        let work = work_options(&server.url(), "--smtp-timeout 5m");
+        let worker: Outbox =
+            Outbox::open_sqlite_with(&rig.options, &work, rig.clock.clone(), |bus| {
+                run.attach(bus)
+            })
+            .await?;
+        run.drain(worker.bus()).await?;
+        worker.bus().stop().await?;
+        rig.close().await;
+        Ok(server.taken().len())
+    };
+    Simulation::new()
+        .random_runs(5)
+        .check(scenario)
+        .await
+        .unwrap();
 }

@@ -1,0 +1,163 @@
+//! Searches for faults that change a scenario's outcome, and reduces them to those that are needed.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Debug};
+use std::panic::AssertUnwindSafe;
+
+use futures_util::FutureExt;
+use relaybus::BoxError;
+use relaybus::registry::HandlerId;
+
+use super::failure::Failure;
+use super::plan::{Fault, Plan};
+use super::run::Run;
+
+/// Runs a scenario under faults. See [the module documentation](super) for an example.
+#[derive(Clone, Debug)]
+#[must_use = "a simulation does nothing until `check` is called"]
+#[non_exhaustive]
+pub struct Simulation {
+    random_runs: u64,
+    seed: Option<u64>,
+}
+
+impl Default for Simulation {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Simulation {
+    /// Creates a simulation that tries every single fault, and then random sets of faults.
+    pub fn new() -> Self {
+        Self {
+            random_runs: 100,
+            seed: None,
+        }
+    }
+
+    /// Sets the number of runs with random sets of faults. The default is 100. The sets are the same in every check.
+    pub fn random_runs(mut self, runs: u64) -> Self {
+        self.random_runs = runs;
+        self
+    }
+
+    /// Tries only the faults of a reported [`Failure::seed`].
+    pub fn seed(mut self, seed: u64) -> Self {
+        self.seed = Some(seed);
+        self
+    }
+
+    /// Runs `scenario` twice without faults and then with faults, and returns the number of runs.
+    ///
+    /// # Errors
+    /// Returns a [`Failure`] if a run has a different outcome than the first, or if the first run returns an error, panics
+    /// or calls no handler.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the running scenario.
+    pub async fn check<T: PartialEq + Debug>(
+        &self,
+        mut scenario: impl AsyncFnMut(&Run) -> Result<T, BoxError>,
+    ) -> Result<u64, Failure> {
+        let mut first: Trial<T> = Trial::of(&mut scenario, Plan::NONE).await;
+        if let Err(error) = &first.result {
+            return Err(Failure::without_faults(format!(
+                "the scenario fails without faults: {error}"
+            )));
+        }
+        let second: Trial<T> = Trial::of(&mut scenario, Plan::NONE).await;
+        if second.differs_from(&first) {
+            return Err(Failure::of(0, &[], &first, &second));
+        }
+        if first.possible.is_empty() {
+            return Err(Failure::without_faults(
+                "the scenario calls no handler: build the bus with `run.attach(builder)`, publish an event and call `run.drain(&bus)`",
+            ));
+        }
+        first.possible.sort();
+        let last: u64 = self
+            .random_runs
+            .saturating_add(first.possible.len() as u64 - 1);
+        let mut runs: u64 = 2;
+        for seed in self.seed.map_or(0..=last, |seed| seed..=seed) {
+            let trial: Trial<T> = Trial::of(&mut scenario, Plan::of(seed, &first.possible)).await;
+            if trial.differs_from(&first) {
+                let smallest: Trial<T> = trial.shrink(&mut scenario, &first).await;
+                return Err(Failure::of(seed, &smallest.injected, &first, &smallest));
+            }
+            runs += 1;
+        }
+        Ok(runs)
+    }
+}
+
+/// A finished run. `Display` prints its outcome.
+struct Trial<T> {
+    result: Result<T, String>,
+    dead_letters: BTreeMap<HandlerId, usize>,
+    possible: Vec<Fault>,
+    injected: Vec<Fault>,
+}
+
+impl<T: PartialEq> Trial<T> {
+    async fn of(scenario: &mut impl AsyncFnMut(&Run) -> Result<T, BoxError>, plan: Plan) -> Self {
+        let run: Run = Run::new(plan);
+        let result: Result<T, String> = match AssertUnwindSafe(async { scenario(&run).await })
+            .catch_unwind()
+            .await
+        {
+            Ok(result) => result.map_err(|error| format!("error: {error}")),
+            Err(panic) => {
+                let text: Option<&str> = panic
+                    .downcast_ref::<String>()
+                    .map(String::as_str)
+                    .or(panic.downcast_ref::<&str>().copied());
+                Err(format!("panic: {}", text.unwrap_or("no message")))
+            }
+        };
+        let calls = run.calls();
+        Self {
+            result,
+            dead_letters: calls.dead_letters(),
+            possible: calls.possible.clone(),
+            injected: calls.injected.clone(),
+        }
+    }
+
+    fn differs_from(&self, other: &Self) -> bool {
+        self.result != other.result || self.dead_letters != other.dead_letters
+    }
+
+    /// Removes faults for as long as the outcome still differs from `expected`.
+    async fn shrink(
+        mut self,
+        scenario: &mut impl AsyncFnMut(&Run) -> Result<T, BoxError>,
+        expected: &Self,
+    ) -> Self {
+        let mut index: usize = 0;
+        while index < self.injected.len() {
+            let mut fewer: Vec<Fault> = self.injected.clone();
+            fewer.remove(index);
+            let trial: Self = Self::of(scenario, Plan::Exactly(fewer)).await;
+            if trial.differs_from(expected) {
+                (self, index) = (trial, 0);
+            } else {
+                index += 1;
+            }
+        }
+        self
+    }
+}
+
+impl<T: Debug> fmt::Display for Trial<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.result {
+            Ok(value) => write!(f, "{value:?}")?,
+            Err(error) => f.write_str(error)?,
+        }
+        self.dead_letters
+            .iter()
+            .try_for_each(|(handler, count)| write!(f, "; dead letters of `{handler}`: {count}"))
+    }
+}
