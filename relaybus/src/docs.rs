@@ -21,6 +21,7 @@ macro_rules! page {
         #[doc = "[subscriptions]: crate::docs::subscriptions"]
         #[doc = "[scheduling]: crate::docs::scheduling"]
         #[doc = "[rate-limits]: crate::docs::rate_limits"]
+        #[doc = "[recurring]: crate::docs::recurring"]
         #[doc = "[data-at-rest]: crate::docs::data_at_rest"]
         #[doc = "[testing]: crate::docs::testing"]
         #[doc = "[catalogs]: crate::docs::catalogs"]
@@ -61,6 +62,7 @@ page!(subscriptions, include_str!("../docs/subscriptions.md"));
 page!(scheduling, include_str!("../docs/scheduling.md"));
 page!(batches, include_str!("../docs/batches.md"));
 page!(rate_limits, include_str!("../docs/rate-limits.md"));
+page!(recurring, include_str!("../docs/recurring.md"));
 page!(data_at_rest, include_str!("../docs/data-at-rest.md"));
 page!(testing, include_str!("../docs/testing.md"));
 page!(catalogs, include_str!("../docs/catalogs.md"));

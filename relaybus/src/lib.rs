@@ -108,6 +108,7 @@
 //!
 //! # Features
 //!
+//! - `cron` (disabled by default): enables `recurring`, which publishes events on cron schedules.
 //! - `schema` (disabled by default): enables `catalog::schema`, which generates JSON schemas and AsyncAPI documents for
 //!   catalogs, and snapshots that detect breaking changes to events. It requires `schemars` 1. Enable it in the crates
 //!   that define your events.

@@ -32,6 +32,7 @@ page!(Batches, include_str!("../../docs/batches.md"));
 page!(Subscriptions, include_str!("../../docs/subscriptions.md"));
 page!(Scheduling, include_str!("../../docs/scheduling.md"));
 page!(RateLimits, include_str!("../../docs/rate-limits.md"));
+page!(Recurring, include_str!("../../docs/recurring.md"));
 page!(DataAtRest, include_str!("../../docs/data-at-rest.md"));
 #[cfg(feature = "postgres")]
 page!(Testing, include_str!("../../docs/testing.md"));
