@@ -19,14 +19,11 @@ struct Due {
 #[test]
 fn a_stopped_schedule_is_listed_and_does_not_fail_status() {
     let evening = Evening::on_sqlite();
-    evening.sh(0, "relaybus setup");
-    assert!(
-        evening
-            .sh(0, "relaybus recurring")
-            .contains("No recurring events.")
-    );
+    let cli = |command: &str| evening.sh(0, &format!("relaybus {command} --store healthy.db"));
+    cli("setup");
+    assert!(cli("recurring").contains("No recurring events."));
     evening.runtime.block_on(async {
-        let store = SqliteStore::open(evening.folder.path().join("orders.db"))
+        let store = SqliteStore::open(evening.folder.path().join("healthy.db"))
             .await
             .unwrap();
         let earlier: Timestamp = (SystemTime::now() - Duration::from_secs(3_600)).into();
@@ -40,7 +37,7 @@ fn a_stopped_schedule_is_listed_and_does_not_fail_status() {
             .unwrap();
         bus.drain().await.unwrap();
     });
-    let text: String = evening.sh(0, "relaybus recurring");
+    let text: String = cli("recurring");
     for part in [
         "leap-day",
         "30 2 29 2 *",
@@ -50,7 +47,7 @@ fn a_stopped_schedule_is_listed_and_does_not_fail_status() {
     ] {
         assert!(text.contains(part), "{text}");
     }
-    let json: Value = serde_json::from_str(&evening.sh(0, "relaybus recurring --json")).unwrap();
+    let json: Value = serde_json::from_str(&cli("recurring --json")).unwrap();
     for field in [
         "name",
         "expression",
@@ -62,5 +59,5 @@ fn a_stopped_schedule_is_listed_and_does_not_fail_status() {
     ] {
         assert!(json[0].get(field).is_some(), "{json}");
     }
-    evening.sh(0, "relaybus status");
+    cli("status");
 }
