@@ -12,7 +12,7 @@ use super::arguments::{DeadListing, Filter, Paging, Question, Status};
 use super::output::Output;
 use super::subscriptions::{self, SubscriptionView};
 use super::tables::Tables;
-use super::text::Tone;
+use super::text::{Text, Tone};
 use super::{recurring, scans, selection, views};
 use crate::outcome::{Failure, Outcome};
 
