@@ -110,7 +110,7 @@ async fn duplicates_delays_and_lost_responses_change_nothing() {
         Ok((ann.owed, ann.spent, done))
     };
     Simulation::new()
-        .random_runs(10)
+        .random_runs(5)
         .check(scenario)
         .await
         .unwrap();

@@ -84,7 +84,8 @@ impl Failure {
 fn fix(kind: FaultKind) -> &'static str {
     match kind {
         FaultKind::Delay => {
-            "give related events one ordering key and one handler, or return an error until the earlier work is done"
+            "give related events one ordering key and one handler, or return an error until the earlier work is done; \
+             in a shared transaction, also make external calls idempotent"
         }
         FaultKind::Duplicate => {
             "give each external call or detached event an idempotency key that is the same in every attempt, or write in a transactional handler"

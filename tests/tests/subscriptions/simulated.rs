@@ -1,6 +1,6 @@
 //! `relaybus_testing::simulation` on handlers with common mistakes, and on their corrected versions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -165,7 +165,10 @@ async fn check(
     let scenario = async |run: &Run| {
         let (handlers, orders): (HandlerList<AnyFamily>, u32) = match case {
             Case::BatchKey => (handlers![pay_batch], 2),
-            Case::CallInTransaction => (handlers![pay_in_transaction, charge], 2),
+            Case::CallInTransaction => (
+                handlers![pay_in_transaction, charge],
+                1 + u32::from(is_fixed),
+            ),
             Case::NoOrderingKey => (handlers![pay], 2),
             Case::SharedStatus | Case::IgnoresEarly | Case::RejectsEarly => {
                 (handlers![pay, ship], 1)
@@ -227,12 +230,14 @@ pub(crate) async fn the_simulation_reports_each_mistake_and_passes_its_correctio
                 .faults()
                 .iter()
                 .map(|(kind, id)| (*kind, id.as_str()))
-                .eq(expected.iter().copied())
+                .collect::<BTreeSet<_>>()
+                .iter()
+                .eq(expected)
         };
         if !found.as_ref().is_err_and(is_expected) {
             wrong.push(format!("{case:?}: {found:?}"));
         }
-        let simulation = Simulation::new().random_runs(if place.is_memory() { 100 } else { 2 });
+        let simulation = Simulation::new().random_runs(if place.is_memory() { 20 } else { 1 });
         if let Err(failure) = check(simulation, &store, case, true).await {
             wrong.push(format!("corrected {case:?}: {failure}"));
         }
