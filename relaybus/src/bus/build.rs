@@ -139,6 +139,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             dispatchers: Watchers::default(),
             hears_commits: false.into(),
             is_running: false.into(),
+            has_published: false.into(),
             store_answers: StoreAnswers::default(),
             warned_unrouted: std::sync::Mutex::default(),
             failure_streaks: Default::default(),

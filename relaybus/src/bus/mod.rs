@@ -253,7 +253,7 @@ impl<S: EventStore> RelayBus<S> {
     /// attempts that finished. Use it in tests and in processes that have background dispatching disabled.
     ///
     /// On a bus with durable subscriptions that has not been started, the first call subscribes the handlers, and like
-    /// `start` waits for open publishing transactions. A new subscriber also gets the events that were stored from one
+    /// `start` waits for other buses' open publishing transactions. A new subscriber also gets the events that were stored from one
     /// second before this bus was built. The same applies to [`RelayBus::drain`].
     ///
     /// # Errors

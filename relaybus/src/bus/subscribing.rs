@@ -3,6 +3,7 @@
 //! [`crate::store::subscriptions`] describes the registration protocol.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
@@ -42,14 +43,20 @@ impl Manual {
 
     /// `build` cannot reach the store, so new handlers get the events since then through a backfill.
     pub(super) async fn subscribe(&self, engine: &Engine) -> Result {
-        if engine.store.subscription_store().is_none() {
+        let Some(store) = engine.store.subscription_store() else {
             return Ok(());
-        }
+        };
         let can_backfill: bool = engine.store.operate().is_some();
         let mut registered_at = self.registered_at.lock().await;
         match *registered_at {
             Some(at) if engine.clock.monotonic().saturating_sub(at) < INTERVAL => return Ok(()),
             Some(_) => register(engine, None).await?,
+            // The caller may hold that transaction until this run returns, so a later run subscribes.
+            None if engine.has_published.load(Ordering::Relaxed)
+                && !store.open_transactions().await?.is_empty() =>
+            {
+                return Ok(());
+            }
             None => {
                 let now: Timestamp = engine.asked_now().await?;
                 let age: Duration = engine.clock.now().since(self.built_at);

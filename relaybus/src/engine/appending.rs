@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Engine;
 use super::subscribers::Origin;
@@ -29,6 +30,7 @@ pub(crate) struct Appending<'e> {
 
 impl<'e> Appending<'e> {
     pub(crate) fn published(engine: &'e Engine) -> Self {
+        engine.has_published.store(true, Ordering::Relaxed);
         Self {
             engine,
             origin: Origin::Published,

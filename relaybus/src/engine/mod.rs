@@ -92,6 +92,8 @@ pub(crate) struct Engine {
     pub(crate) hears_commits: AtomicBool,
     /// The bus has started and nobody has stopped it.
     pub(crate) is_running: AtomicBool,
+    /// Whether this bus has ever published an event.
+    pub(crate) has_published: AtomicBool,
     pub(crate) store_answers: StoreAnswers,
     pub(crate) failure_streaks: FailureStreaks,
     /// Why recurring events cannot be published, by the name of the schedule.

@@ -387,3 +387,21 @@ async fn a_manual_run_subscribes_from_when_its_bus_was_built() {
     assert_eq!(plain.drain().await.unwrap(), 0);
     assert_eq!(service.subscribed().await, [format!("worker {PLACED}")]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_manual_run_does_not_wait_for_its_callers_transaction() {
+    let service: Service = Service::new();
+    let bus = service
+        .durable()
+        .handler(recording("worker", &[PLACED]).0)
+        .build()
+        .unwrap();
+    let mut transaction = bus.begin().await.unwrap();
+    bus.publish(transaction.store_transaction(), placed("o", 1))
+        .await
+        .unwrap();
+    assert_eq!(bus.drain().await.unwrap(), 0);
+    transaction.commit().await.unwrap();
+    assert_eq!(bus.drain().await.unwrap(), 1);
+    assert_eq!(service.subscribed().await, [format!("worker {PLACED}")]);
+}
