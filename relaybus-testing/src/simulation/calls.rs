@@ -1,6 +1,6 @@
 //! Tracks the handler calls of one run: which get a fault, and which waiting delivery is released next.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use relaybus::clock::Timestamp;
 use relaybus::event::EventType;
@@ -17,6 +17,7 @@ pub(super) struct Calls {
     plan: Plan,
     pub(super) possible: Vec<Fault>,
     pub(super) injected: Vec<Fault>,
+    pub(super) panicked: BTreeSet<HandlerId>,
     deliveries: HashMap<DeliveryId, Delivery>,
     /// The deliveries that wait for their release, oldest first.
     held: Vec<(DeliveryId, Hold)>,
@@ -51,6 +52,7 @@ impl Calls {
             plan,
             possible: Vec::new(),
             injected: Vec::new(),
+            panicked: BTreeSet::new(),
             deliveries: HashMap::new(),
             held: Vec::new(),
             fallible: None,

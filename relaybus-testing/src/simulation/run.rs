@@ -1,15 +1,17 @@
 //! The handle that connects a scenario's bus and fakes to the simulation.
 
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use relaybus::__private::asks_to_wait;
 use relaybus::admin::{Action, Actor, Admin};
 use relaybus::bus::RelayBusBuilder;
 use relaybus::clock::Timestamp;
 use relaybus::registry::HandlerCall;
 use relaybus::store::{DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus, EventStore};
-use relaybus::{DispatcherOptions, Error, RelayBus, Result};
+use relaybus::{Error, RelayBus, Result};
 use tower::layer::layer_fn;
 use tower::util::BoxCloneSyncService;
 use tower::{ServiceExt, service_fn};
@@ -29,16 +31,14 @@ type Inner = BoxCloneSyncService<HandlerCall, (), Error>;
 pub struct Run(Arc<Mutex<Calls>>);
 
 impl Run {
-    /// Adds the layer that injects faults, and replaces the dispatcher's options so that one handler runs at a time. Call
+    /// Adds the layer that injects faults, and sets the dispatcher's concurrency to 1. Call
     /// this last before `build`, and do not start the bus.
     pub fn attach<S: EventStore>(&self, builder: RelayBusBuilder<S>) -> RelayBusBuilder<S> {
         let layer = layer_fn(|inner: Inner| {
             let run: Self = self.clone();
             service_fn(move |call: HandlerCall| run.clone().call(inner.clone(), call))
         });
-        builder
-            .dispatcher(DispatcherOptions::default().concurrency(1))
-            .layer(layer)
+        builder.__one_at_a_time().layer(layer)
     }
 
     /// Runs all due deliveries, and then the postponed ones and the retries, without waiting. An event that was published
@@ -94,9 +94,15 @@ impl Run {
         let Some(ids) = self.calls().begin(&call) else {
             return Err(Error::postponed(UNTIL_RELEASED));
         };
-        let result: Result = inner
-            .oneshot(call)
+        let result: Result = AssertUnwindSafe(inner.oneshot(call))
+            .catch_unwind()
             .await
+            .unwrap_or_else(|panic| {
+                self.calls()
+                    .panicked
+                    .extend(ids.first().map(|id| id.handler().clone()));
+                resume_unwind(panic)
+            })
             .and_then(|()| self.inject(FaultKind::Duplicate));
         self.calls().fallible = None;
         match &result {

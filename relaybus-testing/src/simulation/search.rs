@@ -1,6 +1,6 @@
 //! Searches for faults that change a scenario's outcome, and reduces them to those that are needed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug};
 use std::panic::AssertUnwindSafe;
 
@@ -96,6 +96,7 @@ impl Simulation {
 struct Trial<T> {
     result: Result<T, String>,
     dead_letters: BTreeMap<HandlerId, usize>,
+    panicked: BTreeSet<HandlerId>,
     possible: Vec<Fault>,
     injected: Vec<Fault>,
 }
@@ -120,13 +121,16 @@ impl<T: PartialEq> Trial<T> {
         Self {
             result,
             dead_letters: calls.dead_letters(),
+            panicked: calls.panicked.clone(),
             possible: calls.possible.clone(),
             injected: calls.injected.clone(),
         }
     }
 
     fn differs_from(&self, other: &Self) -> bool {
-        self.result != other.result || self.dead_letters != other.dead_letters
+        self.result != other.result
+            || self.dead_letters != other.dead_letters
+            || self.panicked != other.panicked
     }
 
     /// Removes faults for as long as the outcome still differs from `expected`.
@@ -155,6 +159,9 @@ impl<T: Debug> fmt::Display for Trial<T> {
         match &self.result {
             Ok(value) => write!(f, "{value:?}")?,
             Err(error) => f.write_str(error)?,
+        }
+        for handler in &self.panicked {
+            write!(f, "; `{handler}` panicked")?;
         }
         self.dead_letters
             .iter()

@@ -166,6 +166,13 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
+    /// Not public API. Runs one handler at a time and keeps the dispatcher's other options, for `relaybus-testing`.
+    #[doc(hidden)]
+    pub fn __one_at_a_time(mut self) -> Self {
+        self.options.dispatcher = self.options.dispatcher.concurrency(1).sessions(1);
+        self
+    }
+
     /// Sets how long completed events and dead letters are kept.
     pub fn retention(mut self, retention: RetentionOptions) -> Self {
         self.options.retention = retention;

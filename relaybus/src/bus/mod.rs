@@ -280,7 +280,13 @@ impl<S: EventStore> RelayBus<S> {
 
     async fn run_manually(&self, until: Until) -> Result<usize> {
         let lifecycle = &self.lifecycle;
-        lifecycle.prepare_manual_run().await?;
+        match lifecycle.prepare_manual_run().await {
+            // Tables that cannot hold subscriptions yet can still be drained.
+            Err(error) if error.code() == "RELAYBUS_CONFIGURATION" => {
+                tracing::warn!(%error, "could not subscribe the handlers, so they get only this bus's events");
+            }
+            prepared => prepared?,
+        }
         #[cfg(feature = "cron")]
         let checked: Result = lifecycle.check_schedules().await;
         let attempts: usize = run_manually(

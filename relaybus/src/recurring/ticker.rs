@@ -22,6 +22,8 @@ use crate::store::operate::{AdminStore, Existing, Report, ReportKind};
 
 /// A running bus checks every minute, so a longer gap than this means an outage or a jump of the clock.
 const GAP: Duration = Duration::from_secs(120);
+/// After a correction of the clock, older ticks are not published, because their first events may have been purged.
+const MAX_REWIND: Duration = Duration::from_secs(86_400);
 
 pub(crate) struct Ticker {
     engine: Arc<Engine>,
@@ -38,6 +40,8 @@ struct Progress {
     last_tick: Option<Timestamp>,
     /// When the row was written, unless it is out of date.
     saved_at: Option<Timestamp>,
+    /// The last check before the latest gap, which may have been a jump of the clock.
+    before_gap: Option<Timestamp>,
 }
 
 impl Ticker {
@@ -102,6 +106,7 @@ impl Ticker {
                 checked_at: Some(tick),
                 last_tick: Some(tick),
                 saved_at: None,
+                ..*progress
             };
         }
         let checked_at: Timestamp = from.max(now);
@@ -136,11 +141,14 @@ impl Ticker {
                 self.save(built_at, None, Existing::Keep).await?;
                 built_at
             }
-            times => latest(times).unwrap_or(built_at.max(now.before(GAP))),
+            times => latest(times)
+                .or(latest([progress.before_gap, None]).map(|at| at.max(now.before(MAX_REWIND))))
+                .unwrap_or(built_at.max(now.before(GAP))),
         };
         *progress = Progress {
             checked_at: Some(from),
             last_tick: latest([progress.last_tick, row.and_then(|row| row.last_tick)]),
+            before_gap: progress.checked_at,
             saved_at: None,
         };
         Ok(from)

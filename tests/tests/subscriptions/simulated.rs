@@ -42,6 +42,7 @@ enum Case {
     NoOrderingKey,
     IgnoresEarly,
     RejectsEarly,
+    PanicsEarly,
     TwoDelays,
     NeverEnds,
 }
@@ -116,7 +117,7 @@ async fn ship(_order: Placed, world: State<World>) -> Result<(), BoxError> {
         (Case::RejectsEarly, false) => return Err(Error::non_retryable("not paid").into()),
         (Case::RejectsEarly, true) => return Err(Error::rate_limited(HOUR).into()),
         (_, true) => return Err("not paid yet".into()),
-        (_, false) => {}
+        (case, false) => assert_ne!(case, Case::PanicsEarly),
     }
     Ok(())
 }
@@ -170,7 +171,7 @@ async fn check(
                 1 + u32::from(is_fixed),
             ),
             Case::NoOrderingKey => (handlers![pay], 2),
-            Case::SharedStatus | Case::IgnoresEarly | Case::RejectsEarly => {
+            Case::SharedStatus | Case::IgnoresEarly | Case::RejectsEarly | Case::PanicsEarly => {
                 (handlers![pay, ship], 1)
             }
             Case::TwoDelays => (handlers![pay, reserve, ship], 1),
@@ -209,7 +210,8 @@ async fn check(
 pub(crate) async fn the_simulation_reports_each_mistake_and_passes_its_correction(place: &Place) {
     let store: AnyStore = place.open().await;
     store.setup().await.unwrap();
-    let cases: [(Case, &[(FaultKind, &str)]); 11] = [
+    let cases: [(Case, &[(FaultKind, &str)]); 12] = [
+        (Case::PanicsEarly, &[(Delay, "pay")]),
         (Case::NoKey, &[(Duplicate, "pay")]),
         (Case::AttemptInKey, &[(Duplicate, "pay")]),
         (Case::BatchKey, &[(Duplicate, "pay")]),
