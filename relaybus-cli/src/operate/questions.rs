@@ -171,7 +171,7 @@ async fn handlers(
 ) -> Result<(), Failure> {
     let overview = admin.overview().await?;
     let Some(id) = id else {
-        let mut text = tables.handlers(&overview.handlers, &overview.figures);
+        let mut text: Text = tables.handlers(&overview.handlers, &overview.figures);
         text.append(views::global_limits(&overview.handlers));
         return out.show(&overview.handlers, text);
     };

@@ -146,7 +146,7 @@ impl Inner {
     pub(super) async fn existing_marker(&self) -> Result<Marker> {
         self.marker().await?.ok_or_else(|| {
             Error::configuration(format!(
-                "{} do not exist: call `setup`, or run the SQL of `schema_sql`",
+                "{} do not exist: call `setup`, or run the SQL of `schema_sql`, which `relaybus setup --print` prints",
                 self.tables()
             ))
         })

@@ -271,7 +271,7 @@ async fn ticks_continue_after_the_clock_has_jumped_ahead_and_back() {
         if restarts {
             bus = service.deploy("01-01T02:10", schedule("0 3 * * *")).await;
         }
-        service.drain("01-01T03:01", &bus).await;
+        service.drain("01-01T04:00", &bus).await;
         assert_eq!(service.ticks(), ["12-31T03:00", "01-01T03:00"].map(at));
     }
 }

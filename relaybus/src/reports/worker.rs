@@ -36,7 +36,8 @@ pub struct WorkerReport {
     pub seen_at: Timestamp,
     /// Whether this is the final report, written during a graceful shutdown.
     pub has_stopped: bool,
-    /// How many deliveries the worker's handlers can process at once. Sends to brokers have a separate limit.
+    /// How many deliveries the worker's handlers can process at once. Sends to brokers and handlers with global limits
+    /// have separate slots.
     pub slots: u64,
     /// How many deliveries the worker's handlers were processing concurrently when it wrote this report.
     pub running: u64,

@@ -46,7 +46,7 @@ impl Cluster {
 
     async fn publish(&self, events: u32, keys: u32) {
         let bus: RelayBus<Probe> = self
-            .builder(fastrand::u64(100..))
+            .builder(100 + u64::from(events))
             .handler(self.handler(0, ms(0)))
             .build()
             .unwrap();
