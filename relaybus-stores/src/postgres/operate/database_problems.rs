@@ -86,7 +86,7 @@ fn holder_and_fix(row: &PgRow) -> sqlx::Result<(String, String)> {
         "slot" => (
             format!("Replication slot {name}"),
             format!(
-                "Reconnect the slot's standby. If that is gone for good, run `SELECT pg_drop_replication_slot({literal})`."
+                "Reconnect the slot's standby. If it no longer exists, run `SELECT pg_drop_replication_slot({literal})`."
             ),
         ),
         "active slot" => (
