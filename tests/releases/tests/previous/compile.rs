@@ -15,8 +15,10 @@ use std::process::Command;
 use serde_json::Value;
 
 /// Build scripts, and renamed dependencies that no release's program uses.
-const NOT_NEEDED: [&str; 4] = [
+const NOT_NEEDED: [&str; 6] = [
     "build_script_build",
+    "deadpool_postgres_0_14",
+    "sea_orm_1",
     "sqlx_0_8",
     "sqlx_core_0_8",
     "sqlx_postgres_0_8",
