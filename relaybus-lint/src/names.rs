@@ -9,8 +9,27 @@ use crate::index::{Index, Outline, child};
 use crate::services::client_of;
 use crate::tokens::{after_dot, is_keyword, path, word};
 
-/// Longest chain of imports that is followed.
-const MAX_IMPORTS: usize = 16;
+const MAX_DEPTH: Depth = Depth {
+    imports: 16,
+    globs: 2,
+};
+
+/// How much further a name is followed.
+#[derive(Clone, Copy)]
+struct Depth {
+    imports: usize,
+    /// A glob's own path can come from another glob. Each such level multiplies the work by the number of globs.
+    globs: usize,
+}
+
+impl Depth {
+    fn next(self) -> Self {
+        Self {
+            imports: self.imports - 1,
+            ..self
+        }
+    }
+}
 
 /// Resolves the names that are in scope in a function.
 #[derive(Clone, Debug)]
@@ -95,18 +114,18 @@ impl Index {
     /// crate.
     #[must_use]
     pub fn resolve(&self, module: &[String], path: &[String]) -> Path {
-        let mut full = self.follow(module, path, MAX_IMPORTS);
+        let mut full = self.follow(module, path, MAX_DEPTH);
         if let Some(package) = full.first().and_then(|first| self.renamed.get(first)) {
             full[0].clone_from(package);
         }
         full
     }
 
-    fn follow(&self, module: &[String], path: &[String], left: usize) -> Path {
+    fn follow(&self, module: &[String], path: &[String], left: Depth) -> Path {
         let Some(first) = path.first() else {
             return Path::new();
         };
-        if left == 0 {
+        if left.imports == 0 {
             return path.to_vec();
         }
         let from = |start: &[String]| start.iter().chain(&path[1..]).cloned().collect::<Path>();
@@ -121,7 +140,7 @@ impl Index {
                 } else {
                     from(&["self".to_owned()])
                 };
-                return self.follow(parent, &rest, left - 1);
+                return self.follow(parent, &rest, left.next());
             }
             _ => {}
         }
@@ -133,7 +152,7 @@ impl Index {
             if target == path {
                 return target;
             }
-            return self.follow(module, &target, left - 1);
+            return self.follow(module, &target, left.next());
         }
         if names.items.contains(first) {
             return self.reexported(
@@ -149,14 +168,22 @@ impl Index {
     }
 
     /// What a glob import makes of a name.
-    fn by_glob(&self, module: &[String], path: &[String], left: usize) -> Option<Path> {
+    fn by_glob(&self, module: &[String], path: &[String], left: Depth) -> Option<Path> {
         let first = path.first()?;
+        let globs: usize = left.globs.checked_sub(1)?;
         self.modules.get(module)?.globs.iter().find_map(|glob| {
-            let target = self.follow(module, glob, left - 1);
+            let target = self.follow(
+                module,
+                glob,
+                Depth {
+                    globs,
+                    ..left.next()
+                },
+            );
             match self.modules.get(&target) {
                 Some(names) if target != module => {
                     let has = names.imports.contains_key(first) || names.items.contains(first);
-                    has.then(|| self.follow(&target, path, left - 1))
+                    has.then(|| self.follow(&target, path, left.next()))
                 }
                 Some(_) => None,
                 // Of a foreign crate only the names of clients are known.
@@ -167,13 +194,13 @@ impl Index {
     }
 
     /// A path from `crate` where one of its modules only passes on what follows.
-    fn reexported(&self, full: Path, left: usize) -> Path {
+    fn reexported(&self, full: Path, left: Depth) -> Path {
         for at in 1..full.len() {
             let (module, rest) = full.split_at(at);
             if let Some(names) = self.modules.get(module)
                 && names.imports.contains_key(&rest[0])
             {
-                return self.follow(module, rest, left - 1);
+                return self.follow(module, rest, left.next());
             }
         }
         full

@@ -309,3 +309,12 @@ fn calls_of_the_same_crate_and_detached_publishes_are_noted() {
         ]
     );
 }
+
+#[test]
+fn a_client_is_found_among_many_glob_imports() {
+    let globs: String = (0..20).map(|n| format!("use other_{n}::*;")).collect();
+    let file: String = format!(
+        "{globs} use reqwest::*; async fn place(client: &Client) {{ client.get(url).send().await; }}"
+    );
+    assert_eq!(found(&file, true), ["client.get"]);
+}
