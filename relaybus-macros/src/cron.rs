@@ -35,7 +35,7 @@ pub(crate) fn expand(input: TokenStream) -> syn::Result<TokenStream> {
         );
         return Err(Error::new(expression.span(), message));
     }
-    if TimeZone::get(&zone.value()).is_err() {
+    if TimeZone::get(zone.value().trim()).is_err() {
         let message: String = format!(
             "`{}` is not a time zone: use an IANA name, such as `Europe/Berlin` or `UTC`",
             zone.value()

@@ -339,3 +339,9 @@ async fn start_rejects_a_store_without_admin_operations() {
         "RELAYBUS_CONFIGURATION"
     );
 }
+
+#[test]
+fn case_and_surrounding_whitespace_do_not_change_a_schedule() {
+    let cron: Cron = Cron::new(" 0  9 * * *\n", " europe/berlin\r\n").unwrap();
+    assert_eq!(cron.next_after(at("01-01T00:00")), Some(at("01-01T08:00")));
+}

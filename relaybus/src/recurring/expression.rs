@@ -50,6 +50,7 @@ impl Cron {
     #[doc(hidden)]
     #[must_use]
     pub fn __unchecked((expression, time_zone): (&str, &str)) -> Self {
+        let (expression, time_zone): (&str, &str) = (expression.trim(), time_zone.trim());
         Self {
             expression: expression.to_owned(),
             time_zone: time_zone.to_owned(),
