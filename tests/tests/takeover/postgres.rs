@@ -1,5 +1,5 @@
 //! Workers on one PostgreSQL server are killed while all their slots are busy, and others continue long before the
-//! lease expires. A worker that stands still, and a server that starts again, let nobody be taken over.
+//! lease expires. Neither a frozen worker nor a server restart causes an early takeover.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,

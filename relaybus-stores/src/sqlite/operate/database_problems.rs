@@ -13,7 +13,7 @@ pub(super) async fn list(store: &Inner, _now: Timestamp) -> Result<Vec<DatabaseP
         return Ok(Vec::new());
     }
     // The file also stays large after its reader has gone. Only a checkpoint shows the difference, and a passive one
-    // changes no data and blocks nobody.
+    // changes no data and does not block readers or writers.
     let (_, frames, copied): (i64, i64, i64) = sqlx::query_as("PRAGMA wal_checkpoint(PASSIVE)")
         .fetch_one(&store.operators)
         .await
