@@ -15,9 +15,8 @@ use crate::clock::Clock;
 use crate::panics::lock;
 use crate::registry::Rate;
 
-/// Timers fire about a millisecond late, which would noticeably lengthen an interval that is shorter than this.
-const SHORT_INTERVAL: Duration = Duration::from_millis(50);
-const MAX_TOLERANCE: Duration = Duration::from_millis(5);
+/// A call starts after its timer has fired and its transaction has begun. That delay must not lengthen every interval.
+const MAX_TOLERANCE: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(crate) struct Throttle {
@@ -35,11 +34,7 @@ pub(crate) struct Throttle {
 
 impl Throttle {
     pub(crate) fn new(Rate { calls, period }: Rate) -> Self {
-        let tolerance: Duration = if period / calls < SHORT_INTERVAL {
-            MAX_TOLERANCE.min(period / 50)
-        } else {
-            Duration::ZERO
-        };
+        let tolerance: Duration = MAX_TOLERANCE.min(period / 50);
         let rounding_up: Duration = Duration::from_nanos(u64::from(calls - 1));
         Self {
             interval: (period + tolerance + rounding_up) / calls,

@@ -22,9 +22,9 @@ use crate::observe::Stage;
 use crate::store::EventStore;
 use crate::store::operate::Session;
 
-/// How long the rival with the smallest name waits for the others to withdraw, and how often it looks.
-const PATIENCE: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// How long the rival with the smallest name waits for the others to withdraw, and how often it checks.
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl DispatchLoop {
     pub(super) fn is_election_due(&self) -> bool {
@@ -36,11 +36,11 @@ impl DispatchLoop {
 
     /// Opens a session and keeps it, if this dispatcher can become the owner. Otherwise it sets the time of the next try.
     pub(super) async fn stand_for_election(&mut self, phase: &Receiver<Phase>) {
-        let is_vacant: bool = self
-            .sessions_with_handler(phase)
-            .await
-            .is_some_and(|all| all.is_empty());
-        if !is_vacant {
+        let rivals: Option<Vec<String>> = self.sessions_with_handler(phase).await;
+        if rivals.is_none() {
+            // The handler may have no owner, so the bus is not ready.
+            self.shared.bus_sessions.enter(self.assignment.number, None);
+        } else if rivals.is_some_and(|all| !all.is_empty()) {
             self.shared.bus_sessions.leave(self.assignment.number);
         } else if let Some(own) = self.open_session().await {
             if self.outlasts_rivals(&own, phase).await {
@@ -55,13 +55,12 @@ impl DispatchLoop {
             self.shared.bus_sessions.leave(self.assignment.number);
         }
         let half: Duration = self.assignment.options.poll_interval / 2;
-        let jitter: u8 = self.engine.chance.bits().to_le_bytes()[0];
         self.stands_by_until =
-            self.engine.clock.monotonic() + half + half / 256 * u32::from(jitter);
+            self.engine.clock.monotonic() + half + half.mul_f64(self.engine.chance.unit());
     }
 
     async fn outlasts_rivals(&mut self, own: &str, phase: &Receiver<Phase>) -> bool {
-        let gives_up_at: Duration = self.engine.clock.monotonic() + PATIENCE;
+        let gives_up_at: Duration = self.engine.clock.monotonic() + WITHDRAWAL_TIMEOUT;
         while let Some(all) = self.sessions_with_handler(phase).await {
             if all.iter().all(|name| name == own) {
                 return true;
@@ -71,7 +70,7 @@ impl DispatchLoop {
             {
                 break;
             }
-            self.engine.clock.sleep(LOOK_EVERY).await;
+            self.engine.clock.sleep(CHECK_INTERVAL).await;
         }
         false
     }

@@ -269,6 +269,53 @@ async fn calls_whose_transactions_were_held_up_do_not_start_together() {
     assert_eq!(most_in(secs(2), &cluster.calls.all()), 1);
 }
 
+#[consumer(Placed, id = "sync", transactional, global_rate = "20/s")]
+async fn often_in_transaction(_: &Placed, _: &mut AnyTransaction, cluster: State<Cluster>) {
+    cluster.called(1, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_time_to_begin_a_transaction_does_not_lower_the_rate() {
+    let cluster: Cluster = Cluster::with_backlog(300, 50).await;
+    let bus: RelayBus<Probe> =
+        started(cluster.builder(1).handlers(handlers![often_in_transaction])).await;
+    bus.store().always("begin", Fault::Delay(ms(8)));
+    let calls: Vec<Call> = cluster.during(secs(10)).await;
+    assert!(calls.len() >= 190, "{}", calls.len());
+    assert_eq!(most_in(secs(1), &calls), 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_limit_costs_no_store_call_per_delivery() {
+    // The dispatch cycles, the other calls and the uses of the admin operations while a backlog is handled.
+    let cost = async |limit: fn(Handler) -> Handler| -> [usize; 3] {
+        let cluster: Cluster = Cluster::with_backlog(300, 300).await;
+        let handler: Handler = limit(cluster.handler(1, ms(10)));
+        let bus: RelayBus<Probe> =
+            started(cluster.builder(1).reports(false).handler(handler)).await;
+        let store: &Probe = bus.store();
+        let counts = || {
+            [
+                store.takes().count(),
+                store.calls().count(),
+                store.admin_uses(),
+            ]
+        };
+        let before: [usize; 3] = counts();
+        cluster.calls.until(300).await;
+        std::array::from_fn(|index| counts()[index] - before[index])
+    };
+    let local: [usize; 3] = cost(|handler| handler.concurrency(3)).await;
+    let global: [usize; 3] = cost(|handler| handler.global_concurrency(3)).await;
+    let rate: [usize; 3] = cost(|handler| handler.global_rate(300, secs(1))).await;
+    assert!(global[0] <= local[0], "{global:?} against {local:?}");
+    // Spaced calls cannot share a cycle, but the cycle that claims one also completes its predecessor.
+    assert!(rate[0] <= 315, "{rate:?}");
+    for [_, calls, admin_uses] in [local, global, rate] {
+        assert_eq!((calls, admin_uses), (0, 0));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_frozen_owner_is_replaced_after_its_lease_and_then_stands_by() {
     let cluster: Cluster = Cluster::with_backlog(600, 5).await;
@@ -353,21 +400,33 @@ async fn calls_that_middleware_has_held_up_do_not_start_together() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_standby_that_cannot_open_a_session_for_a_vacant_handler_is_not_ready() {
-    let cluster: Cluster = Cluster::with_backlog(1, 1).await;
-    let limit = |handler: Handler| handler.global_concurrency(1);
-    let owner: RelayBus<Probe> = cluster.worker(1, ms(0), limit).await;
-    let standby: RelayBus<Probe> = cluster.worker(2, ms(0), limit).await;
-    standby.store().always("open_session", Fault::Fail);
-    owner.stop().await.unwrap();
-    pass(secs(1)).await;
-    for _ in 0..30 {
-        pass(ms(100)).await;
-        assert!(!standby.is_ready());
+async fn a_standby_that_cannot_take_a_vacant_handler_is_not_ready() {
+    for call in ["open_session", "operate"] {
+        let cluster: Cluster = Cluster::with_backlog(1, 1).await;
+        let limit = |handler: Handler| handler.global_concurrency(1);
+        let owner: RelayBus<Probe> = cluster.worker(1, ms(0), limit).await;
+        let standby: RelayBus<Probe> = cluster.worker(2, ms(0), limit).await;
+        standby.store().always(call, Fault::Fail);
+        owner.stop().await.unwrap();
+        pass(secs(1)).await;
+        for _ in 0..30 {
+            pass(ms(100)).await;
+            assert!(!standby.is_ready(), "{call}");
+        }
+        standby.store().heal(call);
+        pass(secs(2)).await;
+        assert!(standby.is_ready(), "{call}");
     }
-    standby.store().heal("open_session");
-    pass(secs(2)).await;
-    assert!(standby.is_ready());
+}
+
+#[tokio::test(start_paused = true)]
+async fn start_rejects_a_store_without_admin_operations() {
+    let cluster: Cluster = Cluster::with_backlog(1, 1).await;
+    let limited: Handler = cluster.handler(1, ms(0)).global_concurrency(1);
+    let bus: RelayBus<Probe> = cluster.builder(1).handler(limited).build().unwrap();
+    bus.store().always("operate", Fault::Fail);
+    let error: String = bus.start().await.unwrap_err().to_string();
+    assert!(error.contains("`sync` has a global limit"), "{error}");
 }
 
 #[test]

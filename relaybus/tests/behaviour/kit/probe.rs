@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
+use relaybus::store::operate::AdminStore;
 use relaybus::store::{
     Capabilities, LeaseAlarm, PurgeRequest, Purged, SessionRequest, TransactionOptions, Turn,
     TurnRequest, WakeUp, WatchGuard, forward_store,
@@ -28,6 +29,8 @@ pub(crate) enum Fault {
     Hang,
     /// It waits for a permit first.
     Wait(Arc<Semaphore>),
+    /// It takes this long.
+    Delay(Duration),
     /// The session is gone.
     SessionLost,
 }
@@ -60,6 +63,7 @@ struct Shared {
     purges: Seen<PurgeRequest>,
     begun: Seen<TransactionOptions>,
     alarms: Seen<LeaseAlarm>,
+    admin_uses: Seen<()>,
     once: Mutex<HashMap<&'static str, VecDeque<Fault>>>,
     always: Mutex<HashMap<&'static str, Fault>>,
     capabilities: Mutex<Option<Capabilities>>,
@@ -75,6 +79,7 @@ impl Probe {
             purges: Seen::default(),
             begun: Seen::default(),
             alarms: Seen::default(),
+            admin_uses: Seen::default(),
             once: Mutex::default(),
             always: Mutex::default(),
             capabilities: Mutex::default(),
@@ -100,6 +105,11 @@ impl Probe {
 
     pub(crate) fn begun(&self) -> &Seen<TransactionOptions> {
         &self.shared.begun
+    }
+
+    /// How often the bus has asked for the admin operations.
+    pub(crate) fn admin_uses(&self) -> usize {
+        self.shared.admin_uses.count()
     }
 
     /// Those of the sessions that were opened, in their order.
@@ -175,6 +185,10 @@ impl Probe {
                     "the answer was lost",
                     "connection reset",
                 ))
+            }
+            Some(Fault::Delay(time)) => {
+                super::pass(time).await;
+                work.await
             }
             Some(Fault::Hang) => std::future::pending().await,
             Some(Fault::Wait(gate)) => {
@@ -279,6 +293,14 @@ impl EventStore for Probe {
         self.call("watch", work).await
     }
 
+    /// Any fault makes the admin operations unavailable.
+    fn operate(&self) -> Option<&dyn AdminStore> {
+        self.shared.admin_uses.push(());
+        self.inner
+            .operate()
+            .filter(|_| self.fault("operate").is_none())
+    }
+
     fn force_close(&self) {
         self.shared.calls.push("force_close");
     }
@@ -286,7 +308,7 @@ impl EventStore for Probe {
     forward_store!(
         inner,
         through call,
-        except name, capabilities, begin, open_session, turn, server_time, purge, watch, force_close
+        except name, capabilities, begin, open_session, turn, server_time, purge, watch, operate, force_close
     );
 }
 
