@@ -35,7 +35,14 @@ pub(crate) fn expand(input: TokenStream) -> syn::Result<TokenStream> {
         );
         return Err(Error::new(expression.span(), message));
     }
-    if TimeZone::get(zone.value().trim()).is_err() {
+    if has_oversized_step(&expression.value()) {
+        let message: String = format!(
+            "a step in `{}` is longer than its field, so the schedule would run too often: put the step in a larger unit, as in `0 */2 * * *`, or list the times",
+            expression.value()
+        );
+        return Err(Error::new(expression.span(), message));
+    }
+    if !TimeZone::get(zone.value().trim()).is_ok_and(|zone| !zone.is_unknown()) {
         let message: String = format!(
             "`{}` is not a time zone: use an IANA name, such as `Europe/Berlin` or `UTC`",
             zone.value()
@@ -43,4 +50,12 @@ pub(crate) fn expand(input: TokenStream) -> syn::Result<TokenStream> {
         return Err(Error::new(zone.span(), message));
     }
     Ok(quote!((#expression, #zone)))
+}
+
+/// A step starts again in every period of its field, so `*/90` minutes would mean every hour.
+fn has_oversized_step(expression: &str) -> bool {
+    const SIZES_FROM_LAST: [u16; 6] = [7, 12, 31, 24, 60, 60];
+    let step = |part: &str| -> Option<u16> { part.split_once('/')?.1.parse().ok() };
+    let mut fields = expression.split_whitespace().rev().zip(SIZES_FROM_LAST);
+    fields.any(|(field, size)| field.split(',').any(|part| step(part) > Some(size)))
 }

@@ -13,7 +13,7 @@ use relaybus::clock::{Timestamp, VirtualClock};
 use relaybus::recurring::{CatchUp, Cron, Recurring, cron};
 use relaybus::store::operate::AdminStore;
 use relaybus::store::{EventStore, forward_store};
-use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus};
+use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus, RetentionOptions};
 use relaybus_testing::fault::{Fault, FaultPlan, FaultyStore, Op};
 use relaybus_testing::{FakeClock, Recorder, published};
 
@@ -94,6 +94,10 @@ fn daylight_saving_gives_the_same_ticks_from_every_starting_time() {
             "*/20 * * * *",
             ["10-31T00:40", "10-31T01:00", "10-31T01:20"],
         ),
+        (
+            "*/60 * * * *",
+            ["10-31T00:00", "10-31T01:00", "10-31T02:00"],
+        ),
         ("@daily", ["03-26T23:00", "03-27T23:00", "03-28T22:00"]),
     ] {
         let cron: Cron = Cron::new(expression, "Europe/Berlin").unwrap();
@@ -121,6 +125,10 @@ fn bad_schedules_are_configuration_errors() {
         "0 0 0 1 1 * 2030",
         "60 * * * *",
         "*/0 * * * *",
+        "*/90 * * * *",
+        "*/61 * * * * *",
+        "0 1,0-23/36 * * *",
+        "0 0 */45 * *",
         "é * * éL é#ß",
         "@reboot",
         "0 0 30 2 *",
@@ -130,7 +138,7 @@ fn bad_schedules_are_configuration_errors() {
             "RELAYBUS_CONFIGURATION"
         );
     }
-    for zone in ["", "Berlin", "../UTC"] {
+    for zone in ["", "Berlin", "../UTC", "Etc/Unknown"] {
         assert!(
             Cron::new("@daily", zone)
                 .unwrap_err()
@@ -274,6 +282,34 @@ async fn ticks_continue_after_the_clock_has_jumped_ahead_and_back() {
         service.drain("01-01T04:00", &bus).await;
         assert_eq!(service.ticks(), ["12-31T03:00", "01-01T03:00"].map(at));
     }
+}
+
+#[tokio::test]
+async fn ticks_that_a_jump_has_published_early_do_not_run_again() {
+    let service: Service = Service::new();
+    let daily: Recurring = schedule("0 3 * * *").catch_up(CatchUp::All);
+    let bus: RelayBus<MemoryStore> = service.deploy("01-01T02:00", daily).await;
+    for time in ["01-02T23:00", "01-01T04:00", "01-02T04:00", "01-03T04:00"] {
+        service.drain(time, &bus).await;
+    }
+    let expected: [&str; 3] = ["01-01T03:00", "01-02T03:00", "01-03T03:00"];
+    assert_eq!(service.ticks(), expected.map(at));
+}
+
+#[tokio::test]
+async fn a_step_back_after_an_unrelated_outage_repeats_no_purged_tick() {
+    let service: Service = Service::new();
+    let builder: RelayBusBuilder<MemoryStore> = service.builder(schedule("0 3 * * *"));
+    let retention: RetentionOptions = RetentionOptions::default().completed("10m");
+    let bus: RelayBus<MemoryStore> = builder.retention(retention).build().unwrap();
+    service.drain("01-01T02:00", &bus).await;
+    for minutes in 0..60 {
+        service.clock.set(at("01-01T02:30").after(minutes * MINUTE));
+        bus.drain().await.unwrap();
+    }
+    assert_eq!(bus.purge_expired().await.unwrap().events, 1);
+    service.drain("01-01T03:20", &bus).await;
+    assert_eq!(service.ticks(), [at("01-01T03:00")]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -127,11 +127,26 @@ fn parse(expression: &str, time_zone: &str) -> Result<(croner::Cron, TimeZone), 
             error.to_string().trim_end_matches('.').replace(char::is_control, " ")
         )
     })?;
-    let zone: TimeZone = TimeZone::get(time_zone).map_err(|_| {
+    if has_oversized_step(expression) {
+        return Err(format!(
+            "a step in `{}` is longer than its field, so the schedule would run too often: put the step in a larger unit, as in `0 */2 * * *`, or list the times",
+            expression.escape_debug()
+        ));
+    }
+    let zone: Option<TimeZone> = TimeZone::get(time_zone).ok();
+    let zone: TimeZone = zone.filter(|zone| !zone.is_unknown()).ok_or_else(|| {
         format!(
             "`{}` is not a time zone: use an IANA name, such as `Europe/Berlin` or `UTC`",
             time_zone.escape_debug()
         )
     })?;
     Ok((pattern, zone))
+}
+
+/// A step starts again in every period of its field, so `*/90` minutes would mean every hour.
+fn has_oversized_step(expression: &str) -> bool {
+    const SIZES_FROM_LAST: [u16; 6] = [7, 12, 31, 24, 60, 60];
+    let step = |part: &str| -> Option<u16> { part.split_once('/')?.1.parse().ok() };
+    let mut fields = expression.split_whitespace().rev().zip(SIZES_FROM_LAST);
+    fields.any(|(field, size)| field.split(',').any(|part| step(part) > Some(size)))
 }

@@ -40,8 +40,8 @@ struct Progress {
     last_tick: Option<Timestamp>,
     /// When the row was written, unless it is out of date.
     saved_at: Option<Timestamp>,
-    /// The last check before the latest gap, which may have been a jump of the clock.
-    before_gap: Option<Timestamp>,
+    /// The checks before and after the latest gap, which may have been a jump of the clock.
+    gap: Option<(Timestamp, Timestamp)>,
 }
 
 impl Ticker {
@@ -135,6 +135,18 @@ impl Ticker {
                 .filter(|at| *at <= now.after(GAP))
                 .max()
         };
+        // If the clock has returned into the gap, the ticks since the gap's start have not been checked in real time.
+        let unchecked_since: Option<Timestamp> = progress
+            .gap
+            .filter(|(start, end)| (start.before(GAP)..*end).contains(&now))
+            .map(|(start, _)| start.max(now.before(MAX_REWIND)));
+        if let Some(row) = row.filter(|row| row.checked_at > now.after(GAP)) {
+            tracing::warn!(
+                schedule = row.name,
+                checked_at = %row.checked_at,
+                "the clock has moved back since this schedule was checked: ticks that were published early are not published again while their events are retained"
+            );
+        }
         let from: Timestamp = match [progress.checked_at, row.map(|row| row.checked_at)] {
             [None, None] => {
                 // Without this row, a crash during the first check would lose its remaining ticks.
@@ -142,13 +154,13 @@ impl Ticker {
                 built_at
             }
             times => latest(times)
-                .or(latest([progress.before_gap, None]).map(|at| at.max(now.before(MAX_REWIND))))
+                .or(unchecked_since)
                 .unwrap_or(built_at.max(now.before(GAP))),
         };
         *progress = Progress {
             checked_at: Some(from),
             last_tick: latest([progress.last_tick, row.and_then(|row| row.last_tick)]),
-            before_gap: progress.checked_at,
+            gap: progress.checked_at.map(|start| (start, now)),
             saved_at: None,
         };
         Ok(from)

@@ -8,4 +8,6 @@ fn main() {
     let _ = cron!("30 2 * * *", "Europe/Berln");
     let _ = cron!("30 2 * * *");
     let _ = cron!(EXPRESSION, "UTC");
+    let _ = cron!("*/90 * * * *", "UTC");
+    let _ = cron!("@daily", "Etc/Unknown");
 }
