@@ -52,3 +52,25 @@ async fn a_rate_limit_is_listed_as_text_and_ended_only_with_full_access() {
             .contains("Rate limits")
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_handlers_page_shows_its_global_limits_and_their_owner() {
+    let send: Handler = Handler::new("send", async |_: Envelope<Requested>, _| {})
+        .global_concurrency(3)
+        .global_rate(100, Duration::from_secs(60));
+    let bus: RelayBus<MemoryStore> = RelayBus::builder(MemoryStore::new())
+        .handler(send)
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    // sleep: virtual time, in which the worker becomes the owner.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let owner: String = bus.admin().workers().await.unwrap().remove(0).id;
+    let html: String = page(&dashboard(bus.admin()).router(), "/handlers?id=send").await;
+    for part in [
+        "global_concurrency = 3, global_rate = &quot;100/m&quot;",
+        &format!("<dt>Owner</dt><dd class=\"mono\">{owner}</dd>"),
+    ] {
+        assert!(html.contains(part), "{part}: {html}");
+    }
+}

@@ -1,4 +1,4 @@
-//! Durable subscriptions, scheduling, batches and data at rest on every store.
+//! Durable subscriptions, scheduling, batches, data at rest, global limits and recurring events on every store.
 //! The features `postgres` and `mongodb` add the stores that need a server.
 #![cfg(unix)]
 #![allow(
@@ -10,15 +10,17 @@
 
 mod at_rest;
 mod batches;
+mod limits;
 mod place;
 mod poison;
 mod processes;
+mod recurring;
 mod scenarios;
 mod scheduling;
 mod simulated;
 
 /// One test for each scenario on the store that `Place::$store` creates.
-macro_rules! on {
+macro_rules! tests {
     ($store:ident: $($module:ident::$scenario:ident)*) => {
         mod $store {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -31,104 +33,54 @@ macro_rules! on {
     };
 }
 
-on! { memory:
-    scenarios::every_event_arrives_from_any_publisher
-    scenarios::start_waits_for_an_open_transaction
-    scenarios::drain_handles_what_another_bus_published
-    scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
-    scheduling::priorities_go_first_and_tenants_take_turns
-    scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
-    scheduling::a_rate_limit_holds_on_every_worker_until_a_resume
-    scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
-    scheduling::deliveries_from_before_scheduling_are_handled
-    at_rest::payloads_are_sealed_and_then_erased
-    batches::a_shared_transaction_charges_only_the_failed_event
-    batches::a_transactional_batch_is_split_around_a_poison_event
-    batches::a_plain_batch_is_split_around_a_poison_event
-    batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
-    batches::a_postponed_batch_is_not_split
-    poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
-    poison::a_crash_spares_suspects_that_were_not_isolated
-    poison::a_rate_limit_does_not_unbatch_a_busy_key
-    simulated::the_simulation_reports_each_mistake_and_passes_its_correction
+/// The scenarios of every store, and the given ones.
+macro_rules! on {
+    ($store:ident: $($more:tt)*) => {
+        tests! { $store:
+            scenarios::every_event_arrives_from_any_publisher
+            scenarios::start_waits_for_an_open_transaction
+            scenarios::drain_handles_what_another_bus_published
+            scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
+            scheduling::priorities_go_first_and_tenants_take_turns
+            scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
+            scheduling::a_rate_limit_holds_on_every_worker_until_a_resume
+            scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
+            scheduling::deliveries_from_before_scheduling_are_handled
+            at_rest::payloads_are_sealed_and_then_erased
+            batches::a_shared_transaction_charges_only_the_failed_event
+            batches::a_transactional_batch_is_split_around_a_poison_event
+            batches::a_plain_batch_is_split_around_a_poison_event
+            batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
+            batches::a_postponed_batch_is_not_split
+            poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
+            poison::a_crash_spares_suspects_that_were_not_isolated
+            poison::a_rate_limit_does_not_unbatch_a_busy_key
+            limits::six_workers_that_start_together_elect_one_owner
+            limits::a_rolling_deployment_adds_changes_and_removes_a_limit
+            recurring::a_tick_in_an_outage_runs_once
+            recurring::ticks_continue_after_a_check_a_year_ahead
+            simulated::the_simulation_reports_each_mistake_and_passes_its_correction
+            $($more)*
+        }
+    };
 }
 
-on! { sqlite:
-    scenarios::every_event_arrives_from_any_publisher
-    scenarios::start_waits_for_an_open_transaction
-    scenarios::drain_handles_what_another_bus_published
-    scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
-    scheduling::priorities_go_first_and_tenants_take_turns
-    scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
-    scheduling::a_rate_limit_holds_on_every_worker_until_a_resume
-    scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
-    scheduling::deliveries_from_before_scheduling_are_handled
-    at_rest::payloads_are_sealed_and_then_erased
-    batches::a_shared_transaction_charges_only_the_failed_event
-    batches::a_transactional_batch_is_split_around_a_poison_event
-    batches::a_plain_batch_is_split_around_a_poison_event
-    batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
-    batches::a_postponed_batch_is_not_split
-    poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
-    poison::a_crash_spares_suspects_that_were_not_isolated
-    poison::a_rate_limit_does_not_unbatch_a_busy_key
-    simulated::the_simulation_reports_each_mistake_and_passes_its_correction
-    processes::a_rolling_deployment_with_a_kill_loses_nothing
-    processes::global_limits_hold_through_a_kill_and_a_stop
-    processes::each_tick_has_one_event_although_its_publishers_are_killed
-    processes::a_backfill_that_is_killed_twice_delivers_each_event_once
+/// The scenarios of every store that processes can share, and the given ones.
+macro_rules! on_durable {
+    ($store:ident: $($more:tt)*) => {
+        on! { $store:
+            processes::a_rolling_deployment_with_a_kill_loses_nothing
+            processes::global_limits_hold_through_a_kill_and_a_stop
+            processes::each_tick_has_one_event_although_its_publishers_are_killed
+            processes::a_backfill_that_is_killed_twice_delivers_each_event_once
+            $($more)*
+        }
+    };
 }
 
+on! { memory: }
+on_durable! { sqlite: }
 #[cfg(feature = "postgres")]
-on! { postgres:
-    scenarios::every_event_arrives_from_any_publisher
-    scenarios::start_waits_for_an_open_transaction
-    scenarios::drain_handles_what_another_bus_published
-    scenarios::an_old_snapshot_sees_a_new_subscription
-    scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
-    scheduling::priorities_go_first_and_tenants_take_turns
-    scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
-    scheduling::a_rate_limit_holds_on_every_worker_until_a_resume
-    scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
-    scheduling::deliveries_from_before_scheduling_are_handled
-    at_rest::payloads_are_sealed_and_then_erased
-    batches::a_shared_transaction_charges_only_the_failed_event
-    batches::a_transactional_batch_is_split_around_a_poison_event
-    batches::a_plain_batch_is_split_around_a_poison_event
-    batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
-    batches::a_postponed_batch_is_not_split
-    poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
-    poison::a_crash_spares_suspects_that_were_not_isolated
-    poison::a_rate_limit_does_not_unbatch_a_busy_key
-    simulated::the_simulation_reports_each_mistake_and_passes_its_correction
-    processes::a_rolling_deployment_with_a_kill_loses_nothing
-    processes::global_limits_hold_through_a_kill_and_a_stop
-    processes::each_tick_has_one_event_although_its_publishers_are_killed
-    processes::a_backfill_that_is_killed_twice_delivers_each_event_once
-}
-
+on_durable! { postgres: scenarios::an_old_snapshot_sees_a_new_subscription }
 #[cfg(feature = "mongodb")]
-on! { mongodb:
-    scenarios::every_event_arrives_from_any_publisher
-    scenarios::start_waits_for_an_open_transaction
-    scenarios::drain_handles_what_another_bus_published
-    scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
-    scheduling::priorities_go_first_and_tenants_take_turns
-    scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
-    scheduling::a_rate_limit_holds_on_every_worker_until_a_resume
-    scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
-    scheduling::deliveries_from_before_scheduling_are_handled
-    at_rest::payloads_are_sealed_and_then_erased
-    batches::a_shared_transaction_charges_only_the_failed_event
-    batches::a_transactional_batch_is_split_around_a_poison_event
-    batches::a_plain_batch_is_split_around_a_poison_event
-    batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
-    batches::a_postponed_batch_is_not_split
-    poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
-    poison::a_crash_spares_suspects_that_were_not_isolated
-    poison::a_rate_limit_does_not_unbatch_a_busy_key
-    processes::a_rolling_deployment_with_a_kill_loses_nothing
-    processes::global_limits_hold_through_a_kill_and_a_stop
-    processes::each_tick_has_one_event_although_its_publishers_are_killed
-    processes::a_backfill_that_is_killed_twice_delivers_each_event_once
-}
+on_durable! { mongodb: }

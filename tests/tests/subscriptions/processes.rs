@@ -150,12 +150,18 @@ pub(crate) async fn global_limits_hold_through_a_kill_and_a_stop(place: &Place) 
         workers.push(Process::worker(place, "limited").await);
     }
     for first in [0, 40, 80] {
-        let (before, since): (usize, Instant) = (numbers(&journal, "began").len(), Instant::now());
+        let (before, mut since): (usize, Instant) =
+            (numbers(&journal, "began").len(), Instant::now());
         bus.publish_all_detached((first..first + 40).map(opened).collect::<EventBatch>())
             .await
             .unwrap();
         until("the owner is in the middle of these events", async || {
+            let read_at: Instant = Instant::now();
             let calls: usize = numbers(&journal, "began").len() - before;
+            if calls == 0 {
+                // The pause before a new owner's first call must not allow a burst.
+                since = read_at;
+            }
             // Load can only lower this count. Each slot may have started a call before it was journalled.
             assert!(calls as u128 <= 3 + since.elapsed().as_millis() / 50);
             calls >= 25

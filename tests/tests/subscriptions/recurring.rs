@@ -1,0 +1,100 @@
+//! Recurring events across outages, purges and clock jumps, which rely on each store's record of the schedule.
+
+use std::time::Duration;
+
+use relaybus::bus::RelayBusBuilder;
+use relaybus::clock::Timestamp;
+use relaybus::recurring::{CatchUp, Cron, Recurring};
+use relaybus::store::{AnyFamily, AnySession, AnyStore, EventStore, forward_store};
+use relaybus::{AnyTransaction, Event, Handler, RelayBus, Result};
+use relaybus_testing::published;
+use relaybus_tests::deployment::{Opened, closed, opened};
+
+use crate::place::{Place, until};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// A store that reports another time than its server's clock shows.
+struct AtTime(AnyStore, Timestamp);
+
+impl EventStore for AtTime {
+    type Family = AnyFamily;
+    type Transaction = AnyTransaction;
+    type Session = AnySession;
+
+    async fn server_time(&self) -> Result<Option<Timestamp>> {
+        Ok(Some(self.1))
+    }
+
+    forward_store!(0, except server_time);
+}
+
+fn schedule(expression: &str) -> Recurring {
+    Recurring::new("report", Cron::new(expression, "UTC").unwrap(), |_| {
+        opened(0)
+    })
+}
+
+/// Sets the store up and returns its time.
+async fn prepare(place: &Place) -> Timestamp {
+    let store: AnyStore = place.open().await;
+    store.setup().await.unwrap();
+    RelayBus::builder(store)
+        .build()
+        .unwrap()
+        .admin()
+        .now()
+        .await
+        .unwrap()
+}
+
+async fn at_time(place: &Place, time: Timestamp) -> RelayBusBuilder<AtTime> {
+    RelayBus::builder(AtTime(place.open().await, time))
+}
+
+/// Leaves the record of a bus that has checked `schedule` at `time`.
+async fn check_at(place: &Place, time: Timestamp, schedule: Recurring) {
+    let bus: RelayBus<AtTime> = at_time(place, time)
+        .await
+        .recurring(schedule)
+        .build()
+        .unwrap();
+    bus.drain().await.unwrap();
+}
+
+async fn deploy(place: &Place, schedule: Recurring, handler: &str) -> RelayBus {
+    RelayBus::builder(place.open().await)
+        .recurring(schedule)
+        .handler(Handler::raw(handler, [Opened::TYPE], async |_, _| {}))
+        .build()
+        .unwrap()
+}
+
+pub(crate) async fn a_tick_in_an_outage_runs_once(place: &Place) {
+    let now: Timestamp = prepare(place).await;
+    let yesterday: String = now.before(DAY).to_string();
+    let (day, hour): (&str, &str) = (&yesterday[8..10], &yesterday[11..13]);
+    let monthly: Recurring = schedule(&format!("0 {hour} {day} * *")).catch_up(CatchUp::All);
+    check_at(place, now.before(2 * DAY), monthly.clone()).await;
+
+    let bus: RelayBus = deploy(place, monthly.clone(), "write").await;
+    assert_eq!(bus.drain().await.unwrap(), 1);
+    let with_new_handler: RelayBus = deploy(place, monthly.clone(), "mail").await;
+    assert_eq!(with_new_handler.drain().await.unwrap(), 0);
+    let later: RelayBus<AtTime> = at_time(place, now.after(10 * DAY)).await.build().unwrap();
+    // SQLite never purges its newest event.
+    later.publish_detached(closed(0)).await.unwrap();
+    later.purge_expired().await.unwrap();
+    assert!(published::<Opened>(&bus).await.is_empty());
+    let restarted: RelayBus = deploy(place, monthly, "write").await;
+    assert_eq!(restarted.drain().await.unwrap(), 0);
+}
+
+pub(crate) async fn ticks_continue_after_a_check_a_year_ahead(place: &Place) {
+    let now: Timestamp = prepare(place).await;
+    check_at(place, now.after(365 * DAY), schedule("* * * * * *")).await;
+    let bus: RelayBus = deploy(place, schedule("* * * * * *"), "write").await;
+    until("a tick is handled", async || bus.drain().await.unwrap() > 0).await;
+    let last: Timestamp = bus.admin().recurring().await.unwrap()[0].last_tick.unwrap();
+    assert!(now < last && last < now.after(DAY), "{last}");
+}
