@@ -39,13 +39,13 @@ const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relayb
 
 /// Tests that run in the release gate instead of the full suite: the gate's part, the test target, and a filter for the tests'
 /// names. An empty filter selects the whole target.
-const GATED: [(&str, &str, &str); 13] = [
+const GATED: [(&str, &str, &str); 14] = [
     ("pooler", "postgres", "pooled::contract::"),
     ("mongodb-failover", "crash", "fail_overs_of_a_set_of_three"),
     ("interop", "interop", ""),
     ("collector", "telemetry", "collector::"),
     ("catalog", "commands", "catalog::"),
-    ("brokers", "exchange", "through_rabbitmq_"),
+    ("brokers", "exchange", "rabbitmq_each_event_"),
     ("brokers", "kafka", "a_broker_that_does_not_answer"),
     ("brokers", "kafka", "security::"),
     ("brokers", "kafka", "damaged_logs::"),
@@ -53,6 +53,7 @@ const GATED: [(&str, &str, &str); 13] = [
     ("drills", "quickstart", "mongodb::workers_on_one_database_"),
     ("drills", "operate", "the_evening_is_mended_on_mongodb"),
     ("drills", "operate", "the_evening_is_mended_without_"),
+    ("sizes", "mongodb", "fail_points::"),
 ];
 /// The quickstart's tests that plain `cargo test` does not run, or not completely.
 const QUICKSTART: [&str; 4] = [
