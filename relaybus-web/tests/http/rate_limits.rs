@@ -54,6 +54,7 @@ async fn a_rate_limit_is_listed_as_text_and_ended_only_with_full_access() {
 }
 
 #[tokio::test(start_paused = true)]
+#[allow(clippy::disallowed_methods, reason = "the test runs in virtual time")]
 async fn a_handlers_page_shows_its_global_limits_and_their_owner() {
     let send: Handler = Handler::new("send", async |_: Envelope<Requested>, _| {})
         .global_concurrency(3)
