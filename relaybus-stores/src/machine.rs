@@ -3,10 +3,19 @@
 
 use std::sync::OnceLock;
 
+/// Whether the stores rely on Linux's shared clock and prompt file notifications.
+///
+/// `cargo xtask release platforms` sets the variable to test the behaviour of other systems on Linux.
+pub(crate) const IS_LINUX: bool = cfg!(any(target_os = "linux", target_os = "android"))
+    && option_env!("RELAYBUS_TEST_FALLBACKS").is_none();
+
 /// Names the clock that all processes of this machine share until it is started again; nothing
 /// where no such clock is known.
 pub(crate) fn clock_name() -> Option<&'static str> {
     static NAME: OnceLock<Option<String>> = OnceLock::new();
+    if !IS_LINUX {
+        return None;
+    }
     NAME.get_or_init(|| {
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         // A container may have a clock of its own.

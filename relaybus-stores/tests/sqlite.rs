@@ -46,6 +46,9 @@ mod parked;
 mod parked_keys;
 #[path = "sqlite/peers.rs"]
 mod peers;
+#[cfg(unix)]
+#[path = "sqlite/permissions.rs"]
+mod permissions;
 #[path = "sqlite/plans.rs"]
 mod plans;
 #[path = "sqlite/processes.rs"]

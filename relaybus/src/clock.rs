@@ -11,6 +11,7 @@
 use std::fmt;
 use std::str::FromStr;
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::BoxFuture;
@@ -164,33 +165,44 @@ impl Clock for SystemClock {
 
     fn monotonic(&self) -> Duration {
         let now = tokio::time::Instant::now().into_std();
+        let base = BEGIN.base();
         match now.checked_duration_since(BEGIN.at) {
-            Some(since) => BEGIN.uptime + since,
+            Some(since) => base + since,
             // Paused time stands where it was paused, which may be before the first
             // look at this clock.
-            None => BEGIN.uptime.saturating_sub(BEGIN.at.duration_since(now)),
+            None => base.saturating_sub(BEGIN.at.duration_since(now)),
         }
     }
 }
 
-/// A moment of this process, by the clock of its instants and by the one that all processes of
-/// the machine share.
+/// Whether monotonic time is the machine's uptime. Otherwise it starts at the wall-clock time of its first use. Workers
+/// of different releases compare their leases, so neither origin may change.
+///
+/// `cargo xtask release platforms` sets the variable to test the behaviour of other systems on Linux.
+const COUNTS_FROM_BOOT: bool = cfg!(any(target_os = "linux", target_os = "android"))
+    && option_env!("RELAYBUS_TEST_FALLBACKS").is_none();
+
+/// A smaller difference between the uptime and [`Instant`] is jitter, which must not move paused time.
+const MIN_SLEEP_MICROS: u64 = 1_000_000;
+
+/// The readings of all clocks at the first use of monotonic time.
 struct Begin {
     at: Instant,
     uptime: Duration,
+    wall: Duration,
+    /// How long the machine has slept since then.
+    slept_micros: AtomicU64,
 }
 
 static BEGIN: LazyLock<Begin> = LazyLock::new(|| {
-    // Somebody else may get the processor between the two readings: the closest pair
-    // of a few counts.
-    let pair = || {
-        let before = Instant::now();
-        let uptime = uptime();
-        (before.elapsed(), Begin { at: before, uptime })
+    // The thread may be preempted between the readings, so the fastest of a few attempts counts.
+    let timed = || {
+        let begin = Begin::now();
+        (begin.at.elapsed(), begin)
     };
-    let mut best = pair();
+    let mut best = timed();
     for _ in 0..4 {
-        let next = pair();
+        let next = timed();
         if next.0 < best.0 {
             best = next;
         }
@@ -198,9 +210,39 @@ static BEGIN: LazyLock<Begin> = LazyLock::new(|| {
     best.1
 });
 
-/// What the kernel counts from the start of the machine: the clock of [`Instant`], whose readings
-/// cannot be compared between processes.
-#[cfg(any(target_os = "linux", target_os = "android"))]
+impl Begin {
+    fn now() -> Self {
+        Self {
+            at: Instant::now(),
+            uptime: uptime(),
+            wall: UNIX_EPOCH.elapsed().unwrap_or_default(),
+            slept_micros: AtomicU64::new(0),
+        }
+    }
+
+    /// The monotonic time, less the time that [`Instant`] has counted since `at`.
+    fn base(&self) -> Duration {
+        if COUNTS_FROM_BOOT {
+            return self.uptime;
+        }
+        // The uptime is read first, so that a preemption between the readings does not look like sleep.
+        self.wall + self.slept(uptime(), Instant::now())
+    }
+
+    /// On macOS, [`Instant`] stops while the machine sleeps, and the uptime continues. Without their difference, a
+    /// process would lag behind every process that started after the sleep.
+    fn slept(&self, uptime: Duration, now: Instant) -> Duration {
+        let missed = uptime.saturating_sub(self.uptime + now.duration_since(self.at));
+        let missed = u64::try_from(missed.as_micros()).unwrap_or(0);
+        if missed >= self.slept_micros.load(Ordering::Relaxed) + MIN_SLEEP_MICROS {
+            self.slept_micros.fetch_max(missed, Ordering::Relaxed);
+        }
+        Duration::from_micros(self.slept_micros.load(Ordering::Relaxed))
+    }
+}
+
+/// The time since the machine started. Unlike an [`Instant`], it can be compared between processes.
+#[cfg(unix)]
 fn uptime() -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     Duration::new(
@@ -209,13 +251,10 @@ fn uptime() -> Duration {
     )
 }
 
-/// Elsewhere the wall time of the first look: a process that starts after the clock was set counts
-/// from another point.
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
+/// Windows needs no uptime, because its [`Instant`] continues during sleep.
+#[cfg(not(unix))]
 fn uptime() -> Duration {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
+    Duration::ZERO
 }
 
 /// A test clock that follows tokio's time. Its wall-clock time is a fixed start time plus the time elapsed on tokio's
@@ -256,5 +295,26 @@ impl Clock for VirtualClock {
 
     fn monotonic(&self) -> Duration {
         self.origin.elapsed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Begin, Duration};
+
+    #[test]
+    fn sleep_is_counted_once_and_jitter_is_not() {
+        let begin = Begin::now();
+        // Milliseconds of uptime, of `Instant`, and of sleep.
+        for readings in [
+            [5_020, 5_000, 0],
+            [606_000, 6_000, 600_000],
+            [607_020, 7_000, 600_000],
+            [608_000, 12_000, 600_000],
+            [673_000, 13_000, 660_000],
+        ] {
+            let [uptime, awake, slept] = readings.map(Duration::from_millis);
+            assert_eq!(begin.slept(begin.uptime + uptime, begin.at + awake), slept);
+        }
     }
 }

@@ -21,6 +21,7 @@
 //! one. So the file says by whose clock its sessions are measured, and the first session that is
 //! opened by another ends all that are there: none of them lives. But containers of one machine may
 //! each have a name of their own for its clock: whose file is locked (`lease/liveness_lock`) does live.
+//! Outside Linux, the clocks of two processes can differ, which `lease/overdue` allows for.
 
 use std::time::{Duration, Instant};
 

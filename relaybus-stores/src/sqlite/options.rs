@@ -136,15 +136,19 @@ impl SqliteStoreBuilder {
     /// The options of a connection that reads and writes.
     pub(super) fn connection(&self, path: &Path, create: bool) -> SqliteConnectOptions {
         use sqlx::ConnectOptions as _;
-        let synchronous = match self.durability {
-            Durability::Normal => SqliteSynchronous::Normal,
-            Durability::Full => SqliteSynchronous::Full,
+        let (synchronous, fullfsync) = match self.durability {
+            Durability::Normal => (SqliteSynchronous::Normal, "OFF"),
+            Durability::Full => (SqliteSynchronous::Full, "ON"),
         };
         let options = SqliteConnectOptions::new()
             .filename(path)
             .create_if_missing(create)
             .journal_mode(SqliteJournalMode::Wal)
             .synchronous(synchronous)
+            // On macOS, a plain `fsync` leaves the data in the drive's cache. A power failure could then lose a commit,
+            // or corrupt the file during a checkpoint. Other systems ignore both settings.
+            .pragma("fullfsync", fullfsync)
+            .pragma("checkpoint_fullfsync", "ON")
             .foreign_keys(false)
             .busy_timeout(BUSY_TIMEOUT)
             .row_buffer_size(ROW_BUFFER)

@@ -8,6 +8,9 @@
 //! folder is watched and not the file. Each is a reason to look whether others have made something
 //! due (`foreign_commits`): at the first event at once, then once in [`MERGE`], and again after each
 //! quiet time of [`LATE`]. Only that wakes.
+//!
+//! macOS and Windows may report a write only when the file is closed or flushed, and the log stays
+//! open. There, the store also checks every [`UNREPORTED`].
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -20,6 +23,7 @@ use tokio::sync::Notify;
 
 use super::foreign_commits::Others;
 use crate::background::{AbortOnDrop, pause, spawn, within};
+use crate::machine::IS_LINUX;
 
 /// Change events within this time are one look.
 const MERGE: Duration = Duration::from_millis(2);
@@ -32,6 +36,12 @@ const LATE: [Duration; 3] = [
     Duration::from_millis(300),
     Duration::from_secs(2),
 ];
+
+/// How often the store checks for commits that the system has not reported. A check is one read without the write lock.
+const UNREPORTED: Duration = Duration::from_millis(100);
+
+/// Drops all change events, so that `cargo xtask release platforms` tests the worst case of other systems.
+const DROPS_EVENTS: bool = cfg!(target_os = "linux") && !IS_LINUX;
 
 /// Watches the folder and passes its changes on, as long as it lives.
 struct FolderWatch {
@@ -73,7 +83,7 @@ fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderW
                     .iter()
                     .any(|path| path.file_name() == Some(&log)))
         });
-        if concerns {
+        if concerns && !DROPS_EVENTS {
             signal.notify_one();
         }
     })
@@ -83,6 +93,7 @@ fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderW
         let mut quiet = LATE.len();
         loop {
             let change = match LATE.get(quiet) {
+                _ if !IS_LINUX => within(UNREPORTED, changed.notified()).await,
                 Some(&time) => within(time, changed.notified()).await,
                 None => {
                     changed.notified().await;

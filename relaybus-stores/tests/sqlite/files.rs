@@ -72,6 +72,7 @@ async fn paths_that_cannot_be_a_store_are_refused() {
     assert!(prefix.contains("`My-Bus`"), "{prefix}");
 }
 
+#[cfg(unix)]
 #[tokio::test]
 async fn what_is_no_regular_file_is_refused_without_waiting_for_it() {
     let folder = tempfile::tempdir().unwrap();
@@ -89,7 +90,7 @@ async fn what_is_no_regular_file_is_refused_without_waiting_for_it() {
         pipe.as_path(),
         socket.as_path(),
         Path::new("/dev/null"),
-        Path::new("/dev/full"),
+        Path::new("/dev/zero"),
     ] {
         let message = refused(SqliteStore::builder(path), "RELAYBUS_CONFIGURATION").await;
         assert!(
@@ -218,6 +219,7 @@ async fn tables_of_another_version_are_named_so() {
     connection.close().await.unwrap();
 }
 
+#[cfg(unix)]
 #[tokio::test]
 async fn a_file_with_two_names_is_refused() {
     let folder = tempfile::tempdir().unwrap();
@@ -228,6 +230,8 @@ async fn a_file_with_two_names_is_refused() {
     assert!(message.contains("hard links"), "{message}");
 }
 
+// Windows requires a privilege to create a symbolic link.
+#[cfg(unix)]
 #[tokio::test]
 async fn a_symbolic_link_leads_to_one_store() {
     let fixture = Fixture::new().await;
@@ -369,7 +373,7 @@ async fn a_truncated_or_damaged_file_is_named_as_damaged() {
             store.statistics(at(0)).await
         };
         let error = answer.await.expect_err("a damaged file is noticed");
-        let message = error.to_string();
+        let (message, path) = (error.to_string(), path.canonicalize().unwrap());
         assert!(
             message.contains("is damaged") && message.contains(&*path.to_string_lossy()),
             "{message}"
@@ -395,6 +399,8 @@ async fn a_store_that_was_not_set_up_says_so_before_it_handles_anything() {
     );
 }
 
+// Windows cannot delete or replace an open database.
+#[cfg(unix)]
 #[tokio::test]
 async fn a_deleted_file_is_noticed_at_the_next_sweep() {
     let fixture = Fixture::new().await;
@@ -408,6 +414,7 @@ async fn a_deleted_file_is_noticed_at_the_next_sweep() {
     );
 }
 
+#[cfg(unix)]
 #[tokio::test]
 async fn a_process_that_only_publishes_notices_a_deleted_file_too() {
     use relaybus::store::TransactionOptions;
@@ -437,6 +444,7 @@ async fn a_process_that_only_publishes_notices_a_deleted_file_too() {
     }
 }
 
+#[cfg(unix)]
 #[tokio::test]
 async fn a_replaced_file_is_noticed_at_the_next_sweep_and_left_alone() {
     let fixture = Fixture::new().await;
@@ -474,14 +482,20 @@ async fn durability_is_what_was_asked_for_on_every_connection_that_writes() {
             .append_alone(&fresh(1, 1, |_| None, at(0)))
             .await
             .unwrap();
-        let mut transaction = store.begin(&TransactionOptions::default()).await.unwrap();
-        let synchronous: i64 = sqlx::query_scalar("PRAGMA synchronous")
-            .fetch_one(&mut *transaction)
-            .await
-            .unwrap();
-        assert_eq!(synchronous, level);
-        drop(transaction);
-        assert_eq!(store.writer_pragma("synchronous").await.unwrap(), level);
+        for (name, expected) in [
+            ("synchronous", level),
+            ("fullfsync", i64::from(durability == Durability::Full)),
+            ("checkpoint_fullfsync", 1),
+        ] {
+            let mut transaction = store.begin(&TransactionOptions::default()).await.unwrap();
+            let value: i64 = sqlx::query_scalar(AssertSqlSafe(format!("PRAGMA {name}")))
+                .fetch_one(&mut *transaction)
+                .await
+                .unwrap();
+            assert_eq!(value, expected, "{name}");
+            drop(transaction);
+            assert_eq!(store.writer_pragma(name).await.unwrap(), expected, "{name}");
+        }
     }
 }
 
@@ -569,8 +583,10 @@ async fn names_with_signs_are_paths_as_they_are() {
         "with space.db",
         "%41.db",
         "a#b.db",
+        #[cfg(unix)]
         "why?.db",
         "häß.db",
+        #[cfg(unix)]
         "file:x.db",
     ] {
         let store = SqliteStore::open(folder.path().join(name)).await.unwrap();

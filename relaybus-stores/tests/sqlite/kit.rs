@@ -98,7 +98,24 @@ impl Fixture {
 }
 
 pub(crate) async fn open(path: &Path) -> SqliteStore {
+    raise_open_file_limit();
     SqliteStore::open(path).await.unwrap()
+}
+
+/// macOS allows 256 open files by default, which is too few for the stores of many parallel tests.
+pub(crate) fn raise_open_file_limit() {
+    #[cfg(unix)]
+    {
+        use rustix::process::{Resource, getrlimit, setrlimit};
+        // `OPEN_MAX` of macOS, which may reject more although its hard limit is infinite.
+        const WANTED: u64 = 10_240;
+        let mut limit = getrlimit(Resource::Nofile);
+        let allowed = limit.maximum.unwrap_or(WANTED).min(WANTED);
+        if limit.current.is_some_and(|current| current < allowed) {
+            limit.current = Some(allowed);
+            setrlimit(Resource::Nofile, limit).unwrap();
+        }
+    }
 }
 
 /// A session and what it does with it.

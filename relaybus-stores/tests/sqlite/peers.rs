@@ -455,6 +455,31 @@ async fn a_session_that_lives_is_not_ended_by_one_with_another_clock() {
     drop(ended);
 }
 
+/// Outside Linux, a process lags if the wall clock jumped after its start, or if it runs release 0.4.0 on a Mac that slept.
+#[tokio::test]
+async fn without_a_shared_clock_a_lagging_worker_is_taken_over_only_when_it_stops_renewing() {
+    let fixture = Fixture::new().await;
+    let owner = format!("orders-{:032x}", 1);
+    let request = SessionRequest::new(owner, vec![handler("h")], LEASE, at(0));
+    let mut lagging = fixture.store.open_session(&request).await.unwrap();
+    let mut ahead = Worker::new(&fixture.peer().await, at(600)).await;
+    let mut taken_over_at = None;
+    for second in (0..200).step_by(10) {
+        if second <= 100 {
+            let mut renewal = TurnRequest::new(at(second));
+            renewal.renew = Some(at(second).after(LEASE));
+            fixture.store.turn(&mut lagging, &renewal).await.unwrap();
+        }
+        if ahead.sweep(1, at(600 + second)).await.unwrap().taken_over > 0 {
+            taken_over_at = Some(second);
+            break;
+        }
+    }
+    let shares_clock =
+        cfg!(target_os = "linux") && option_env!("RELAYBUS_TEST_FALLBACKS").is_none();
+    assert_eq!(taken_over_at, Some(if shares_clock { 0 } else { 130 }));
+}
+
 /// However many handlers wait to write, somebody else waits for one or two of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_handlers_let_others_write_in_between() {

@@ -21,9 +21,10 @@
 //! Interleavings: a waiter that gives up may still be granted the lock by the kernel later; the
 //! thread that waits for it hands it to whoever wants it then, or unlocks at once. While that
 //! thread waits, the process asks for no lock beside it: both are of one descriptor, and the kernel
-//! would grant the second.
+//! would grant the second. On Windows, a second lock through one handle waits for the first forever, so
+//! the thread does not lock the queue if the process already holds it.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
@@ -60,7 +61,8 @@ pub(crate) struct FairLock {
 #[derive(Debug)]
 struct Opened {
     files: Arc<Files>,
-    thread: mpsc::Sender<Arc<Files>>,
+    /// Each request says whether the queue is already locked.
+    thread: mpsc::Sender<(Arc<Files>, bool)>,
 }
 
 #[derive(Debug)]
@@ -160,10 +162,13 @@ impl FairLock {
             if waiting.running {
                 waiting.wanted = Some(wanted);
                 SHORT_PATIENCE
-            } else if files.lock_at_once() {
-                return Some(Locked(Arc::clone(files)));
             } else {
-                thread.send(Arc::clone(files)).ok()?;
+                let is_queued = files.queue.try_lock().is_ok();
+                if is_queued && files.gate.try_lock().is_ok() {
+                    let _ = files.queue.unlock();
+                    return Some(Locked(Arc::clone(files)));
+                }
+                thread.send((Arc::clone(files), is_queued)).ok()?;
                 *waiting = Waiting {
                     running: true,
                     wanted: Some(wanted),
@@ -196,12 +201,12 @@ impl Opened {
             queue: open(queue)?,
             waiting: Mutex::default(),
         });
-        let (thread, requests) = mpsc::channel::<Arc<Files>>();
+        let (thread, requests) = mpsc::channel::<(Arc<Files>, bool)>();
         let started = std::thread::Builder::new()
             .name("relaybus-gate".to_owned())
             .spawn(move || {
-                for files in requests {
-                    wait_for_lock(&files);
+                for (files, is_queued) in requests {
+                    wait_for_lock(&files, is_queued);
                 }
             });
         started.ok()?;
@@ -209,25 +214,9 @@ impl Opened {
     }
 }
 
-impl Files {
-    /// Locks the gate when nobody waits and nobody has it. Else the queue may be ours already.
-    fn lock_at_once(&self) -> bool {
-        match self.queue.try_lock() {
-            Ok(()) => {}
-            // File locks do not work here: fairness is not to be had.
-            Err(TryLockError::Error(_) | TryLockError::WouldBlock) => return false,
-        }
-        let locked = self.gate.try_lock().is_ok();
-        if locked {
-            let _ = self.queue.unlock();
-        }
-        locked
-    }
-}
-
 /// Waits for the lock and hands it to whoever wants it by then.
-fn wait_for_lock(files: &Arc<Files>) {
-    let queued = files.queue.lock().is_ok();
+fn wait_for_lock(files: &Arc<Files>, is_queued: bool) {
+    let queued = is_queued || files.queue.lock().is_ok();
     let locked = files.gate.lock().is_ok().then(|| Locked(Arc::clone(files)));
     if queued {
         let _ = files.queue.unlock();

@@ -51,6 +51,7 @@ pub(super) mod free;
 pub(super) mod held;
 pub(super) mod liveness_lock;
 mod locate;
+mod overdue;
 pub(super) mod session;
 mod takeover;
 
@@ -66,6 +67,7 @@ use super::connection::call::first_row;
 use super::inner::Inner;
 use free::Freeing;
 use held::HeldLeases;
+use overdue::Overdue;
 use session::SqliteSession;
 
 impl Inner {
@@ -113,6 +115,7 @@ impl Inner {
             found: 0,
             usual_bytes: 0,
             clock: Seen::new(request.now),
+            overdue: Overdue::new(request.lease),
             after_crash,
             parking: request.parking.clone(),
             scheduled: request.scheduled.clone(),

@@ -5,6 +5,7 @@ use relaybus::{Error, Result, registry::HandlerId};
 use sqlx::ConnectOptions;
 use sqlx::sqlite::SqliteConnection;
 
+use super::overdue::Overdue;
 use crate::sqlite::clock::Seen;
 use crate::sqlite::inner::Inner;
 
@@ -27,6 +28,7 @@ pub struct SqliteSession {
     pub(crate) usual_bytes: usize,
     /// What it has seen of the wall clock.
     pub(crate) clock: Seen,
+    pub(super) overdue: Overdue,
     /// How long what it takes over waits.
     pub(crate) after_crash: AfterCrash,
     /// The handlers whose dead letters block their keys.

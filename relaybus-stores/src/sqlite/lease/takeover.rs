@@ -8,7 +8,9 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::free::{Freeing, HeldRow};
+use super::overdue::Overdue;
 use super::session::SqliteSession;
+use crate::machine::IS_LINUX;
 use crate::sqlite::args::Binds;
 use crate::sqlite::claim::paused;
 use crate::sqlite::connection::call::rows;
@@ -51,11 +53,8 @@ impl Inner {
         began: Instant,
         turn: &mut Turn,
     ) -> Result<()> {
-        let limit = request.steady.before(TAKEOVER_MARGIN).as_micros();
         for look in 0..TAKEOVERS {
-            let binds = Binds::default()
-                .with("limit", limit)
-                .with("session", session.id);
+            let binds = Binds::default().with("session", session.id);
             let seen = self.read(&self.sql.fixed.look_around, binds).await?;
             if look == 0 {
                 session.paused = Some(self.column(paused::read(&seen))?);
@@ -71,7 +70,8 @@ impl Inner {
                     .await?;
             }
             let others = rows(&seen);
-            let Some(dead) = self.column(self.first_dead(others, request.living, limit))? else {
+            let Some(dead) = self.column(self.first_dead(others, request, &mut session.overdue))?
+            else {
                 break;
             };
             match self
@@ -128,20 +128,33 @@ impl Inner {
     fn first_dead(
         &self,
         others: &[SqliteRow],
-        living: &[String],
-        limit: i64,
+        request: &TurnRequest<'_>,
+        overdue: &mut Overdue,
     ) -> Result<Option<Dead>, sqlx::Error> {
+        let limit = request.steady.before(TAKEOVER_MARGIN).as_micros();
+        overdue.retain(|id| others.iter().any(|row| row.try_get(0).ok() == Some(id)));
         for row in others {
+            let id: i64 = row.try_get(0)?;
             let owner: String = row.try_get(1)?;
-            let has_expired: bool = row.try_get(2)?;
-            let is_fenced: bool = row.try_get(3)?;
+            let expires_at: i64 = row.try_get(2)?;
+            let is_fenced = expires_at < 0;
+            let has_expired = expires_at < limit
+                && (IS_LINUX
+                    || !self.signs.is_alive(&owner)
+                    || overdue.is_frozen(id, expires_at, request.steady));
             // An operator may have ended one whose dispatcher lives.
-            if is_fenced || !living.contains(&owner) && (has_expired || self.signs.is_dead(&owner))
+            if is_fenced
+                || !request.living.contains(&owner) && (has_expired || self.signs.is_dead(&owner))
             {
                 return Ok(Some(Dead {
-                    id: row.try_get(0)?,
+                    id,
                     owner,
-                    limit: if has_expired { limit } else { i64::MAX },
+                    // A renewal since the read keeps an expired session.
+                    limit: if has_expired {
+                        expires_at + 1
+                    } else {
+                        i64::MAX
+                    },
                     is_fenced,
                 }));
             }

@@ -26,9 +26,9 @@ INSERT INTO {sessions} (owner, expires_at, handlers) VALUES (:owner, :expires_at
 COMMIT;
 
 -- name: look_around
--- The other sessions, whether they have expired, and whether somebody is ending them; when the newest event was stored;
+-- The other sessions with their expiries; when the newest event was stored;
 -- the rate limits; and what is paused.
-SELECT id, owner, expires_at < :limit, expires_at < 0 FROM {sessions} WHERE id <> :session ORDER BY expires_at;
+SELECT id, owner, expires_at FROM {sessions} WHERE id <> :session ORDER BY expires_at;
 SELECT created_at, seq FROM {events} ORDER BY seq DESC LIMIT 1;
 {#scheduling}{>all_rate_limits}
 {/scheduling}{>paused}

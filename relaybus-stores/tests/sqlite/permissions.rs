@@ -1,0 +1,95 @@
+//! Errors for files and folders that Unix permissions make inaccessible.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use relaybus::store::EventStore;
+use relaybus_servers::is_root;
+
+use crate::kit::{at, fresh, open};
+use crate::processes::{FILE, ROLE, answer_of};
+
+/// A user who may do nothing, on every system that has numbers for users.
+const NOBODY: u32 = 65534;
+
+/// A user without rights, where this process may become one: else itself, which has no more.
+fn powerless(role: &str, file: &Path, program: &Path) -> String {
+    use std::os::unix::process::CommandExt as _;
+    let mut command = Command::new(program);
+    command
+        .args(["--exact", "processes::a_process", "--nocapture"])
+        .env(ROLE, role)
+        .env(FILE, file);
+    if is_root() {
+        command.uid(NOBODY).gid(NOBODY);
+    }
+    answer_of(&command.output().unwrap())
+}
+
+fn allow(path: &Path, mode: u32) {
+    use std::os::unix::fs::PermissionsExt as _;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
+}
+
+/// A store that nobody else may use, in a folder of the powerless user's, and the program where
+/// that user can start it.
+async fn guarded() -> (tempfile::TempDir, PathBuf, PathBuf) {
+    let folder = tempfile::tempdir().unwrap();
+    allow(folder.path(), 0o755);
+    let program = folder.path().join("program");
+    std::fs::copy(std::env::current_exe().unwrap(), &program).unwrap();
+    allow(&program, 0o755);
+    let inner = folder.path().join("data");
+    std::fs::create_dir(&inner).unwrap();
+    let path = inner.join("bus.db");
+    let store = open(&path).await;
+    store.setup().await.unwrap();
+    store
+        .append_alone(&fresh(1, 3, |_| None, at(0)))
+        .await
+        .unwrap();
+    store.close().await.unwrap();
+    if is_root() {
+        for entry in std::fs::read_dir(&inner).unwrap() {
+            std::os::unix::fs::chown(entry.unwrap().path(), Some(NOBODY), Some(NOBODY)).unwrap();
+        }
+        std::os::unix::fs::chown(&inner, Some(NOBODY), Some(NOBODY)).unwrap();
+    }
+    (folder, path, program)
+}
+
+#[tokio::test]
+async fn a_file_or_folder_without_permission_is_named() {
+    let (_folder, path, program) = guarded().await;
+    let inner = path.parent().unwrap().to_owned();
+    assert_eq!(
+        powerless("append 0", &path, &program),
+        "done",
+        "with permission it works"
+    );
+    let cases: [(u32, u32, &str); 4] = [
+        (0o444, 0o755, "read-only for this process"),
+        (0o000, 0o755, "could not open"),
+        (0o644, 0o000, "is not accessible"),
+        (0o644, 0o555, "its directory"),
+    ];
+    for (file, folder, expected) in cases {
+        allow(&path, file);
+        allow(&inner, folder);
+        let answer = powerless("setup 100", &path, &program);
+        allow(&inner, 0o755);
+        allow(&path, 0o644);
+        assert!(
+            answer.starts_with("failed") && answer.contains(expected) && answer.contains("bus.db"),
+            "file {file:o}, folder {folder:o}: {answer}"
+        );
+    }
+    let store = open(&path).await;
+    assert_eq!(
+        store.statistics(at(0)).await.unwrap().pending,
+        8,
+        "nothing was lost, nothing half written"
+    );
+    let answer = powerless("setup 100", &inner.join("new/bus.db"), &program);
+    assert!(answer.contains("create its directory first"), "{answer}");
+}
