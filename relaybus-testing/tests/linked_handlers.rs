@@ -5,8 +5,9 @@
 /// This program links no crate of that example, which has consumers in two of them.
 #[test]
 fn crates_that_nothing_names_are_told() {
-    let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/two-services");
-    let example = std::path::Path::new(example).canonicalize().unwrap();
+    // On Windows, `canonicalize` would add a prefix that Cargo's paths lack.
+    let package = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    let example = package.with_file_name("examples").join("two-services");
     let told = std::panic::catch_unwind(|| {
         relaybus_testing::check_linked_handlers(example.to_str().unwrap())
     })

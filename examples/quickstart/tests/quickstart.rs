@@ -188,15 +188,13 @@ fn two_at_once_on_one_store_do_not_disturb_each_other() {
 #[test]
 fn a_report_that_cannot_be_written_is_an_error() {
     for format in [&["--json"][..], &[]] {
-        let folder = Folder::new("full");
-        let full = std::fs::File::options()
-            .write(true)
-            .open("/dev/full")
-            .unwrap();
+        let folder = Folder::new("closed-pipe");
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
         let output = folder
             .quickstart(&["--store", "memory:"])
             .args(format)
-            .stdout(full)
+            .stdout(writer)
             .output()
             .unwrap();
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -210,7 +208,8 @@ fn a_report_that_cannot_be_written_is_an_error() {
 #[test]
 fn what_cannot_be_a_store_or_a_file_of_webhooks_is_named() {
     let folder = Folder::new("no-store");
-    let cases: [(&[&str], &str); 4] = [
+    let cases: [(&[&str], &str); _] = [
+        #[cfg(unix)]
         (&["--store", "sqlite:///dev/null"], "is a pipe, a device"),
         (&["--store", "sqlite://."], "is a directory"),
         (
@@ -418,6 +417,7 @@ fn three_workers_killed(folder: &Folder, times: u64, store: &[&str], rows: impl 
     );
 }
 
+#[cfg(unix)]
 fn worker_of(line: &str) -> String {
     let pid = line
         .strip_prefix("worker ")
@@ -498,6 +498,6 @@ fn random() -> u64 {
     SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)
         .unwrap()
-        .subsec_nanos()
+        .subsec_micros()
         .into()
 }

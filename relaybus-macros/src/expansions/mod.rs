@@ -19,7 +19,7 @@ fn formatted(tokens: &TokenStream) -> String {
             "--edition",
             "2024",
             "--config",
-            "max_width=120,use_small_heuristics=Max",
+            "max_width=120,use_small_heuristics=Max,newline_style=Unix",
         ])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

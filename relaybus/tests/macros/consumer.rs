@@ -134,7 +134,10 @@ fn needs_follow_the_arguments() {
 fn the_location_is_the_attributes() {
     let location = entry("macros::consumer::plain").unwrap().location;
     let (path, line) = location.rsplit_once(':').unwrap();
-    assert!(path.ends_with("tests/macros/consumer.rs"), "{path}");
+    assert!(
+        std::path::Path::new(path).ends_with("tests/macros/consumer.rs"),
+        "{path}"
+    );
     assert_eq!(line, LINE_OF_PLAIN.to_string());
 }
 

@@ -1,14 +1,22 @@
 //! The `work` command: runs a worker until a signal asks for a graceful shutdown.
 
 use mail_outbox::{Outbox, Result, WorkOptions};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+#[cfg(unix)]
+use tokio::signal::unix::{SignalKind, signal};
+#[cfg(windows)]
+use tokio::signal::windows::{ctrl_break, ctrl_c};
 
 pub(crate) async fn work(outbox: &Outbox, options: &WorkOptions) -> Result {
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .init();
-    let mut terminate: Signal = signal(SignalKind::terminate())?;
-    let mut interrupt: Signal = signal(SignalKind::interrupt())?;
+    #[cfg(unix)]
+    let (mut terminate, mut interrupt) = (
+        signal(SignalKind::terminate())?,
+        signal(SignalKind::interrupt())?,
+    );
+    #[cfg(windows)]
+    let (mut terminate, mut interrupt) = (ctrl_break()?, ctrl_c()?);
     outbox.bus().start().await?;
     tracing::info!("the worker has started");
     tokio::select! {
