@@ -19,6 +19,7 @@ mod new_user;
 mod newest;
 mod packages;
 mod peers;
+mod platforms;
 mod release;
 mod services;
 mod steps;

@@ -10,16 +10,18 @@ use crate::steps::Steps;
 use crate::suites::{Servers, Suite, gated};
 use crate::tally::Tally;
 use crate::{
-    Outcome, bench, checks, features, fuzz, new_user, newest, packages, test_command, workspace,
+    Outcome, bench, checks, features, fuzz, new_user, newest, packages, platforms, test_command,
+    workspace,
 };
 
 type Part = (&'static str, fn(&mut Tally) -> Outcome);
 
-const PARTS: [Part; 19] = [
+const PARTS: [Part; 20] = [
     ("features", |_| features::others()),
     ("docs", |_| checks::rustdoc()),
     ("new-user", |_| new_user::run()),
     ("packages", |_| packages::run()),
+    ("platforms", platforms::run),
     ("fuzz", |_| fuzz::briefly()),
     ("bench", |_| bench::smoke()),
     ("postgres-newest", on_newest_postgres),
@@ -48,11 +50,11 @@ const PARTS: [Part; 19] = [
         Servers::start(&["mongodb"])?.run(gated("drills"), tally)
     }),
     ("sizes", at_full_size),
-    ("older-release", |tally| {
-        let suite: Suite = Suite::of("previous", &[]).with("RELAYBUS_TEST_PREVIOUS", "0.2.0");
-        Servers::start(&["mongodb"])?.run(vec![suite], tally)
-    }),
+    ("older-release", beside_older_releases),
 ];
+
+/// The full suite runs beside the previous release.
+const OLDER_RELEASES: [&str; 2] = ["0.2.0", "0.3.0"];
 
 /// The oldest PostgreSQL that the store supports.
 const OLDEST_POSTGRES: &str = "13";
@@ -177,4 +179,12 @@ fn at_full_size(tally: &mut Tally) -> Outcome {
         Suite::only(target, filter).with(variable, value)
     };
     Servers::start(&["mongodb"])?.run(FULL_SIZES.map(suite).into(), tally)
+}
+
+fn beside_older_releases(tally: &mut Tally) -> Outcome {
+    let suite = |release: &str| Suite {
+        name: format!("previous {release}"),
+        ..Suite::of("previous", &[]).with("RELAYBUS_TEST_PREVIOUS", release)
+    };
+    Servers::start(&["mongodb"])?.run(OLDER_RELEASES.map(suite).into(), tally)
 }

@@ -1,6 +1,7 @@
 //! Where the workspace is and what it holds, as Cargo itself tells it.
 
 use std::error::Error;
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -24,7 +25,12 @@ pub(crate) fn target() -> PathBuf {
 
 /// The Cargo that started this program, in the root folder.
 pub(crate) fn cargo() -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo_at(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+}
+
+/// The given Cargo executable, in the root folder.
+pub(crate) fn cargo_at(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
     command.current_dir(root());
     // `cargo run` has described this package in them. Build scripts that watch them would run again
     // with each change between this program and plain Cargo.

@@ -51,6 +51,14 @@ fn once_in(tools: &Path, name: &str, install: impl FnOnce(&Path) -> Result<()>) 
 /// # Errors
 /// When it is not there yet, and `micromamba` is missing or fails.
 pub fn conda(package: &str, version: &str) -> Result<PathBuf> {
+    conda_with(package, &[], version)
+}
+
+/// As [`conda`], with additional packages of the same version in the same folder.
+///
+/// # Errors
+/// Those of [`conda`].
+pub fn conda_with(package: &str, additions: &[String], version: &str) -> Result<PathBuf> {
     once(&format!("{package}-{version}"), |prefix| {
         let micromamba = on_path("micromamba").ok_or_else(|| {
             Error::other(format!(
@@ -70,7 +78,8 @@ pub fn conda(package: &str, version: &str) -> Result<PathBuf> {
                 "-p",
             ])
             .arg(prefix)
-            .arg(format!("{package}={version}")))
+            .arg(format!("{package}={version}"))
+            .args(additions.iter().map(|name| format!("{name}={version}"))))
     })
 }
 

@@ -1,0 +1,161 @@
+//! `cargo xtask release platforms`: what a Linux machine can check of macOS, Windows and the MSRV.
+
+use std::error::Error;
+use std::ffi::OsStr;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use relaybus_servers::{Folder, is_root, tools};
+use serde_json::Value;
+
+use crate::tally::Tally;
+use crate::test_command::{counted, finished};
+use crate::{Outcome, child, workspace};
+
+const MSRV: &str = env!("CARGO_PKG_RUST_VERSION");
+const TARGETS: [&str; 2] = ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"];
+/// Checked in addition to the default features, among which the CLI's enable every store. The other features only add
+/// adapters for PostgreSQL clients, or link Kafka to libraries of the target system.
+const FEATURES: &str = "relaybus/cron,relaybus-testing/schema,relaybus-web/prometheus,\
+    relaybus-transports/kafka,relaybus-transports/rabbitmq-tls";
+/// The examples that handle signals.
+const EXAMPLES: [&str; 2] = ["mail-outbox", "shop"];
+const TESTS: [&str; 2] = ["codec", "sqlite"];
+/// The soft limit of open files on macOS, and the stack of the main thread on Windows.
+const LIMITS: &str = "ulimit -Sn 256 && ulimit -s 1024";
+
+/// Checks the working tree for the other systems, and runs a clone of `HEAD` under their conditions.
+///
+/// # Errors
+///
+/// When the toolchain cannot be downloaded, or a check or a test failed.
+pub(crate) fn run(tally: &mut Tally) -> Outcome {
+    let libraries = TARGETS.map(|target| format!("rust-std-{target}"));
+    let toolchain = tools::conda_with("rust", &libraries, MSRV)?;
+    // Without a package, Cargo selects the members and features of plain `cargo test`.
+    finished(check(&toolchain).arg("--all-targets"))?;
+    check_published(&toolchain)?;
+    run_in_clone(&toolchain, tally)
+}
+
+fn check_published(toolchain: &Path) -> Outcome {
+    let metadata = workspace::metadata(&["--no-deps"])?;
+    let published = workspace::packages(&metadata)
+        .iter()
+        .filter(|package| package["publish"].is_null())
+        .filter_map(|package| package["name"].as_str());
+    let mut command = check(toolchain);
+    for package in published.chain(EXAMPLES) {
+        command.args(["--package", package]);
+    }
+    finished(command.args(["--features", FEATURES]))
+}
+
+/// `cargo check` for all [`TARGETS`]. It links nothing, so it skips the C code, which would need each system's SDK.
+fn check(toolchain: &Path) -> Command {
+    let archiver = workspace::root().join("xtask/src/empty_archive.sh");
+    let mut command = cargo(toolchain, "check");
+    command.env("TARGET_CC", "true").env("TARGET_AR", archiver);
+    for target in TARGETS {
+        let skip_librdkafka = format!("target.{target}.rdkafka.rustc-link-lib=[]");
+        command.args(["--target", target, "--config", &skip_librdkafka]);
+    }
+    command
+}
+
+/// The Cargo of the MSRV, with a target folder that is kept for the next run.
+fn cargo(toolchain: &Path, verb: &str) -> Command {
+    let mut command = workspace::cargo_at(toolchain.join("bin/cargo"));
+    command
+        .args([verb, "--locked"])
+        .env("RUSTC", toolchain.join("bin/rustc"))
+        .env("CARGO_TARGET_DIR", workspace::target().join("platforms"))
+        .env("CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER", "cc")
+        .env("CFLAGS", "-O0");
+    command
+}
+
+fn run_in_clone(toolchain: &Path, tally: &mut Tally) -> Outcome {
+    let folder = Folder::new("platforms with spaces")?;
+    let clone = folder.path().join("clone");
+    let mut git = Command::new("git");
+    // The objects are copied, because `chown` would change the originals through hard links.
+    git.args(["clone", "--quiet", "--no-hardlinks"]);
+    // These are the defaults of Git for Windows.
+    git.args(["-c", "core.autocrlf=true", "-c", "core.symlinks=false"]);
+    finished(git.arg(workspace::root()).arg(&clone))?;
+    // Another user may be unable to read the target folder.
+    for (name, executable) in build(toolchain, &clone)? {
+        fs::copy(executable, folder.path().join(name))?;
+    }
+    // On macOS, the temporary folder is behind a symbolic link.
+    fs::create_dir(folder.path().join("private"))?;
+    let link = folder.path().join("tmp");
+    finished(Command::new("ln").args(["-s", "private"]).arg(&link))?;
+    if is_root() {
+        finished(
+            Command::new("chown")
+                .args(["-R", "65534"])
+                .arg(folder.path()),
+        )?;
+    }
+    let program = |name: &str| {
+        let mut command = restricted(folder.path().join(name));
+        command.current_dir(&clone).env("TMPDIR", &link);
+        command
+    };
+    // The quickstart checks its own result.
+    finished(&mut program("quickstart"))?;
+    finished(program("quickstart").args(["--times", "2", "--workers", "2"]))?;
+    let mut notes = Vec::new();
+    for name in TESTS {
+        // A laptop runs this many tests at once, and they share the limit of open files.
+        let ended = child::run(program(name).args(["--quiet", "--test-threads=10"]))?;
+        notes.push(format!("{name}: {}", counted(ended, tally)?));
+    }
+    Ok(notes.join("; "))
+}
+
+/// Builds the quickstart and the [`TESTS`] with the code that other systems use. Returns each name and executable.
+fn build(toolchain: &Path, clone: &Path) -> Result<Vec<(String, PathBuf)>, Box<dyn Error>> {
+    let output = cargo(toolchain, "build")
+        .current_dir(clone)
+        .env("RELAYBUS_TEST_FALLBACKS", "1")
+        .args([
+            "--bin=quickstart",
+            "--message-format=json-render-diagnostics",
+        ])
+        .args(TESTS.map(|name| format!("--test={name}")))
+        .stderr(Stdio::inherit())
+        .output()?;
+    if !output.status.success() {
+        return Err(format!(
+            "the clone does not build with Rust {MSRV}: fix the errors above, and commit"
+        )
+        .into());
+    }
+    let executable = |line: &str| {
+        let message: Value = serde_json::from_str(line).ok()?;
+        let name = message["target"]["name"].as_str()?;
+        Some((name.to_owned(), message["executable"].as_str()?.into()))
+    };
+    let messages = String::from_utf8(output.stdout)?;
+    Ok(messages.lines().filter_map(executable).collect())
+}
+
+/// A command that runs under the [`LIMITS`], and never as root.
+fn restricted(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-c", &format!("{LIMITS} && exec \"$@\""), "sh"]);
+    if is_root() {
+        command.args([
+            "setpriv",
+            "--reuid=65534",
+            "--regid=65534",
+            "--clear-groups",
+        ]);
+    }
+    command.arg(program);
+    command
+}
