@@ -29,6 +29,8 @@ pub fn with_causes(error: BoxError) -> String {
 #[derive(Debug)]
 pub struct Progress {
     is_terminal: bool,
+    /// The longest line so far. Spaces erase it, because the classic Windows console prints escape sequences as text.
+    columns: usize,
     shown: Instant,
 }
 
@@ -39,6 +41,7 @@ impl Progress {
     pub fn start() -> Self {
         Self {
             is_terminal: stdout().is_terminal(),
+            columns: 0,
             shown: Instant::now(),
         }
     }
@@ -56,7 +59,9 @@ impl Progress {
                 .unwrap_or(WIDTH)
                 .min(WIDTH);
             let bar = "#".repeat(filled) + &".".repeat(WIDTH - filled);
-            let _ = write!(stdout(), "\r[{bar}] {what}\x1b[K").and_then(|()| stdout().flush());
+            let line = format!("[{bar}] {what}");
+            self.columns = self.columns.max(line.len());
+            let _ = write!(stdout(), "\r{line:0$}", self.columns).and_then(|()| stdout().flush());
         } else {
             say(what);
         }
@@ -65,7 +70,7 @@ impl Progress {
     /// Removes the bar.
     pub fn end(self) {
         if self.is_terminal {
-            let _ = write!(stdout(), "\r\x1b[K");
+            let _ = write!(stdout(), "\r{}\r", " ".repeat(self.columns));
         }
     }
 }

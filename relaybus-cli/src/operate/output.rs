@@ -69,7 +69,7 @@ impl Output {
     }
 
     pub(super) fn clear(&self) -> Result<(), Failure> {
-        if self.is_json || !stdout().is_terminal() {
+        if self.is_json || !supports_escapes() {
             Ok(())
         } else {
             self.write("\x1b[H\x1b[2J")
@@ -78,5 +78,14 @@ impl Output {
 }
 
 pub(super) fn has_colour() -> bool {
-    stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+    supports_escapes() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+}
+
+fn supports_escapes() -> bool {
+    // The classic Windows console prints escape sequences as text until this call enables them.
+    #[cfg(windows)]
+    if !ratatui::crossterm::ansi_support::supports_ansi() {
+        return false;
+    }
+    stdout().is_terminal()
 }
