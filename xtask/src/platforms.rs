@@ -121,6 +121,8 @@ fn run_in_clone(toolchain: &Path, tally: &mut Tally) -> Outcome {
 fn build(toolchain: &Path, clone: &Path) -> Result<Vec<(String, PathBuf)>, Box<dyn Error>> {
     let output = cargo(toolchain, "build")
         .current_dir(clone)
+        // In one target folder, Cargo would confuse the clone's macros with those of the working tree.
+        .env("CARGO_TARGET_DIR", workspace::target().join("platforms/clone"))
         .env("RELAYBUS_TEST_FALLBACKS", "1")
         .args([
             "--bin=quickstart",
