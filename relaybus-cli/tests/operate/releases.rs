@@ -1,5 +1,7 @@
 //! The commands, flags and JSON fields of earlier releases still exist.
 
+#[path = "../../../tests/releases/limits.rs"]
+mod limits;
 #[path = "../../../tests/releases/lists.rs"]
 mod lists;
 
@@ -85,6 +87,18 @@ fn commands_on_a_store_with_opt_in_features_print_every_released_json_field() {
         let file = evening.folder.path().join("orders.db");
         evening.runtime.block_on(use_features(&file)).unwrap();
         check_on(&evening, &list);
+    }
+}
+
+#[test]
+fn commands_on_a_store_with_limits_and_schedules_print_every_released_json_field() {
+    for list in lists::of_each_release("cli-limits-json.txt") {
+        let evening: Evening = Evening::on_sqlite();
+        let file = evening.folder.path().join("orders.db");
+        let start = async { limits::start_worker(SqliteStore::open(file).await?).await };
+        let worker = evening.runtime.block_on(start).unwrap();
+        check_on(&evening, &list);
+        evening.runtime.block_on(worker.stop()).unwrap();
     }
 }
 

@@ -1,5 +1,7 @@
 //! The routes and JSON fields of earlier releases still exist.
 
+#[path = "../../../tests/releases/limits.rs"]
+mod limits;
 #[path = "../../../tests/releases/lists.rs"]
 mod lists;
 
@@ -34,6 +36,16 @@ async fn every_released_route_shows_the_fields_of_opt_in_features() {
         let bus: RelayBus<MemoryStore> = bus().await;
         use_features(bus.store().clone()).await.unwrap();
         check_on(bus, list).await;
+    }
+}
+
+#[tokio::test]
+async fn every_released_route_shows_the_fields_of_limits_and_schedules() {
+    for list in lists::of_each_release("routes-limits.txt") {
+        let bus: RelayBus<MemoryStore> = bus().await;
+        let worker = limits::start_worker(bus.store().clone()).await.unwrap();
+        check_on(bus, list).await;
+        worker.stop().await.unwrap();
     }
 }
 

@@ -17,6 +17,10 @@ mod release_0_2_0;
 #[rustfmt::skip]
 #[path = "../0.3.0/api/mod.rs"]
 mod release_0_3_0;
+#[allow(clippy::all, reason = "frozen code cannot follow new lints")]
+#[rustfmt::skip]
+#[path = "../0.4.0/api/mod.rs"]
+mod release_0_4_0;
 
 #[path = "api/adapters.rs"]
 mod adapters;

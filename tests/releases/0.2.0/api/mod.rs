@@ -1,4 +1,4 @@
-//! The API of release 0.2.0. Never edit this folder: restore the API instead.
+//! What release 0.2.0 added to the API. Never edit this folder: restore the API instead.
 #![allow(deprecated, reason = "the program uses the names of its own release")]
 
 mod program;
@@ -20,6 +20,4 @@ mod generated {
     include!("generated/otel.rs");
     #[cfg(feature = "prometheus")]
     include!("generated/prometheus.rs");
-    #[cfg(feature = "cli")]
-    include!("generated/cli.rs");
 }

@@ -21,8 +21,8 @@ use serde_json::Value;
 
 pub(crate) use self::vocabulary::PREFIX;
 use self::vocabulary::{Call, Changed, Mail, Mirror, Note, Secret, Text, listing};
-use crate::read;
 use crate::scenario::act;
+use crate::{read, recurring};
 
 /// The ids of the events that each handler has handled, in order.
 type Calls = Arc<Mutex<BTreeMap<&'static str, Vec<String>>>>;
@@ -41,6 +41,10 @@ pub(crate) async fn run(store: impl EventStore + Clone, release: &str, store_nam
         .map(|line| line.parse().unwrap())
         .collect();
     assert_eq!(listing(&bus).await.unwrap(), expected);
+    if release != "0.3.0" {
+        assert_eq!(bus.admin().action(5).await.unwrap().skipped, 2);
+        recurring::continue_schedule(&bus).await;
+    }
     let alias: String = publish_without_handlers(store).await;
 
     // Parked, postponed, rate limited and paused deliveries wait.

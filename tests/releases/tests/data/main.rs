@@ -10,6 +10,7 @@ mod features;
 mod mongodb;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod recurring;
 mod scenario;
 mod snapshot;
 mod sqlite;

@@ -38,6 +38,11 @@ async fn data_of_0_3_0() {
     check("0.3.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_4_0() {
+    check("0.4.0").await;
+}
+
 async fn check(release: &str) {
     let server = PostgresDatabase::server().unwrap();
     let upgraded = PostgresDatabase::create(&server).await.unwrap();

@@ -25,7 +25,7 @@ const NOT_NEEDED: [&str; 6] = [
 ];
 
 /// The features that the archived crates are compiled with. Each release ignores those that it does not have.
-const FEATURES: [&str; 4] = ["sqlite", "postgres", "mongodb", "mongodb-any-bson"];
+const FEATURES: [&str; 5] = ["cron", "sqlite", "postgres", "mongodb", "mongodb-any-bson"];
 
 /// Compiled libraries by crate name.
 type Libraries = BTreeMap<String, PathBuf>;

@@ -1,0 +1,54 @@
+//! The worker that `cli-limits-json.txt` and `routes-limits.txt` describe.
+//!
+//! The tests of `relaybus-cli` and `relaybus-web` include this file.
+#![allow(clippy::disallowed_methods, reason = "the worker runs in real time")]
+
+use std::time::Duration;
+
+use relaybus::bus::{RetainPayloads, RetentionOptions};
+use relaybus::recurring::{Recurring, cron};
+use relaybus::store::EventStore;
+use relaybus::{Envelope, Event, Handler, RelayBus, Result};
+use serde::{Deserialize, Serialize};
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("export.due.v1")]
+struct ExportDue {}
+
+/// Starts a worker with a schedule, and with the handler `erp.export`. That handler has missed an erased event, and
+/// its delivery of `x-9` waits for its global limits.
+pub(crate) async fn start_worker(store: impl EventStore + Clone) -> Result<RelayBus> {
+    let handler = |id: &str| Handler::new(id, async |_: Envelope<ExportDue>, _| {});
+    let eraser = RelayBus::builder(store.clone())
+        .retention(RetentionOptions::default().payloads(RetainPayloads::None))
+        .handler(handler("erp.retired"))
+        .build()?;
+    eraser.publish_detached(ExportDue {}).await?;
+    eraser.drain().await?;
+    eraser.purge_expired().await?;
+
+    let export = handler("erp.export").global_concurrency(1);
+    let worker = RelayBus::builder(store)
+        .durable_subscriptions(true)
+        .recurring(Recurring::new("export", cron!("@yearly", "UTC"), |_| {
+            ExportDue {}
+        }))
+        .handler(export.global_rate(1, Duration::from_secs(60)))
+        .build()?;
+    for number in 0..10 {
+        worker
+            .publish_detached(ExportDue {})
+            .id(format!("x-{number}"))
+            .await?;
+    }
+    worker.start().await?;
+    for _ in 0..2_400 {
+        let handlers = worker.admin().overview().await?.handlers;
+        if handlers.iter().any(|view| view.owner.is_some()) {
+            break;
+        }
+        // sleep: the election and the worker's first report run in the background.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    Ok(worker.any())
+}
