@@ -45,3 +45,9 @@ pub enum OrderEvents {
 pub struct PaymentDue {
     pub order_id: Uuid,
 }
+
+/// The delayed events that the shop publishes for itself.
+#[catalog]
+pub enum Reminders {
+    PaymentDue(PaymentDue),
+}

@@ -3,9 +3,16 @@
 
 use relaybus::{BoxError, HandlerContext, RelayBus, State, consumer};
 
-use crate::events::{OrderEvents, OrderPaid, OrderPlaced, PaymentDue};
+use crate::events::{OrderEvents, OrderPaid, OrderPlaced, PaymentDue, Reminders};
 use crate::partners::Partners;
 use crate::{Connection, Store};
+
+// The build fails if an event in one of these catalogs has no handler.
+relaybus::module! {
+    name: pub fulfilment,
+    consumes: [OrderEvents, Reminders],
+    handlers: [sum, confirm, ship, remind],
+}
 
 /// The projection. Its rows commit together with the completion of the delivery: no event counts
 /// twice, none is missed.

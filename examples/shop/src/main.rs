@@ -6,13 +6,14 @@ use std::{env, io};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
-use relaybus::{BoxError, RelayBus, RetryPolicy, clock::parse_duration, handlers};
+use relaybus::{BoxError, RelayBus, RetryPolicy, clock::parse_duration};
 use shop::Store;
-use shop::handlers::{confirm, remind, ship, sum};
+use shop::handlers::fulfilment;
 use shop::orders::{self, Shop};
 use shop::partners::Partners;
 use tokio::net::TcpListener;
 use tokio::signal::ctrl_c;
+#[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 use tower_http::timeout::TimeoutLayer;
 use tower_http::trace::{DefaultMakeSpan, TraceLayer};
@@ -44,10 +45,11 @@ async fn main() -> Result<(), BoxError> {
     };
     let bus = RelayBus::builder(store)
         .source("shop")
+        .version(env!("CARGO_PKG_VERSION"))
         .durable_subscriptions(true)
         .retry(retry)
         .handler_timeout("30s")
-        .handlers(handlers![sum, confirm, ship, remind])
+        .module::<fulfilment>()
         .provide(partners)
         .build()?;
     bus.start().await?;
@@ -90,9 +92,12 @@ fn answer(is_well: bool) -> StatusCode {
     }
 }
 
-/// SIGTERM is how Kubernetes, Docker and systemd stop a service.
+/// SIGTERM is how Kubernetes, Docker and systemd stop a service. Windows sends a shutdown event instead.
 fn told_to_stop() -> io::Result<impl Future<Output = ()>> {
+    #[cfg(unix)]
     let mut terminate = signal(SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = tokio::signal::windows::ctrl_shutdown()?;
     Ok(async move {
         tokio::select! {
             _ = terminate.recv() => {}

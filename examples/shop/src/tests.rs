@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Json, Router};
-use relaybus::{RelayBus, handlers, store::EventStore};
+use relaybus::{RelayBus, store::EventStore};
 use relaybus_testing::simulation::{Run, Simulation};
 use relaybus_testing::{FakeClock, published};
 use serde_json::Value;
@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use crate::Store;
 use crate::events::{OrderCancelled, OrderPaid, OrderPlaced};
-use crate::handlers::{confirm, remind, ship, sum};
+use crate::handlers::fulfilment;
 use crate::orders::{Error, NewOrder, Shop, cancel, customer, pay, place};
 use crate::partners::Partners;
 
@@ -138,7 +138,7 @@ impl Test {
         let clock = FakeClock::new("2026-01-01T00:00:00Z");
         let bus = RelayBus::builder(store)
             .clock(clock.clone())
-            .handlers(handlers![sum, confirm, ship, remind]);
+            .module::<fulfilment>();
         let bus = match run {
             Some(run) => run.attach(bus),
             None => bus,
