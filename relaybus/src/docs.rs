@@ -6,45 +6,11 @@
 /// Declares a module that shows one page of the manual.
 ///
 /// A page defines its link labels as relative file paths, which do not work in rustdoc. This macro
-/// defines the same labels as module paths ahead of the page's text. In Markdown, the first
-/// definition of a label takes precedence.
+/// puts `docs_labels.txt`, which defines the same labels as module paths, ahead of the page's text.
+/// In Markdown, the first definition of a label takes precedence.
 macro_rules! page {
     ($name:ident, $text:expr) => {
-        #[doc = "[contents]: crate::docs::contents"]
-        #[doc = "[installation]: crate::docs::installation"]
-        #[doc = "[start]: crate::docs::start"]
-        #[doc = "[concepts]: crate::docs::concepts"]
-        #[doc = "[comparison]: crate::docs::comparison"]
-        #[doc = "[publishing]: crate::docs::publishing"]
-        #[doc = "[handlers]: crate::docs::handlers"]
-        #[doc = "[batches]: crate::docs::batches"]
-        #[doc = "[subscriptions]: crate::docs::subscriptions"]
-        #[doc = "[scheduling]: crate::docs::scheduling"]
-        #[doc = "[rate-limits]: crate::docs::rate_limits"]
-        #[doc = "[recurring]: crate::docs::recurring"]
-        #[doc = "[data-at-rest]: crate::docs::data_at_rest"]
-        #[doc = "[testing]: crate::docs::testing"]
-        #[doc = "[catalogs]: crate::docs::catalogs"]
-        #[doc = "[brokers]: crate::docs::brokers"]
-        #[doc = "[kafka]: crate::docs::kafka"]
-        #[doc = "[rabbitmq]: crate::docs::rabbitmq"]
-        #[doc = "[sqlite]: crate::docs::sqlite"]
-        #[doc = "[postgres]: crate::docs::postgres"]
-        #[doc = "[clients]: crate::docs::clients"]
-        #[doc = "[mongodb]: crate::docs::mongodb"]
-        #[doc = "[mongodb-upgrade]: crate::docs::mongodb_upgrade"]
-        #[doc = "[production]: crate::docs::production"]
-        #[doc = "[operations]: crate::docs::operations"]
-        #[doc = "[dashboard]: crate::docs::dashboard"]
-        #[doc = "[telemetry]: crate::docs::telemetry"]
-        #[doc = "[troubleshooting]: crate::docs::troubleshooting"]
-        #[doc = "[tuning]: crate::docs::tuning"]
-        #[doc = "[upgrading]: crate::docs::upgrading"]
-        #[doc = "[options]: crate::docs::options"]
-        #[doc = "[program]: crate::docs::program"]
-        #[doc = "[macros]: crate::docs::macros"]
-        #[doc = "[errors]: crate::docs::errors"]
-        #[doc = "[inside]: crate::docs::inside\n"]
+        #[doc = concat!(include_str!("docs_labels.txt"), "\n")]
         #[doc = $text]
         pub mod $name {}
     };

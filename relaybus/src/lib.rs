@@ -1,110 +1,57 @@
 //! A transactional outbox and event bus.
 //!
-//! You publish an event in the same database transaction as the data that it describes. After the commit, relaybus
-//! delivers the event to each of its handlers at least once, retries failures, and keeps events with the same ordering
-//! key in order. A transactional handler's database writes take effect exactly once.
+//! You publish an event in the same database transaction as the data that it describes. After the commit, relaybus runs
+//! the event's handlers, with retries and per-key ordering, and applies a transactional handler's writes exactly once.
+//! If a module consumes a catalog of events and lacks a handler for one of them, the program does not compile.
 //!
 //! ```
-//! use relaybus::{Envelope, Event, MemoryStore, RelayBus, Result, consumer, handlers};
+//! use relaybus::memory::MemoryTransaction;
+//! use relaybus::{Event, MemoryStore, RelayBus, Result, catalog, consumer};
 //! use serde::{Deserialize, Serialize};
 //!
 //! #[derive(Event, Serialize, Deserialize)]
-//! #[event("order.placed.v1", key = order_id)]
-//! struct OrderPlaced {
-//!     order_id: String,
-//! }
+//! #[event("order.placed.v1", key = id)]
+//! struct OrderPlaced { id: String }
 //!
-//! #[consumer(OrderPlaced, id = "shipping.ship", retry(attempts = 5))]
-//! async fn ship(event: &Envelope<OrderPlaced>) -> Result {
-//!     println!("shipping {}", event.payload.order_id);
+//! #[catalog]
+//! enum OrderEvents { OrderPlaced(OrderPlaced) }
+//!
+//! #[consumer(OrderPlaced, id = "billing.invoice", transactional)]
+//! async fn invoice(order: OrderPlaced, tx: &mut MemoryTransaction) -> Result {
+//!     // Write the invoice through `tx`. On SQLite, its type is `&mut sqlx::SqliteConnection`.
+//!     println!("order {} is confirmed", order.id);
 //!     Ok(())
 //! }
 //!
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result {
-//! let bus = RelayBus::builder(MemoryStore::new()).source("orders").handlers(handlers![ship]).build()?;
-//! bus.start().await?;
-//! bus.transaction(async |tx| -> Result {
-//!     // your own writes through `tx`, then:
-//!     bus.publish(tx, OrderPlaced { order_id: "o-1".to_owned() }).await?;
+//! relaybus::module! { name: billing, consumes: [OrderEvents], handlers: [invoice] }
+//!
+//! #[tokio::main]
+//! async fn main() -> Result {
+//!     let bus = RelayBus::builder(MemoryStore::new()).durable_subscriptions(true).module::<billing>().build()?;
+//!     bus.transaction(async |tx| -> Result {
+//!         // Write the order through `tx`, so that it commits together with the event.
+//!         bus.publish(tx, OrderPlaced { id: "o-1".into() }).await?;
+//!         Ok(())
+//!     })
+//!     .await?;
+//!     assert_eq!(bus.drain().await?, 1); // a service calls `bus.start()` to run its handlers in the background
 //!     Ok(())
-//! })
-//! .await?;
-//! bus.stop().await?;
-//! # Ok(())
-//! # }
+//! }
 //! ```
+//!
+//! Add an `OrderCancelled` event to the catalog, and the build fails:
+//!
+//! ```text
+//! error[E0080]: evaluation panicked: module `billing` consumes `OrderEvents` but has no handler for:
+//!   - OrderEvents.OrderCancelled (order.cancelled.v1): add `#[consumer(OrderCancelled)] async fn on_order_cancelled(..)`
+//!     and list it under `handlers`
+//! ```
+//!
+//! With [durable subscriptions](docs::subscriptions), the handler also receives events from processes that do not
+//! register it. [Concepts](docs::concepts) describes the guarantees and their limits.
 //!
 //! `MemoryStore` is for tests. For production, the `relaybus-stores` crate provides SQLite, PostgreSQL and MongoDB
 //! stores. `relaybus-transports` connects the bus to Kafka and RabbitMQ, and `relaybus-testing` has test utilities.
-//!
-//! # Manual
-//!
-//! | Task | Pages |
-//! | --- | --- |
-//! | Get started | [Installation](docs::installation), [Getting started](docs::start), [Publishing](docs::publishing), [Handlers](docs::handlers) |
-//! | Test a service | [Testing](docs::testing) |
-//! | Deploy to production | [Production checklist](docs::production), [Configuration](docs::options), [SQLite](docs::sqlite), [PostgreSQL](docs::postgres), [MongoDB](docs::mongodb) |
-//! | Operate a service | [Troubleshooting](docs::troubleshooting), [Performance tuning](docs::tuning), [Upgrading](docs::upgrading), [Administration](docs::operations), [CLI](docs::program), [Dashboard](docs::dashboard), [Monitoring](docs::telemetry) |
-//! | Share events between services | [Catalogs](docs::catalogs), [Brokers](docs::brokers), [Kafka](docs::kafka), [RabbitMQ](docs::rabbitmq) |
-//! | Understand the design | [Concepts](docs::concepts), [Comparison](docs::comparison), [Architecture](docs::inside) |
-//! | Look something up | [Macros](docs::macros), [Error codes](docs::errors) |
-//!
-//! # How an event is delivered
-//!
-//! 1. [`RelayBus::publish`] serializes the event and writes it in the caller's transaction, together with one delivery
-//!    for each handler or route of its type.
-//! 2. The caller commits, which wakes the dispatcher. The dispatcher also polls the store, in case it misses a wake-up.
-//! 3. The dispatcher claims due deliveries under a lease and runs their handlers. It renews the lease while they run.
-//! 4. When a handler succeeds, its delivery is marked as completed. This write is batched with others or, for a
-//!    `transactional` handler, is part of the handler's own transaction. When a handler fails, the delivery is retried
-//!    with exponential backoff and jitter. After its last attempt, it moves to the dead-letter queue.
-//! 5. If a worker crashes, another worker takes over its deliveries. This happens within seconds if the store can
-//!    detect that the process has died, and otherwise when the lease expires. Every update of a delivery carries the
-//!    claim's fencing token, so a worker that has lost its lease can no longer change the delivery.
-//!
-//! # Guarantees and their limits
-//!
-//! - *Atomic publishing*: an event exists if and only if its transaction committed.
-//! - *No lost events*: a committed event is delivered to every handler that was registered with the publishing bus,
-//!   until the handler succeeds or the delivery is dead-lettered.
-//! - *At-least-once delivery*: a handler may run more than once for the same event. The writes that a `transactional`
-//!   handler makes through its transaction take effect exactly once.
-//! - *Ordering per key*: each handler processes events with the same ordering key one at a time, in commit order. There
-//!   is no order across keys or handlers. An event published with a delay is not ordered, unless you use
-//!   [`Publish::in_order`].
-//! - Calls to external systems are **not** exactly-once. Pass [`HandlerContext::idempotency_key`] to those systems so
-//!   that they can deduplicate requests.
-//!
-//! # Renaming an event type
-//!
-//! Events are stored under their type name, and a handler only receives the types that it accepts. A pending delivery
-//! of any other type is dead-lettered without running the handler. This happens if you rename an event type, or give a
-//! new handler the id of an old one.
-//!
-//! To rename a type safely, declare its former name: `#[event("order.placed.v2", formerly = "order.placed.v1")]`.
-//! Handlers then accept both names, routes send both under the new name, and event ids are deduplicated across both.
-//! Keep the handler ids and route destinations unchanged.
-//!
-//! Processes that still run the old version do not know the new name, so they dead-letter any such events that they
-//! claim. Upgrade the processes that handle the event before those that publish it. If the same processes do both,
-//! requeue these dead letters after the last old process has stopped.
-//!
-//! # Glossary
-//!
-//! | Term | Meaning |
-//! | --- | --- |
-//! | event | A typed record of something that happened, with a stable type name: [`Event`] |
-//! | envelope | An event's payload together with its id, ordering key, headers and timestamp: [`Envelope`] |
-//! | delivery | The job of passing one event to one handler |
-//! | attempt | One execution of a handler for a delivery |
-//! | ordering key | A value, such as an order id, whose events are handled in order: [`event::OrderingKey`] |
-//! | run | Consecutive deliveries for one handler and ordering key that are claimed together |
-//! | session | A dispatcher's registration in the store, which owns the deliveries that it claims |
-//! | lease | A session's exclusive, time-limited right to process its claimed deliveries |
-//! | fencing token | Identifies one claim of a delivery, so that the store can reject writes from an older claim |
-//! | route | A handler that sends events to a message broker: [`Route`] |
-//! | dead letter | A delivery that has failed permanently and waits for an operator |
 //!
 //! # Features
 //!
@@ -112,6 +59,11 @@
 //! - `schema` (disabled by default): enables `catalog::schema`, which generates JSON schemas and AsyncAPI documents for
 //!   catalogs, and snapshots that detect breaking changes to events. It requires `schemars` 1. Enable it in the crates
 //!   that define your events.
+//!
+#![cfg_attr(
+    all(doc, not(doctest)),
+    doc = concat!(include_str!("docs_labels.txt"), "\n", include_str!("../docs/README.md"))
+)]
 
 extern crate self as relaybus;
 

@@ -1,6 +1,7 @@
-//! Turns the examples in the README and in `docs` into doc tests. They are tested here because this
+//! Turns the examples in `docs` into doc tests. They are tested here because this
 //! crate depends on every store and on the test helpers. Only `docs/stores/clients.md` is tested
-//! elsewhere: in `tests/clients`, which has the other database clients.
+//! elsewhere: in `tests/clients`, which has the other database clients. The README's blocks form
+//! one program, which `tests/readme.rs` runs.
 
 macro_rules! page {
     ($name:ident, $text:expr) => {
@@ -9,7 +10,6 @@ macro_rules! page {
     };
 }
 
-page!(Readme, include_str!("../../README.md"));
 page!(Contents, include_str!("../../docs/README.md"));
 page!(Installation, include_str!("../../docs/installation.md"));
 page!(Concepts, include_str!("../../docs/concepts.md"));

@@ -28,7 +28,7 @@ debug = false
 
 "#;
 
-/// Runs `cargo check` on the README's first Rust block, with its first TOML block as dependencies.
+/// Runs `cargo check` on the README's Rust blocks as one program, with its TOML block as dependencies.
 ///
 /// # Errors
 ///
@@ -37,12 +37,12 @@ pub(crate) fn run() -> Outcome {
     let readme = fs::read_to_string(workspace::root().join("README.md"))?;
     let project = Folder::new("new-user")?;
     let manifest = project.path().join("Cargo.toml");
-    let dependencies = use_checkout(&first_block(&readme, "toml")?, workspace::root())?;
+    let dependencies = use_checkout(&joined_blocks(&readme, "toml")?, workspace::root())?;
     fs::write(&manifest, format!("{PACKAGE}{dependencies}"))?;
     fs::create_dir(project.path().join("src"))?;
     fs::write(
         project.path().join("src/main.rs"),
-        first_block(&readme, "rust")?,
+        joined_blocks(&readme, "rust")?,
     )?;
 
     let mut command = workspace::cargo();
@@ -60,23 +60,22 @@ pub(crate) fn run() -> Outcome {
     Ok("the README's program compiles without warnings against the newest dependencies".to_owned())
 }
 
-/// The contents of the first fenced code block in `language`.
-fn first_block(markdown: &str, language: &str) -> Result<String, Box<dyn Error>> {
+/// The contents of all fenced code blocks in `language`.
+fn joined_blocks(markdown: &str, language: &str) -> Result<String, Box<dyn Error>> {
     let opens = |line: &str| {
         line.strip_prefix("```")
             .is_some_and(|info| info.split([',', ' ']).next() == Some(language))
     };
-    let block: String = markdown
-        .lines()
-        .skip_while(|line| !opens(line))
-        .skip(1)
-        .take_while(|line| !line.starts_with("```"))
-        .flat_map(|line| [line, "\n"])
-        .collect();
-    if block.is_empty() {
+    let mut lines = markdown.lines();
+    let mut code = String::new();
+    while lines.any(opens) {
+        let block = lines.by_ref().take_while(|line| !line.starts_with("```"));
+        code.extend(block.flat_map(|line| [line, "\n"]));
+    }
+    if code.is_empty() {
         return Err(format!("the README has no `{language}` code block").into());
     }
-    Ok(block)
+    Ok(code)
 }
 
 /// Points the relaybus dependencies at `checkout`, whether they name a path or a git repository.
@@ -107,13 +106,16 @@ fn use_checkout(dependencies: &str, checkout: &Path) -> Result<String, Box<dyn E
 mod tests {
     use std::path::Path;
 
-    use super::{first_block, use_checkout};
+    use super::{joined_blocks, use_checkout};
 
     #[test]
-    fn the_first_block_of_a_language_is_extracted() {
+    fn the_blocks_of_a_language_are_joined() {
         let markdown = "```sh\nls\n```\n```rust,no_run\none\ntwo\n```\n```rust\nthree\n```\n";
-        assert_eq!(first_block(markdown, "rust").unwrap(), "one\ntwo\n");
-        assert!(first_block(markdown, "toml").is_err());
+        assert_eq!(
+            joined_blocks(markdown, "rust").unwrap(),
+            "one\ntwo\nthree\n"
+        );
+        assert!(joined_blocks(markdown, "toml").is_err());
     }
 
     #[test]
