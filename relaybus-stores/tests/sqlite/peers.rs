@@ -461,7 +461,11 @@ async fn without_a_shared_clock_a_lagging_worker_is_taken_over_only_when_it_stop
     let fixture = Fixture::new().await;
     let owner = format!("orders-{:032x}", 1);
     let request = SessionRequest::new(owner, vec![handler("h")], LEASE, at(0));
-    let mut lagging = fixture.store.open_session(&request).await.unwrap();
+    let mut lagging = fixture.peer().await.open_session(&request).await.unwrap();
+    // That store is gone. A liveness lock that no store holds looks like one of another process.
+    let name = format!("bus.db.relaybus-session-{:032x}", 1);
+    let lock = std::fs::File::open(fixture.folder.path().join(name)).unwrap();
+    lock.lock().unwrap();
     let mut ahead = Worker::new(&fixture.peer().await, at(600)).await;
     let mut taken_over_at = None;
     for second in (0..200).step_by(10) {

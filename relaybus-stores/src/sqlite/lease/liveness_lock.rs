@@ -14,7 +14,7 @@
 //! dropped without being closed keeps its lock as long as its store lives, for its handlers may
 //! still run; so does a child that was forked without `exec`. Both are late, not wrong.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
@@ -75,6 +75,7 @@ impl Signs {
             let _ = std::fs::remove_file(&path);
             return None;
         }
+        locked_here().insert(path.clone());
         Some(Sign {
             _locked: file,
             path,
@@ -110,6 +111,12 @@ impl Signs {
         matches!(self.look(owner), Some(Err(TryLockError::WouldBlock)))
     }
 
+    /// Whether it certainly lives, in another process.
+    pub(crate) fn is_alive_elsewhere(&self, owner: &str) -> bool {
+        let is_here = |path: PathBuf| locked_here().contains(&path);
+        !self.path_of(owner).is_some_and(is_here) && self.is_alive(owner)
+    }
+
     /// Tries to lock its file, if it has one. Several may look at once: their locks are shared, and
     /// end with this call.
     fn look(&self, owner: &str) -> Option<Result<(), TryLockError>> {
@@ -127,6 +134,18 @@ impl Sign {
     pub(crate) fn end(self) {
         let _ = std::fs::remove_file(&self.path);
     }
+}
+
+impl Drop for Sign {
+    fn drop(&mut self) {
+        locked_here().remove(&self.path);
+    }
+}
+
+/// The files that any store of this process has locked.
+fn locked_here() -> MutexGuard<'static, BTreeSet<PathBuf>> {
+    static PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+    PATHS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -140,7 +140,7 @@ impl Inner {
             let is_fenced = expires_at < 0;
             let has_expired = expires_at < limit
                 && (IS_LINUX
-                    || !self.signs.is_alive(&owner)
+                    || !self.signs.is_alive_elsewhere(&owner)
                     || overdue.is_frozen(id, expires_at, request.steady));
             // An operator may have ended one whose dispatcher lives.
             if is_fenced
