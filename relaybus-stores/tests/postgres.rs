@@ -39,6 +39,8 @@ mod early_ends;
 mod endings;
 #[path = "shared/finalize.rs"]
 mod finalize;
+#[path = "postgres/guards.rs"]
+mod guards;
 #[path = "postgres/handles.rs"]
 mod handles;
 #[path = "postgres/kit.rs"]

@@ -36,8 +36,8 @@ use relaybus::store::EventStore;
 use relaybus::store::{AppendBatch, Completed};
 use relaybus::{RelayBus, handlers};
 use relaybus_stores::PostgresStore;
-use relaybus_stores::postgres::WakeUpMode;
-use sqlx::postgres::PgConnection;
+use relaybus_stores::postgres::{PostgresStoreBuilder, WakeUpMode};
+use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions};
 use sqlx::{AssertSqlSafe, Row};
 
 use kit::{Schema, Worker, at, connect, fresh, options};
@@ -192,7 +192,12 @@ async fn round(budgets: &mut Budgets) -> bool {
     store.close().await.unwrap();
     rows(&mut watch, &schema.name, budgets).await;
     main_job(budgets).await;
-    one_key_per_event(budgets).await;
+    one_key_per_event(budgets, "one key per event", PostgresStore::with_options).await;
+    one_key_per_event(budgets, "supplied pool", supplied).await;
+    one_key_per_event(budgets, "supplied pool with chaining", |options| {
+        supplied(options).chain_transactions(true)
+    })
+    .await;
     counts_wal
 }
 
@@ -240,6 +245,15 @@ async fn main_job(budgets: &mut Budgets) {
     }
 }
 
+/// A pool with sqlx's defaults, which test a connection both when it is taken and when it returns.
+fn supplied(options: PgConnectOptions) -> PostgresStoreBuilder {
+    PostgresStore::with_pool(
+        PgPoolOptions::new()
+            .max_connections(16)
+            .connect_lazy_with(options),
+    )
+}
+
 /// A clock on which handlers take no time, so that the depth of claims does not depend on the machine.
 struct Instantaneous;
 
@@ -254,11 +268,15 @@ impl Clock for Instantaneous {
 }
 
 /// Counts the round trips of a running dispatcher that drains a backlog with one key per event.
-async fn one_key_per_event(budgets: &mut Budgets) {
+async fn one_key_per_event(
+    budgets: &mut Budgets,
+    name: &str,
+    open: fn(PgConnectOptions) -> PostgresStoreBuilder,
+) {
     const EVENTS: i32 = 1_500;
     let (schema, proxy) = (Schema::new(), Proxy::start(options()).await);
     let store = || {
-        let store = PostgresStore::with_options(proxy.options()).schema(&schema.name);
+        let store = open(proxy.options()).schema(&schema.name);
         store.wake_up(WakeUpMode::Poll).build().unwrap()
     };
     let (publisher, totals) = totals::bus(store(), totals::Form::Single).await;
@@ -279,8 +297,10 @@ async fn one_key_per_event(budgets: &mut Budgets) {
     let round_trips: f64 = proxy.counts().since(&before).answered as f64;
     worker.stop().await.unwrap();
     assert_eq!(totals.sum().await, i64::from(EVENTS));
-    let name: &str = "one key per event: round trips an event";
-    budgets.check(name, round_trips / f64::from(EVENTS));
+    budgets.check(
+        &format!("{name}: round trips an event"),
+        round_trips / f64::from(EVENTS),
+    );
 }
 
 /// Makes the batch of a number.

@@ -17,8 +17,8 @@
 //! enum OrderEvents { OrderPlaced(OrderPlaced) }
 //!
 //! #[consumer(OrderPlaced, id = "billing.invoice", transactional)]
-//! async fn invoice(order: OrderPlaced, tx: &mut MemoryTransaction) -> Result {
-//!     // Write the invoice through `tx`. On SQLite, its type is `&mut sqlx::SqliteConnection`.
+//! async fn invoice(order: OrderPlaced, _tx: &mut MemoryTransaction) -> Result {
+//!     // Write the invoice through `_tx`. On SQLite, its type is `&mut sqlx::SqliteConnection`.
 //!     println!("order {} is confirmed", order.id);
 //!     Ok(())
 //! }

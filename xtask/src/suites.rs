@@ -39,7 +39,8 @@ const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relayb
 
 /// Tests that run in the release gate instead of the full suite: the gate's part, the test target, and a filter for the tests'
 /// names. An empty filter selects the whole target.
-const GATED: [(&str, &str, &str); 14] = [
+const GATED: [(&str, &str, &str); 15] = [
+    ("pooler", "clients", "_with_prepared_statements"),
     ("pooler", "postgres", "pooled::contract::"),
     ("mongodb-failover", "crash", "fail_overs_of_a_set_of_three"),
     ("interop", "interop", ""),

@@ -229,7 +229,7 @@ pub(crate) async fn learn_types(connection: &mut PgConnection) -> Result<(), sql
     let learn =
         sqlx::query_with("SELECT $1::tid IS NULL AND $2::tid[] IS NULL", binds.0).persistent(false);
     learn.fetch_one(&mut *connection).await?;
-    sqlx::raw_sql("ROLLBACK")
+    sqlx::raw_sql("COMMIT")
         .execute(connection)
         .await
         .map(|_| ())

@@ -2,8 +2,9 @@
 //!
 //! One message calls the function in `sql/complete_function.sql` and then commits. A message with several statements
 //! cannot have parameters, but the function keeps its plans, also behind a pooler. Its arguments are only numbers and
-//! times. Tables without the function use `complete_in` and a separate commit. The usual case, one delivery that needs no
-//! record, calls the cheaper `sql/complete_one_procedure.sql` instead.
+//! times. Tables without the function use `complete_in` and a separate commit.
+//!
+//! It must not be a procedure: before PostgreSQL 17, `pg_stat_statements` keeps an entry for each distinct `CALL`.
 //!
 //! Invariant: the commit runs only if every delivery was deleted under its fencing token, in the transaction that the
 //! store began. The function raises an error otherwise, and the server then skips the rest of the message.
@@ -40,7 +41,7 @@ pub(super) async fn complete_and_commit<S: EventStore<Transaction: Commits>>(
     let Some(call) = call.map_err(CompletionError::rolled_back)? else {
         return request.in_two_steps(store, transaction).await;
     };
-    let committed = commit_after(transaction, &call, request.chains).await;
+    let committed = commit_after(transaction, Some(&call), request.chains).await;
     committed.map_err(CompletionError::Commit)
 }
 
@@ -54,16 +55,7 @@ impl Inner {
         };
         let late_before = self.late_before(request.now);
         let is_late: bool = request.stored_since < late_before;
-        let only_deletes: bool = !is_late && !self.builder.history;
-        if leases.len() == 1 && only_deletes && self.has_complete_one.load(Ordering::Relaxed) {
-            let (id, due) = (first.position, Time::from(first.due_at));
-            let (name, token) = (
-                self.names.table("complete_one"),
-                claims_column(first.token.claims),
-            );
-            return Ok(Some(format!("CALL {name}({id}, '{due}', {token})")));
-        }
-        let handler = self.known_handler(&first.handler).await?;
+        let handler = self.claimed_handler(&first.handler).await?;
         let handler = handler.ok_or(Error::LeaseLost)?;
         // The lock order of deliveries.
         leases.sort_unstable_by_key(|lease| lease.position);

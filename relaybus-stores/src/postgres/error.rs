@@ -114,6 +114,10 @@ pub(super) fn is_outdated(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| matches!(&*code, "0A000" | "XX000"))
 }
 
+pub(super) fn is_built_without_tls(error: &sqlx::Error) -> bool {
+    matches!(error, sqlx::Error::Tls(cause) if cause.to_string().contains("without TLS support"))
+}
+
 /// The fix for a build without TLS. The TLS features of other clients and other sqlx versions do not apply to the store.
 pub(super) const ENABLE_TLS: &str = r#"enable a TLS feature of sqlx 0.9, or, if you use another client or version, add the dependency `sqlx-tls = { package = "sqlx", version = "0.9", default-features = false, features = ["tls-rustls"] }`"#;
 
@@ -143,8 +147,9 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
     let conflict = |source| Error::SerializationFailure { source };
     match code {
         "40001" => conflict(Some(error)),
-        // No transaction is open, a nested transaction has lost its savepoint, or `complete` did not find the mark.
-        "25P01" | "3B001" | ENDED_EARLY => Error::transaction_ended(Some(error)),
+        // No transaction is open, a nested transaction has lost its savepoint, a shared one its cursor, or `complete` did not
+        // find the marker.
+        "25P01" | "3B001" | "34000" | ENDED_EARLY => Error::transaction_ended(Some(error)),
         // The checks in SQL fail by reading a setting that does not exist. The message names it in every language.
         "42704" if has_ended(&*error) => Error::transaction_ended(Some(error)),
         "40P01" => retryable(
@@ -173,7 +178,7 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
             error,
         ),
         "25006" => retryable(
-            "because the connection is read-only: the server is a standby or is failing over, the transaction began as `READ ONLY`, or `default_transaction_read_only` is on for the server, the database or the role",
+            "because the connection is read-only: the server is a standby or is failing over, the transaction began as `READ ONLY` or follows one of the bus that ended early, or `default_transaction_read_only` is on for the server, the database or the role",
             error,
         ),
         "25P02" => fatal(
@@ -336,11 +341,9 @@ fn without_code(what: &str, error: sqlx::Error) -> Error {
                 sqlx::Error::Io(io),
             )
         }
-        sqlx::Error::Tls(cause) if cause.to_string().contains("without TLS support") => {
-            Error::configuration(format!(
-                "the PostgreSQL URL requires TLS, but the store's client was built without it: {ENABLE_TLS}"
-            ))
-        }
+        error if is_built_without_tls(&error) => Error::configuration(format!(
+            "the PostgreSQL URL requires TLS, but the store's client was built without it: {ENABLE_TLS}"
+        )),
         error
             if matches!(error, sqlx::Error::Tls(_))
                 || error.to_string().contains("certificate") =>

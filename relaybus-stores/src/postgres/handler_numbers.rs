@@ -19,12 +19,15 @@
 //!   the cache whenever it opens a connection for writing, and reads the numbers again. A connection to the
 //!   restored server is never used with numbers from before the restore.
 //!
+//! A publish inside a transaction reads the numbers through that transaction. Waiting for a second connection could deadlock
+//! behind a pooler, so only a name that no process has registered needs one.
+//!
 //! # Races
 //!
 //! - *The restore happens between the lookup and the statement.* The connection is acquired before the lookup, so
 //!   the statement fails on it. A retry on another connection repeats the lookup.
 //! - *The restore happens while the numbers are being read.* The store notes how many connections it has opened
-//!   before the query, and caches the result only if that count is unchanged afterwards.
+//!   before the query, and uses the result only while that count is unchanged.
 //! - *The connection used for reading predates the restore.* That connection is dead, so the next one is used.
 //! - *The restore closes no connections*, because someone edits the rows of `handlers` manually, or the old server
 //!   keeps responding after a failover. Dispatchers detect this when they check their lanes, and their sessions
@@ -42,8 +45,10 @@ use sqlx::Row;
 
 use super::args::{Binds, key_number, query};
 use super::background::to_its_end;
+use super::connection::handle::{PgColumn, PgHandle, RunError};
+use super::connection::values::{PgValue, Values};
 use super::decode::each_row;
-use super::error::store_error;
+use super::error::{STORING, store_error};
 use super::inner::Inner;
 
 /// Second number of the lock under which names are registered.
@@ -55,8 +60,8 @@ const NUMBERS: u64 = i16::MAX as u64;
 #[derive(Debug, Default)]
 pub(super) struct Remembered {
     numbers: HashMap<HandlerId, i16>,
-    /// How many connections had been opened by then: a newer one makes them void.
-    opened: u64,
+    /// How many connections had been opened by then: a newer one makes them void. `None` if they are void already.
+    opened: Option<u64>,
 }
 
 impl Inner {
@@ -85,6 +90,38 @@ impl Inner {
         })
     }
 
+    /// Like [`Self::handler_numbers`], for a caller that has a transaction open on `handle`.
+    pub(super) async fn handler_numbers_in<'n>(
+        &self,
+        handle: &mut PgHandle<'_>,
+        names: impl Iterator<Item = &'n HandlerId> + Clone + Send,
+    ) -> Result<HashMap<HandlerId, i16>> {
+        if let Ok(known) = self.remembered(|numbers| pick(numbers, names.clone())) {
+            return Ok(known);
+        }
+        let read = Box::pin(self.read_handlers_in(handle)).await;
+        match pick(
+            &read.map_err(|error| error.into_error(STORING))?,
+            names.clone(),
+        ) {
+            Ok(known) => Ok(known),
+            Err(_) => self.handler_numbers(names).await,
+        }
+    }
+
+    /// The number of a handler whose delivery this process has claimed. A void number will do, because a completion under a
+    /// wrong number only fails.
+    pub(super) async fn claimed_handler(&self, name: &HandlerId) -> Result<Option<i16>> {
+        let last = {
+            let remembered = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
+            remembered.numbers.get(name).copied()
+        };
+        match last {
+            Some(number) => Ok(Some(number)),
+            None => self.known_handler(name).await,
+        }
+    }
+
     /// The number of a handler that may be unknown, without registering it.
     pub(super) async fn known_handler(&self, name: &HandlerId) -> Result<Option<i16>> {
         let known = self.remembered(|numbers| numbers.get(name).copied());
@@ -97,7 +134,7 @@ impl Inner {
     /// What `look` finds among the numbers that are known without asking.
     fn remembered<T>(&self, look: impl FnOnce(&HashMap<HandlerId, i16>) -> T) -> T {
         let remembered = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
-        if remembered.opened == self.way.opened() {
+        if remembered.opened == Some(self.way.opened()) {
             look(&remembered.numbers)
         } else {
             look(&HashMap::new())
@@ -109,8 +146,7 @@ impl Inner {
         self.handlers
             .write()
             .unwrap_or_else(PoisonError::into_inner)
-            .numbers
-            .clear();
+            .opened = None;
     }
 
     async fn register(&self, mut wanted: Vec<String>) -> Result<()> {
@@ -163,17 +199,55 @@ impl Inner {
         let numbers: HashMap<HandlerId, i16> = each_row(READING, &rows, |row| {
             Ok((HandlerId::stored(row.try_get(1)?), row.try_get(0)?))
         })?;
-        if opened == self.way.opened() {
-            let mut remembered = self
-                .handlers
-                .write()
-                .unwrap_or_else(PoisonError::into_inner);
-            *remembered = Remembered {
-                numbers: numbers.clone(),
-                opened,
-            };
-        }
+        self.remember(&numbers, opened);
         Ok(numbers)
+    }
+
+    /// Finds nothing if the transaction's role may not read the table, because an error would abort the transaction.
+    async fn read_handlers_in(
+        &self,
+        handle: &mut PgHandle<'_>,
+    ) -> Result<HashMap<HandlerId, i16>, RunError> {
+        let (opened, values, prepared) = (self.way.opened(), Values::default(), self.prepared());
+        let allowed = handle.run(
+            &self.sql.may_read_handlers,
+            &values,
+            &[PgColumn::Int8],
+            prepared,
+        );
+        if allowed.await?.rows.is_empty() {
+            return Ok(HashMap::new());
+        }
+        let columns = [PgColumn::Int8, PgColumn::Text];
+        let answer = handle
+            .run(&self.sql.handlers_for_client, &values, &columns, prepared)
+            .await?;
+        let numbers = answer.rows.iter().filter_map(|row| match row.as_slice() {
+            [PgValue::Int8(Some(number)), PgValue::Text(Some(name))] => Some((
+                HandlerId::stored(name.to_string()),
+                i16::try_from(*number).ok()?,
+            )),
+            _ => None,
+        });
+        let numbers = numbers.collect();
+        self.remember(&numbers, opened);
+        Ok(numbers)
+    }
+
+    /// Caches numbers that were read after `opened` connections had been opened.
+    fn remember(&self, numbers: &HashMap<HandlerId, i16>, opened: u64) {
+        let mut remembered = self
+            .handlers
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        if remembered.opened < Some(opened) {
+            remembered.numbers.clear();
+            remembered.opened = Some(opened);
+        }
+        if remembered.opened == Some(opened) {
+            // A transaction's snapshot may lack the newest names.
+            remembered.numbers.extend(numbers.clone());
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The state that all clones of a store share: SQL statements, connections and in-process caches.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, RwLock};
 
 use relaybus::Result;
@@ -38,7 +38,6 @@ pub(super) struct Inner {
     pub(super) kept: Arc<Kept>,
     /// Whether `complete` can use its function.
     pub(super) has_complete_function: AtomicBool,
-    pub(super) has_complete_one: AtomicBool,
     pub(super) login: Login,
     /// For the store's own statements that belong to no session.
     pub(super) work_pool: PgPool,
@@ -67,8 +66,6 @@ pub(super) struct Inner {
     /// See [`Inner::count_marks`].
     pub(super) marks: Mutex<Option<Marks>>,
     pub(super) share: Share,
-    /// Major version of the server, 0 before the first look.
-    version: AtomicU32,
     /// Replaces connections that can write nothing.
     _replacing: AbortOnDrop,
 }
@@ -88,7 +85,6 @@ impl Inner {
             work_pool,
             kept: Kept::new(pool.clone()),
             has_complete_function: AtomicBool::new(false),
-            has_complete_one: AtomicBool::new(false),
             questions: Arc::new(Semaphore::new(WORK_CONNECTIONS as usize / 2)),
             steps: Arc::new(Semaphore::new(2)),
             spare: Arc::default(),
@@ -117,17 +113,7 @@ impl Inner {
             sightings: Mutex::default(),
             marks: Mutex::default(),
             share: Share::default(),
-            version: AtomicU32::new(0),
             builder,
         })
-    }
-
-    pub(super) fn server_version(&self) -> u32 {
-        self.version.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn learn_version(&self, number: Option<u32>) {
-        self.version
-            .store(number.unwrap_or(0) / 10_000, Ordering::Relaxed);
     }
 }

@@ -105,6 +105,7 @@ pub use options::{
 pub use schema::{DEFAULT_SCHEMA, UpgradeStep};
 
 use crate::delegate::delegate;
+use connection::commit;
 use inner::Inner;
 use options::Source;
 use upgrade::Goal;
@@ -132,6 +133,8 @@ impl PostgresStore {
     /// Returns a builder for a store that opens its transactions on the application's connection pool.
     ///
     /// The store never closes this pool, and never changes its settings or the session state of its connections.
+    /// A handler's connection returns to it after each transaction, unless you enable
+    /// [`chain_transactions`](PostgresStoreBuilder::chain_transactions).
     /// For its internal statements and for publishing without a transaction, the store opens separate connections
     /// with the pool's connect options.
     #[must_use = "call `build` to open the store"]
@@ -324,6 +327,8 @@ impl EventStore for PostgresStore {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
+        // After an early end, a guarded session would reject the completion as read-only, which looks like a failover.
+        commit::check(transaction, commit::CHECK).await?;
         self.inner
             .complete_in(transaction.handle(), completed, now)
             .await

@@ -72,6 +72,7 @@ pub struct PostgresStoreBuilder {
     pub(super) scheduling: bool,
     pub(super) purge_batch: usize,
     pub(super) prepared: bool,
+    pub(super) chains: Option<bool>,
     pub(super) wake_up: WakeUpMode,
     pub(super) margin: Duration,
     /// What brings tables of older versions to this one.
@@ -90,6 +91,7 @@ impl PostgresStoreBuilder {
             scheduling: false,
             purge_batch: DEFAULT_PURGE_BATCH,
             prepared: true,
+            chains: None,
             wake_up: WakeUpMode::default(),
             margin: DEFAULT_TAKEOVER_MARGIN,
             revisions: REVISIONS.iter().map(|steps| steps.to_vec()).collect(),
@@ -146,6 +148,18 @@ impl PostgresStoreBuilder {
     #[doc(alias = "pgbouncer")]
     pub fn prepared_statements(mut self, prepare: bool) -> Self {
         self.prepared = prepare;
+        self
+    }
+
+    /// Sets whether a transactional handler may keep its connection from one event to the next, which saves round trips
+    /// during a backlog. Defaults to `true` on the store's own pool, and to `false` on a pool that you supply through
+    /// [`with_pool`](super::PostgresStore::with_pool) or [`transactions_on`](super::PostgresStore::transactions_on).
+    ///
+    /// The pool's hooks do not run between chained events. Do not enable this if you rely on them, for example to undo a
+    /// handler's `SET search_path`.
+    #[doc(alias("after_release", "recycle"))]
+    pub fn chain_transactions(mut self, chain: bool) -> Self {
+        self.chains = Some(chain);
         self
     }
 
@@ -273,7 +287,7 @@ impl PostgresStoreBuilder {
         way: &Arc<Way>,
         opened: fn(&Way),
     ) -> PgPool {
-        let way = Arc::clone(way);
+        let [way, checked, released] = [(); 3].map(|()| Arc::clone(way));
         PgPoolOptions::new()
             .after_connect(move |connection, _| {
                 opened(&way);
@@ -290,13 +304,17 @@ impl PostgresStoreBuilder {
             .acquire_timeout(CONNECTION_WAIT)
             // A test costs a round trip: only what was idle for a while is tested.
             .test_before_acquire(false)
-            .before_acquire(|connection, idle| {
+            .before_acquire(move |connection, idle| {
+                let is_retired = checked.read_only.is_retired(idle.age);
                 Box::pin(async move {
                     if idle.idle_for > TEST_AFTER {
                         sqlx::Connection::ping(connection).await?;
                     }
-                    Ok(true)
+                    Ok(!is_retired)
                 })
+            })
+            .after_release(move |_, used| {
+                Box::pin(std::future::ready(Ok(!released.read_only.is_retired(used.age))))
             })
             .connect_lazy_with(options)
     }

@@ -99,8 +99,6 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         Step::Addition("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS parked boolean"),
         Step::Addition(include_str!("sql/publish_function.sql").trim_ascii_end()),
         Step::Addition(include_str!("sql/complete_function.sql").trim_ascii_end()),
-        // Release 0.3.0 did not create it, so `setup` also adds it to tables of this revision: see `schema_name`.
-        Step::Addition(include_str!("sql/complete_one_procedure.sql").trim_ascii_end()),
         // The last addition: its sequence shows that all of them are applied.
         Step::Addition(include_str!("sql/subscriptions_schema.sql").trim_ascii_end()),
         // Before the backfill, whose updates a publication would reject.

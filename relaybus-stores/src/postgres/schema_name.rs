@@ -14,38 +14,25 @@ use super::inner::Inner;
 
 /// Selects the first schema of the connection's `search_path` that exists.
 pub(super) const CURRENT_SCHEMA: &str = "SELECT current_schema()::text";
-const COMPLETE_ONE: &str = include_str!("sql/complete_one_procedure.sql");
-const FUNCTIONS: [&str; 3] = [
+const FUNCTIONS: [&str; 2] = [
     include_str!("sql/publish_function.sql"),
     include_str!("sql/complete_function.sql"),
-    COMPLETE_ONE,
 ];
 
 /// The columns of the statement `functions`.
-type Functions = (bool, Option<bool>, bool);
+type Functions = (bool, bool);
 
 impl Inner {
-    /// Decides whether the store calls the routines that complete deliveries. With `repairs`, this first replaces
-    /// those that use another schema, and adds the procedure for one delivery.
+    /// Decides whether the store calls the function that completes deliveries. With `repairs`, this first replaces
+    /// functions that use another schema.
     pub(super) async fn look_for_functions(&self, repairs: bool) -> Result<()> {
-        let mut found: Functions = self.functions().await?;
-        let needed: &[&str] = match found {
-            (_, _, true) => &FUNCTIONS,
-            (true, None, _) => &[COMPLETE_ONE],
-            _ => &[],
-        };
-        if repairs && !needed.is_empty() {
-            match self.replace_functions(needed).await {
-                Ok(()) => found = self.functions().await?,
-                Err(error) if found.2 => {
-                    tracing::warn!(%error, "could not replace the store's SQL functions")
-                }
-                Err(error) => {
-                    tracing::info!(%error, "could not add the procedure that completes deliveries faster: run `relaybus setup` as the owner of the tables")
-                }
+        let (mut may_complete, mut are_outdated) = self.functions().await?;
+        if repairs && are_outdated {
+            match self.replace_functions().await {
+                Ok(()) => (may_complete, are_outdated) = self.functions().await?,
+                Err(error) => tracing::warn!(%error, "could not replace the store's SQL functions"),
             }
         }
-        let (may_complete, may_complete_one, are_outdated): Functions = found;
         if are_outdated {
             tracing::warn!(
                 schema = self.names.schema,
@@ -56,8 +43,6 @@ impl Inner {
         }
         self.has_complete_function
             .store(may_complete && !are_outdated, Ordering::Relaxed);
-        self.has_complete_one
-            .store(may_complete_one == Some(true), Ordering::Relaxed);
         Ok(())
     }
 
@@ -66,16 +51,16 @@ impl Inner {
         let rows = self
             .ask(LOOKING, &self.sql.functions, Binds::default())
             .await?;
-        let found: sqlx::Result<Functions> = rows.first().map_or(Ok((false, None, false)), |row| {
-            Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?))
+        let found: sqlx::Result<Functions> = rows.first().map_or(Ok((false, false)), |row| {
+            Ok((row.try_get(0)?, row.try_get(1)?))
         });
         found.map_err(|error| store_error(LOOKING, error))
     }
 
-    async fn replace_functions(&self, functions: &[&str]) -> Result<()> {
+    async fn replace_functions(&self) -> Result<()> {
         let failed = |error: sqlx::Error| store_error("set the store up", error);
         let mut tx = self.begin_setup().await?;
-        let text = sqlx::AssertSqlSafe(self.names.fill(&functions.join(";\n")));
+        let text = sqlx::AssertSqlSafe(self.names.fill(&FUNCTIONS.join(";\n")));
         sqlx::raw_sql(text)
             .execute(&mut *tx)
             .await

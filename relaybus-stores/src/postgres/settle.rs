@@ -261,7 +261,7 @@ impl Inner {
         now: Timestamp,
     ) -> Result<Settled> {
         let lease = &completed.lease;
-        let Some(handler) = self.known_handler(&lease.handler).await? else {
+        let Some(handler) = self.claimed_handler(&lease.handler).await? else {
             return Ok(Settled::Gone);
         };
         let (key, claims) = columns_of(lease);

@@ -33,9 +33,8 @@ pub(super) struct Names {
 }
 
 /// Suffixes of tables, sequences and functions by the word the texts use.
-const TABLES: [(&str, &str); 20] = [
+const TABLES: [(&str, &str); 19] = [
     ("complete", "complete"),
-    ("complete_one", "complete_one"),
     ("rate_limits", "rate_limits"),
     ("subscriptions", "subscriptions"),
     ("subscriptions_version", "subscriptions_version"),
@@ -238,6 +237,9 @@ statements! {
         purge_dead;
         purge_keys;
         known_handlers;
+        may_read_handlers;
+        handlers_for_client;
+        database_identity;
         add_handler_names;
         table_there;
         functions;

@@ -79,8 +79,8 @@ impl Inner {
             let from = self.existing_marker().await?.revision;
             if let Some(lock) = lock {
                 let upgraded = self.apply_revisions(from).await;
-                // A failed rollback means a lost connection, which also releases the lock.
-                let _ = lock.rollback().await;
+                // A failed commit means a lost connection, which also releases the lock.
+                let _ = lock.commit().await;
                 return upgraded;
             }
             if goal == Goal::Usable && from >= required(revisions) {
@@ -102,7 +102,7 @@ impl Inner {
                 )));
             }
             match self.try_upgrade_lock().await? {
-                Some(lock) => is_upgrading = lock.rollback().await.is_err(),
+                Some(lock) => is_upgrading = lock.commit().await.is_err(),
                 None => pause(POLL_INTERVAL).await,
             }
         }
@@ -122,7 +122,7 @@ impl Inner {
         if is_true(&mut tx, text).await.map_err(failed)? {
             return Ok(Some(tx));
         }
-        tx.rollback().await.map(|()| None).map_err(failed)
+        tx.commit().await.map(|()| None).map_err(failed)
     }
 
     /// Creates the objects for scheduling if the option is set, or waits while another process creates them.
@@ -133,8 +133,8 @@ impl Inner {
                 continue;
             };
             let added = self.apply_scheduling().await;
-            // A failed rollback means a lost connection, which also releases the lock.
-            let _ = lock.rollback().await;
+            // A failed commit means a lost connection, which also releases the lock.
+            let _ = lock.commit().await;
             added?;
         }
         Ok(())

@@ -91,28 +91,6 @@ async fn tables_without_the_function_complete_in_two_steps() {
     }
 }
 
-#[tokio::test]
-async fn setup_adds_the_procedure_and_tables_without_it_work() {
-    let schema = Schema::new();
-    let store = schema.builder().build().unwrap();
-    let (bus, totals) = bus(store.clone(), Form::Single).await;
-    let remove = || {
-        AssertSqlSafe(format!(
-            "DROP PROCEDURE {}.relaybus_complete_one",
-            schema.name
-        ))
-    };
-    for _ in 0..2 {
-        store.setup().await.unwrap();
-        sqlx::raw_sql(remove()).execute(store.pool()).await.unwrap();
-    }
-    store.verify().await.unwrap();
-    publish(&bus, 30, 3, |number| number % 3).await;
-    assert_eq!(bus.drain().await.unwrap(), 30);
-    assert_eq!(totals.sum().await, 30);
-    bus.stop().await.unwrap();
-}
-
 /// The commit omits its check after a publish, so every way to the connection must bring the check back.
 #[tokio::test]
 async fn a_statement_that_fails_after_the_last_publish_fails_the_commit() {

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use relaybus::store::EventStore;
 use relaybus::store::{HandleOf, WakeUp};
 use relaybus_stores::PostgresStore;
@@ -71,6 +72,67 @@ async fn chained_and_shared_transactions_work_through_the_pooler() {
         assert_eq!(totals.sum().await, 200, "{form:?}");
         bus.stop().await.unwrap();
     }
+}
+
+/// A process that has not read the handlers' numbers yet publishes through the pooler's only server connection.
+#[tokio::test]
+async fn a_publish_for_known_handlers_needs_only_its_own_connection() {
+    let (schema, pooler) = (Schema::new(), start("default_pool_size = 1"));
+    let direct = schema.builder().build().unwrap();
+    direct.setup().await.unwrap();
+    works(&direct, "first").await;
+    let options = kit::options().host("127.0.0.1").port(pooler.port());
+    let store = PostgresStore::with_options(options)
+        .schema(&schema.name)
+        .build()
+        .unwrap();
+    store.verify().await.unwrap();
+    let mut tx = store.pool().begin().await.unwrap();
+    let second = named(&["second"], None, at(0));
+    let stored = tokio::time::timeout(Duration::from_secs(60), store.append(tx.handle(), &second));
+    stored.await.expect("a deadlock").unwrap();
+    tx.commit().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_busy_pooler_queues_two_buses_and_twenty_publishers() {
+    let (schema, pooler) = (Schema::new(), start("default_pool_size = 2"));
+    let direct = schema.builder().build().unwrap();
+    let (direct, totals) = crate::totals::bus(direct, crate::totals::Form::Single).await;
+    let mut buses = Vec::new();
+    for _ in 0..2 {
+        let options = kit::options().host("127.0.0.1").port(pooler.port());
+        let store = PostgresStore::with_options(options)
+            .schema(&schema.name)
+            .build()
+            .unwrap();
+        let bus = relaybus::RelayBus::builder(store)
+            .transaction_timeout("60s")
+            .provide_shared(totals.clone());
+        buses.push(
+            bus.handlers(relaybus::handlers![crate::totals::single])
+                .build()
+                .unwrap(),
+        );
+    }
+    try_join_all(buses.iter().map(|bus| bus.start()))
+        .await
+        .unwrap();
+    let publishers = (0..20).zip(buses.iter().cycle()).map(async |(row, bus)| {
+        for _ in 0..5 {
+            let event = crate::totals::Added { key: None, row };
+            bus.transaction::<_, relaybus::Error>(async |tx| bus.publish(tx, event).await)
+                .await?;
+        }
+        Ok::<_, relaybus::Error>(())
+    });
+    try_join_all(publishers).await.unwrap();
+    try_join_all(buses.iter().map(|bus| bus.stop()))
+        .await
+        .unwrap();
+    direct.drain().await.unwrap();
+    assert_eq!(totals.sum().await, 100);
+    direct.stop().await.unwrap();
 }
 
 async fn works(store: &PostgresStore, id: &str) {
@@ -173,10 +235,11 @@ async fn statements_that_are_gone_are_no_failure() {
     let large = |from: u64| fresh(from, 101, |_| None, &["other"], at(0));
     store.append_alone(&large(0)).await.unwrap();
     works(&store, "a").await;
-    sqlx::raw_sql("DEALLOCATE ALL")
-        .execute(&pool)
-        .await
-        .unwrap();
+    // sqlx itself prepares a missing statement again, so the names must lead to another client's statements.
+    let replace =
+        "DO $$ DECLARE n text; BEGIN FOR n IN SELECT name FROM pg_prepared_statements LOOP
+        EXECUTE format('DEALLOCATE %I; PREPARE %1$I AS SELECT 1', n); END LOOP; END $$";
+    sqlx::raw_sql(replace).execute(&pool).await.unwrap();
     assert_eq!(
         store
             .append_alone(&large(1_000))

@@ -49,6 +49,8 @@ struct Shared {
     hold_at: AtomicU64,
     /// Lets what is kept back go on.
     go_on: Notify,
+    /// A word to misspell in the next message that contains it.
+    misspelled: std::sync::Mutex<Option<&'static str>>,
 }
 
 /// The proxy; it ends with the runtime of its test.
@@ -124,6 +126,11 @@ impl Proxy {
         self.shared.hold_at.store(n, Ordering::SeqCst);
     }
 
+    /// Changes the first letter of `word` in the next message that contains it, so that this statement fails.
+    pub fn misspell(&self, word: &'static str) {
+        *self.shared.misspelled.lock().unwrap() = Some(word);
+    }
+
     /// What is kept back goes on.
     pub fn go_on(&self) {
         self.shared.go_on.notify_one();
@@ -174,6 +181,12 @@ async fn requests(
         if from.read_exact(&mut body).await.is_err() {
             return;
         }
+        shared.misspelled.lock().unwrap().take_if(|word| {
+            let found = body
+                .windows(word.len())
+                .position(|at| at == word.as_bytes());
+            found.inspect(|at| body[*at] = b'x').is_some()
+        });
         message.extend(body);
         if !first {
             match message[0] {

@@ -94,6 +94,10 @@ impl<T: StoreTransaction> StoreTransaction for FaultyTransaction<T> {
         self.inner.contended_keys()
     }
 
+    async fn protect_writes(&mut self) -> Result<()> {
+        self.inner.protect_writes().await
+    }
+
     async fn check_open(&mut self) -> Result<()> {
         self.inner.check_open().await
     }

@@ -9,7 +9,7 @@
 //! | A call for several events failed, or the commit did | Runs the first half |
 //! | The transaction conflicted with another | Runs the first half, one batch at a time: see `Batching` |
 //! | A call for several events was postponed, or rate limited for all of their tenants | Applies that to all of them, because smaller calls would not help |
-//! | A shared transaction ended early | Runs one event per transaction for a while: see `Batching` |
+//! | A shared transaction ended early, or a savepoint remained in it | Runs one event per transaction for a while: see `Batching` |
 //! | A route's request failed | Charges the first event that the broker has not confirmed |
 
 use super::outcome::Ending;
@@ -18,7 +18,7 @@ use super::work::{Progress, Runner};
 use crate::error::{Error, Wait};
 use crate::event::TENANT_HEADER;
 use crate::panics::guarded_sync;
-use crate::store::{Claimed, EventStore};
+use crate::store::{Claimed, EventStore, LeftSavepoint};
 
 /// What the end of a call means for its deliveries.
 pub(super) enum Effect {
@@ -48,6 +48,19 @@ pub(super) fn effect(
     }
     match ending {
         Ending::Succeeded | Ending::Committed | Ending::FoundGone => Effect::Ends(given),
+        Ending::Failed(error) if LeftSavepoint::has_caused(error) => {
+            batching.stop_sharing(engine.clock.monotonic());
+            tracing::warn!(
+                %handler,
+                "a nested transaction was rolled back in a transaction that several events shared, where its savepoint could let one event \
+                 undo the writes of others; the events run again, each in its own transaction for the next ten minutes"
+            );
+            Effect::RetriesWith(1)
+        }
+        // An event that runs alone needs no protection.
+        Ending::Failed(Error::Store { .. }) if given == 1 && progress.is_unprotected => {
+            Effect::RetriesWith(1)
+        }
         _ if given == 1 => Effect::Ends(1),
         // The size of the batch may be what made the commit fail.
         Ending::Impossible(_) if progress.is_committing => Effect::RetriesWith(half),
@@ -58,8 +71,7 @@ pub(super) fn effect(
             batching.stop_sharing(engine.clock.monotonic());
             tracing::warn!(
                 %handler,
-                "a transaction that several events shared has ended early, so each event gets its own transaction for the next ten minutes; \
-                 if the handler ran `COMMIT` or `ROLLBACK`, writes of the other events may be applied twice"
+                "a transaction that several events shared has ended early, so each event gets its own transaction for the next ten minutes"
             );
             Effect::RetriesWith(1)
         }

@@ -197,7 +197,11 @@ pub(super) fn fault_of(error: &Error, store: &AnyStore) -> Option<StoreFault> {
     }
     causes(error).find_map(|cause| {
         if Steering::of(cause) != Some(Steering::Rerun) {
-            return store.fault_in(cause);
+            // A write that the store rejected after an early end is the handler's fault.
+            let has_ended = matches!(error, Error::TransactionEnded { .. });
+            return store
+                .fault_in(cause)
+                .filter(|fault| !(has_ended && *fault == StoreFault::Broken));
         }
         match cause.source().and_then(|source| store.fault_in(source)) {
             Some(StoreFault::Aborted) => Some(StoreFault::Aborted),

@@ -22,9 +22,10 @@ use crate::engine::{Engine, ReadyLayers, call};
 use crate::error::Error;
 use crate::panics::{dropped, guarded_sync};
 use crate::store::{
-    AnyTransaction, Claimed, CommitRequest, Completed, EventStore, RunPart, StoreFault,
-    StoreTransaction, TransactionOptions, inside,
+    AnyTransaction, Claimed, CommitRequest, Completed, EventStore, LeftSavepoint, RunPart,
+    StoreFault, StoreTransaction, TransactionOptions, inside,
 };
+use crate::task;
 
 /// The maximum number of times that a handler runs within one attempt.
 const MAX_RUNS: u32 = 10;
@@ -50,10 +51,14 @@ pub(crate) struct Chain {
 }
 
 impl Chain {
-    /// Rolls the transaction back, unless it may serve the same handler's work with this number.
+    /// Ends the transaction, unless it may serve the same handler's work with this number.
     pub(crate) fn keep_for(&mut self, work: Option<u64>) {
-        if work.is_none() || work > self.last_work {
-            self.next = None;
+        if let Some(unused) = self
+            .next
+            .take_if(|_| work.is_none() || work > self.last_work)
+        {
+            // A rollback would appear as a failure in the database's statistics.
+            drop(task::spawn(unused.commit().map(drop)));
         }
         self.runs = if self.next.is_some() {
             self.runs + 1
@@ -97,6 +102,15 @@ pub(super) async fn run(
             }
             Err(ending) => ending,
         };
+        if matches!(&ending, Ending::Failed(error) if has_ended_early(error))
+            && !engine.store.capabilities().rejects_stray_writes
+        {
+            tracing::warn!(
+                handler = %spec.id,
+                "a handler's transaction ended early, so a retry repeats any write that has committed without it: \
+                 leave the commit to the bus, and return an error if a nested `begin()` or `commit()` is cancelled"
+            );
+        }
         // After a conflict, a batch is split instead.
         if deliveries.len() > 1 || runs == MAX_RUNS || !is_conflict(engine, &ending) {
             return ending;
@@ -200,9 +214,16 @@ async fn call_for_each(
             call.call_in(transaction, decoded, layers).await
         };
         let mut transaction: AnyTransaction = called.instrument(one[0].info().span()).await?;
-        if let Some(error) = call.check_open(&mut transaction).await {
+        let ending = match call.unless_cancelled(transaction.protect_writes()).await {
+            Some(checked) => checked
+                .err()
+                .map(|error| not_protected(&transaction, error)),
+            None => Some(Ending::Stopped),
+        };
+        if let Some(ending) = ending {
             call.roll_back(transaction).await;
-            return Err(Ending::Failed(error));
+            progress.is_unprotected = true;
+            return Err(ending);
         }
         open = Some(transaction);
         progress.is_in_last = false;
@@ -211,6 +232,13 @@ async fn call_for_each(
         }
     }
     open.ok_or(Ending::Stopped)
+}
+
+fn not_protected(transaction: &AnyTransaction, error: Error) -> Ending<Error> {
+    match transaction.is_lost() {
+        true => Ending::Broken(error),
+        false => Ending::Failed(error),
+    }
 }
 
 impl Call<'_> {
@@ -297,22 +325,32 @@ impl Call<'_> {
 
     /// Adds to a handler's error that its transaction had ended, which the database's message often does not reveal.
     async fn explained(&self, error: Error, transaction: &mut AnyTransaction) -> Error {
-        let is_plain =
-            || Ok(error.is_retryable() && fault_of(&error, &self.engine.store).is_none());
-        match (guarded_sync(is_plain), error) {
-            (Ok(true), Error::Handler { source }) => match self.check_open(transaction).await {
-                Some(Error::TransactionEnded { .. }) => Error::transaction_ended(Some(source)),
-                _ => Error::Handler { source },
-            },
-            (_, error) => error,
+        let fault =
+            guarded_sync(|| Ok((error.is_retryable(), fault_of(&error, &self.engine.store))));
+        let Error::Handler { source } = error else {
+            return error;
+        };
+        let checked = match fault {
+            Ok((true, None)) => self.unless_cancelled(transaction.check_open()).await,
+            // A write that the store rejects after an early end looks like a failover, and only the database can tell them apart.
+            // SQLite reports such a write differently, and ends a transaction by itself when the disk is full.
+            Ok((true, Some(StoreFault::Broken)))
+                if !self.engine.store.capabilities().rejects_stray_writes =>
+            {
+                self.unless_cancelled(transaction.protect_writes()).await
+            }
+            _ => None,
+        };
+        match checked {
+            Some(Err(error)) if has_ended_early(&error) => Error::transaction_ended(Some(source)),
+            _ => Error::Handler { source },
         }
     }
 
-    /// Returns the error of a transaction that is known to be unusable. A cancelled attempt does not wait for the answer.
-    async fn check_open(&self, transaction: &mut AnyTransaction) -> Option<Error> {
+    async fn unless_cancelled<T>(&self, check: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            checked = transaction.check_open() => checked.err(),
+            checked = check => Some(checked),
             () = self.cancel.token.cancelled() => None,
         }
     }
@@ -332,6 +370,10 @@ impl Call<'_> {
             () = given_up => {}
         }
     }
+}
+
+fn has_ended_early(error: &Error) -> bool {
+    matches!(error, Error::TransactionEnded { .. }) && !LeftSavepoint::has_caused(error)
 }
 
 fn lost_transaction() -> Error {

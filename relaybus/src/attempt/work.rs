@@ -48,6 +48,8 @@ pub(super) struct Progress {
     pub(super) given: usize,
     /// Whether the handler is running for the last of them, in a shared transaction.
     pub(super) is_in_last: bool,
+    /// The last event's handler succeeded, but the store could not protect its writes.
+    pub(super) is_unprotected: bool,
     /// Whether the handler has succeeded for all of them.
     pub(super) is_committing: bool,
     /// What a route's broker has confirmed.

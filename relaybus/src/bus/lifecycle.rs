@@ -269,6 +269,11 @@ impl Lifecycle {
         engine.asked_now().await?;
         engine.reload_subscriptions().await?;
         self.warn().await?;
+        if let Some(store) = engine.store.subscription_store() {
+            let handlers = Vec::from_iter(engine.handlers.by_id.keys().cloned());
+            // The first publish or session repeats this, and reports the error.
+            drop(store.prepare_handlers(&handlers).await);
+        }
         // Before the transports: a message that arrives earlier could be discarded by an older member of the group.
         Box::pin(subscribing::subscribe(engine, None)).await?;
         let mut tasks: Vec<AbortOnDrop> = Vec::new();

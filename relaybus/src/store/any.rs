@@ -130,6 +130,10 @@ impl StoreTransaction for AnyTransaction {
         self.0.contended_keys()
     }
 
+    async fn protect_writes(&mut self) -> Result<()> {
+        self.0.protect_writes_boxed().await
+    }
+
     async fn check_open(&mut self) -> Result<()> {
         self.0.check_open_boxed().await
     }
@@ -155,6 +159,7 @@ trait DynTransaction: Send {
     fn is_lost(&self) -> bool;
     fn contended_keys(&self) -> Vec<u64>;
     fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
+    fn protect_writes_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
     fn database(&self) -> Option<&Database>;
     fn as_any_mut(&mut self) -> &mut (dyn Any + Send);
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send>;
@@ -184,6 +189,10 @@ impl<T: StoreTransaction> DynTransaction for T {
 
     fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>> {
         Box::pin(self.check_open())
+    }
+
+    fn protect_writes_boxed(&mut self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.protect_writes())
     }
 
     fn database(&self) -> Option<&Database> {

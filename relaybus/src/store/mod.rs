@@ -138,7 +138,9 @@ pub use pauses::{PauseSet, RateLimit};
 pub use settle::{Completed, RunPart, Settled, Settlement, Verdict};
 pub use share::Share;
 pub(crate) use share::Sharer;
-pub use transaction::{CommitError, IsolationLevel, StoreTransaction, TransactionOptions};
+pub use transaction::{
+    CommitError, IsolationLevel, LeftSavepoint, StoreTransaction, TransactionOptions,
+};
 pub use watchers::Watchers;
 
 #[doc(inline)]

@@ -64,6 +64,12 @@ pub trait SubscriptionStore: Send + Sync {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
+    /// Does at startup what the first publish for these handlers would otherwise need a second connection for.
+    #[doc(hidden)]
+    fn prepare_handlers<'a>(&'a self, _handlers: &'a [HandlerId]) -> Answer<'a, ()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Returns a page of up to `limit` stored events. Following the cursors visits every event that is stored during
     /// the whole scan. `after` is the [`Page::next`] cursor of the previous page.
     fn scan_events<'a>(

@@ -77,6 +77,25 @@ impl From<CommitError> for Error {
     }
 }
 
+/// The cause of an [`Error::TransactionEnded`] with which a store rejects a shared transaction in which a savepoint remains.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct LeftSavepoint;
+
+impl std::fmt::Display for LeftSavepoint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a savepoint remains in a transaction that several events share")
+    }
+}
+
+impl std::error::Error for LeftSavepoint {}
+
+impl LeftSavepoint {
+    pub(crate) fn has_caused(error: &Error) -> bool {
+        matches!(error, Error::TransactionEnded { source: Some(cause) } if cause.is::<Self>())
+    }
+}
+
 /// A transaction that the store opened. Dropping it rolls it back.
 pub trait StoreTransaction: Send + Sized + 'static {
     /// Commits the transaction.
@@ -110,7 +129,7 @@ pub trait StoreTransaction: Send + Sized + 'static {
     /// Fails if the transaction is known to have ended, because application code, its database client or the database
     /// committed it or rolled it back.
     ///
-    /// The bus calls this after each event of a shared transaction, so it should not need a round trip. Whatever it
+    /// The bus calls this after a handler has failed, and it should not need a round trip. Whatever it
     /// returns, a store must not store an event, complete a delivery or report a commit through a transaction that has
     /// ended. The default returns `Ok`.
     ///
@@ -121,6 +140,22 @@ pub trait StoreTransaction: Send + Sized + 'static {
     /// Dropping the future must not change the transaction.
     fn check_open(&mut self) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
+    }
+
+    /// Checks that the transaction is still open, and keeps the code that uses it next from committing or undoing the writes so
+    /// far unnoticed. It may take a round trip.
+    ///
+    /// The bus calls this after each event of a shared transaction, and to tell an early end from a broken connection.
+    /// The default calls [`check_open`](Self::check_open), and a
+    /// wrapper must forward it.
+    ///
+    /// # Errors
+    /// `RELAYBUS_TRANSACTION_ENDED`, or the store's error.
+    ///
+    /// # Cancel safety
+    /// The bus rolls the transaction back after it has dropped the future.
+    fn protect_writes(&mut self) -> impl Future<Output = Result<()>> + Send {
+        self.check_open()
     }
 
     /// Returns the database that the transaction writes to. See

@@ -8,11 +8,11 @@ use relaybus::{Event, RelayBus};
 use relaybus_stores::postgres::PostgreSql;
 use serde::{Deserialize, Serialize};
 
-use crate::{Client, Fallible};
+use crate::{Body, Client, Fallible};
 
 /// The table that handlers write to. `tx` is the id of the writing transaction.
-pub const EFFECTS: &str =
-    "CREATE TABLE effects (position bigserial, number bigint, tx bigint DEFAULT txid_current())";
+pub const EFFECTS: &str = "CREATE TABLE effects (position bigserial, number bigint, tx bigint DEFAULT txid_current(), \
+    isolation text DEFAULT current_setting('transaction_isolation'))";
 
 /// What a handler does after its write.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
@@ -49,6 +49,14 @@ pub enum Act {
     WaitForLock,
     /// It cancels a nested transaction at this await point, in every run.
     CancelNested(usize),
+    /// It does the same inside a nested transaction, which it then commits.
+    CancelInNested(usize),
+    /// It runs `COMMIT` in every run, and ignores an error.
+    AlwaysCommit,
+    /// It runs `ROLLBACK` in every run.
+    AlwaysRollBack,
+    /// It raises the isolation level before its write, in every run.
+    Isolate,
 }
 
 /// The contents of every event that has a handler.
@@ -147,6 +155,9 @@ pub async fn run<C: Client>(
     bus: &RelayBus<C::Store>,
 ) -> Fallible {
     let is_first: bool = script.runs.fetch_add(1, Ordering::SeqCst) == 0;
+    if task.act == Act::Isolate {
+        C::execute(tx, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
+    }
     C::execute(tx, &effect(task.number)).await?;
     match task.act {
         Act::Publish => {
@@ -155,7 +166,18 @@ pub async fn run<C: Client>(
         }
         Act::Fail => return Err("injected".into()),
         Act::CancelNested(point) => _ = cancel_nested::<C>(tx, point).await,
-        Act::Succeed => {}
+        Act::CancelInNested(point) => {
+            let cancel: Body<'_, C> = Box::new(move |tx| {
+                Box::pin(async move {
+                    cancel_nested::<C>(tx, point).await;
+                    Ok(())
+                })
+            });
+            drop(C::nest(tx, cancel).await);
+        }
+        Act::AlwaysCommit => drop(C::execute(tx, "COMMIT").await),
+        Act::AlwaysRollBack => C::execute(tx, "ROLLBACK").await?,
+        Act::Succeed | Act::Isolate => {}
         _ if !is_first => {}
         Act::Panic => std::panic::resume_unwind(Box::new("injected")),
         Act::Hang => std::future::pending().await,

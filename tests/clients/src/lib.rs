@@ -10,12 +10,15 @@
 pub mod clients;
 pub mod handlers;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use futures_util::future::BoxFuture;
 use relaybus::BoxError;
 use relaybus::bus::RelayBusBuilder;
 use relaybus::store::{EventStore, HandleOf};
 use relaybus_stores::PostgresStore;
-use relaybus_stores::postgres::PostgreSql;
+use relaybus_stores::postgres::{PostgreSql, PostgresStoreBuilder};
 
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/stores/clients.md")]
@@ -65,6 +68,21 @@ impl End {
 /// The size of every client's pool.
 pub const POOL_SIZE: u32 = 6;
 
+/// Counts the calls of the hook that a pool runs between two uses of a connection.
+#[derive(Clone, Debug, Default)]
+pub struct HookCalls(Arc<AtomicUsize>);
+
+impl HookCalls {
+    fn add(&self) {
+        self.0.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Returns the number of calls since it was last taken.
+    pub fn take(&self) -> usize {
+        self.0.swap(0, Ordering::SeqCst)
+    }
+}
+
 /// A client's connection pool, and what an application does with it.
 pub trait Client: Sized + Send + Sync + 'static {
     /// The store that opens transactions on the pool.
@@ -84,7 +102,13 @@ pub trait Client: Sized + Send + Sync + 'static {
     const SENT_AHEAD: usize = 0;
 
     /// Creates the pool. `is_pooled` means that `url` leads to a PgBouncer without support for prepared statements.
-    fn connect(url: &str, is_pooled: bool) -> impl Future<Output = Fallible<Self>>;
+    fn connect(url: &str, is_pooled: bool, hook: HookCalls)
+    -> impl Future<Output = Fallible<Self>>;
+
+    /// Returns the builder of a store on this pool, if the store can use it without an adapter.
+    fn with_pool(&self) -> Option<PostgresStoreBuilder> {
+        None
+    }
 
     /// Returns the store that uses the pool, with the handlers of the contract.
     fn bus(&self, store: PostgresStore) -> RelayBusBuilder<Self::Store>;

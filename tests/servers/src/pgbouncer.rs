@@ -8,7 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::cluster::{as_server, own};
-use crate::machine::free_port;
+use crate::machine::{free_port, run};
+use crate::tools;
 
 /// Where distributions put the program.
 const PROGRAMS: [&str; 2] = ["/usr/sbin/pgbouncer", "/usr/bin/pgbouncer"];
@@ -21,6 +22,22 @@ pub fn program() -> Option<PathBuf> {
         .iter()
         .map(PathBuf::from)
         .find(|path| path.exists())
+}
+
+/// Copies a PgBouncer that supports `max_prepared_statements` into `folder`, and returns its program. It comes from Debian 13
+/// with its libraries, because Debian 12 has only version 1.18.
+///
+/// # Errors
+/// When the machine has no Debian package source, or the download fails.
+pub fn with_prepared_statements(folder: &Path) -> Result<PathBuf> {
+    let unpacked = tools::once("pgbouncer-trixie", |tool| {
+        let script = include_str!("unpack_pgbouncer.sh");
+        run(Command::new("sh").args(["-c", script, "sh"]).arg(tool))
+    })?;
+    // The server's user may be unable to read the target folder.
+    let copy = folder.join("programs");
+    run(Command::new("cp").arg("-a").arg(unpacked).arg(&copy))?;
+    Ok(copy.join("pgbouncer"))
 }
 
 /// A running pooler. It ends with the value, and with this process, in whatever way that ends.

@@ -9,10 +9,12 @@ use relaybus::{Error, Result};
 use sqlx::{Connection, PgConnection};
 
 use crate::lent::is_lent;
+use crate::postgres::connection::commit::CHECK;
 use crate::postgres::connection::handle::{Kind, PgHandle, RunError};
+use crate::postgres::connection::read_only::is_refusal;
 use crate::postgres::connection::transaction::MARK;
 use crate::postgres::connection::values::Values;
-use crate::postgres::error::STORING;
+use crate::postgres::error::{STORING, store_error};
 use crate::postgres::inner::Inner;
 use crate::rejections::without_transaction;
 
@@ -38,12 +40,14 @@ impl Inner {
         handle: &mut PgHandle<'_>,
         first: &NewEvent,
     ) -> Result<Required> {
+        // A pooler that prepares a statement does so in the message before it, which begins a transaction and hides an end.
+        let checks_itself = self.way.reach().listens || !self.prepared();
         let probed: Result<(), RunError> = match &mut handle.0 {
             Kind::Alone(_) => return Ok(Required::Nothing),
             Kind::Own(connection, _) => return require_mark(connection),
             Kind::OwnForeign(..) => return Ok(Required::Mark),
             Kind::Sqlx(connection) if is_lent(&**connection) => return require_mark(connection),
-            Kind::Sqlx(connection) if connection.is_in_transaction() => Ok(()),
+            Kind::Sqlx(connection) if checks_itself && connection.is_in_transaction() => Ok(()),
             Kind::Sqlx(connection) => {
                 let probed = sqlx::raw_sql(PROBE).execute(&mut **connection).await;
                 probed.map(drop).map_err(RunError::Sqlx)
@@ -52,7 +56,7 @@ impl Inner {
                 if is_lent(&**client) || client.send_ahead(MARK, self.prepared()) {
                     return Ok(Required::Mark);
                 }
-                if client.knows_transaction_is_open() {
+                if checks_itself && client.knows_transaction_is_open() {
                     return Ok(Required::Transaction);
                 }
                 let (probe, values) = (&self.sql.require_transaction, Values::default());
@@ -74,4 +78,21 @@ fn require_mark(connection: &PgConnection) -> Result<Required> {
         return Ok(Required::Mark);
     }
     Err(Error::transaction_ended(None))
+}
+
+/// After an early end, a guarded session rejects a publish as read-only before the statement can check the marker. This
+/// replaces such an error with its real cause.
+pub(super) async fn explain_rejection(handle: &mut PgHandle<'_>, error: Error) -> Error {
+    if let Error::Store {
+        source: Some(source),
+        ..
+    } = &error
+        && source.downcast_ref().is_some_and(is_refusal)
+        && let Kind::Own(connection, _) | Kind::Sqlx(connection) = &mut handle.0
+        && let Err(checked) = sqlx::raw_sql(CHECK).execute(&mut **connection).await
+        && let ended @ Error::TransactionEnded { .. } = store_error(STORING, checked)
+    {
+        return ended;
+    }
+    error
 }

@@ -95,14 +95,14 @@ impl Inner {
         let events: Vec<&NewEvent> = batch.events.iter().collect();
         // An open transaction holds a session of a pooler: if all that are held waited for one to
         // ask for numbers, none would end.
-        self.names_of(&events).await?;
+        self.names_of(&events, None).await?;
         // Whatever the role's own level is: at another one it could not add to what was
         // stored since it began.
         let mut options = TransactionOptions::default();
         options.isolation = Some(IsolationLevel::ReadCommitted);
         let mut tx = self.begin(&options).await?;
-        let names = self.names_of(&events).await?;
         let mut handle = PgHandle(Kind::Alone(&mut tx));
+        let names = self.names_of(&events, Some(&mut handle)).await?;
         let stored = self
             .append_through(&mut handle, &Row::all(batch, &names), new)
             .await?;
@@ -169,7 +169,7 @@ impl Inner {
         let batches =
             || std::iter::once(batch).chain(others.iter().map(|other| &other.parcel.batch));
         let events: Vec<&NewEvent> = batches().flat_map(|batch| &batch.events).collect();
-        let names = self.names_of(&events).await?;
+        let names = self.names_of(&events, None).await?;
         let of = batches().flat_map(|batch| std::iter::repeat_n(batch, batch.events.len()));
         let mut rows: Vec<Row<'_>> = events
             .iter()
@@ -221,7 +221,7 @@ impl Inner {
         for again in [false, true] {
             let acquired = self.pool.acquire().await;
             let mut connection = acquired.map_err(|error| store_error(STORING, error))?;
-            let names = self.names_of(&events).await?;
+            let names = self.names_of(&events, None).await?;
             let rows = Row::all(batch, &names);
             match self
                 .insert_rows(&mut PgHandle(Kind::Alone(&mut connection)), &rows, fresh)

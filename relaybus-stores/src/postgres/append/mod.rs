@@ -36,7 +36,7 @@ use std::sync::Arc;
 use relaybus::store::{AppendBatch, AppendOutcome, Appended, NewEvent};
 use relaybus::{Error, Result};
 
-use self::atomicity::Required;
+use self::atomicity::{Required, explain_rejection};
 use self::limits::check;
 use self::rows::{Names, Numbers, Row};
 use crate::postgres::args::encode_id;
@@ -75,7 +75,7 @@ impl Inner {
                 .refuse_inside(Some(&marks.holder.transaction), batch)?;
         }
         let names = self
-            .names_of(&batch.events.iter().collect::<Vec<_>>())
+            .names_of(&batch.events.iter().collect::<Vec<_>>(), Some(&mut handle))
             .await?;
         if let Some(marks) = handle.marks() {
             if marks.running {
@@ -86,7 +86,12 @@ impl Inner {
         }
         let mut rows: Vec<Row<'_>> = Row::all(batch, &names);
         rows.iter_mut().for_each(|row| row.required = required);
-        let stored = self.append_whole(&mut handle, &rows).await;
+        let stored = match self.append_whole(&mut handle, &rows).await {
+            Err(error) if required == Required::Mark => {
+                Err(explain_rejection(&mut handle, error).await)
+            }
+            stored => stored,
+        };
         let due = is_due(batch)
             && stored
                 .as_ref()
@@ -110,7 +115,11 @@ impl Inner {
 
     /// What each event is stored under. For a statement of the store's own its connection
     /// is taken before.
-    pub(crate) async fn names_of(&self, events: &[&NewEvent]) -> Result<Vec<Names>> {
+    pub(crate) async fn names_of(
+        &self,
+        events: &[&NewEvent],
+        transaction: Option<&mut PgHandle<'_>>,
+    ) -> Result<Vec<Names>> {
         // Events of one type share their list.
         let shares = |place: usize| {
             let before = place.checked_sub(1).and_then(|before| events.get(before));
@@ -120,9 +129,11 @@ impl Inner {
             .iter()
             .enumerate()
             .filter(|(place, _)| !shares(*place));
-        let known = self
-            .handler_numbers(lists.flat_map(|(_, event)| event.handlers.iter()))
-            .await?;
+        let handlers = lists.flat_map(|(_, event)| event.handlers.iter());
+        let known = match transaction {
+            Some(handle) => self.handler_numbers_in(handle, handlers).await?,
+            None => self.handler_numbers(handlers).await?,
+        };
         let mut all: Vec<Names> = Vec::with_capacity(events.len());
         for (place, event) in events.iter().enumerate() {
             let handlers = match all.last() {

@@ -10,11 +10,11 @@ use tokio_postgres::error::DbError;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::client::{Object, Pool, PoolError, StatementCache, Transaction};
-use crate::postgres::clients::checkout::Checkout;
 use crate::postgres::clients::pool::{ClientResult, PgClientPool};
 use crate::postgres::clients::tokio_postgres::{
     Parameter, failed, parameter, read, run_unprepared, send_ahead, sqlstate,
 };
+use crate::postgres::connection::checkout::Checkout;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};
 
 /// A deadpool connection with an open transaction of the bus. It dereferences to the pooled client, so you can call
@@ -94,6 +94,7 @@ async fn run(
 impl PgClientPool for Pool {
     type Handle = DeadpoolTransaction;
     type Transaction = DeadpoolTransaction;
+    const REUSES_SAVEPOINTS: bool = false;
 
     fn max_connections(&self) -> u32 {
         self.status().max_size.try_into().unwrap_or(u32::MAX)
@@ -125,7 +126,13 @@ impl PgClientPool for Pool {
 
     async fn roll_back(transaction: DeadpoolTransaction) {
         if transaction.batch_execute("ROLLBACK").await.is_ok() {
-            transaction.0.release();
+            drop(transaction.0.release());
+        }
+    }
+
+    async fn end_empty(transaction: DeadpoolTransaction) {
+        if transaction.batch_execute("COMMIT").await.is_ok() {
+            drop(transaction.0.release());
         }
     }
 

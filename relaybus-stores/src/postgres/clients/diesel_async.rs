@@ -13,10 +13,10 @@ use diesel_async::{
 use futures_util::TryStreamExt;
 use relaybus::store::{HandleOf, Lends};
 
-use super::checkout::Checkout;
 use super::diesel_query::{Sql, UntypedRow, answer, depth, failed, require_outermost};
 use super::diesel_sqlstate::sqlstate;
 use super::pool::{ClientResult, PgClientPool};
+use crate::postgres::connection::checkout::Checkout;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
 
 adapter!(AsyncPgConnection, run, |connection| depth_of(connection)
@@ -94,6 +94,7 @@ impl BorrowMut<AsyncPgConnection> for Open {
 impl PgClientPool for Pool<AsyncPgConnection> {
     type Handle = AsyncPgConnection;
     type Transaction = Open;
+    const REUSES_SAVEPOINTS: bool = false;
 
     fn max_connections(&self) -> u32 {
         self.status().max_size.try_into().unwrap_or(u32::MAX)
@@ -120,7 +121,14 @@ impl PgClientPool for Pool<AsyncPgConnection> {
             && !was_cancelled(connection)
             && Manager::rollback_transaction(connection).await.is_ok()
         {
-            open.release();
+            drop(open.release());
+        }
+    }
+
+    async fn end_empty(mut open: Open) {
+        let connection: &mut AsyncPgConnection = &mut open;
+        if !was_cancelled(connection) && Manager::commit_transaction(connection).await.is_ok() {
+            drop(open.release());
         }
     }
 

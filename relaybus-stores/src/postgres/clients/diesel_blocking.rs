@@ -134,6 +134,7 @@ async fn run_elsewhere(
 impl PgClientPool for Pool<ConnectionManager<PgConnection>> {
     type Handle = DieselTransaction;
     type Transaction = DieselTransaction;
+    const REUSES_SAVEPOINTS: bool = false;
 
     fn max_connections(&self) -> u32 {
         self.max_size()
@@ -175,6 +176,10 @@ impl PgClientPool for Pool<ConnectionManager<PgConnection>> {
 
     async fn roll_back(mut transaction: DieselTransaction) {
         drop(transaction.run(Manager::rollback_transaction).await);
+    }
+
+    async fn end_empty(mut transaction: DieselTransaction) {
+        drop(transaction.run(Manager::commit_transaction).await);
     }
 
     fn sqlstate(error: &(dyn std::error::Error + 'static)) -> Option<String> {

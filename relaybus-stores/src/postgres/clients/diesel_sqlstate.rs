@@ -32,6 +32,7 @@ const MESSAGES: &[(&str, &str, &str)] = &[
     ("unrecognized configuration parameter", "", "42704"),
     ("", "can only be used in transaction blocks", "25P01"),
     ("savepoint ", "does not exist", "3B001"),
+    ("cursor ", "does not exist", "34000"),
     ("relation ", "does not exist", "42P01"),
     ("database ", "does not exist", "3D000"),
     ("prepared statement ", "does not exist", "26000"),

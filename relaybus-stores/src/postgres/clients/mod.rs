@@ -54,12 +54,6 @@ macro_rules! adapter {
     };
 }
 
-#[cfg(any(
-    feature = "deadpool-postgres-0_14",
-    feature = "deadpool-postgres-0_15",
-    feature = "diesel-async-0_10"
-))]
-mod checkout;
 #[cfg(feature = "deadpool-postgres-0_14")]
 pub mod deadpool_0_14;
 #[cfg(feature = "deadpool-postgres-0_15")]

@@ -29,9 +29,13 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
     type Transaction: BorrowMut<Self::Handle> + Send + 'static;
 
     /// Whether the client can roll back a transaction on its own, without revealing that through
-    /// [`PgClient::knows_transaction_is_open`]. The store then asks the server after each event of a shared transaction.
+    /// [`PgClient::knows_transaction_is_open`]. The store then asks the server after a handler has failed.
     /// Defaults to `false`.
     const ENDS_UNNOTICED: bool = false;
+
+    /// Whether the client can roll back to the savepoint of an earlier nested transaction, as sqlx does after a cancelled
+    /// nested commit. Events then share no transaction in which a savepoint remains. Defaults to `true`.
+    const REUSES_SAVEPOINTS: bool = true;
 
     /// Returns the maximum number of connections in the pool.
     fn max_connections(&self) -> u32;
@@ -54,6 +58,15 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
     /// Rolls back the whole transaction and returns its connection to the pool. If that fails, the connection must not
     /// be used again.
     fn roll_back(transaction: Self::Transaction) -> impl Future<Output = ()> + Send;
+
+    /// Ends a transaction that has done nothing, and returns its connection to the pool. If that fails, the connection must
+    /// not be used again.
+    ///
+    /// Such a transaction follows each commit. The default rolls it back, which the server's statistics count as a failure, so
+    /// implement this with a commit.
+    fn end_empty(transaction: Self::Transaction) -> impl Future<Output = ()> + Send {
+        Self::roll_back(transaction)
+    }
 
     /// Returns the SQLSTATE of `error` if it is one of this client's errors. See [`PgClientError::sqlstate`].
     fn sqlstate(error: &(dyn Error + 'static)) -> Option<String>;

@@ -137,6 +137,10 @@ impl PgClientPool for DatabaseConnection {
         drop(transaction.rollback().await);
     }
 
+    async fn end_empty(transaction: DatabaseTransaction) {
+        drop(transaction.commit().await);
+    }
+
     fn sqlstate(error: &(dyn Error + 'static)) -> Option<String> {
         // A wrapper such as `anyhow::Error` hides the `DbErr`, but not its source.
         let runtime: &RuntimeErr = match error.downcast_ref() {

@@ -149,6 +149,10 @@ impl PgClientPool for PgPool {
         drop(open.0.rollback().await);
     }
 
+    async fn end_empty(open: Open) {
+        drop(open.0.commit().await);
+    }
+
     fn sqlstate(error: &(dyn std::error::Error + 'static)) -> Option<String> {
         // A wrapper such as `anyhow::Error` hides the client's error, but not the server's inside it.
         if let Some(error) = error.downcast_ref::<Box<dyn DatabaseError>>() {

@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::fmt;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use relaybus::Result;
@@ -11,14 +10,15 @@ use relaybus::store::{
     Capabilities, CommitRequest, Completed, CompletionError, EventStore, HandleOf, Settled,
     StoreFault, StoreTransaction, TransactionOptions, TypeRef, forward_store,
 };
-use sqlx::AssertSqlSafe;
+use sqlx::Row;
 
 use super::pool::PgClientPool;
 use super::transaction::ClientTransaction;
 use crate::postgres::complete::complete_and_commit;
 use crate::postgres::connection::handle::RunError;
 use crate::postgres::connection::shares::Shares;
-use crate::postgres::error::{fault_of_code, store_error};
+use crate::postgres::decode::each_row;
+use crate::postgres::error::fault_of_code;
 use crate::postgres::schema_name::CURRENT_SCHEMA;
 use crate::postgres::{PgClient, PgColumn, PgValue, PostgreSql, PostgresSession, PostgresStore};
 
@@ -63,21 +63,19 @@ impl<P> ClientStore<P> {
 }
 
 impl<P: PgClientPool> ClientStore<P> {
-    /// Fails if the pool leads to another database, where events would never be handled. Advisory locks belong to one
-    /// database, so the pool's connection must meet a lock that the store holds.
+    /// Fails if the pool leads to another database, where events would never be handled. It holds one connection
+    /// at a time, because a pooler may have no second one.
     async fn require_same_database(&self) -> Result<()> {
         const CHECKING: &str = "check the pool that was passed to `transactions_on`";
-        let key: i64 = RandomState::new().hash_one(0_u8).cast_signed();
-        let lock: String =
-            format!("SELECT 1::bigint WHERE pg_try_advisory_xact_lock('{key}'::bigint)");
+        let identity = &self.store.inner.sql.database_identity;
+        let rows = self.store.inner.read(CHECKING, identity).await?;
+        let ours: Vec<_> = each_row(CHECKING, &rows, |row| {
+            Ok(vec![PgValue::owned_text(row.try_get(0)?)])
+        })?;
         let mut theirs = self.begin(&TransactionOptions::default()).await?;
-        let failed = |error: sqlx::Error| store_error(CHECKING, error);
-        let mut ours = self.store.inner.work_pool.begin().await.map_err(failed)?;
-        let locking = sqlx::raw_sql(AssertSqlSafe(lock.as_str())).execute(&mut *ours);
-        locking.await.map_err(failed)?;
         let connection: &mut P::Handle = theirs.connection();
         let answer = connection
-            .query_unprepared(&lock, &[], &[PgColumn::Int8])
+            .query_unprepared(identity.text(), &[], &[PgColumn::Text])
             .await;
         let answer = answer.map_err(|error| RunError::Foreign(error).into_error(CHECKING))?;
         let schema = connection
@@ -87,9 +85,8 @@ impl<P: PgClientPool> ClientStore<P> {
         if let Some([PgValue::Text(current)]) = schema.rows.first().map(Vec::as_slice) {
             self.store.inner.warn_about_search_path(current.as_deref());
         }
-        ours.rollback().await.map_err(failed)?;
-        theirs.rollback().await?;
-        if answer.rows.is_empty() {
+        theirs.commit().await?;
+        if answer.rows == ours {
             return Ok(());
         }
         Err(relaybus::Error::configuration(format!(

@@ -1,7 +1,6 @@
 //! Transactions that the store opens with another client.
 //!
-//! They follow the rules of `connection/transaction`, including its marker, and share `connection/commit`. The commit
-//! chains an empty transaction, which the client then rolls back, so the client's own view of the connection stays true.
+//! They follow the rules of `connection/transaction`, including its marker, and share `connection/commit`.
 //!
 //! Unlike sqlx 0.9, these clients do not report which statement of a message failed. An error that could have come
 //! after the `COMMIT` therefore leaves the outcome in doubt, and the bus inspects the deliveries.
@@ -19,7 +18,9 @@ use relaybus::{Error, Result};
 use super::pool::PgClientPool;
 use crate::lent::Lent;
 use crate::postgres::background::to_its_end;
-use crate::postgres::connection::commit::{CHECK, Commits, Sent, TransactionState, commit_after};
+use crate::postgres::connection::commit::{
+    CHECK, Commits, Sent, TransactionState, check, commit_after, protect_writes,
+};
 use crate::postgres::connection::handle::{Kind, PgClient, PgHandle, PostgreSql, RunError};
 use crate::postgres::connection::shares::Share;
 use crate::postgres::connection::transaction::{isolation_text, runtime_ended, settings_text};
@@ -42,16 +43,19 @@ impl<P: PgClientPool> ClientTransaction<P> {
         options: &TransactionOptions,
         share: Option<Share>,
     ) -> Result<Self> {
-        let settings: String = settings_text(options, inner.server_version(), true);
-        let (modes, sent): (&str, String) = (isolation_text(options).trim(), settings.clone());
-        let begun = to_its_end(async move { pool.begin_transaction(modes, &sent).await }).await;
+        let settings =
+            settings_text(options, inner.way.server().version) + &inner.liveness_settings("LOCAL");
+        let modes = isolation_text(options).trim();
+        let chain =
+            (inner.builder.chains == Some(true)).then(|| format!("BEGIN {modes}; {settings}"));
+        let begun = to_its_end(async move { pool.begin_transaction(modes, &settings).await }).await;
         let begun = begun.ok_or_else(runtime_ended)?;
         let mut open: P::Transaction =
             begun.map_err(|error| RunError::Foreign(error).into_error("open a transaction"))?;
         Ok(Self {
             is_tracked: BorrowMut::<P::Handle>::borrow_mut(&mut open).knows_transaction_is_open(),
             open: Lent::new(open, Borrow::<P::Handle>::borrow),
-            state: TransactionState::new(inner, options, settings, share),
+            state: TransactionState::new(inner, options, chain, false, share),
         })
     }
 
@@ -64,11 +68,23 @@ impl<P: PgClientPool> ClientTransaction<P> {
 }
 
 impl<P: PgClientPool> Commits for ClientTransaction<P> {
+    const REUSES_SAVEPOINTS: bool = P::REUSES_SAVEPOINTS;
+
     fn state(&mut self) -> &mut TransactionState {
         &mut self.state
     }
 
-    async fn send(&mut self, text: String, chains: bool) -> Sent {
+    async fn run(&mut self, text: &str) -> Result<(), RunError> {
+        P::execute_batch(&mut self.open, text)
+            .await
+            .map_err(RunError::Foreign)
+    }
+
+    async fn send(&mut self, before: &[&str], from_commit: &[&str]) -> Sent {
+        let (text, chains) = (
+            [before, from_commit].concat().join("; "),
+            from_commit.len() > 1,
+        );
         let Err(error) = P::execute_batch(&mut self.open, &text).await else {
             return Sent::Committed { is_usable: true };
         };
@@ -82,7 +98,7 @@ impl<P: PgClientPool> Commits for ClientTransaction<P> {
 
     async fn release(self, _is_usable: bool) {
         drop(self.state.marks);
-        P::roll_back(self.open.into_inner()).await;
+        P::end_empty(self.open.into_inner()).await;
     }
 }
 
@@ -125,8 +141,10 @@ impl<P: PgClientPool> HandleOf<PostgreSql> for ClientTransaction<P> {
 impl<P: PgClientPool> Lends<ClientTransaction<P>> for PostgreSql {}
 
 impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
-    async fn commit(self) -> Result<(), CommitError> {
-        commit_after(self, CHECK, false).await.map(drop)
+    async fn commit(mut self) -> Result<(), CommitError> {
+        // Some clients run statements through a shared reference, which the store cannot observe.
+        self.state.marks.is_verified = false;
+        commit_after(self, None, false).await.map(drop)
     }
 
     async fn rollback(self) -> Result<()> {
@@ -155,10 +173,11 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
         if !P::ENDS_UNNOTICED {
             return Ok(());
         }
-        let checked = P::execute_batch(&mut self.open, CHECK).await;
-        checked.map_err(|error| {
-            RunError::Foreign(error).into_error_within("use a transaction", self.state.marks.budget)
-        })
+        check(self, CHECK).await
+    }
+
+    async fn protect_writes(&mut self) -> Result<()> {
+        protect_writes(self).await
     }
 
     fn database(&self) -> Option<&Database> {

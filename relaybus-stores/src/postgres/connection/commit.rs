@@ -1,17 +1,31 @@
 //! The state and the commit that the store's transactions share, whichever client has opened them.
 //!
-//! The commit takes one round trip, together with the completion of a handler's deliveries. It chains another
-//! transaction, because the client still considers one to be open. That transaction serves the handler's next delivery,
-//! or stays empty until the connection is reused (`kept`) or returned to the pool.
+//! The commit takes one round trip, together with the completion of a handler's deliveries. Another transaction follows it,
+//! because the client still considers one to be open. That transaction either serves the handler's next delivery (*chaining*),
+//! or stays empty and is committed when the connection is reused or returned.
+//!
+//! Invariant: the writes of one event commit with its completion, although another event's handler commits, rolls back or cancels
+//! a nested transaction. SQL that no client sends can still evade the checks: releasing another event's savepoint after a rollback
+//! to it, or `ROLLBACK AND CHAIN` with a `COMMIT` in a later event.
+//!
+//! | Check | When | What it catches |
+//! | --- | --- | --- |
+//! | `Marks::running` | Before the commit | A call of the store that was dropped halfway |
+//! | The marker, in [`CHECK`] or in the completion | In the commit message, unless a publish has just checked it | A transaction that has ended, or has failed and would report a successful `COMMIT` |
+//! | The fencing token, in the completion | In the commit message | A lost lease |
+//! | [`NO_SAVEPOINT`] | After the first shared event, and in the commit message | An event that rolled back to an earlier event's savepoint |
+//! | [`FORBID_COMMIT`] | From the first shared event to the commit message | An event's own `COMMIT`, which would store the earlier events' writes twice |
+//! | A guarded session (see `taken`), or else [`CHECK`] after each shared event | Throughout | Later events whose writes would commit by themselves after an early end |
 
 use std::sync::Arc;
 
 use relaybus::Error;
-use relaybus::store::{CommitError, StoreTransaction, TransactionOptions};
+use relaybus::store::{CommitError, LeftSavepoint, StoreTransaction, TransactionOptions};
 
 use super::handle::{Marks, RunError};
 use super::read_only::Uncommitted;
 use super::shares::Share;
+use super::taken::UNGUARD;
 use crate::postgres::complete::LEASE_LOST;
 use crate::postgres::error::COMPLETING;
 use crate::postgres::inner::Inner;
@@ -20,31 +34,45 @@ use crate::postgres::wakeups::Wakeups;
 /// Fails in a transaction that has failed or lacks the marker.
 pub(crate) const CHECK: &str = "SELECT CASE WHEN current_setting('relaybus.transaction', true) IS DISTINCT FROM 'open' \
     THEN current_setting('relaybus.transaction_has_ended') END";
+/// Fails with [`IN_SAVEPOINT`] while a savepoint exists. `ROLLBACK TO` keeps its savepoint, so this sees such a rollback.
+const NO_SAVEPOINT: &str = "SELECT pg_export_snapshot()";
+const IN_SAVEPOINT: &str = "25001";
+/// A commit runs this cursor's query, which fails. It takes a snapshot, so it cannot precede a handler's `SET TRANSACTION`.
+const FORBID_COMMIT: &str = "DECLARE relaybus_shared CURSOR WITH HOLD FOR SELECT current_setting('relaybus.transaction_has_ended')";
+const ALLOW_COMMIT: &str = "CLOSE relaybus_shared";
 
 /// Everything that a transaction has besides its connection. Declare it after the connection, so that a handler's share
 /// of the pool is released last.
 pub(crate) struct TransactionState {
-    /// The statements that followed the `BEGIN`.
-    settings: String,
+    /// The statements that begin a chained transaction, or `None` if the connection returns to its pool after each commit.
+    chain: Option<String>,
+    /// Whether the session is read-only outside this transaction.
+    pub(crate) is_guarded: bool,
+    /// Whether [`FORBID_COMMIT`] is in force.
+    is_shared: bool,
     pub(crate) marks: Marks,
     wakeups: Arc<Wakeups>,
     end: Uncommitted,
-    _share: Option<Share>,
+    /// Set for a handler's transaction.
+    pub(super) share: Option<Share>,
 }
 
 impl TransactionState {
     pub(crate) fn new(
         store: &Inner,
         options: &TransactionOptions,
-        settings: String,
+        chain: Option<String>,
+        is_guarded: bool,
         share: Option<Share>,
     ) -> Self {
         Self {
-            settings,
+            chain,
+            is_guarded,
+            is_shared: false,
             marks: Marks::new(&store.own_locks, options.budget),
             wakeups: Arc::clone(&store.wakeups),
             end: Uncommitted(Some(Arc::clone(&store.way))),
-            _share: share,
+            share,
         }
     }
 }
@@ -63,60 +91,106 @@ pub(crate) enum Sent {
 
 /// The parts of a commit that depend on the client.
 pub(crate) trait Commits: StoreTransaction {
+    /// See [`PgClientPool::REUSES_SAVEPOINTS`](crate::postgres::clients::PgClientPool::REUSES_SAVEPOINTS).
+    const REUSES_SAVEPOINTS: bool;
+
     fn state(&mut self) -> &mut TransactionState;
 
-    /// Sends a check, the commit and, if `chains` is set, the settings of the next transaction.
-    fn send(&mut self, text: String, chains: bool) -> impl Future<Output = Sent> + Send;
+    /// Sends statements that do not commit.
+    fn run(&mut self, text: &str) -> impl Future<Output = Result<(), RunError>> + Send;
+
+    /// Sends the statements `before` the commit, and those `from_commit` on, in one message.
+    fn send(&mut self, before: &[&str], from_commit: &[&str]) -> impl Future<Output = Sent> + Send;
 
     /// Releases the connection after a commit.
     fn release(self, is_usable: bool) -> impl Future<Output = ()> + Send;
 }
 
-/// Runs `check`, which may be empty, and, unless it fails, commits. Returns the next transaction if `chains` is set.
+/// Implements [`StoreTransaction::protect_writes`].
+pub(crate) async fn protect_writes<T: Commits>(transaction: &mut T) -> Result<(), Error> {
+    let state = transaction.state();
+    match (state.is_shared, state.is_guarded) {
+        (true, true) => transaction.check_open().await,
+        (true, false) => check(transaction, CHECK).await,
+        (false, _) => {
+            let mut statements = vec![CHECK];
+            // A rollback to an older savepoint would also remove the cursor.
+            statements.extend(T::REUSES_SAVEPOINTS.then_some(NO_SAVEPOINT));
+            statements.push(FORBID_COMMIT);
+            check(transaction, &statements.join("; ")).await?;
+            transaction.state().is_shared = true;
+            Ok(())
+        }
+    }
+}
+
+/// Runs checks in a message of their own.
+pub(crate) async fn check<T: Commits>(transaction: &mut T, checks: &str) -> Result<(), Error> {
+    transaction.run(checks).await.map_err(|error| {
+        let marks = &mut transaction.state().marks;
+        marks.lost |= error.is_connection_lost();
+        failure(error, "use a transaction", marks)
+    })
+}
+
+/// Runs the `completion` and the checks and, unless one fails, commits. Returns the next transaction if the caller
+/// `wants_chain` and the pool allows it.
 pub(crate) async fn commit_after<T: Commits>(
     mut transaction: T,
-    check: &str,
-    chains: bool,
+    completion: Option<&str>,
+    wants_chain: bool,
 ) -> Result<Option<T>, CommitError> {
-    let state: &TransactionState = transaction.state();
+    let state = transaction.state();
     if state.marks.running {
         return Err(CommitError::RolledBack(unusable()));
     }
-    let settings: &str = if chains { &state.settings } else { "" };
-    let separator: &str = if check.is_empty() { "" } else { "; " };
-    let text: String = format!("{check}{separator}COMMIT AND CHAIN; {settings}");
-    let sent: Sent = transaction.send(text, chains).await;
-    let state: &mut TransactionState = transaction.state();
-    let is_usable: bool = match sent {
+    let chain = state.chain.take().filter(|_| wants_chain);
+    let checks = [
+        completion.or((!state.marks.is_verified).then_some(CHECK)),
+        (state.is_shared && T::REUSES_SAVEPOINTS).then_some(NO_SAVEPOINT),
+        state.is_shared.then_some(ALLOW_COMMIT),
+        (state.is_guarded && chain.is_none()).then_some(UNGUARD),
+    ];
+    let before: Vec<&str> = checks.into_iter().flatten().collect();
+    // `AND CHAIN` passes on the isolation level, so it only suits a transaction that nothing will use.
+    let from_commit: &[&str] = match &chain {
+        Some(begin) => &["COMMIT", begin],
+        None if state.is_guarded => &["COMMIT", "BEGIN"],
+        None => &["COMMIT AND CHAIN"],
+    };
+    let sent = transaction.send(&before, from_commit).await;
+    let state = transaction.state();
+    let is_usable = match sent {
         Sent::Committed { is_usable } => is_usable,
         Sent::Failed { error, is_in_doubt } => {
-            let what: &str = if check.is_empty() || check == CHECK {
-                "commit a transaction"
-            } else {
-                COMPLETING
-            };
-            let error: CommitError = if error.code().as_deref() == Some(LEASE_LOST) {
-                CommitError::RolledBack(Error::LeaseLost)
-            } else if is_in_doubt {
-                CommitError::InDoubt(error.into_error_within(what, state.marks.budget))
-            } else {
-                CommitError::RolledBack(error.into_error_within(what, state.marks.budget))
-            };
+            let what = completion.map_or("commit a transaction", |_| COMPLETING);
+            let error = failure(error, what, &state.marks);
             // The caller may inspect or settle the deliveries next, so this must not leave them locked.
             drop(transaction.rollback().await);
-            return Err(error);
+            return Err(match is_in_doubt {
+                true => CommitError::InDoubt(error),
+                false => CommitError::RolledBack(error),
+            });
         }
     };
     if state.marks.published {
         state.wakeups.published();
     }
-    if chains && is_usable {
-        state.marks = state.marks.next();
+    if chain.is_some() && is_usable {
+        (state.chain, state.marks, state.is_shared) = (chain, state.marks.next(), false);
         return Ok(Some(transaction));
     }
     state.end.committed();
     transaction.release(is_usable).await;
     Ok(None)
+}
+
+fn failure(error: RunError, what: &str, marks: &Marks) -> Error {
+    match error.code().as_deref() {
+        Some(LEASE_LOST) => Error::LeaseLost,
+        Some(IN_SAVEPOINT) => Error::transaction_ended(Some(Box::new(LeftSavepoint))),
+        _ => error.into_error_within(what, marks.budget),
+    }
 }
 
 pub(crate) fn unusable() -> Error {

@@ -1,8 +1,8 @@
 //! Keeps the connection of a committed transaction for a few milliseconds, in case another transaction follows.
 //!
 //! sqlx tests each connection that returns to its pool, which costs a round trip per transaction. A kept connection
-//! skips that. It holds the empty transaction that its commit has chained, which has no locks and no snapshot. The next
-//! user ends that transaction in the same message as its own `BEGIN`.
+//! skips that. It holds the empty transaction that followed its commit, which has no locks and no snapshot. The next
+//! user ends that transaction in the message that begins its own.
 //!
 //! Only connections of the store's own pool are kept, and none behind a pooler. Nothing is kept while the pool is
 //! exhausted, so the application's own queries get their turn.
@@ -10,9 +10,10 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use sqlx::{PgPool, Postgres, Transaction};
+use sqlx::PgPool;
 
-use crate::lent::Lent;
+use super::checkout::Checkout;
+use super::taken::Taken;
 use crate::postgres::background::{detach, instant, passed_since, pause};
 
 /// A connection that is unused for this long returns to the pool, at the latest after twice this time.
@@ -20,19 +21,11 @@ const MAX_IDLE: Duration = Duration::from_millis(5);
 /// Even a busy connection returns to the pool after this time, so that the pool can check and retire it.
 const MAX_CHECKOUT: Duration = Duration::from_secs(1);
 
-/// A pool connection with an open transaction.
-#[derive(Debug)]
-pub(crate) struct Taken {
-    pub(crate) transaction: Lent<Transaction<'static, Postgres>>,
-    /// When it was taken from the pool.
-    pub(crate) since: Instant,
-}
-
 #[derive(Debug)]
 pub(crate) struct Kept {
     pool: PgPool,
     /// The connections and when they became idle, oldest first. `None` while no task is running to return them.
-    idle: Mutex<Option<Vec<(Taken, Instant)>>>,
+    idle: Mutex<Option<Vec<(Checkout<Taken>, Instant)>>>,
 }
 
 impl Kept {
@@ -41,19 +34,19 @@ impl Kept {
         Arc::new(Self { pool, idle })
     }
 
-    fn idle(&self) -> MutexGuard<'_, Option<Vec<(Taken, Instant)>>> {
+    fn idle(&self) -> MutexGuard<'_, Option<Vec<(Checkout<Taken>, Instant)>>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes the most recently used connection.
-    pub(crate) fn take(&self) -> Option<Taken> {
+    pub(crate) fn take(&self) -> Option<Checkout<Taken>> {
         let (taken, since) = self.idle().as_mut()?.pop()?;
         // The task may not have run, if the application has blocked the runtime.
         (passed_since(since) < MAX_CHECKOUT && !self.pool.is_closed()).then_some(taken)
     }
 
     /// Keeps a connection whose transaction is empty, or returns it to the pool.
-    pub(crate) fn put(self: &Arc<Self>, taken: Taken) {
+    pub(crate) fn put(self: &Arc<Self>, taken: Checkout<Taken>) {
         let pool = &self.pool;
         let has_spare = pool.num_idle() > 0 || pool.size() < pool.options().get_max_connections();
         if !has_spare || passed_since(taken.since) >= MAX_CHECKOUT {

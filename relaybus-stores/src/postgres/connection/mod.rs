@@ -10,6 +10,7 @@
 //!
 //! The store's internal work never waits for the pool. All connections use the pool's credentials (`login`).
 
+pub(super) mod checkout;
 pub(super) mod commit;
 pub(super) mod handle;
 pub(super) mod kept;
@@ -20,6 +21,7 @@ pub(super) mod read_only;
 pub(super) mod session_connection;
 pub(super) mod shares;
 pub(super) mod spare;
+mod taken;
 mod tls;
 pub(super) mod transaction;
 pub(super) mod values;

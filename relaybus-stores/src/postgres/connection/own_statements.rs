@@ -40,8 +40,7 @@ impl Inner {
             return Ok(());
         }
         let plain = self.login.options();
-        let found = |reach, version| {
-            self.learn_version(version);
+        let found = |reach| {
             if self.owns_pool {
                 self.pool
                     .set_connect_options(reached(plain.clone(), reach, &[]));

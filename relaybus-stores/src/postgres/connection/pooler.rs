@@ -54,12 +54,32 @@ impl Reach {
     };
 }
 
+/// What the server supports.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Server {
+    /// The major version, or 0 if it is unknown.
+    pub(crate) version: u32,
+    /// Whether it accepts `client_connection_check_interval`, which depends on its version and its operating system.
+    pub(crate) checks_client: bool,
+}
+
+impl Server {
+    async fn behind(connection: &mut PgConnection) -> Self {
+        let check = "SELECT set_config(name, '250ms', true) FROM pg_settings WHERE name = 'client_connection_check_interval'";
+        let accepted = sqlx::raw_sql(check).fetch_all(&mut *connection).await;
+        Self {
+            version: connection.server_version_num().unwrap_or(0) / 10_000,
+            checks_client: accepted.is_ok_and(|rows| !rows.is_empty()),
+        }
+    }
+}
+
 /// What is known about the way to the server; shared by all that uses it.
 #[derive(Debug)]
 pub(crate) struct Way {
     /// The application wants statements prepared.
     wanted: bool,
-    found: OnceCell<Reach>,
+    found: OnceCell<(Reach, Server)>,
     /// Statements are not prepared any more, whatever was found.
     given_up: AtomicBool,
     /// Connections that were opened to write through.
@@ -83,7 +103,7 @@ impl Way {
 
     /// What can be used. Before the first look, what needs no luck.
     pub(crate) fn reach(&self) -> Reach {
-        let found = self.found.get().copied();
+        let found = self.found.get().map(|(reach, _)| *reach);
         let found = found.unwrap_or(Reach {
             settings: false,
             prepared: false,
@@ -95,6 +115,13 @@ impl Way {
             settings: found.settings && !given_up,
             ..found
         }
+    }
+
+    pub(crate) fn server(&self) -> Server {
+        self.found
+            .get()
+            .map(|(_, server)| *server)
+            .unwrap_or_default()
     }
 
     /// A connection was opened, and nothing was sent on it yet. One to a pooler tells nothing of
@@ -134,16 +161,16 @@ impl Way {
     pub(crate) async fn look(
         &self,
         options: &PgConnectOptions,
-        found: impl FnOnce(Reach, Option<u32>),
+        found: impl FnOnce(Reach),
     ) -> Result<(), sqlx::Error> {
         let look = async {
-            let (mut reach, version) = look(options).await?;
+            let (mut reach, server) = look(options).await?;
             if self.wanted && !reach.prepared {
                 warn();
             }
             reach.prepared &= self.wanted;
-            found(reach, version);
-            Ok::<_, sqlx::Error>(reach)
+            found(reach);
+            Ok::<_, sqlx::Error>((reach, server))
         };
         self.found.get_or_try_init(|| look).await.map(|_| ())
     }
@@ -183,31 +210,31 @@ async fn connect(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error
         .unwrap_or_else(timed_out)
 }
 
-/// What can be used, and the server's version.
-async fn look(options: &PgConnectOptions) -> Result<(Reach, Option<u32>), sqlx::Error> {
+/// What can be used, and what the server supports.
+async fn look(options: &PgConnectOptions) -> Result<(Reach, Server), sqlx::Error> {
     match connect(&options.clone().options([(MARK, "on")])).await {
         Ok(mut connection) => {
             let mark = sqlx::raw_sql("SELECT current_setting('relaybus.arrived', true)");
             let arrived: Option<String> = mark.fetch_one(&mut connection).await?.try_get(0)?;
-            let version = connection.server_version_num();
+            let server = Server::behind(&mut connection).await;
             // A connection that is not said goodbye to ends all the same.
             let _ = connection.close().await;
             if arrived.as_deref() == Some("on") {
-                return Ok((Reach::DIRECT, version));
+                return Ok((Reach::DIRECT, server));
             }
         }
         Err(error) if refuses_settings(&error) => {}
         Err(error) => return Err(error),
     }
     let options = plain(options.clone());
-    let (keeps, version) = keeps_sessions(&options).await?;
+    let (keeps, server) = keeps_sessions(&options).await?;
     if keeps {
         return Ok((
             Reach {
                 settings: false,
                 ..Reach::DIRECT
             },
-            version,
+            server,
         ));
     }
     tracing::info!(
@@ -219,7 +246,7 @@ async fn look(options: &PgConnectOptions) -> Result<(Reach, Option<u32>), sqlx::
             prepared: names_statements(&options).await?,
             listens: false,
         },
-        version,
+        server,
     ))
 }
 
@@ -248,23 +275,23 @@ fn plain(options: PgConnectOptions) -> PgConnectOptions {
 }
 
 /// Whether each connection has a session to itself.
-async fn keeps_sessions(options: &PgConnectOptions) -> Result<(bool, Option<u32>), sqlx::Error> {
+async fn keeps_sessions(options: &PgConnectOptions) -> Result<(bool, Server), sqlx::Error> {
     let (mut one, mut other) = (connect(options).await?, connect(options).await?);
-    let version = one.server_version_num();
+    let server = Server::behind(&mut one).await;
     let (first, second) = (session(&mut one).await?, session(&mut other).await?);
     // A pooler that takes its sessions in turn could give each connection the same one for ever:
     // the turns are not even.
     for look in 1..=LOOKS {
         for _ in 0..look {
             if session(&mut other).await? != second {
-                return Ok((false, version));
+                return Ok((false, server));
             }
         }
         if first == second || session(&mut one).await? != first {
-            return Ok((false, version));
+            return Ok((false, server));
         }
     }
-    Ok((true, version))
+    Ok((true, server))
 }
 
 async fn session(connection: &mut PgConnection) -> Result<i32, sqlx::Error> {
@@ -300,7 +327,7 @@ async fn names_statements(options: &PgConnectOptions) -> Result<bool, sqlx::Erro
         Err(error) if loses_statements(&error) => false,
         Err(error) => return Err(error),
     };
-    sqlx::raw_sql("ROLLBACK").execute(&mut connection).await?;
+    sqlx::raw_sql("COMMIT").execute(&mut connection).await?;
     Ok(named)
 }
 

@@ -18,9 +18,9 @@
 //! Transactions therefore recover within [`PACE`] plus one check after the server becomes writable. Behind a pooler
 //! in transaction mode, the server sessions belong to the pooler, so closing a connection would not help.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool};
 use sqlx::{ConnectOptions, Connection, Row};
@@ -28,7 +28,7 @@ use tokio::sync::Notify;
 
 use super::login::Login;
 use super::pooler::Way;
-use crate::postgres::background::{SERVER_TIMEOUT, pause, within};
+use crate::postgres::background::{SERVER_TIMEOUT, instant, passed_since, pause, within};
 use crate::postgres::error::sqlstate;
 
 /// At most one look in this time.
@@ -44,9 +44,28 @@ pub(crate) struct ReadOnly {
     suspected: Notify,
     /// New connections could write nothing at the last look.
     is_server: AtomicBool,
+    retired_at: Mutex<Option<Instant>>,
 }
 
 impl ReadOnly {
+    /// Makes the store's own pools replace their present connections, because one of them may have been left read-only.
+    pub(crate) fn retire_connections(&self) {
+        *self
+            .retired_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(instant());
+        self.suspect();
+    }
+
+    /// Whether a connection of this age must be replaced.
+    pub(crate) fn is_retired(&self, age: Duration) -> bool {
+        let retired_at = self
+            .retired_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        retired_at.is_some_and(|at| age >= passed_since(at))
+    }
+
     /// Somebody may have met such a connection.
     pub(crate) fn suspect(&self) {
         self.suspected.notify_one();

@@ -1,9 +1,11 @@
 //! Warns when sqlx silently connects without TLS to a server that offers it.
 
 use relaybus::Result;
-use sqlx::postgres::PgSslMode;
+use sqlx::postgres::{PgConnectOptions, PgSslMode};
+use sqlx::{ConnectOptions, Connection};
 
-use crate::postgres::error::{ENABLE_TLS, store_error};
+use crate::postgres::background::{SERVER_TIMEOUT, within};
+use crate::postgres::error::{ENABLE_TLS, is_built_without_tls, store_error};
 use crate::postgres::inner::Inner;
 
 /// Returns a row if the server offers TLS.
@@ -16,17 +18,26 @@ impl Inner {
         let is_socket: bool = options.get_socket().is_some() || options.get_host().starts_with('/');
         let fix: &str = match options.get_ssl_mode() {
             _ if is_socket => return Ok(()),
-            PgSslMode::Prefer if !sqlx_core::net::tls::available() => ENABLE_TLS,
+            PgSslMode::Prefer => ENABLE_TLS,
             PgSslMode::Allow => "replace `sslmode=allow` with `sslmode=require`",
             _ => return Ok(()),
         };
         let rows = sqlx::raw_sql(OFFERS_TLS).fetch_all(&self.pool).await;
         let rows = rows.map_err(|error| store_error("ask whether the server offers TLS", error))?;
-        if !rows.is_empty() {
+        if !rows.is_empty() && (fix != ENABLE_TLS || Box::pin(lacks_tls(&options)).await) {
             tracing::warn!(
                 "the store's connections, which carry the payloads, are not encrypted although the server offers TLS: {fix}; if that is intended, set `sslmode=disable`"
             );
         }
         Ok(())
     }
+}
+
+/// sqlx's stable interface reveals a build without TLS only when a connection requires it.
+async fn lacks_tls(options: &PgConnectOptions) -> bool {
+    let options = options.clone().ssl_mode(PgSslMode::Require);
+    let tried = within(SERVER_TIMEOUT, async {
+        options.connect().await?.close().await
+    });
+    matches!(tried.await, Some(Err(error)) if is_built_without_tls(&error))
 }

@@ -1,23 +1,14 @@
 //! Transactions that the store opens.
 //!
-//! Invariant: a transaction commits or rolls back as a whole, and its connection never returns to the pool with the
-//! transaction still open.
+//! Invariant: a transaction commits or rolls back as a whole. `commit` lists the checks, and `taken` returns the connection.
 //!
-//! Failure cases and how they are handled:
-//! - *The `begin` future is dropped.* sqlx forgets a transaction whose `BEGIN` is in flight, and returns the
-//!   connection to the pool with the transaction open. So `BEGIN` runs to completion in its own task. If the caller
-//!   has gone by then, the transaction is rolled back.
-//! - *A statement failed and the application ignored the error.* PostgreSQL reports success for the `COMMIT` of a
-//!   failed transaction, and sqlx does not reveal that it was rolled back. So the commit starts with a statement
-//!   that fails in a failed transaction.
+//! - *The `begin` future is dropped.* sqlx 0.9.0 forgets a transaction whose `BEGIN` is in flight, so `BEGIN` runs to completion
+//!   in its own task. If the caller has gone by then, the transaction is rolled back.
 //! - *The transaction ends early*, through a cancelled or failed nested `begin` or the application's own `COMMIT` or
-//!   `ROLLBACK`, and another one may begin. Events and completions would then commit separately from the earlier writes.
-//!   So `BEGIN` sets a marker, a setting that is local to the transaction, and the statements that store events, complete
-//!   a delivery and commit all check it. The commit omits its check only directly after a statement that stored an event.
-//! - *The future of a store call on the transaction is dropped midway.* The transaction can no longer be committed.
-//! - *The client's machine loses power or its network.* By default the server would keep the transaction and its
-//!   locks for two hours, so the store enables TCP keepalives ([`KEEPALIVES`]): for the session when it takes a
-//!   connection from its own pool, and otherwise in each transaction.
+//!   `ROLLBACK`, and another one may begin. So `BEGIN` sets a marker, a setting that is local to the transaction, and the
+//!   statements that store events, complete a delivery and commit all check it.
+//! - *The client's process or machine disappears.* By default the server would keep the transaction and its locks for up to two
+//!   hours, so the store sets [`Inner::liveness_settings`]: for the session on its own pool, and otherwise in each transaction.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -32,30 +23,35 @@ use relaybus::{Error, Result};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection};
 
+use super::checkout::Checkout;
 pub(crate) use super::commit::unusable;
-use super::commit::{CHECK, Commits, Sent, TransactionState, commit_after};
+use super::commit::{CHECK, Commits, Sent, TransactionState, check, commit_after, protect_writes};
 use super::handle::{Kind, PgHandle, PostgreSql, RunError};
-use super::kept::{Kept, Taken};
-use crate::lent::Lent;
-use crate::postgres::background::{instant, to_its_end};
+use super::kept::Kept;
+use super::taken::{GUARD, Taken};
+use crate::postgres::background::to_its_end;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 
 /// Sets the marker, which disappears however the transaction ends. No savepoint can undo it, because it is set first.
 pub(crate) const MARK: &str = "SET LOCAL relaybus.transaction = 'open'";
 /// The server detects a lost client after 19 seconds, before the lease of its worker has ended.
-const KEEPALIVES: &str = "SET LOCAL tcp_keepalives_idle = 10; SET LOCAL tcp_keepalives_interval = 3; SET LOCAL tcp_keepalives_count = 3";
-const SESSION_KEEPALIVES: &str =
-    "SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 3; SET tcp_keepalives_count = 3";
+const KEEPALIVES: [&str; 3] = [
+    "tcp_keepalives_idle = 10",
+    "tcp_keepalives_interval = 3",
+    "tcp_keepalives_count = 3",
+];
+/// Without it, the statement of a process that has exited runs to its end and keeps its locks.
+const CHECK_CLIENT: &str = "client_connection_check_interval = 250";
 /// The first server version that has `transaction_timeout`.
 const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 
 /// A transaction of a [`PostgresStore`](crate::PostgresStore). It dereferences to a sqlx `PgConnection`, so you can
 /// run your own queries in it. Dropping it rolls it back.
 pub struct PgTransaction {
-    taken: Taken,
-    /// Where the connection goes after the commit, unless that is the pool.
-    kept: Option<Arc<Kept>>,
+    taken: Checkout<Taken>,
+    /// Where the connection goes after the commit, if its session is guarded.
+    kept: Arc<Kept>,
     state: TransactionState,
 }
 
@@ -103,44 +99,64 @@ impl Inner {
         } else {
             None
         };
-        let is_own_session = self.owns_pool && self.way.reach().settings;
-        let settings = settings_text(options, self.server_version(), !is_own_session);
-        let text = format!("BEGIN{}; {settings}", isolation_text(options));
-        let taken = match self.kept.take() {
-            Some(taken) => begin_again(taken, &text).await,
-            None => None,
+        // Behind a pooler, the session belongs to other clients too.
+        let is_guarded = self.owns_pool && self.way.reach().settings;
+        let modes = isolation_text(options);
+        let settings = settings_text(options, self.way.server().version);
+        let (taken, chain) = if is_guarded {
+            // Only a completion starts a chain, and it proves that the session may write.
+            let chain = format!("BEGIN READ WRITE{modes}; {settings}");
+            (self.begin_guarded(modes, &settings).await?, chain)
+        } else {
+            let begin = format!(
+                "BEGIN{modes}; {settings}{}",
+                self.liveness_settings("LOCAL")
+            );
+            (self.begin_on_pool(begin.clone(), false).await?, begin)
         };
+        let chain = self
+            .builder
+            .chains
+            .unwrap_or(self.owns_pool)
+            .then_some(chain);
         Ok(PgTransaction {
-            taken: match taken {
-                Some(taken) => taken,
-                None if is_own_session => {
-                    self.begin_on_pool(format!("{text}; {SESSION_KEEPALIVES}"))
-                        .await?
-                }
-                None => self.begin_on_pool(text).await?,
-            },
-            kept: is_own_session.then(|| Arc::clone(&self.kept)),
-            state: TransactionState::new(self, options, settings, share),
+            taken,
+            kept: Arc::clone(&self.kept),
+            state: TransactionState::new(self, options, chain, is_guarded, share),
         })
     }
 
-    async fn begin_on_pool(&self, text: String) -> Result<Taken> {
-        let pool = self.pool.clone();
-        let begun = to_its_end(async move { pool.begin_with(AssertSqlSafe(text)).await }).await;
+    async fn begin_guarded(&self, modes: &str, settings: &str) -> Result<Checkout<Taken>> {
+        let text = match modes {
+            "" => format!("{GUARD}; {settings}"),
+            _ => format!("{GUARD}; SET TRANSACTION{modes}; {settings}"),
+        };
+        if let Some(mut taken) = self.kept.take() {
+            taken.is_empty = false;
+            let sent = sqlx::raw_sql(AssertSqlSafe(text.as_str()));
+            if sent.execute(&mut **taken.transaction).await.is_ok() {
+                return Ok(taken);
+            }
+        }
+        let text = format!("BEGIN{}; {text}", self.liveness_settings("SESSION"));
+        self.begin_on_pool(text, true).await
+    }
+
+    async fn begin_on_pool(&self, text: String, is_guarded: bool) -> Result<Checkout<Taken>> {
+        let guard = is_guarded.then(|| Arc::clone(&self.way));
+        let begun = to_its_end(Taken::begin(self.pool.clone(), text, guard)).await;
         let begun = begun.ok_or_else(runtime_ended)?;
-        let begun = begun.map_err(|error| store_error("open a transaction", error))?;
-        Ok(Taken {
-            transaction: Lent::new(begun, Deref::deref),
-            since: instant(),
-        })
+        begun.map_err(|error| store_error("open a transaction", error))
     }
-}
 
-/// Replaces the empty transaction of a kept connection. Returns `None` if the connection has failed meanwhile.
-async fn begin_again(mut taken: Taken, begin: &str) -> Option<Taken> {
-    let text = sqlx::raw_sql(AssertSqlSafe(format!("COMMIT; {begin}")));
-    text.execute(&mut **taken.transaction).await.ok()?;
-    Some(taken)
+    /// The statements that make the server notice a lost client, each after a semicolon. `scope` is `LOCAL` or `SESSION`.
+    pub(crate) fn liveness_settings(&self, scope: &str) -> String {
+        let check = self.way.server().checks_client.then_some(CHECK_CLIENT);
+        let settings = KEEPALIVES.into_iter().chain(check);
+        settings
+            .flat_map(|one| ["; SET ", scope, " ", one])
+            .collect()
+    }
 }
 
 pub(crate) fn runtime_ended() -> Error {
@@ -160,16 +176,9 @@ pub(crate) fn isolation_text(options: &TransactionOptions) -> &'static str {
     }
 }
 
-/// The statements that set the mark and the timeout of a transaction, and `keepalives` if its session lacks them.
-pub(crate) fn settings_text(
-    options: &TransactionOptions,
-    version: u32,
-    keepalives: bool,
-) -> String {
+/// The statements that set the marker and the timeout of a transaction.
+pub(crate) fn settings_text(options: &TransactionOptions, version: u32) -> String {
     let mut text = MARK.to_owned();
-    if keepalives {
-        text.extend(["; ", KEEPALIVES]);
-    }
     let mut set = |name: &str, value: &str| text.extend(["; SET LOCAL ", name, " = ", value]);
     if let Some(budget) = options.budget {
         let millis = budget.as_millis().clamp(1, 2_147_483_647).to_string();
@@ -193,13 +202,20 @@ impl PgTransaction {
 }
 
 impl Commits for PgTransaction {
+    const REUSES_SAVEPOINTS: bool = true;
+
     fn state(&mut self) -> &mut TransactionState {
         &mut self.state
     }
 
-    async fn send(&mut self, text: String, _chains: bool) -> Sent {
-        let (mut finished, mut failure): (usize, Option<RunError>) = (0, None);
-        let before_commit: usize = usize::from(!text.starts_with("COMMIT"));
+    async fn run(&mut self, text: &str) -> Result<(), RunError> {
+        let sent = sqlx::raw_sql(AssertSqlSafe(text)).execute(self.connection());
+        sent.await.map(drop).map_err(RunError::Sqlx)
+    }
+
+    async fn send(&mut self, before: &[&str], from_commit: &[&str]) -> Sent {
+        let (mut finished, mut failure) = (0, None);
+        let text = [before, from_commit].concat().join("; ");
         let mut results = sqlx::raw_sql(AssertSqlSafe(text)).execute_many(self.connection());
         while let Some(result) = results.next().await {
             match result {
@@ -209,7 +225,7 @@ impl Commits for PgTransaction {
         }
         let is_usable: bool = failure.is_none();
         match failure {
-            Some(error) if finished <= before_commit => {
+            Some(error) if finished <= before.len() => {
                 let is_in_doubt: bool = error.is_connection_lost();
                 Sent::Failed { error, is_in_doubt }
             }
@@ -217,30 +233,27 @@ impl Commits for PgTransaction {
         }
     }
 
-    async fn release(self, is_usable: bool) {
-        if let Some(kept) = self.kept.filter(|_| is_usable) {
-            kept.put(self.taken);
+    async fn release(mut self, is_usable: bool) {
+        self.taken.is_empty = is_usable;
+        if is_usable && self.state.is_guarded {
+            self.kept.put(self.taken);
         }
     }
 }
 
 impl StoreTransaction for PgTransaction {
     async fn commit(self) -> std::result::Result<(), CommitError> {
-        let check: &str = if self.state.marks.is_verified {
-            ""
-        } else {
-            CHECK
-        };
-        commit_after(self, check, false).await.map(drop)
+        commit_after(self, None, false).await.map(drop)
     }
 
-    async fn rollback(mut self) -> Result<()> {
-        if !self.is_in_transaction() {
-            // sqlx has ended the transaction, but application code may have begun another one with SQL.
-            drop(sqlx::raw_sql("ROLLBACK").execute(self.connection()).await);
+    async fn rollback(self) -> Result<()> {
+        // The bus reports this itself for a handler.
+        if self.state.is_guarded && self.state.share.is_none() && !self.is_in_transaction() {
+            tracing::warn!(
+                "sqlx ended a transaction of the bus because a nested transaction was cancelled or failed, so any later write was rejected as read-only: return an error in that case"
+            );
         }
-        // An error needs no handling: either the server has ended the transaction, or the pool closes the connection.
-        let _ = self.taken.transaction.into_inner().rollback().await;
+        to_its_end(self.taken.release().end()).await;
         Ok(())
     }
 
@@ -262,7 +275,15 @@ impl StoreTransaction for PgTransaction {
         if self.is_in_transaction() {
             return Ok(());
         }
-        Err(Error::transaction_ended(None))
+        // sqlx also gives a transaction up when its connection is lost.
+        match check(self, CHECK).await {
+            Err(error) if self.is_lost() => Err(error),
+            _ => Err(Error::transaction_ended(None)),
+        }
+    }
+
+    async fn protect_writes(&mut self) -> Result<()> {
+        protect_writes(self).await
     }
 
     /// Identifies this transaction, so that code inside it cannot wait for its locks through another publish.
@@ -280,19 +301,14 @@ mod tests {
     #[test]
     fn the_mark_and_the_budget_travel_with_begin() {
         let mut options = TransactionOptions::default();
-        assert_eq!(settings_text(&options, 17, false), MARK);
-        assert!(
-            settings_text(&options, 17, true).ends_with("; SET LOCAL tcp_keepalives_count = 3")
-        );
+        assert_eq!(settings_text(&options, 17), MARK);
         options.budget = Some(Duration::from_millis(1500));
         assert_eq!(
-            settings_text(&options, 15, false),
+            settings_text(&options, 15),
             format!(
                 "{MARK}; SET LOCAL statement_timeout = 1500; SET LOCAL idle_in_transaction_session_timeout = 1500"
             )
         );
-        assert!(
-            settings_text(&options, 17, false).ends_with("; SET LOCAL transaction_timeout = 1500")
-        );
+        assert!(settings_text(&options, 17).ends_with("; SET LOCAL transaction_timeout = 1500"));
     }
 }

@@ -65,6 +65,10 @@ impl SubscriptionStore for Inner {
         self.answer(self.change_all(&self.sql.remove_subscriptions, subscriptions))
     }
 
+    fn prepare_handlers<'a>(&'a self, handlers: &'a [HandlerId]) -> Answer<'a, ()> {
+        self.answer(async { self.handler_numbers(handlers.iter()).await.map(drop) })
+    }
+
     fn advance_version(&self) -> Answer<'_, ()> {
         self.answer(async {
             if self.has_subscriptions_table().await? {

@@ -90,6 +90,17 @@ WHERE t.ctid = x.tid RETURNING 1
 -- name: known_handlers
 SELECT id, name FROM {handlers}
 
+-- name: may_read_handlers
+SELECT 1::bigint WHERE has_table_privilege('{handlers}', 'SELECT')
+
+-- name: handlers_for_client
+-- With the column types that every client's adapter can read.
+SELECT id::bigint, name::text FROM {handlers}
+
+-- name: database_identity
+-- Tells one running database from every other, including its replicas.
+SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint || ' ' || current_database()
+
 -- name: add_handler_names
 INSERT INTO {handlers} (id, name, owners) SELECT n.id, n.name, decode(repeat('00', 256), 'hex')
 FROM unnest(:ids::smallint[], :names::text[]) AS n(id, name) ON CONFLICT (name) DO NOTHING
@@ -99,13 +110,10 @@ FROM unnest(:ids::smallint[], :names::text[]) AS n(id, name) ON CONFLICT (name) 
 SELECT to_regclass(:table) IS NOT NULL, getdatabaseencoding()::text
 
 -- name: functions
--- Whether this role may call the function that completes deliveries. Whether it may call the procedure for one delivery, which needs the
--- primary key, or null if that procedure is missing. Whether one of them uses the tables of another schema, as it does after its schema
--- was renamed or copied.
+-- Whether this role may call the function that completes deliveries, and whether a function uses the tables of another schema, as it
+-- does after its schema was renamed or copied.
 SELECT coalesce(has_function_privilege(to_regproc('{complete}'), 'EXECUTE'), false),
-  (SELECT has_function_privilege(oid, 'EXECUTE') AND EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass('{deliveries}') AND indisprimary)
-    FROM pg_proc WHERE oid = to_regproc('{complete_one}')),
-  EXISTS (SELECT 1 FROM pg_proc WHERE oid IN (to_regproc('{complete}'), to_regproc('{complete_one}'), to_regproc('{publish}'))
+  EXISTS (SELECT 1 FROM pg_proc WHERE oid IN (to_regproc('{complete}'), to_regproc('{publish}'))
     AND strpos(prosrc, '{deliveries}') = 0)
 
 -- name: settings

@@ -33,7 +33,7 @@ async fn main() -> Fallible {
 }
 
 async fn work<C: Client>(url: &str, hangs: bool) -> Fallible {
-    let client: C = C::connect(url, false).await?;
+    let client: C = C::connect(url, false, Default::default()).await?;
     let script: Arc<Script> = Arc::new(Script::new(url)?);
     script.runs.store(usize::from(!hangs), Ordering::SeqCst);
     let builder = client.bus(PostgresStore::builder(url).build()?);

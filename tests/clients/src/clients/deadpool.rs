@@ -1,12 +1,12 @@
 //! deadpool-postgres, and the plain transactions of tokio-postgres.
 
-use deadpool_postgres::{Manager, Object, Pool};
+use deadpool_postgres::{Hook, Manager, Object, Pool};
 use futures_util::future::BoxFuture;
 use relaybus::bus::RelayBusBuilder;
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::clients::{ClientStore, ClientTransaction, PgClientPool};
 
-use crate::{Client, End, Fallible, POOL_SIZE, Work};
+use crate::{Client, End, Fallible, HookCalls, POOL_SIZE, Work};
 
 /// The type's path depends on the release of deadpool-postgres.
 type DeadpoolTransaction = <Pool as PgClientPool>::Handle;
@@ -24,11 +24,15 @@ impl<const PLAIN: bool> Client for Deadpool<PLAIN> {
     type Handle = DeadpoolTransaction;
     const SENT_AHEAD: usize = PLAIN as usize;
 
-    async fn connect(url: &str, _is_pooled: bool) -> Fallible<Self> {
+    async fn connect(url: &str, _is_pooled: bool, hook: HookCalls) -> Fallible<Self> {
         let manager = Manager::new(url.parse()?, tokio_postgres::NoTls);
         Ok(Self(
             Pool::builder(manager)
                 .max_size(POOL_SIZE as usize)
+                .post_recycle(Hook::sync_fn(move |_, _| {
+                    hook.add();
+                    Ok(())
+                }))
                 .build()?,
         ))
     }

@@ -1,6 +1,6 @@
 //! diesel-async.
 
-use diesel_async::pooled_connection::deadpool::Pool;
+use diesel_async::pooled_connection::deadpool::{Hook, Pool};
 use diesel_async::pooled_connection::{
     AsyncDieselConnectionManager, ManagerConfig, RecyclingMethod,
 };
@@ -13,7 +13,7 @@ use relaybus::bus::RelayBusBuilder;
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::clients::{ClientStore, ClientTransaction};
 
-use crate::{Body, Client, End, Fallible, POOL_SIZE, Work};
+use crate::{Body, Client, End, Fallible, HookCalls, POOL_SIZE, Work};
 
 crate::handlers::handlers_of!(
     DieselAsync,
@@ -43,7 +43,7 @@ impl Client for DieselAsync {
     const NESTS_AFTER_CANCELLING: bool = false;
     const UNDOES_ABANDONED: bool = false;
 
-    async fn connect(url: &str, is_pooled: bool) -> Fallible<Self> {
+    async fn connect(url: &str, is_pooled: bool, hook: HookCalls) -> Fallible<Self> {
         let mut config: ManagerConfig<AsyncPgConnection> = ManagerConfig::default();
         if is_pooled {
             config.custom_setup = Box::new(|url| Box::pin(connect_through_pooler(url)));
@@ -56,6 +56,10 @@ impl Client for DieselAsync {
         Ok(Self(
             Pool::builder(manager)
                 .max_size(POOL_SIZE as usize)
+                .post_recycle(Hook::sync_fn(move |_, _| {
+                    hook.add();
+                    Ok(())
+                }))
                 .build()?,
         ))
     }

@@ -1,7 +1,8 @@
 //! Synchronous Diesel 2.
 
 use diesel::connection::{AnsiTransactionManager, SimpleConnection, TransactionManager};
-use diesel::r2d2::{ConnectionManager, Pool};
+use diesel::r2d2::event::CheckinEvent;
+use diesel::r2d2::{ConnectionManager, HandleEvent, Pool};
 use diesel::{Connection, PgConnection};
 use futures_util::future::BoxFuture;
 use relaybus::bus::RelayBusBuilder;
@@ -10,7 +11,7 @@ use relaybus_stores::postgres::clients::{
     BlockingPublish, ClientStore, ClientTransaction, DieselTransaction,
 };
 
-use crate::{AnyHandle, Client, End, Fallible, POOL_SIZE, Work};
+use crate::{AnyHandle, Client, End, Fallible, HookCalls, POOL_SIZE, Work};
 
 type DieselPool = Pool<ConnectionManager<PgConnection>>;
 
@@ -23,15 +24,23 @@ fn block_on(work: Work<'_>, connection: AnyHandle<'_>) -> Fallible<String> {
     async { relaybus::Result::Ok(work(connection).await) }.blocking()?
 }
 
+impl HandleEvent for HookCalls {
+    fn handle_checkin(&self, _: CheckinEvent) {
+        self.add();
+    }
+}
+
 impl Client for Diesel {
     type Store = ClientStore<DieselPool>;
     type Handle = DieselTransaction;
     const ERRORS_HAVE_SOURCES: bool = false;
     const UNDOES_ABANDONED: bool = false;
 
-    async fn connect(url: &str, is_pooled: bool) -> Fallible<Self> {
+    async fn connect(url: &str, is_pooled: bool, hook: HookCalls) -> Fallible<Self> {
         // The check prepares a statement outside a transaction.
-        let pool = Pool::builder().test_on_check_out(!is_pooled);
+        let pool = Pool::builder()
+            .test_on_check_out(!is_pooled)
+            .event_handler(Box::new(hook));
         let pool = pool.max_size(POOL_SIZE).min_idle(Some(0));
         Ok(Self(pool.build_unchecked(ConnectionManager::new(url))))
     }

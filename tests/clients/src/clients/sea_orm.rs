@@ -4,12 +4,10 @@ use futures_util::future::BoxFuture;
 use relaybus::bus::RelayBusBuilder;
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::clients::{ClientStore, ClientTransaction};
-use sea_orm::{
-    ConnectOptions, ConnectionTrait, Database, DatabaseConnection, DatabaseTransaction,
-    TransactionTrait,
-};
+use sea_orm::sqlx::postgres::{PgConnectOptions, PgPoolOptions};
+use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, TransactionTrait};
 
-use crate::{Body, Client, End, Fallible, POOL_SIZE, Work};
+use crate::{Body, Client, End, Fallible, HookCalls, POOL_SIZE, Work};
 
 crate::handlers::handlers_of!(SeaOrm, ClientStore<DatabaseConnection>, DatabaseTransaction);
 
@@ -25,15 +23,17 @@ impl Client for SeaOrm {
     const POOLER_SETTINGS: &str =
         "server_reset_query = DEALLOCATE ALL\nserver_reset_query_always = 1";
 
-    async fn connect(url: &str, is_pooled: bool) -> Fallible<Self> {
-        let mut options = ConnectOptions::new(url);
-        options.max_connections(POOL_SIZE).connect_lazy(true);
+    async fn connect(url: &str, is_pooled: bool, hook: HookCalls) -> Fallible<Self> {
+        let mut options = url.parse::<PgConnectOptions>()?.extra_float_digits(None);
         if is_pooled {
-            options.map_sqlx_postgres_opts(|options| {
-                options.statement_cache_capacity(0).extra_float_digits(None)
-            });
+            options = options.statement_cache_capacity(0);
         }
-        Ok(Self(Database::connect(options).await?))
+        let pool = PgPoolOptions::new().max_connections(POOL_SIZE);
+        let pool = pool.after_release(move |_, _| {
+            hook.add();
+            Box::pin(async { Ok(true) })
+        });
+        Ok(Self(pool.connect_lazy_with(options).into()))
     }
 
     fn bus(&self, store: PostgresStore) -> RelayBusBuilder<Self::Store> {

@@ -1,13 +1,13 @@
 //! sqlx 0.8, and sqlx 0.9 as the reference.
 
 macro_rules! sqlx_client {
-    ($sqlx:ident, $store:ty, $transaction:ty, $open:expr, $sql:path) => {
+    ($sqlx:ident, $store:ty, $transaction:ty, $open:expr, $sql:path $(, $method:item)?) => {
         use futures_util::future::BoxFuture;
         use relaybus_stores::PostgresStore;
         use $sqlx::postgres::{PgConnectOptions, PgPoolOptions};
         use $sqlx::{Connection, Executor, PgConnection, PgPool};
 
-        use crate::{Body, Client, End, Fallible, POOL_SIZE, Work};
+        use crate::{Body, Client, End, Fallible, HookCalls, POOL_SIZE, Work};
 
         crate::handlers::handlers_of!(Sqlx, $store, PgConnection);
 
@@ -18,13 +18,19 @@ macro_rules! sqlx_client {
             type Store = $store;
             type Handle = PgConnection;
 
-            async fn connect(url: &str, _is_pooled: bool) -> Fallible<Self> {
+            async fn connect(url: &str, _is_pooled: bool, hook: HookCalls) -> Fallible<Self> {
                 let options: PgConnectOptions = url.parse()?;
                 let pool = PgPoolOptions::new().max_connections(POOL_SIZE);
+                let pool = pool.after_release(move |_, _| {
+                    hook.add();
+                    Box::pin(async { Ok(true) })
+                });
                 Ok(Self(
                     pool.connect_lazy_with(options.extra_float_digits(None)),
                 ))
             }
+
+            $($method)?
 
             fn bus(&self, store: PostgresStore) -> relaybus::bus::RelayBusBuilder<$store> {
                 let open: fn(PostgresStore, PgPool) -> $store = $open;
@@ -93,13 +99,16 @@ pub(super) mod v0_8 {
 }
 
 pub(super) mod v0_9 {
-    use relaybus_stores::postgres::PgTransaction;
+    use relaybus_stores::postgres::{PgTransaction, PostgresStoreBuilder};
 
     sqlx_client!(
         sqlx_0_9,
         PostgresStore,
         PgTransaction,
         |store, _| store,
-        sqlx_0_9::AssertSqlSafe
+        sqlx_0_9::AssertSqlSafe,
+        fn with_pool(&self) -> Option<PostgresStoreBuilder> {
+            Some(PostgresStore::with_pool(self.0.clone()))
+        }
     );
 }

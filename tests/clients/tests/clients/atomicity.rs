@@ -1,10 +1,9 @@
 //! Transactions that end behind the bus's back.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use relaybus::store::HandleOf;
+use relaybus::store::{EventStore, HandleOf};
 use relaybus::{EventBatch, RelayBus};
 use relaybus_client_tests::handlers::{Act, Bulk, Note, Shared, Single, cancel_nested, effect};
 use relaybus_client_tests::{Body, Client, Fallible};
@@ -78,10 +77,47 @@ pub(crate) async fn cancelled_nested_transactions<C: Client>(lab: &Lab<C>) {
     lab.take_stored().await;
 }
 
-/// One event of each batch cancels a nested transaction. The others are applied exactly once.
-///
-/// With two such events in one transaction, sqlx can roll back to the first one's savepoint, which the bus cannot detect:
-/// see "Transactions that end early" in `docs/publishing.md`.
+/// Two events of a shared transaction misbehave. The events before, between and after them are applied exactly once.
+pub(crate) async fn misbehaving_in_a_shared_transaction<C: Client>(lab: &Lab<C>) {
+    const HEALTHY: &str =
+        "SELECT string_agg(number::text, '' ORDER BY position) FROM effects WHERE number >= 0";
+    // With sqlx, point 0 is in the nested `begin`, point 1 leaves a savepoint, and point 2 is in the nested commit.
+    let mut pairs: Vec<[Act; 2]> = (0..4)
+        .map(|point| [Act::CancelNested(1), Act::CancelNested(point)])
+        .collect();
+    pairs.extend(
+        [
+            Act::AlwaysCommit,
+            Act::AlwaysRollBack,
+            Act::CancelInNested(0),
+        ]
+        .map(|act| [Act::Succeed, act]),
+    );
+    for [first, second] in pairs {
+        let healthy = |number: i64| task(number, Act::Succeed);
+        let tasks = [
+            healthy(0),
+            task(-1, first),
+            healthy(1),
+            task(-1, second),
+            healthy(2),
+        ];
+        let events = tasks.map(|task| Shared {
+            key: "k".to_owned(),
+            task,
+        });
+        let bus = lab.new_bus();
+        bus.store().verify().await.unwrap();
+        bus.publish_all_detached(EventBatch::from_iter(events))
+            .await
+            .unwrap();
+        bus.drain().await.unwrap();
+        bus.stop().await.unwrap();
+        assert_eq!(lab.ask(HEALTHY).await, "012", "{first:?}, {second:?}");
+        lab.take_stored().await;
+    }
+}
+
 pub(crate) async fn cancelled_in_a_batch<C: Client>(lab: &Lab<C>) {
     let tasks = |point: usize| {
         (0..5_usize).map(move |number| match number {
@@ -89,16 +125,15 @@ pub(crate) async fn cancelled_in_a_batch<C: Client>(lab: &Lab<C>) {
             _ => task((5 * point + number) as i64, Act::Succeed),
         })
     };
-    for point in 0..6 {
-        let shared: EventBatch = tasks(point)
-            .map(|task| Shared {
-                key: "k".to_owned(),
-                task,
-            })
-            .collect();
-        lab.bus.publish_all_detached(shared).await.unwrap();
-        lab.drain().await;
-    }
+    let shared = (0..6).flat_map(tasks).map(|task| Shared {
+        key: "k".to_owned(),
+        task,
+    });
+    lab.bus
+        .publish_all_detached(EventBatch::from_iter(shared))
+        .await
+        .unwrap();
+    lab.drain().await;
     let healthy: &str =
         "SELECT count(*) || ' of ' || count(DISTINCT number) FROM effects WHERE number >= 0";
     assert_eq!(lab.ask(healthy).await, "24 of 24");
@@ -118,28 +153,6 @@ pub(crate) async fn cancelled_in_a_batch<C: Client>(lab: &Lab<C>) {
     let atomic: &str = "SELECT (SELECT count(*) FROM effects WHERE tx IN (SELECT tx FROM completions)) + count(*) FROM relaybus_deliveries";
     assert_eq!(lab.ask(atomic).await, "30");
     lab.take_stored().await;
-}
-
-/// Most clients cannot see a `ROLLBACK` before the commit. The later events of that one batch are then applied twice.
-pub(crate) async fn rolled_back_in_a_shared_transaction<C: Client>(lab: &Lab<C>) {
-    let acts: [Act; 3] = [Act::RollBack, Act::Succeed, Act::Succeed];
-    for _ in 0..2 {
-        lab.take_stored().await;
-        let events: EventBatch = acts
-            .iter()
-            .map(|act| Shared {
-                key: "k".to_owned(),
-                task: task(0, *act),
-            })
-            .collect();
-        lab.bus.publish_all_detached(events).await.unwrap();
-        lab.drain().await;
-    }
-    let runs: usize = lab.script.runs.load(SeqCst);
-    assert_eq!(
-        (runs, lab.take_handled().await.1),
-        (3, "atomic=2 dead=1 rows=2 events=3".to_owned())
-    );
 }
 
 pub(crate) async fn shutdown_during_a_lock_wait<C: Client>(lab: Lab<C>) {

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use relaybus::RelayBus;
 use relaybus::store::EventStore as _;
-use relaybus_client_tests::Client;
 use relaybus_client_tests::handlers::{Act, EFFECTS, Script, Task};
-use relaybus_servers::pgbouncer::Pooler;
+use relaybus_client_tests::{Client, HookCalls};
+use relaybus_servers::pgbouncer::{self, Pooler};
 use relaybus_servers::{Folder, Proxy, postgres, variable};
 use relaybus_stores::PostgresStore;
-use relaybus_stores::postgres::WakeUpMode;
+use relaybus_stores::postgres::{PostgresStoreBuilder, WakeUpMode};
 use sqlx_0_9::postgres::PgConnectOptions;
 use sqlx_0_9::{AssertSqlSafe, Connection, PgConnection};
 
@@ -29,6 +29,18 @@ pub(crate) enum Route {
     /// Directly, without notifications.
     Polling,
     PgBouncer,
+    /// A PgBouncer with `max_prepared_statements`.
+    PreparingPgBouncer,
+}
+
+/// The pool on which the bus opens its transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pool {
+    /// The store's own for sqlx 0.9, and otherwise the client's.
+    Usual,
+    Supplied,
+    /// The client's, with `chain_transactions`.
+    Chained,
 }
 
 pub(crate) struct Lab<C: Client> {
@@ -38,6 +50,9 @@ pub(crate) struct Lab<C: Client> {
     pub(crate) proxy: Arc<Proxy>,
     /// The direct URL of the database.
     pub(crate) url: String,
+    pub(crate) hook_calls: HookCalls,
+    store: PostgresStoreBuilder,
+    server_url: String,
     database: String,
     pub(crate) pooler: Option<(Pooler, Folder)>,
 }
@@ -48,8 +63,8 @@ pub(crate) fn server_url() -> String {
         .unwrap_or_else(|| panic!("`{name}` is not set: run `cargo xtask services up postgres`"))
 }
 
-async fn on_server(sql: String) {
-    let mut server: PgConnection = PgConnection::connect(&server_url()).await.unwrap();
+async fn on_server(url: &str, sql: String) {
+    let mut server: PgConnection = PgConnection::connect(url).await.unwrap();
     sqlx_0_9::raw_sql(AssertSqlSafe(sql))
         .execute(&mut server)
         .await
@@ -59,7 +74,8 @@ async fn on_server(sql: String) {
 /// Starts a proxy that loses the response to a commit when a handler asks for that.
 fn start_proxy(server: &str, script: Arc<Script>) -> Proxy {
     let loses_response = move |message: &[u8]| -> bool {
-        String::from_utf8_lossy(message).contains("COMMIT AND CHAIN")
+        let text = String::from_utf8_lossy(message);
+        (text.contains("COMMIT AND CHAIN\0") || text.contains("COMMIT; BEGIN"))
             && script.loses_commit_response.swap(false, SeqCst)
     };
     Proxy::for_postgres(server, loses_response).unwrap()
@@ -71,14 +87,17 @@ pub(crate) fn task(number: i64, act: Act) -> Task {
 
 impl<C: Client> Lab<C> {
     pub(crate) async fn open(route: Route) -> Self {
+        Self::open_on(server_url(), route, Pool::Usual).await
+    }
+
+    pub(crate) async fn open_on(server_url: String, route: Route, pool: Pool) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let database: String = format!(
             "clients_{}_{}",
             std::process::id(),
             COUNT.fetch_add(1, SeqCst)
         );
-        on_server(format!("CREATE DATABASE {database}")).await;
-        let server_url: String = server_url();
+        on_server(&server_url, format!("CREATE DATABASE {database}")).await;
         let login: &str = server_url.rsplit_once('@').unwrap().0;
         let url_at = |address: &str| format!("{login}@{address}/{database}?sslmode=disable");
         let options: PgConnectOptions = server_url.parse().unwrap();
@@ -88,12 +107,15 @@ impl<C: Client> Lab<C> {
         let script: Arc<Script> = Arc::new(Script::new(&url).unwrap());
 
         let is_pooled: bool = route == Route::PgBouncer;
-        let pooler: Option<(Pooler, Folder)> = is_pooled.then(|| {
-            let (program, folder) = (
-                postgres::install_pooler().unwrap(),
-                Folder::new("clients").unwrap(),
-            );
-            let settings: &str = C::POOLER_SETTINGS;
+        let pooler = (is_pooled || route == Route::PreparingPgBouncer).then(|| {
+            let folder = Folder::new("clients").unwrap();
+            let (program, settings) = match is_pooled {
+                true => (postgres::install_pooler().unwrap(), C::POOLER_SETTINGS),
+                false => (
+                    pgbouncer::with_prepared_statements(folder.path()).unwrap(),
+                    "max_prepared_statements = 200",
+                ),
+            };
             let pooler =
                 Pooler::start(&program, &folder.path().join("pooler"), server, settings).unwrap();
             address = format!("127.0.0.1:{}", pooler.port());
@@ -101,16 +123,28 @@ impl<C: Client> Lab<C> {
         });
         let proxy: Arc<Proxy> = Arc::new(start_proxy(&address, Arc::clone(&script)));
         let proxied: String = url_at(&format!("127.0.0.1:{}", proxy.port()));
-        let mut store = PostgresStore::builder(&proxied).prepared_statements(!is_pooled);
+        let hook_calls = HookCalls::default();
+        let client = C::connect(&proxied, is_pooled, hook_calls.clone())
+            .await
+            .unwrap();
+        let supplied = client.with_pool().filter(|_| pool != Pool::Usual);
+        let mut store = supplied
+            .unwrap_or_else(|| PostgresStore::builder(&proxied))
+            .prepared_statements(!is_pooled);
         if route != Route::Direct {
             store = store.wake_up(WakeUpMode::Poll);
         }
-        let store: PostgresStore = store.build().unwrap();
-        store.setup().await.unwrap();
-        let client: C = C::connect(&proxied, is_pooled).await.unwrap();
-        let bus = client.bus(store).provide_shared(Arc::clone(&script));
+        if pool == Pool::Chained {
+            store = store.chain_transactions(true);
+        }
+        let built = store.clone().build().unwrap();
+        built.setup().await.unwrap();
+        let bus = client.bus(built).provide_shared(Arc::clone(&script));
         let lab = Self {
             bus: bus.build().unwrap(),
+            hook_calls,
+            store,
+            server_url,
             client,
             script,
             proxy,
@@ -120,6 +154,14 @@ impl<C: Client> Lab<C> {
         };
         lab.execute(&format!("{EFFECTS}; {COMPLETIONS}")).await;
         lab
+    }
+
+    /// Another bus, whose handlers share transactions whatever has happened to those of earlier buses.
+    pub(crate) fn new_bus(&self) -> RelayBus<C::Store> {
+        let bus = self.client.bus(self.store.clone().build().unwrap());
+        bus.provide_shared(Arc::clone(&self.script))
+            .build()
+            .unwrap()
     }
 
     pub(crate) async fn execute(&self, sql: &str) {
@@ -173,6 +215,10 @@ impl<C: Client> Lab<C> {
 
     pub(crate) async fn close(self) {
         self.bus.stop().await.unwrap();
-        on_server(format!("DROP DATABASE {} WITH (FORCE)", self.database)).await;
+        on_server(
+            &self.server_url,
+            format!("DROP DATABASE {} WITH (FORCE)", self.database),
+        )
+        .await;
     }
 }

@@ -10,6 +10,7 @@
 
 mod atomicity;
 mod crash;
+mod guest;
 mod handlers;
 mod lab;
 #[allow(unreachable_pub, reason = "shared with the store's tests")]
@@ -25,7 +26,7 @@ macro_rules! contract {
             use relaybus_client_tests::clients::$client as Tested;
 
             use crate::lab::{Lab, Route};
-            use crate::{atomicity, crash, handlers, publishing};
+            use crate::{atomicity, crash, guest, handlers, publishing};
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn meets_the_contract() {
@@ -35,6 +36,17 @@ macro_rules! contract {
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn meets_the_contract_through_pgbouncer() {
                 crate::all_cases(Lab::<Tested>::open(Route::PgBouncer).await).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn meets_the_contract_through_pgbouncer_with_prepared_statements() {
+                guest::leaves_no_trace::<Tested>(Route::PreparingPgBouncer).await;
+                crate::all_cases(Lab::<Tested>::open(Route::PreparingPgBouncer).await).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn leaves_no_trace_on_the_pool_or_in_the_statistics() {
+                guest::leaves_no_trace::<Tested>(Route::Direct).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -83,9 +95,9 @@ async fn all_cases<C: relaybus_client_tests::Client>(lab: lab::Lab<C>) {
     publishing::no_transaction(&lab).await;
     publishing::ended_by_sql(&lab).await;
     publishing::transactions_of_the_bus(&lab).await;
+    atomicity::misbehaving_in_a_shared_transaction(&lab).await;
     lab.bus.start().await.unwrap();
     handlers::single_events(&lab).await;
     handlers::backlogs(&lab).await;
-    atomicity::rolled_back_in_a_shared_transaction(&lab).await;
     lab.close().await;
 }

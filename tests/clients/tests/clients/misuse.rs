@@ -75,7 +75,9 @@ async fn a_handler_of_another_client_is_told_about_transactions_on() {
         "{message}"
     );
 
-    let diesel: DieselAsync = DieselAsync::connect(&server_url(), false).await.unwrap();
+    let diesel: DieselAsync = DieselAsync::connect(&server_url(), false, Default::default())
+        .await
+        .unwrap();
     let builder = RelayBus::builder(store().transactions_on(diesel.0));
     let message: String = builder
         .handlers(handlers![takes_sea_orm])
@@ -100,7 +102,7 @@ async fn a_sea_orm_connection_to_another_database_is_an_error() {
 /// The classes of the results of `begin`. r2d2 is left out, because it reports every failure as a timeout.
 async fn begin_with_async_pools(url: &str) -> [String; 4] {
     async fn begin<C: Client>(url: &str) -> String {
-        let client: C = C::connect(url, false).await.unwrap();
+        let client: C = C::connect(url, false, Default::default()).await.unwrap();
         let builder = client.bus(store()).provide(Script::new(url).unwrap());
         class(
             &builder
@@ -153,7 +155,9 @@ async fn a_blocking_publish_on_the_only_thread_of_a_runtime_is_an_error() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pool_on_another_database_fails_the_start() {
     let lab: Lab<DieselAsync> = Lab::open(Route::Direct).await;
-    let elsewhere: DieselAsync = DieselAsync::connect(&server_url(), false).await.unwrap();
+    let elsewhere: DieselAsync = DieselAsync::connect(&server_url(), false, Default::default())
+        .await
+        .unwrap();
     let store: PostgresStore = PostgresStore::builder(&lab.url).build().unwrap();
     let bus = RelayBus::builder(store.transactions_on(elsewhere.0))
         .build()

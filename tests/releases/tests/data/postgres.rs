@@ -21,6 +21,8 @@ const SCHEMA: &str = "
     UNION ALL SELECT format('%s %s', relname, pg_get_constraintdef(c.oid)) FROM own JOIN pg_constraint c ON conrelid = own.oid
     UNION ALL SELECT pg_get_triggerdef(t.oid) FROM own JOIN pg_trigger t ON tgrelid = own.oid WHERE NOT tgisinternal
     UNION ALL SELECT pg_get_functiondef(oid) FROM pg_proc WHERE pronamespace = 'public'::regnamespace
+      -- Only release 0.4.0 creates this procedure, and it stays for that release's workers.
+      AND proname NOT LIKE '%complete_one'
     UNION ALL SELECT format('%s = %s', name, value) FROM relaybus_meta WHERE name IN ('version', 'revision')";
 
 #[tokio::test]

@@ -4,27 +4,29 @@ use std::ops::{Deref, DerefMut};
 
 const PRESENT: &str = "only `release` and `drop` take the connection";
 
-/// A pooled connection that is closed on drop, unless it was released.
+/// A pooled connection that is passed to a function on drop, unless it was released.
 #[allow(
     unreachable_pub,
     reason = "it is an associated type of the pool of diesel-async"
 )]
+#[derive(Debug)]
 pub struct Checkout<T> {
     connection: Option<T>,
     close: fn(T),
 }
 
 impl<T> Checkout<T> {
-    pub(super) fn new(connection: T, close: fn(T)) -> Self {
+    pub(crate) fn new(connection: T, close: fn(T)) -> Self {
         Self {
             connection: Some(connection),
             close,
         }
     }
 
-    /// Returns the connection to its pool.
-    pub(super) fn release(mut self) {
-        self.connection = None;
+    /// Returns the connection without the guard. Dropping it then returns it to its pool.
+    #[allow(clippy::expect_used, reason = "both takers consume the guard")]
+    pub(crate) fn release(mut self) -> T {
+        self.connection.take().expect(PRESENT)
     }
 }
 

@@ -1,0 +1,111 @@
+//! A connection that the store has taken from a sqlx pool, and how it returns there.
+//!
+//! On the store's own pool, without a pooler, the session is *guarded*: it is read-only except for the store's transaction. If that
+//! transaction ends early, the application's later writes fail instead of committing one by one.
+//!
+//! Invariant: the pool never hands out a connection that is still guarded or inside a transaction.
+//!
+//! | How the store's use ends | What removes the guard |
+//! | --- | --- |
+//! | A commit | The message that commits |
+//! | A rollback, a failed commit, or a future that is dropped at any point | [`Taken::end`], in a task of its own |
+//! | That task fails, or the message that begins fails halfway | The pool retires its connections |
+//! | The runtime ends, or the connection is lost | sqlx closes a connection that it could not test |
+//!
+//! sqlx starts to return the connection of a failed `begin` just before it reports the error. That return takes a round trip, so
+//! only a thread that is suspended in between retires it too late. `read_only` then closes it.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Instant;
+
+use sqlx::postgres::{PgDatabaseError, PgSeverity};
+use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool, Postgres, Transaction};
+
+use super::checkout::Checkout;
+use super::pooler::Way;
+use crate::lent::Lent;
+use crate::postgres::background::{detach, instant};
+
+/// Runs in an empty transaction. The chained transaction inherits its right to write, if it has one.
+pub(super) const GUARD: &str = "SET default_transaction_read_only = on; COMMIT AND CHAIN";
+pub(super) const UNGUARD: &str = "RESET default_transaction_read_only";
+/// sqlx first reports the errors of dropped statements, one for each call.
+const MAX_ROLLBACK_TRIES: usize = 8;
+
+/// A pool connection with an open transaction.
+#[derive(Debug)]
+pub(crate) struct Taken {
+    pub(super) transaction: Lent<Transaction<'static, Postgres>>,
+    /// When it was taken from the pool.
+    pub(super) since: Instant,
+    /// The transaction is the unused one that follows a commit, and the session is not guarded.
+    pub(super) is_empty: bool,
+    pool: PgPool,
+    /// Set if the store guards this session.
+    guard: Option<Arc<Way>>,
+}
+
+impl Taken {
+    /// Takes a connection and sends `begin`. The caller must not drop this future.
+    pub(super) async fn begin(
+        pool: PgPool,
+        begin: String,
+        guard: Option<Arc<Way>>,
+    ) -> sqlx::Result<Checkout<Self>> {
+        let begun = pool.begin_with(AssertSqlSafe(begin)).await;
+        if let (Err(error), Some(way)) = (&begun, &guard)
+            && session_survives(error)
+        {
+            way.read_only.retire_connections();
+        }
+        let taken = Self {
+            transaction: Lent::new(begun?, Deref::deref),
+            since: instant(),
+            is_empty: false,
+            pool,
+            guard,
+        };
+        Ok(Checkout::new(taken, |taken| detach(taken.end())))
+    }
+
+    /// Undoes any uncommitted work, and returns the connection to the pool. The caller must not drop this future.
+    pub(super) async fn end(mut self) {
+        if !self.is_empty {
+            let mut closed = self.pool.close_event();
+            let emptied = roll_back(&mut self.transaction, self.guard.is_some());
+            match (closed.do_until(emptied).await, &self.guard) {
+                (Ok(Ok(())), _) => {}
+                (Err(_) | Ok(Err(sqlx::Error::Io(_))), _) | (_, None) => return,
+                (Ok(Err(_)), Some(way)) => return way.read_only.retire_connections(),
+            }
+        }
+        // A rollback of the empty transaction would appear as a failure in the server's statistics.
+        drop(self.transaction.into_inner().commit().await);
+    }
+}
+
+fn session_survives(error: &sqlx::Error) -> bool {
+    let error = error.as_database_error();
+    let error = error.and_then(|error| error.try_downcast_ref::<PgDatabaseError>());
+    error.is_some_and(|error| error.severity() == PgSeverity::Error)
+}
+
+/// Rolls back whichever transaction is open, and leaves an empty one if sqlx expects one.
+async fn roll_back(connection: &mut PgConnection, is_guarded: bool) -> sqlx::Result<()> {
+    let mut statements = vec!["ROLLBACK"];
+    if is_guarded {
+        statements.extend(["BEGIN", UNGUARD, "COMMIT"]);
+    }
+    if connection.is_in_transaction() {
+        statements.push("BEGIN");
+    }
+    let mut tries = 1;
+    loop {
+        let sent = sqlx::raw_sql(AssertSqlSafe(statements.join("; ")));
+        match sent.execute(&mut *connection).await {
+            Err(sqlx::Error::Database(_)) if tries < MAX_ROLLBACK_TRIES => tries += 1,
+            result => return result.map(drop),
+        }
+    }
+}
