@@ -2,10 +2,11 @@
 //! feature.
 
 use std::ffi::OsStr;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use relaybus::catalog::schema::{AsyncApi, CatalogSnapshot, DescribedCatalog};
+use relaybus::catalog::schema::{AsyncApi, CatalogSnapshot, DescribedCatalog, decoding_problems};
 use serde_json::json;
 
 /// What to do with the files: `update` or `accept`; nothing compares.
@@ -24,14 +25,19 @@ const REPORT: &str = "RELAYBUS_CATALOG_REPORT";
 /// # struct OrderPlaced {}
 /// # #[relaybus::catalog(schema)] enum OrderEvents { OrderPlaced(OrderPlaced) }
 /// relaybus_testing::catalog_snapshots! {
+///     strict,
 ///     OrderEvents => "schemas/orders.json",
 /// }
 /// ```
 ///
 /// Snapshot paths are relative to the package's directory. The generated test fails on a breaking change and reports
-/// who is affected. It passes on other changes and prints them (run it with `--nocapture` to see them). See
-/// [`CatalogSnapshot::compare`](relaybus::catalog::schema::CatalogSnapshot::compare) for the compatibility rules. To
-/// create or update the snapshot files:
+/// who is affected. See [`CatalogSnapshot::compare`](relaybus::catalog::schema::CatalogSnapshot::compare) for the
+/// compatibility rules. With `strict`, the test also fails in these cases, and without it prints a warning:
+///
+/// - The snapshot is out of date. A new event or field is protected only after it has been recorded.
+/// - An event cannot decode its own output, or requires a field that its schema calls optional.
+///
+/// To create or update the snapshot files:
 ///
 /// - `RELAYBUS_CATALOGS=update cargo test catalog_snapshots` creates missing snapshots and records non-breaking
 ///   changes.
@@ -42,14 +48,20 @@ const REPORT: &str = "RELAYBUS_CATALOG_REPORT";
 /// exactly as your build compiles them, with the same Cargo features.
 #[macro_export]
 macro_rules! catalog_snapshots {
-    ($($catalog:ty => $file:expr),+ $(,)?) => {
+    (strict, $($catalog:ty => $file:expr),+ $(,)?) => {
+        $crate::catalog_snapshots!(@test check_catalog_snapshot_strictly $($catalog => $file),+);
+    };
+    (@test $check:ident $($catalog:ty => $file:expr),+) => {
         #[test]
         fn catalog_snapshots() {
             let problems: ::std::vec::Vec<::std::string::String> = [
-                $($crate::check_catalog_snapshot::<$catalog>($file)),+
+                $($crate::$check::<$catalog>($file)),+
             ].into_iter().filter_map(::std::result::Result::err).collect();
             ::std::assert!(problems.is_empty(), "{}", problems.join("\n\n"));
         }
+    };
+    ($($catalog:ty => $file:expr),+ $(,)?) => {
+        $crate::catalog_snapshots!(@test check_catalog_snapshot $($catalog => $file),+);
     };
 }
 
@@ -61,15 +73,64 @@ macro_rules! catalog_snapshots {
 /// Returns a human-readable message if the file is missing or is not a valid snapshot, or if the catalog has a breaking
 /// change.
 pub fn check_catalog_snapshot<C: DescribedCatalog>(file: impl AsRef<Path>) -> Result<(), String> {
-    let file = file.as_ref();
+    run::<C>(file.as_ref(), Form::Lenient)
+}
+
+/// The `strict` form of [`check_catalog_snapshot`]. Used by generated code.
+#[doc(hidden)]
+pub fn check_catalog_snapshot_strictly<C: DescribedCatalog>(
+    file: impl AsRef<Path>,
+) -> Result<(), String> {
+    run::<C>(file.as_ref(), Form::Strict)
+}
+
+/// Decides whether a problem other than a breaking change fails the test.
+#[derive(Clone, Copy)]
+enum Form {
+    Lenient,
+    Strict,
+}
+
+impl Form {
+    fn report(self, problem: String) -> Result<(), String> {
+        match self {
+            Self::Strict => Err(problem),
+            Self::Lenient => {
+                // The test harness hides what a passing test prints with `eprintln!`.
+                let _ = writeln!(std::io::stderr(), "warning: {problem}");
+                Ok(())
+            }
+        }
+    }
+}
+
+fn run<C: DescribedCatalog>(file: &Path, form: Form) -> Result<(), String> {
+    check_decoding::<C>(form)?;
     let now = CatalogSnapshot::of::<C>();
     if let Some(folder) = std::env::var_os(REPORT) {
         return report::<C>(&PathBuf::from(folder), file, &now);
     }
-    check(file, &now, std::env::var_os(MODE).as_deref())
+    check(file, &now, std::env::var_os(MODE).as_deref(), form)
 }
 
-fn check(file: &Path, now: &CatalogSnapshot, mode: Option<&OsStr>) -> Result<(), String> {
+fn check_decoding<C: DescribedCatalog>(form: Form) -> Result<(), String> {
+    let problems = decoding_problems::<C>();
+    if problems.is_empty() {
+        return Ok(());
+    }
+    form.report(format!(
+        "the catalog `{}` has events that can fail to decode:\n{}",
+        C::NAME,
+        problems.join("\n")
+    ))
+}
+
+fn check(
+    file: &Path,
+    now: &CatalogSnapshot,
+    mode: Option<&OsStr>,
+    form: Form,
+) -> Result<(), String> {
     let (may_write, accepts) = match mode.and_then(OsStr::to_str) {
         None | Some("") => (false, false),
         Some("update") => (true, false),
@@ -109,13 +170,17 @@ fn check(file: &Path, now: &CatalogSnapshot, mode: Option<&OsStr>) -> Result<(),
     if may_write {
         return write(file, now);
     }
-    if committed.replace("\r\n", "\n") != now.to_text() {
-        println!(
-            "the snapshot `{shown}` of the catalog `{name}` is out of date; run with `{MODE}=update` to \
-             update it:\n{comparison}"
-        );
+    if committed
+        .trim_start_matches('\u{feff}')
+        .replace("\r\n", "\n")
+        == now.to_text()
+    {
+        return Ok(());
     }
-    Ok(())
+    form.report(format!(
+        "the snapshot `{shown}` of the catalog `{name}` is out of date: record the changes with \
+         `{MODE}=update cargo test catalog_snapshots`, or with `cargo relaybus catalog update`\n{comparison}"
+    ))
 }
 
 fn missing(name: &str, file: &Path) -> String {
@@ -202,6 +267,22 @@ mod tests {
         }
     }
 
+    #[derive(Event, Serialize, Deserialize, JsonSchema)]
+    #[event("order.tagged.v1")]
+    struct OrderTagged {
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        tags: Vec<String>,
+    }
+
+    #[catalog(schema)]
+    enum Undecodable {
+        OrderTagged(OrderTagged),
+    }
+
+    fn check(file: &Path, now: &CatalogSnapshot, mode: Option<&OsStr>) -> Result<(), String> {
+        super::check(file, now, mode, Form::Lenient)
+    }
+
     /// A folder of this test's own, deleted at its end.
     struct Folder(PathBuf);
 
@@ -257,6 +338,52 @@ mod tests {
         );
         check(&file, &after, Some("update".as_ref())).unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), after.to_text());
+    }
+
+    #[test]
+    fn the_strict_form_fails_until_a_compatible_change_is_recorded() {
+        let folder = Folder::new("strict");
+        let (file, after) = (folder.file(), CatalogSnapshot::of::<after::Orders>());
+        write(&file, &CatalogSnapshot::of::<before::Orders>()).unwrap();
+        let error = super::check(&file, &after, None, Form::Strict).unwrap_err();
+        assert!(
+            error.contains("is out of date") && error.contains("`note` was added"),
+            "{error}"
+        );
+        super::check(&file, &after, Some("update".as_ref()), Form::Strict).unwrap();
+        super::check(&file, &after, None, Form::Strict).unwrap();
+
+        let from_windows = format!("\u{feff}{}", after.to_text().replace('\n', "\r\n"));
+        std::fs::write(&file, from_windows).unwrap();
+        super::check(&file, &after, None, Form::Strict).unwrap();
+    }
+
+    #[test]
+    fn only_the_strict_form_fails_on_an_undecodable_event() {
+        let folder = Folder::new("undecodable");
+        let mut empty = CatalogSnapshot::of::<Undecodable>();
+        empty.events.clear();
+        write(&folder.file(), &empty).unwrap();
+        let now = CatalogSnapshot::of::<Undecodable>();
+        check_decoding::<Undecodable>(Form::Lenient).unwrap();
+        check(&folder.file(), &now, None).unwrap();
+        let error = check_catalog_snapshot_strictly::<Undecodable>(folder.file()).unwrap_err();
+        assert!(error.contains("`tags`"), "{error}");
+    }
+
+    #[test]
+    fn the_warnings_of_a_passing_test_are_visible() {
+        let output = std::process::Command::new(std::env::current_exe().unwrap())
+            .arg("only_the_strict_form_fails_on_an_undecodable_event")
+            .env_remove("RUST_TEST_NOCAPTURE")
+            .output()
+            .unwrap();
+        let warnings = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success());
+        assert!(
+            warnings.contains("can fail to decode") && warnings.contains("is out of date"),
+            "{warnings}"
+        );
     }
 
     #[test]

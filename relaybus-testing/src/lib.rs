@@ -28,6 +28,7 @@ mod catalog_snapshots;
 mod codec_contract;
 mod fake_clock;
 pub mod fault;
+mod handler_search;
 mod in_memory_transport;
 mod linked_handlers;
 mod published;
@@ -38,6 +39,9 @@ pub mod transport_suite;
 
 #[cfg(feature = "schema")]
 pub use catalog_snapshots::check_catalog_snapshot;
+#[cfg(feature = "schema")]
+#[doc(hidden)]
+pub use catalog_snapshots::check_catalog_snapshot_strictly;
 pub use codec_contract::{CodecCase, CodecContract, CodecContractError};
 pub use fake_clock::{FakeClock, PointInTime};
 pub use in_memory_transport::{InMemoryBroker, InMemoryTransport, Published};

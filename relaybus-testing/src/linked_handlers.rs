@@ -4,12 +4,14 @@
 //! The check asks Cargo for the workspace crates that a package depends on. It reports each crate that has consumers in
 //! its source files but none in the test binary.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use relaybus::registry::linked;
 use serde::Deserialize;
+
+use crate::handler_search::has_handlers;
 
 /// Generates a test that checks that every crate with handlers is linked into the program. Invoke it in the crate that
 /// builds the bus.
@@ -17,7 +19,7 @@ use serde::Deserialize;
 /// The test examines the workspace crates that this package depends on, directly or indirectly. If a crate contains
 /// `#[consumer]` handlers but no code refers to it, the crate is not linked. `discover_handlers()` then misses its
 /// handlers, and they silently receive no events. To fix this, add `use the_crate as _;`, or list the handlers in
-/// `handlers![..]`.
+/// `handlers![..]`. A handler behind a Cargo feature counts if this package's default build enables that feature.
 ///
 /// ```no_run
 /// # mod example {
@@ -42,17 +44,35 @@ struct Metadata {
 
 #[derive(Deserialize)]
 struct Package {
-    name: String,
     manifest_path: PathBuf,
+    targets: Vec<Target>,
+    features: BTreeMap<String, Vec<String>>,
     dependencies: Vec<Dependency>,
 }
 
 impl Package {
-    fn uses_relaybus(&self) -> bool {
+    /// The package's library.
+    fn library(&self) -> Option<&Target> {
+        let is_linkable = |kind: &String| matches!(kind.as_str(), "lib" | "rlib" | "dylib");
+        self.targets
+            .iter()
+            .find(|target| target.kind.iter().any(is_linkable))
+    }
+
+    /// The path dependencies that are always part of the program, with their directories.
+    fn local_dependencies(&self) -> impl Iterator<Item = (&Path, &Dependency)> {
         self.dependencies
             .iter()
-            .any(|dependency| dependency.name == "relaybus" && dependency.kind.is_none())
+            .filter(|dependency| dependency.kind.is_none() && !dependency.optional)
+            .filter_map(|dependency| Some((dependency.path.as_deref()?, dependency)))
     }
+}
+
+#[derive(Deserialize)]
+struct Target {
+    name: String,
+    kind: Vec<String>,
+    src_path: PathBuf,
 }
 
 #[derive(Deserialize)]
@@ -62,6 +82,9 @@ struct Dependency {
     /// None for an ordinary one: those for tests and builds are not in the program.
     kind: Option<String>,
     optional: bool,
+    rename: Option<String>,
+    uses_default_features: bool,
+    features: Vec<String>,
 }
 
 /// Checks that the crates that define handlers are linked into this program. This is the check that
@@ -83,33 +106,16 @@ pub fn check_linked_handlers(package: &str) {
             .join(location.rsplit_once(':').map_or(location, |(file, _)| file))
     };
     let linked: Vec<PathBuf> = linked().map(|entry| located(entry.location)).collect();
-    let (mut seen, mut left) = (Vec::new(), vec![Path::new(package)]);
     let mut missing = Vec::new();
-    while let Some(folder) = left.pop() {
-        let Some(package) = packages.get(folder) else {
+    for (folder, features) in dependencies(Path::new(package), &packages) {
+        let Some(library) = packages.get(folder).and_then(|package| package.library()) else {
             continue;
         };
-        for dependency in package
-            .dependencies
-            .iter()
-            .filter(|one| one.kind.is_none() && !one.optional)
+        let sources = library.src_path.parent().unwrap_or(folder);
+        if !linked.iter().any(|file| file.starts_with(sources))
+            && has_handlers(&library.src_path, &features)
         {
-            let Some(path) = dependency
-                .path
-                .as_deref()
-                .filter(|path| !seen.contains(path))
-            else {
-                continue;
-            };
-            seen.push(path);
-            left.push(path);
-            let Some(package) = packages.get(path).filter(|package| package.uses_relaybus()) else {
-                continue;
-            };
-            let sources = path.join("src");
-            if !linked.iter().any(|file| file.starts_with(&sources)) && has_consumers(&sources) {
-                missing.push(package.name.replace('-', "_"));
-            }
+            missing.push(library.name.replace('-', "_"));
         }
     }
     missing.sort();
@@ -123,6 +129,45 @@ pub fn check_linked_handlers(package: &str) {
          where you build the bus:\n{}",
         cure.join("\n")
     );
+}
+
+/// The directories of the workspace packages that `root` depends on, each with the features that the default build of
+/// `root` enables.
+fn dependencies<'m>(
+    root: &'m Path,
+    packages: &BTreeMap<&Path, &'m Package>,
+) -> BTreeMap<&'m Path, BTreeSet<&'m str>> {
+    let mut found: BTreeMap<&Path, BTreeSet<&str>> = BTreeMap::new();
+    let mut left = vec![(root, Some("default"))];
+    while let Some((folder, feature)) = left.pop() {
+        let Some(&package) = packages.get(folder) else {
+            continue;
+        };
+        if !found.contains_key(folder) {
+            for (path, dependency) in package.local_dependencies() {
+                left.push((path, dependency.uses_default_features.then_some("default")));
+                left.extend(dependency.features.iter().map(|name| (path, Some(&**name))));
+            }
+        }
+        let enabled = found.entry(folder).or_default();
+        let new = feature.filter(|feature| enabled.insert(*feature));
+        for implied in new
+            .and_then(|new| package.features.get(new))
+            .into_iter()
+            .flatten()
+        {
+            let Some((name, feature)) = implied.split_once('/') else {
+                left.push((folder, Some(implied)));
+                continue;
+            };
+            let named = package
+                .local_dependencies()
+                .filter(|(_, it)| it.rename.as_ref().unwrap_or(&it.name) == name);
+            left.extend(named.map(|(path, _)| (path, Some(feature))));
+        }
+    }
+    found.remove(root);
+    found
 }
 
 #[allow(clippy::panic, reason = "a test that cannot go on fails")]
@@ -140,51 +185,4 @@ fn metadata(package: &str) -> Metadata {
             String::from_utf8_lossy(&answer.stderr)
         )
     })
-}
-
-/// Whether a consumer is written somewhere below `folder`, outside of unit tests.
-fn has_consumers(folder: &Path) -> bool {
-    let Ok(entries) = std::fs::read_dir(folder) else {
-        return false;
-    };
-    entries.flatten().any(|entry| {
-        let path = entry.path();
-        if path.is_dir() {
-            return has_consumers(&path);
-        }
-        let is_source = path.extension().is_some_and(|extension| extension == "rs");
-        is_source && std::fs::read_to_string(&path).is_ok_and(|text| writes_consumer(&text))
-    })
-}
-
-fn writes_consumer(text: &str) -> bool {
-    let lines = text
-        .lines()
-        .map(str::trim_start)
-        .take_while(|line| !line.starts_with("#[cfg(test)]"));
-    let mut attributes = lines.filter_map(|line| line.strip_prefix("#["));
-    attributes.any(|line| {
-        line.trim_start_matches("relaybus::")
-            .starts_with("consumer")
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn consumers_are_attributes_outside_of_tests() {
-        for (text, is_written) in [
-            ("#[consumer(A)]\nasync fn a(_: A) {}", true),
-            (
-                "mod a {\n    #[relaybus::consumers]\n    impl A {}\n}",
-                true,
-            ),
-            ("//! #[consumer(A)]", false),
-            ("#[cfg(test)]\nmod tests {\n    #[consumer(A)]\n}", false),
-        ] {
-            assert_eq!(writes_consumer(text), is_written, "{text}");
-        }
-    }
 }

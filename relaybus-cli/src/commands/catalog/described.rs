@@ -113,7 +113,7 @@ pub(super) fn run(workspace: &Workspace, which: &Which) -> Result<Vec<Described>
 
 fn nothing(why: &str) -> Failure {
     format!(
-        "{why}: add `relaybus_testing::catalog_snapshots! {{ OrderEvents => \"schemas/orders.json\" }}` to a test file"
+        "{why}: add `relaybus_testing::catalog_snapshots! {{ strict, OrderEvents => \"schemas/orders.json\" }}` to a test file"
     )
     .into()
 }

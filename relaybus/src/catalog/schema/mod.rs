@@ -49,6 +49,8 @@ mod compare;
 mod snapshot;
 
 pub use asyncapi::{AsyncApi, MessageHeaders};
+#[doc(hidden)]
+pub use compare::decoding_problems;
 pub use compare::{Audience, Change, Comparison, Severity};
 pub use snapshot::{CatalogSnapshot, EventSnapshot};
 
@@ -85,6 +87,7 @@ impl<T: JsonSchema> Described for T {
 pub struct EventSchema {
     schema: fn(&mut SchemaGenerator) -> Schema,
     key: Option<&'static str>,
+    decode: fn(&str) -> serde_json::Result<()>,
 }
 
 impl EventSchema {
@@ -94,6 +97,7 @@ impl EventSchema {
         Self {
             schema: E::schema,
             key: E::KEY,
+            decode: |payload| serde_json::from_str::<E>(payload).map(drop),
         }
     }
 }

@@ -130,10 +130,10 @@ impl CatalogSnapshot {
     /// The comparison sees only what JSON schemas express:
     /// - Schemas omit `#[serde(alias)]` and `#[serde(other)]`, so a field or value that is accepted only through these
     ///   attributes is reported as removed.
-    /// - Schemas omit the range of numeric map keys, so a change from `BTreeMap<u8, _>` to `BTreeMap<u64, _>` is not
-    ///   detected.
-    /// - If a type already could not deserialize its own output in the old snapshot, that mismatch is not reported as a
-    ///   change.
+    /// - Schemas omit most of what restricts map keys. These changes of a key type are not detected: `u8` to `u64`,
+    ///   `String` to `Uuid`, and removing a variant from an enum that has doc comments.
+    /// - A type that cannot deserialize its own output is not a change, and neither is an `Option` field that serde
+    ///   requires because it has `with` but no `default`. `relaybus_testing::catalog_snapshots!` reports both.
     #[must_use]
     pub fn compare(&self, new: &Self) -> Comparison {
         compare(self, new)
@@ -141,7 +141,7 @@ impl CatalogSnapshot {
 }
 
 impl DescribedEvent {
-    fn snapshot(&self) -> EventSnapshot {
+    pub(super) fn snapshot(&self) -> EventSnapshot {
         let side = |settings: SchemaSettings| {
             let mut generator = settings.into_generator();
             let schema = self.payload(&mut generator);

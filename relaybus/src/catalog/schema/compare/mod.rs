@@ -2,13 +2,16 @@
 
 mod alternatives;
 mod change;
+mod decoding;
 mod fields;
+mod samples;
 mod shape;
 mod variants;
 mod walk;
 mod words;
 
 pub use change::{Audience, Change, Comparison, Severity};
+pub use decoding::decoding_problems;
 
 use super::snapshot::{CatalogSnapshot, EventSnapshot};
 use walk::{Direction, Finding, Walk};
@@ -25,7 +28,11 @@ pub(super) fn compare(old: &CatalogSnapshot, new: &CatalogSnapshot) -> Compariso
             ),
             affects: vec![(
                 Audience::StoredEvents,
-                lost_handlers(&format!("{}.on_..", old.catalog)),
+                format!(
+                    "pending deliveries for the handlers `{}.on_..` lose their handler, unless `prefix` keeps the \
+                     handler ids unchanged",
+                    old.catalog
+                ),
             )],
         });
     }
@@ -69,13 +76,6 @@ pub(super) fn compare(old: &CatalogSnapshot, new: &CatalogSnapshot) -> Compariso
 
 fn title(event_type: &str, event: &EventSnapshot) -> String {
     format!("{} ({event_type})", event.name)
-}
-
-fn lost_handlers(ids: &str) -> String {
-    format!(
-        "pending deliveries for the handlers `{ids}` lose their handler, unless `prefix` or `id` keeps the \
-         handler ids unchanged"
-    )
 }
 
 /// An event type that the new catalog has under another name, and still reads.
@@ -160,9 +160,11 @@ type Break = (String, Vec<(Audience, String)>);
 fn compare_names(old: &EventSnapshot, new: &EventSnapshot) -> Vec<Break> {
     let mut changes = Vec::new();
     if old.name != new.name {
+        let why = "the handler ids `<prefix>.on_<event>` change with the variant, so pending deliveries lose their \
+                   handler: reassign them with `relaybus hand-over OLD_ID NEW_ID`";
         changes.push((
             format!("the variant `{}` was renamed to `{}`", old.name, new.name),
-            vec![(Audience::StoredEvents, lost_handlers("<prefix>.on_<event>"))],
+            vec![(Audience::StoredEvents, why.to_owned())],
         ));
     }
     for former in old

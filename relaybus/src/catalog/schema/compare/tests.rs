@@ -736,6 +736,7 @@ fn an_event_that_is_called_or_ordered_otherwise() {
         ),
         "{name}"
     );
+    assert!(name.contains("`relaybus hand-over"), "{name}");
 }
 
 #[test]
