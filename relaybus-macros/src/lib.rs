@@ -20,6 +20,7 @@ mod grammar;
 mod handlers;
 mod krate;
 mod lint;
+mod listed;
 mod rewrite;
 mod transaction;
 mod value;

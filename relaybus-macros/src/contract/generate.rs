@@ -2,12 +2,13 @@
 //! compiler evaluates.
 
 use proc_macro2::{Ident, Span, TokenStream};
-use quote::{ToTokens, quote, quote_spanned};
-use syn::Path;
+use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::ext::IdentExt;
+use syn::{Path, TypePath};
 
 use super::parse::{Model, Part};
 use crate::krate;
+use crate::listed::Listed;
 
 /// ```text
 /// enum shipping {}
@@ -27,24 +28,27 @@ pub(crate) fn module(model: &Model) -> TokenStream {
     };
     let companion = companion(name);
     let shown = name.unraw().to_string();
-    let handlers = &model.handlers;
+    let cfgs = model.handlers.iter().map(Listed::cfgs);
+    let handlers = model.handlers.iter().map(|listed| &listed.item);
+    let (aliases, handles) = handles(&model.handlers);
     let (consumes, produces) = (parts(&model.consumes), parts(&model.produces));
     let checks: TokenStream = checks(model, &shown);
     let items = quote! {
         const __RELAYBUS_CONSUMES: &[__relaybus::ContractPart] = &[#consumes];
         const __RELAYBUS_HANDLERS: &[&[__relaybus::Entry]] = &[
-            #(<(#handlers) as __relaybus::Consumers>::ENTRIES),*
+            #(#cfgs <(#handlers) as __relaybus::Consumers>::ENTRIES),*
         ];
         const __RELAYBUS_HANDLED: __relaybus::TypeTable<{ __relaybus::handled_slots(__RELAYBUS_HANDLERS) }> =
             __relaybus::TypeTable::handled(__RELAYBUS_HANDLERS);
         const __RELAYBUS_CONSUMED: __relaybus::TypeTable<{ __relaybus::consumed_slots(__RELAYBUS_CONSUMES) }> =
             __relaybus::TypeTable::consumed(__RELAYBUS_CONSUMES);
         #checks
+        #aliases
         pub enum __RelaybusHandles {}
         #[automatically_derived]
         impl<__F: __relaybus::Family> __relaybus::LentBy<__F> for __RelaybusHandles
         where
-            #(<(#handlers) as __relaybus::Consumers>::Handles: __relaybus::LentBy<__F>,)*
+            #(#handles: __relaybus::LentBy<__F>,)*
         {}
         #[automatically_derived]
         impl __relaybus::Module for #companion {
@@ -98,14 +102,40 @@ fn declaration(model: &Model, companion: &Ident) -> TokenStream {
     }
 }
 
-fn parts(parts: &[Part]) -> TokenStream {
-    let part = |part: &Part| {
-        let catalog = &part.catalog;
-        match &part.only {
-            None => quote!(__relaybus::ContractPart::all::<#catalog>(),),
+/// The type aliases for the handles of conditional handlers, and the handles of all handlers. A
+/// `where` clause cannot have `cfg` attributes.
+fn handles(handlers: &[Listed<TypePath>]) -> (TokenStream, Vec<TokenStream>) {
+    let (mut aliases, mut all) = (TokenStream::new(), Vec::new());
+    for (index, listed) in handlers.iter().enumerate() {
+        let handler = &listed.item;
+        let handles = quote!(<(#handler) as __relaybus::Consumers>::Handles);
+        let Some(condition) = listed.condition() else {
+            all.push(handles);
+            continue;
+        };
+        let alias = format_ident!("__RelaybusHandles{index}");
+        aliases.extend(quote! {
+            #[cfg(#condition)]
+            type #alias = #handles;
+            #[cfg(not(#condition))]
+            type #alias = ();
+        });
+        all.push(alias.into_token_stream());
+    }
+    (aliases, all)
+}
+
+fn parts(parts: &[Listed<Part>]) -> TokenStream {
+    let part = |part: &Listed<Part>| {
+        let (cfgs, catalog) = (part.cfgs(), &part.item.catalog);
+        match &part.item.only {
+            None => quote!(#cfgs __relaybus::ContractPart::all::<#catalog>(),),
             Some(only) => {
-                let names = only.iter().map(|name| name.unraw().to_string());
-                quote!(__relaybus::ContractPart::only::<#catalog>(&[#(#names),*]),)
+                let names = only.iter().map(|name| {
+                    let (cfgs, name) = (name.cfgs(), name.item.unraw().to_string());
+                    quote!(#cfgs #name)
+                });
+                quote!(#cfgs __relaybus::ContractPart::only::<#catalog>(&[#(#names),*]),)
             }
         }
     };
@@ -115,23 +145,35 @@ fn parts(parts: &[Part]) -> TokenStream {
 /// One constant a rule and item, at the item.
 fn checks(model: &Model, shown: &str) -> TokenStream {
     let mut checks = TokenStream::new();
-    for Part { catalog, only } in model.consumes.iter().chain(&model.produces) {
+    for part in model.consumes.iter().chain(&model.produces) {
+        let (outer, Part { catalog, only }) = (part.cfgs(), &part.item);
         // The compiler knows the variants, and proposes the one that was meant.
-        let names = only.iter().flatten();
-        checks.extend(quote!(#(const _: () = { let _ = #catalog::#names; };)*));
+        for name in only.iter().flatten() {
+            let (cfgs, name) = (name.cfgs(), &name.item);
+            checks.extend(quote!(#outer #cfgs const _: () = { let _ = #catalog::#name; };));
+        }
     }
     for (index, part) in model.consumes.iter().enumerate() {
-        checks.extend(quote_spanned! {at(&part.catalog)=>
-            const _: () = __relaybus::consumes(#shown, &__RELAYBUS_CONSUMES[#index], &__RELAYBUS_HANDLED);
+        let (cfgs, index) = (part.cfgs(), count(&model.consumes[..index]));
+        checks.extend(quote_spanned! {at(&part.item.catalog)=>
+            #cfgs const _: () = __relaybus::consumes(#shown, &__RELAYBUS_CONSUMES[#index], &__RELAYBUS_HANDLED);
         });
     }
     for (index, handler) in model.handlers.iter().enumerate() {
-        let written = handler.to_token_stream().to_string().replace(' ', "");
-        checks.extend(quote_spanned! {at(&handler.path)=>
-            const _: () = __relaybus::belongs(#written, __RELAYBUS_HANDLERS[#index], &__RELAYBUS_CONSUMED);
+        let (cfgs, index) = (handler.cfgs(), count(&model.handlers[..index]));
+        let written = handler.item.to_token_stream().to_string().replace(' ', "");
+        checks.extend(quote_spanned! {at(&handler.item.path)=>
+            #cfgs const _: () = __relaybus::belongs(#written, __RELAYBUS_HANDLERS[#index], &__RELAYBUS_CONSUMED);
         });
     }
     checks
+}
+
+/// An expression for the number of entries that remain after `cfg`.
+fn count<T>(entries: &[Listed<T>]) -> TokenStream {
+    let conditions: Vec<_> = entries.iter().filter_map(Listed::condition).collect();
+    let always = entries.len() - conditions.len();
+    quote!(#always #(+ (__relaybus::core::cfg!(#conditions) as __relaybus::usize))*)
 }
 
 /// The place of a path: its last name.

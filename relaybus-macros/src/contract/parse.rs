@@ -8,6 +8,7 @@ use syn::{Path, Token, Type, TypePath, Visibility, braced, bracketed, token};
 
 use crate::diag::Diagnostics;
 use crate::grammar::nearest;
+use crate::listed::Listed;
 use crate::rewrite::ungrouped;
 
 /// What the macro was given.
@@ -15,16 +16,16 @@ pub(crate) struct Model {
     pub(crate) krate: TokenStream,
     pub(crate) visibility: Visibility,
     pub(crate) name: Option<Ident>,
-    pub(crate) consumes: Vec<Part>,
-    pub(crate) produces: Vec<Part>,
-    pub(crate) handlers: Vec<TypePath>,
+    pub(crate) consumes: Vec<Listed<Part>>,
+    pub(crate) produces: Vec<Listed<Part>>,
+    pub(crate) handlers: Vec<Listed<TypePath>>,
     seen: Vec<String>,
 }
 
 /// A catalog, or the variants of one.
 pub(crate) struct Part {
     pub(crate) catalog: Path,
-    pub(crate) only: Option<Vec<Ident>>,
+    pub(crate) only: Option<Vec<Listed<Ident>>>,
 }
 
 const FIELDS: [(&str, &str); 4] = [
@@ -127,10 +128,10 @@ fn items<T>(
     list: ParseStream<'_>,
     parse: fn(ParseStream<'_>) -> syn::Result<T>,
     diag: &mut Diagnostics,
-) -> syn::Result<Vec<T>> {
+) -> syn::Result<Vec<Listed<T>>> {
     let mut items = Vec::new();
     while !list.is_empty() {
-        match parse(list) {
+        match Listed::parse(list, parse) {
             Ok(item) => {
                 items.push(item);
                 if !list.is_empty() && !list.peek(Token![,]) {
@@ -188,7 +189,7 @@ fn part(input: ParseStream<'_>) -> syn::Result<Part> {
     }
     let list;
     braced!(list in input);
-    let events = list.parse_terminated(Ident::parse_any, Token![,]);
+    let events = list.parse_terminated(|list| Listed::parse(list, Ident::parse_any), Token![,]);
     // What is left over would be reported once more.
     list.parse::<TokenStream>()?;
     let events = events.map_err(|error| {

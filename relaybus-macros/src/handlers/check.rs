@@ -8,7 +8,8 @@ use crate::diag::Diagnostics;
 /// Reports a handler that is listed twice, and keeps the first; and a method, which is
 /// listed by its type.
 pub(crate) fn model(model: &mut Model, diag: &mut Diagnostics) {
-    model.handlers.retain(|handler| {
+    model.handlers.retain(|listed| {
+        let handler = &listed.item;
         let names: Vec<String> = handler.path.segments.iter().rev().take(2).map(|one| one.ident.to_string()).collect();
         let [method, owner] = &*names else { return true };
         let is_method = owner.starts_with(char::is_uppercase) && method.starts_with(char::is_lowercase);
@@ -22,16 +23,18 @@ pub(crate) fn model(model: &mut Model, diag: &mut Diagnostics) {
         !is_method
     });
     let mut seen = Vec::new();
-    model.handlers.retain(|handler| {
+    model.handlers.retain(|listed| {
+        let handler = &listed.item;
         let written = handler.to_token_stream().to_string();
-        let repeated = seen.contains(&written);
+        let identity = listed.identity(handler);
+        let repeated = seen.contains(&identity);
         if repeated {
             diag.over(
                 handler,
                 format!("`{}` is listed twice: keep one", written.replace(' ', "")),
             );
         }
-        seen.push(written);
+        seen.push(identity);
         !repeated
     });
 }

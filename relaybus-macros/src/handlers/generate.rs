@@ -17,7 +17,8 @@ pub(crate) fn list(model: &Model) -> TokenStream {
         return quote!(#krate::__private::HandlerList::new());
     }
     let list = Ident::new("list", Span::mixed_site());
-    let adds = handlers.iter().map(|handler| {
+    let adds = handlers.iter().map(|listed| {
+        let (cfgs, handler) = (listed.cfgs(), &listed.item);
         let at = handler
             .path
             .segments
@@ -26,10 +27,11 @@ pub(crate) fn list(model: &Model) -> TokenStream {
         let mut list = list.clone();
         list.set_span(list.span().located_at(at));
         let at = Span::call_site().located_at(at);
-        match function(handler) {
+        let add = match function(handler) {
             Some(name) => add_function(&list, handler, name, at),
             None => quote_spanned!(at=> #list.add::<(#handler)>();),
-        }
+        };
+        quote!(#cfgs #add)
     });
     quote!({
         let mut #list = #krate::__private::HandlerList::new();

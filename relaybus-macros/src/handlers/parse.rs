@@ -5,13 +5,14 @@ use syn::parse::{ParseStream, Parser, discouraged::Speculative};
 use syn::{Expr, Token, Type, TypePath, bracketed, token};
 
 use crate::diag::Diagnostics;
+use crate::listed::Listed;
 use crate::rewrite::ungrouped;
 
 /// What the macro was given.
 #[derive(Default)]
 pub(crate) struct Model {
     pub(crate) krate: TokenStream,
-    pub(crate) handlers: Vec<TypePath>,
+    pub(crate) handlers: Vec<Listed<TypePath>>,
 }
 
 pub(crate) fn model(input: TokenStream, diag: &mut Diagnostics) -> Model {
@@ -21,7 +22,7 @@ pub(crate) fn model(input: TokenStream, diag: &mut Diagnostics) -> Model {
         bracketed!(krate in input);
         model.krate = krate.parse()?;
         while !input.is_empty() {
-            match handler(input) {
+            match Listed::parse(input, handler) {
                 Ok(handler) => {
                     model.handlers.push(handler);
                     if !input.is_empty() && !input.peek(Token![,]) {

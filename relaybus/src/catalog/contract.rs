@@ -213,7 +213,7 @@ pub const fn belongs<const N: usize>(handler: &str, entries: &[Entry], consumed:
 ///
 /// Write a catalog's name to include all of its events, or follow it with variants in braces to include only those.
 /// `consumes`, `produces` and `handlers` are optional. `handlers` lists `#[consumer]` functions and `#[consumers]`
-/// types from any crate.
+/// types from any crate. An entry of any list can have `#[cfg(..)]` attributes.
 ///
 /// Compilation fails if a consumed event has no handler, or if a handler takes an event that is not listed under
 /// `consumes`. At startup, the bus also checks that each consumed event has one of these handlers registered, and that

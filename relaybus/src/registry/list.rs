@@ -66,7 +66,7 @@ impl<F> fmt::Debug for HandlerList<F> {
 }
 
 /// Builds a list of handlers to register with a bus. Each item is the path of a function with `#[consumer]` or of a
-/// type with `#[consumers]`.
+/// type with `#[consumers]`, and can have `#[cfg(..)]` attributes.
 ///
 /// The compiler checks that the handlers are compatible with the bus's store. Listing a handler from another crate also
 /// ensures that the crate is linked. Without any reference to a crate, the linker drops its handler registrations.
