@@ -1,6 +1,9 @@
 //! The rules of a block of consumers.
 
+use std::collections::btree_map::{BTreeMap, Entry};
+
 use proc_macro2::Span;
+use quote::quote;
 use syn::{ReceiverKind, Type};
 
 use super::parse::{Method, Model};
@@ -36,6 +39,32 @@ pub(crate) fn model(model: &Model, diag: &mut Diagnostics) {
     for method in &model.methods {
         receiver(method, diag);
         signature(&method.function.signature, diag);
+    }
+    distinct_ids(&model.methods, diag);
+}
+
+/// Methods with different `cfg` attributes may exclude each other, so the bus compares their ids when it is built.
+fn distinct_ids(methods: &[Method], diag: &mut Diagnostics) {
+    let mut owners = BTreeMap::new();
+    for method in methods {
+        let Some(id) = &method.settings.id else {
+            continue;
+        };
+        let (name, cfgs) = (&method.function.signature.ident, method.function.cfgs());
+        match owners.entry((id.value(), quote!(#(#cfgs)*).to_string())) {
+            Entry::Vacant(entry) => {
+                entry.insert(name);
+            }
+            Entry::Occupied(first) => diag.over(
+                id,
+                format!(
+                    "the method `{}` already has the id `{}`: give `{name}` its own id, or handle several events in one method \
+                     that takes a catalog",
+                    first.get(),
+                    id.value()
+                ),
+            ),
+        }
     }
 }
 

@@ -16,10 +16,10 @@ impl Shipping {
     async fn here(&self, #[cfg(not(test))] _: Missing, _: OrderPlaced) {}
 
     #[cfg(not(test))]
-    #[consumer(Missing, transactional)]
+    #[consumer(Missing, id = "shipping.either", transactional)]
     async fn away(&self, _: &mut Missing) {}
 
-    #[consumer(OrderPlaced)]
+    #[consumer(OrderPlaced, id = "shipping.either")]
     #[cfg(test)]
     async fn here_too(&self, _: OrderPlaced) {}
 }
