@@ -165,7 +165,7 @@ impl HandlerContext {
     ///
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if no value of this type was provided.
-    pub fn state<T: Send + Sync + 'static>(&self) -> Result<State<T>> {
+    pub fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Result<State<T>> {
         self.states.state()
     }
 

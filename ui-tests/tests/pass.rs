@@ -18,6 +18,7 @@ macro_rules! cases {
 cases! {
     "catalog/pass/aliases_and_reexports.rs" catalog_aliases_and_reexports,
     "catalog/pass/cfg.rs" catalog_cfg,
+    "catalog/pass/clippy.rs" catalog_clippy,
     "catalog/pass/crate_path.rs" catalog_crate_path,
     "catalog/pass/deprecated.rs" catalog_deprecated,
     "catalog/pass/in_function_body.rs" catalog_in_function_body,
@@ -49,6 +50,7 @@ cases! {
     "consumers/pass/cfg.rs" consumers_cfg,
     "consumers/pass/crate_path.rs" consumers_crate_path,
     "consumers/pass/macro_by_example.rs" consumers_macro_by_example,
+    "consumers/pass/many_methods.rs" consumers_many_methods,
     "consumers/pass/methods.rs" consumers_methods,
     "consumers/pass/no_implicit_prelude.rs" consumers_no_implicit_prelude,
     "consumers/pass/raw_identifiers.rs" consumers_raw_identifiers,
@@ -68,6 +70,7 @@ cases! {
     "event/pass/renamed_imports.rs" event_renamed_imports,
     "event/pass/several_attributes.rs" event_several_attributes,
     "event/pass/shadowed_names.rs" event_shadowed_names,
+    "handlers/pass/cfg.rs" handlers_cfg,
     "handlers/pass/paths.rs" handlers_paths,
     "schema/pass/events_of_all_kinds.rs" schema_events_of_all_kinds,
     "schema/pass/strict_lints_and_shadowed_names.rs" schema_strict_lints_and_shadowed_names,

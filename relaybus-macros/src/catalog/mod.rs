@@ -26,6 +26,14 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> TokenStream {
             TokenStream::new()
         };
         let item = &model.item;
-        quote!(#item #added)
+        quote! {
+            #[allow(
+                clippy::large_enum_variant,
+                clippy::enum_variant_names,
+                reason = "a variant holds its event unboxed and is named after it"
+            )]
+            #item
+            #added
+        }
     })
 }

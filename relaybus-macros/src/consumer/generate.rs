@@ -1,10 +1,12 @@
 //! Generates the companion of a consumer and its implementation of `Consumer`.
 
+use std::collections::BTreeSet;
+
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
-use syn::Type;
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
+use syn::{Attribute, Type, parse_quote};
 
 use super::parse::{Function, Model};
 use super::settings::Settings;
@@ -61,6 +63,11 @@ pub(crate) fn inert(model: &Model) -> TokenStream {
         &list(&companion, &[], &[]),
     );
     quote!(#declaration #items)
+}
+
+/// The first attribute of a consumer, so that the user's own lint levels override it.
+pub(crate) fn allowance() -> Attribute {
+    parse_quote!(#[allow(clippy::unused_async, reason = "a consumer must be async")])
 }
 
 /// The name of the type beside the function. Its span makes lints treat it as code of a macro,
@@ -273,7 +280,13 @@ pub(crate) fn list(
     entries: &[TokenStream],
     handles: &[TokenStream],
 ) -> TokenStream {
-    let handles = handles
+    // Each handle nests the type one level deeper, toward the compiler's recursion limit.
+    let mut seen = BTreeSet::new();
+    let distinct: Vec<_> = handles
+        .iter()
+        .filter(|handle| seen.insert(handle.to_string()))
+        .collect();
+    let handles = distinct
         .iter()
         .rfold(quote!(()), |rest, handle| quote!((#handle, #rest)));
     quote! {

@@ -22,6 +22,7 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> TokenStream {
             lint::transactional_item(&item, diag);
         }
         let item = lint::without_allows(item);
+        let allowance = model.is_some().then(generate::allowance);
         let added = model.map(|model| {
             let alone = check::function(&model.function, diag);
             match (diag.is_empty(), &model.event) {
@@ -30,6 +31,6 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> TokenStream {
                 _ => TokenStream::new(),
             }
         });
-        quote!(#item #added)
+        quote!(#allowance #item #added)
     })
 }

@@ -6,6 +6,7 @@ use quote::ToTokens;
 use syn::{Attribute, ImplItem, ImplItemFn, ItemImpl, Meta, Type};
 
 use crate::args::{Arguments, Place};
+use crate::consumer::generate::allowance;
 use crate::consumer::parse::{Function, is_consumer};
 use crate::consumer::settings::{self, Settings};
 use crate::diag::Diagnostics;
@@ -80,6 +81,7 @@ fn method(item: &mut ImplItemFn, diag: &mut Diagnostics) -> Option<Method> {
         .partition(is_consumer);
     item.attrs = attrs;
     let first = consumers.first()?;
+    item.attrs.insert(0, allowance());
     for second in consumers.iter().skip(1) {
         diag.over(
             second,

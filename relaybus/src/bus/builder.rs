@@ -361,8 +361,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self.provide_shared(Arc::new(value))
     }
 
-    /// Like [`RelayBusBuilder::provide`], for a value that is already in an `Arc`.
-    pub fn provide_shared<T: Send + Sync + 'static>(mut self, value: Arc<T>) -> Self {
+    /// Like [`RelayBusBuilder::provide`], for a value that is already in an `Arc`. `T` can be a trait object.
+    pub fn provide_shared<T: ?Sized + Send + Sync + 'static>(mut self, value: Arc<T>) -> Self {
         if !self.provided.insert(value) {
             self.fault(format!(
                 "a value of type `{}` was provided twice: keep one",

@@ -6,7 +6,8 @@ use crate::event::{Event, HashedType};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event of the catalog `{C}`",
     label = "not in `{C}`",
-    note = "publish the event with `bus.publish(..)`, use a catalog that contains the event, or add the event to `{C}`"
+    note = "publish the event with `bus.publish(..)`, use a catalog that contains the event, or add the event to `{C}`",
+    note = "to publish a value of the enum `{C}` itself, use `publish_all(tx, [value])` or `publish_all_detached([value])`"
 )]
 pub trait MemberOf<C>: Event {}
 

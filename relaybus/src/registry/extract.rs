@@ -46,7 +46,7 @@ impl<'p> Parts<'p> {
     ///
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if no value of this type was provided.
-    pub fn state<T: Send + Sync + 'static>(&self) -> Result<State<T>> {
+    pub fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Result<State<T>> {
         self.states.state()
     }
 
@@ -54,7 +54,7 @@ impl<'p> Parts<'p> {
     ///
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if no value of this type was provided.
-    pub fn state_ref<T: Send + Sync + 'static>(&self) -> Result<&'p T> {
+    pub fn state_ref<T: ?Sized + Send + Sync + 'static>(&self) -> Result<&'p T> {
         self.states
             .get_ref()
             .ok_or_else(|| missing_state(std::any::type_name::<T>()))
@@ -229,7 +229,7 @@ impl<'p, E> FromDelivery<'p, E> for CancellationToken {
     }
 }
 
-impl<'p, E, T: Send + Sync + 'static> FromDelivery<'p, E> for State<T> {
+impl<'p, E, T: ?Sized + Send + Sync + 'static> FromDelivery<'p, E> for State<T> {
     const NEEDS: Needs = Needs::State(TypeRef::of::<T>());
 
     fn from_delivery(parts: &mut Parts<'p>) -> Result<Self> {

@@ -10,7 +10,7 @@ use crate::error::{BoxError, Error, Result};
 #[diagnostic::on_unimplemented(
     message = "a consumer cannot return `{Self}`",
     label = "a consumer must return `()` or `Result<(), E>`",
-    note = "the `E` in `Result<(), E>` can be your own error type, `relaybus::Error`, `anyhow::Error`, a boxed error or a string"
+    note = "the `E` in `Result<(), E>` can be your own error type, `relaybus::Error`, `anyhow::Error`, `relaybus::BoxError` or a string"
 )]
 pub trait HandlerOutput {
     /// Converts the handler's return value to the result of the attempt.
@@ -36,7 +36,8 @@ impl<E: HandlerError> HandlerOutput for std::result::Result<(), E> {
 #[diagnostic::on_unimplemented(
     message = "a consumer cannot use `{Self}` as its error type",
     label = "unsupported error type",
-    note = "a consumer's error type must implement `std::error::Error`, `Send` and `Sync`, or be a string, a boxed error or an `anyhow::Error`"
+    note = "a consumer's error type must implement `std::error::Error`, `Send` and `Sync`, or be a string, a `relaybus::BoxError` or an `anyhow::Error`",
+    note = "`Box<dyn Error>` is not `Send` or `Sync`: replace it with `relaybus::BoxError`"
 )]
 pub trait HandlerError {
     /// Converts the error into a [`BoxError`].

@@ -11,6 +11,9 @@ use crate::error::{Error, Result};
 /// A handler argument that gives access to shared application state, as in `mailer: State<Mailer>`.
 ///
 /// Register the value with the builder's `provide` method. The bus itself is always available as `State<RelayBus>`.
+///
+/// For a trait object, as in `State<dyn Mailer>`, call `.provide_shared::<dyn Mailer>(Arc::new(smtp))`. The trait needs
+/// `Send` and `Sync` as supertraits.
 #[derive(Debug)]
 pub struct State<T: ?Sized>(pub Arc<T>);
 
@@ -33,12 +36,12 @@ impl<T: ?Sized> Deref for State<T> {
 pub struct States(HashMap<TypeId, Arc<dyn Any + Send + Sync>>);
 
 impl States {
-    pub(crate) fn insert<T: Send + Sync + 'static>(&mut self, value: Arc<T>) -> bool {
-        self.0.insert(TypeId::of::<T>(), value).is_none()
+    pub(crate) fn insert<T: ?Sized + Send + Sync + 'static>(&mut self, value: Arc<T>) -> bool {
+        self.0.insert(TypeId::of::<T>(), Arc::new(value)).is_none()
     }
 
     /// Counts `T` as provided: it will be when handlers run.
-    pub(crate) fn promise<T: Send + Sync + 'static>(&mut self) {
+    pub(crate) fn promise<T: ?Sized + Send + Sync + 'static>(&mut self) {
         self.0.insert(TypeId::of::<T>(), Arc::new(()));
     }
 
@@ -48,11 +51,11 @@ impl States {
 
     /// Returns the value of type `T`, if one was provided.
     #[must_use]
-    pub fn get<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
-        self.0.get(&TypeId::of::<T>())?.clone().downcast().ok()
+    pub fn get<T: ?Sized + Send + Sync + 'static>(&self) -> Option<Arc<T>> {
+        self.shared().cloned()
     }
 
-    pub(crate) fn state<T: Send + Sync + 'static>(&self) -> Result<State<T>> {
+    pub(crate) fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Result<State<T>> {
         self.get()
             .map(State)
             .ok_or_else(|| missing_state(std::any::type_name::<T>()))
@@ -60,7 +63,12 @@ impl States {
 
     /// Returns a reference to the value of type `T`, if one was provided.
     #[must_use]
-    pub fn get_ref<T: Send + Sync + 'static>(&self) -> Option<&T> {
+    pub fn get_ref<T: ?Sized + Send + Sync + 'static>(&self) -> Option<&T> {
+        self.shared::<T>().map(|value| &**value)
+    }
+
+    /// Each entry holds an `Arc<T>`, because `Any` cannot be downcast to a trait object.
+    fn shared<T: ?Sized + 'static>(&self) -> Option<&Arc<T>> {
         self.0.get(&TypeId::of::<T>())?.downcast_ref()
     }
 }

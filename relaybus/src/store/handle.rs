@@ -87,7 +87,7 @@ pub struct TypeRef {
 impl TypeRef {
     /// Returns the `TypeRef` for `T`.
     #[must_use]
-    pub const fn of<T: 'static>() -> Self {
+    pub const fn of<T: ?Sized + 'static>() -> Self {
         Self {
             id: TypeId::of::<T>,
             name: std::any::type_name::<T>,
