@@ -642,8 +642,9 @@ impl<'a> Judge<'a> {
             || self.harm.asked(process)
             || self.harm.restarted(last_number, number)
             || self.harm.lost(process);
-        // A takeover spares the first claim of a transactional handler, which may have been claimed ahead.
-        let spared: bool = handler == "ledger" && last.claims == 0 && !failed;
+        // A takeover spares the first claim of a transactional handler, which may have been claimed ahead. That includes a
+        // failed attempt whose process was killed or frozen before it could record the failure.
+        let spared: bool = handler == "ledger" && last.claims == 0 && (!failed || deed.is_some());
         if (charged == 0 && !free && !spared) || i64::from(charged) > claims {
             self.fault_of(
                 &format!("`{handler}`: {charged} attempts charged for {claims} claims"),
