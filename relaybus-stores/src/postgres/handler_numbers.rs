@@ -20,7 +20,7 @@
 //!   restored server is never used with numbers from before the restore.
 //!
 //! A publish inside a transaction reads the numbers through that transaction. Waiting for a second connection could deadlock
-//! behind a pooler, so only a name that no process has registered needs one.
+//! behind a pooler, so only an unregistered name, or a role that may not read the table, needs one.
 //!
 //! # Races
 //!

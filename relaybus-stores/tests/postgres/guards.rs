@@ -170,15 +170,26 @@ async fn a_savepoint_in_a_shared_transaction_costs_no_attempt_and_is_logged() {
 }
 
 #[tokio::test]
-async fn a_check_that_the_server_rejects_costs_no_attempt() {
-    let schema = Schema::new();
+async fn a_failure_after_a_commit_on_a_supplied_pool_is_logged() {
+    let (schema, warnings) = (Schema::new(), Warnings::collect());
+    let pool = PgPoolOptions::new().connect_lazy_with(options(&schema));
+    let store = open(PostgresStore::with_pool(pool), &schema).await;
+    let (rows, errors) = handle(store, false, &[&["COMMIT", WRITE, "SELECT 1 / 0"]]).await;
+    assert_eq!(
+        (rows, errors.len(), warnings.count("ended early")),
+        (1, 1, 1)
+    );
+}
+
+#[tokio::test]
+async fn a_check_that_the_server_rejects_costs_no_attempt_and_ends_sharing() {
+    let (schema, warnings) = (Schema::new(), Warnings::collect());
     let proxy = Proxy::start(options(&schema)).await;
     let store = open(PostgresStore::with_options(proxy.options()), &schema).await;
     proxy.misspell("pg_export_snapshot");
-    assert_eq!(
-        handle(store, true, &[&[WRITE], &[WRITE]]).await,
-        (2, Vec::new())
-    );
+    let scripts: [&[&str]; 6] = [&[WRITE]; 6];
+    assert_eq!(handle(store, true, &scripts).await, (6, Vec::new()));
+    assert_eq!(warnings.count("could not protect"), 1);
 }
 
 #[tokio::test]

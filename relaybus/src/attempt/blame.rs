@@ -9,13 +9,13 @@
 //! | A call for several events failed, or the commit did | Runs the first half |
 //! | The transaction conflicted with another | Runs the first half, one batch at a time: see `Batching` |
 //! | A call for several events was postponed, or rate limited for all of their tenants | Applies that to all of them, because smaller calls would not help |
-//! | A shared transaction ended early, or a savepoint remained in it | Runs one event per transaction for a while: see `Batching` |
+//! | A shared transaction ended early, could not be protected, or kept a savepoint | Runs one event per transaction for a while: see `Batching` |
 //! | A route's request failed | Charges the first event that the broker has not confirmed |
 
 use super::outcome::Ending;
 use super::transactional::is_conflict;
 use super::work::{Progress, Runner};
-use crate::error::{Error, Wait};
+use crate::error::{Error, ErrorInfo, Wait};
 use crate::event::TENANT_HEADER;
 use crate::panics::guarded_sync;
 use crate::store::{Claimed, EventStore, LeftSavepoint};
@@ -57,8 +57,14 @@ pub(super) fn effect(
             );
             Effect::RetriesWith(1)
         }
-        // An event that runs alone needs no protection.
-        Ending::Failed(Error::Store { .. }) if given == 1 && progress.is_unprotected => {
+        // An event that runs alone needs no protection. A server that always rejects the check would make every event run twice.
+        Ending::Failed(error @ Error::Store { .. }) if given == 1 && progress.is_unprotected => {
+            batching.stop_sharing(engine.clock.monotonic());
+            tracing::warn!(
+                %handler,
+                error = %ErrorInfo::of(error).message,
+                "could not protect an event's writes in a shared transaction, so each event gets its own transaction for the next ten minutes"
+            );
             Effect::RetriesWith(1)
         }
         _ if given == 1 => Effect::Ends(1),

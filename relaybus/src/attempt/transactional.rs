@@ -331,10 +331,12 @@ impl Call<'_> {
             return error;
         };
         let checked = match fault {
-            Ok((true, None)) => self.unless_cancelled(transaction.check_open()).await,
-            // A write that the store rejects after an early end looks like a failover, and only the database can tell them apart.
-            // SQLite reports such a write differently, and ends a transaction by itself when the disk is full.
-            Ok((true, Some(StoreFault::Broken)))
+            // SQLite reports a write after an early end differently, and ends a transaction by itself when the disk is full.
+            Ok((true, None)) if self.engine.store.capabilities().rejects_stray_writes => {
+                self.unless_cancelled(transaction.check_open()).await
+            }
+            // Only the database knows of an end through SQL, and can tell a write that the store then rejects from a failover.
+            Ok((true, None | Some(StoreFault::Broken)))
                 if !self.engine.store.capabilities().rejects_stray_writes =>
             {
                 self.unless_cancelled(transaction.protect_writes()).await

@@ -3,8 +3,8 @@
 //! Transactions that each write many rows can lock them in different orders. The database takes about a second to
 //! detect each such deadlock. So after a conflict, the handler's batches run one at a time in this bus for [`SERIAL_PERIOD`].
 //!
-//! A handler that ends a shared transaction may have committed the writes of other events. Trying smaller batches would
-//! repeat those writes each time, so the handler's events share no transaction for [`UNSHARED_PERIOD`].
+//! A handler that ends a shared transaction, or leaves a savepoint in it, makes the other events run again. Smaller batches would
+//! meet the same fault, so the handler's events share no transaction for [`UNSHARED_PERIOD`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -56,7 +56,9 @@ pub(super) async fn measure(
 ) -> Result<Measurement, BoxError> {
     library::fill(testbed, HandlerForm::Single).await?;
     let url: String = testbed.link.url.clone();
-    let store: PostgresStore = PostgresStore::builder(&url).build()?;
+    let store: PostgresStore = PostgresStore::builder(&url)
+        .chain_transactions(true)
+        .build()?;
     store.setup().await?;
     match client {
         Client::Deadpool => {

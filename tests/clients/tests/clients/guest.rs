@@ -37,7 +37,7 @@ pub(crate) async fn leaves_no_trace<C: Client>(route: Route) {
     for pool in [Pool::Supplied, Pool::Chained] {
         let open = || Lab::<C>::open_on(server.address().to_owned(), route, pool);
         successful_work(open().await, pool).await;
-        failures_and_a_shutdown(open().await).await;
+        failures_and_a_shutdown(open().await, pool).await;
     }
 }
 
@@ -123,7 +123,7 @@ async fn successful_work<C: Client>(lab: Lab<C>, pool: Pool) {
     lab.close().await;
 }
 
-async fn failures_and_a_shutdown<C: Client>(lab: Lab<C>) {
+async fn failures_and_a_shutdown<C: Client>(lab: Lab<C>, pool: Pool) {
     lab.execute("CREATE TABLE sessions (state text)").await;
     record_sessions(&lab.client);
     let before = lab.ask(SESSIONS).await;
@@ -147,6 +147,7 @@ async fn failures_and_a_shutdown<C: Client>(lab: Lab<C>) {
         point @ 10..13 => Act::CancelNested(point - 10),
         _ => Act::Publish,
     };
+    lab.hook_calls.take();
     for events in [singles(act), shared(act)] {
         lab.bus.publish_all_detached(events).await.unwrap();
     }
@@ -155,6 +156,11 @@ async fn failures_and_a_shutdown<C: Client>(lab: Lab<C>) {
         "1",
     )
     .await;
+    let calls = lab.hook_calls.take() + POOL_SIZE as usize;
+    assert!(
+        pool != Pool::Supplied || calls >= EVENTS,
+        "{calls} calls of the hook"
+    );
     lab.bus
         .publish_all_detached(singles(|_| Act::Succeed))
         .await
