@@ -195,7 +195,7 @@ fn position_of(error: &serde_json::Error) -> String {
 
 /// Returns the decoder's message without the position, which is reported separately, and without the offending value.
 /// Errors are stored and logged, so they must not contain payload data.
-fn fault_of(error: &serde_json::Error) -> crate::BoxError {
+pub(crate) fn fault_of(error: &serde_json::Error) -> crate::BoxError {
     let text = error.to_string();
     let place = format!(" at line {} column {}", error.line(), error.column());
     without_value(text.strip_suffix(&place).unwrap_or(&text)).into()

@@ -25,6 +25,22 @@ impl HandlerId {
         self.as_str().starts_with(ROUTE_PREFIX)
     }
 
+    /// Whether both are routes to one transport whose destinations are among `names`, the names of the event types of `new`.
+    pub(crate) fn is_former_route_of<'a>(
+        &self,
+        new: &Self,
+        names: impl Iterator<Item = &'a str>,
+    ) -> bool {
+        let names: Vec<&str> = names.collect();
+        let [old, new] = [self, new].map(|id| {
+            let id = id.as_str().strip_prefix(ROUTE_PREFIX)?;
+            names
+                .iter()
+                .find_map(|name| id.strip_suffix(name)?.strip_suffix(':'))
+        });
+        old.is_some() && old == new
+    }
+
     /// Validates and creates a handler id.
     ///
     /// # Errors

@@ -11,7 +11,9 @@ pub use crate::catalog::contract::{ContractPart, belongs, consumes};
 pub use crate::catalog::generated::{
     add_member, decode_as, distinct, distinct_wire, not_in_catalog,
 };
-pub use crate::catalog::handled::{CatalogEntry, CatalogId, arguments, arguments_in, entries, ids};
+pub use crate::catalog::handled::{
+    CatalogEntry, CatalogId, arguments, arguments_in, entries, ids, with_default_prefix,
+};
 pub use crate::catalog::member::ByCatalog;
 #[cfg(feature = "schema")]
 pub use crate::catalog::schema::{DescribedCatalog, EventSchema};
@@ -20,6 +22,7 @@ pub use crate::catalog::table::{
 };
 #[cfg(not(feature = "schema"))]
 pub use crate::catalog::undescribed::{DescribedCatalog, EventSchema};
+pub use crate::catalog::wire::NamedCatalog;
 pub use crate::catalog::{
     Catalog, Contract, Directly, EventMeta, HandledBy, HandlerResult, InTransaction, Includes,
     MemberOf, Module, SubsetOf,

@@ -99,6 +99,7 @@ impl Outbox {
         let builder = RelayBus::builder(store)
             .source("mail-outbox")
             .version(env!("CARGO_PKG_VERSION"))
+            .durable_subscriptions(true)
             .clock(clock)
             .setup_store(false)
             .transaction_timeout("30s")

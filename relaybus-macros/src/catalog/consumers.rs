@@ -205,16 +205,22 @@ fn registration(model: &Model, this: &Type) -> TokenStream {
     };
     let options = settings.options();
     let handles = handle.map_or_else(|| quote!(()), |handle| quote!((#handle, ())));
-    let constants = quote_spanned! {located(catalog)=>
-        const __RELAYBUS_COUNT: __relaybus::usize = <#catalog as __relaybus::Catalog>::EVENTS.len();
-        const __RELAYBUS_IDS: &[__relaybus::CatalogId; __RELAYBUS_COUNT] =
-            &__relaybus::ids(#prefix, <#catalog as __relaybus::Catalog>::EVENTS);
-        const __RELAYBUS_ENTRIES: &[__relaybus::Entry; __RELAYBUS_COUNT] = &__relaybus::entries(
+    let mut entries = quote_spanned! {located(catalog)=>
+        __relaybus::entries(
             __RELAYBUS_IDS,
             <#catalog as __relaybus::HandledBy<#this, #mode>>::ENTRIES,
             #options,
             __relaybus::core::concat!(__relaybus::core::file!(), ":", __relaybus::core::line!()),
-        );
+        )
+    };
+    if model.prefix.is_none() {
+        entries = quote_spanned!(located(catalog)=> __relaybus::with_default_prefix(#entries));
+    }
+    let constants = quote_spanned! {located(catalog)=>
+        const __RELAYBUS_COUNT: __relaybus::usize = <#catalog as __relaybus::Catalog>::EVENTS.len();
+        const __RELAYBUS_IDS: &[__relaybus::CatalogId; __RELAYBUS_COUNT] =
+            &__relaybus::ids(#prefix, <#catalog as __relaybus::Catalog>::EVENTS);
+        const __RELAYBUS_ENTRIES: &[__relaybus::Entry; __RELAYBUS_COUNT] = &#entries;
     };
     let (declared, owner) = owner(block, model.companion.as_ref());
     let items = quote! {

@@ -35,6 +35,7 @@ pub(crate) fn catalog(model: &Model) -> TokenStream {
         handled(model),
         part_of(model),
         described(model),
+        wire_names(model),
         checks(model),
     ];
     let items = krate::in_const(&model.krate, &cfgs, &parts.into_iter().collect());
@@ -224,6 +225,15 @@ fn described(model: &Model) -> TokenStream {
             const SCHEMAS: &'static [__relaybus::EventSchema] = &[#schemas];
         }
     }
+}
+
+/// Registers a catalog that has wire names, so that a bus which receives its events knows them.
+fn wire_names(model: &Model) -> TokenStream {
+    if model.events.iter().all(|event| event.wire.is_none()) {
+        return TokenStream::new();
+    }
+    let catalog = &model.item.ident;
+    quote!(__relaybus::inventory::submit! { __relaybus::NamedCatalog::of::<#catalog>() })
 }
 
 /// The checks that need the event types, each at what the user wrote.

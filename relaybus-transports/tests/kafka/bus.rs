@@ -105,3 +105,13 @@ async fn the_wire_names_of_a_route_are_written_or_refused_at_the_build() {
         br#"{"name":"OrderChanged","data":{"order":"1","version":1}}"#
     );
 }
+
+#[tokio::test]
+async fn a_receiver_accepts_wire_names_and_event_types() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic(1, &[]).await;
+    crate::wire_names::are_received("kafka", &topic, |codec| {
+        Arc::new(cluster.member(&topic).codec(codec).build().unwrap())
+    })
+    .await;
+}

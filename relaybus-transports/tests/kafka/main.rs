@@ -19,3 +19,5 @@ mod options;
 mod outages;
 mod security;
 mod sending;
+#[path = "../shared/wire_names.rs"]
+mod wire_names;

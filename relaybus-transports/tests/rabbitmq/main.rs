@@ -14,6 +14,8 @@ mod receiving;
 mod restricted;
 mod rig;
 mod sending;
+#[path = "../shared/wire_names.rs"]
+mod wire_names;
 
 use rig::Rig;
 

@@ -359,3 +359,12 @@ async fn a_message_without_an_id_does_not_inherit_the_age_of_one_that_went_elsew
     transport.close().await.unwrap();
     assert_eq!(heard.failures_left(), 1, "it has had its last attempt");
 }
+
+#[tokio::test]
+async fn a_receiver_accepts_wire_names_and_event_types() {
+    let rig = Rig::new();
+    crate::wire_names::are_received("rabbitmq", THERE, |codec| {
+        std::sync::Arc::new(rig.options().codec(codec).build().unwrap())
+    })
+    .await;
+}

@@ -31,7 +31,7 @@ const MAX_ACTIONS_SEARCHED: usize = 50;
 const LONG: u32 = 5;
 /// Fewer retries than this are normal for a handler whose attempts mostly succeed.
 const MANY_RETRIES: u64 = 100;
-/// How many of a handler's next deliveries are searched for an example of an error.
+/// How many of a handler's next deliveries are searched for an example of an error, or for evidence of a rename.
 const SAMPLE: usize = 50;
 
 /// A problem that needs an operator's attention, with a description and a suggested fix.
@@ -181,6 +181,11 @@ impl Admin {
         needs.extend(actions.iter().filter_map(|action| interrupted(action, now)));
         for action in actions.iter().filter(|action| !action.is_finished) {
             needs.iter_mut().for_each(|need| need.show_backfill(action));
+            if let Action::Backfill { handler, .. } = &action.action {
+                needs.retain(|need| {
+                    need.kind != NeedKind::Missed || need.handler.as_ref() != Some(handler)
+                });
+            }
         }
         // The events that a renamed handler has missed went to its old id, so a backfill would repeat them.
         let renamed: Vec<HandlerId> = needs
@@ -328,14 +333,19 @@ impl Admin {
         if scene.workers.iter().any(is_impaired) {
             return Ok(None);
         }
-        let first = store
-            .page(&Listing::Unfinished(handler.clone()), None, 1)
+        // Only a delivery from before a rename reveals it, and later deliveries can be due earlier.
+        let next = store
+            .page(&Listing::Unfinished(handler.clone()), None, SAMPLE)
             .await?;
-        let Some(first) = first.items.first() else {
+        let ids: Vec<EventId> = next
+            .items
+            .iter()
+            .map(|one| one.id.event_id().clone())
+            .collect();
+        if ids.is_empty() {
             return Ok(None);
-        };
-        let event = EventSearch::Ids(std::slice::from_ref(first.id.event_id()));
-        let event = store.events(event, 1).await?.items.pop();
+        }
+        let events = store.events(EventSearch::Ids(&ids), ids.len()).await?.items;
         let headline = format!("No worker runs {handler}");
         let mut need = Need::new(
             NeedKind::NoWorker,
@@ -343,7 +353,10 @@ impl Admin {
             headline,
             waiting(queue, scene.now),
         );
-        if let Some(to) = event.and_then(|event| successor(&scene.workers, handler, &event)) {
+        if let Some(to) = events
+            .iter()
+            .find_map(|event| successor(&scene.workers, handler, event))
+        {
             need.detail += &format!(" Workers run {to} instead: was the handler renamed?");
             need = need.mended_by(Action::HandOver {
                 from: handler.clone(),
@@ -393,18 +406,33 @@ impl Admin {
             return Ok(None);
         };
         let (example, headline) = (&example.envelope, format!("{handler} has missed events"));
-        let detail = format!(
-            "A process without this handler stored events of type {}, such as {} from {}. \
-             Enable `durable_subscriptions` on the workers and upgrade every publisher, then run a backfill. \
-             Skip the backfill if the handler was only renamed and has handled these events under its old id.",
+        let mut detail = format!(
+            "A process without this handler stored events of type {}, such as {} from {}. ",
             example.event_type, example.id, example.source
         );
-        let backfill = Action::Backfill {
-            handler: handler.clone(),
-            since: Some(since),
+        let subscriptions = self
+            .subscriptions_of(handler, Some(&example.event_type))
+            .await?;
+        detail += match subscriptions.is_empty() {
+            true => {
+                "Enable `durable_subscriptions` on the workers and upgrade every publisher, then "
+            }
+            false => "The handler is subscribed now, so ",
+        };
+        let remedy = if handler.is_route() {
+            detail += "run `relaybus deliver` for each such event, oldest first. A route cannot be backfilled.";
+            Action::Deliver {
+                delivery: DeliveryId::new(handler.clone(), example.id.clone()),
+            }
+        } else {
+            detail += "run a backfill. Skip it if the handler does not need past events, or has handled them under an earlier id or type.";
+            Action::Backfill {
+                handler: handler.clone(),
+                since: Some(since).filter(|since| *since > Timestamp::EPOCH),
+            }
         };
         Ok(Some(
-            Need::new(NeedKind::Missed, handler, headline, detail).mended_by(backfill),
+            Need::new(NeedKind::Missed, handler, headline, detail).mended_by(remedy),
         ))
     }
 }

@@ -202,7 +202,8 @@ pub(super) fn rejects(workers: &[Worker], handler: &HandlerId, event_type: &Even
 }
 
 /// Guesses the new id of the renamed handler `old` from one of its waiting events. A candidate must run on a
-/// live worker, handle the event's type, not have received the event, and have a similar id.
+/// live worker, handle the event's type, not have received the event, and have a similar id. A route whose destination was renamed
+/// with its event type is a candidate even if it has received the event.
 pub(super) fn successor(
     workers: &[Worker],
     old: &HandlerId,
@@ -213,9 +214,14 @@ pub(super) fn successor(
         worker
             .handlers()
             .filter(|handler| worker.takes(handler, event_type))
+            .filter(|handler| {
+                let reported = worker.report_of(handler).into_iter();
+                let names = reported.flat_map(|report| &report.policy.events);
+                !event.handlers.contains(handler)
+                    || old.is_former_route_of(handler, names.map(EventType::as_str))
+            })
     });
     takers
-        .filter(|handler| !event.handlers.contains(handler))
         .map(|handler| (similarity(old.as_str(), handler.as_str()), handler))
         .filter(|(similarity, _)| *similarity >= SIMILAR)
         .max_by(|one, other| one.0.total_cmp(&other.0))

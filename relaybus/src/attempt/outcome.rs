@@ -3,7 +3,6 @@
 use super::guarded::Interrupted;
 use crate::cancel::CancelSource;
 use crate::error::{Error, ErrorInfo, Steering, Wait, causes};
-use crate::event::EventType;
 use crate::observe::AttemptInfo;
 use crate::panics::{dropped, guarded_sync};
 use crate::store::{AnyStore, Claimed, EventStore, StoreFault};
@@ -43,7 +42,7 @@ pub(crate) struct Failure {
     /// The handler did not run, because crashes had used up the attempts, it does not accept the event type, or the
     /// payload was erased.
     pub(super) never_ran: bool,
-    /// Another version of the handler takes the event type, so the delivery waits for a worker with that version.
+    /// Another version of the handler takes the event type or may decode the payload, so the delivery waits for a worker with that version.
     pub(super) awaits_successor: bool,
     /// Set if the database caused the error.
     pub(super) fault: Option<StoreFault>,
@@ -69,13 +68,10 @@ impl Failure {
         }
     }
 
-    pub(super) fn for_successor(event_type: &EventType) -> Self {
-        let error = Error::lifecycle(format!(
-            "this worker's version of the handler does not take `{event_type}`: the delivery waits for a worker that does"
-        ));
+    pub(super) fn for_successor(message: String) -> Self {
         Self {
             awaits_successor: true,
-            ..Self::of(&error)
+            ..Self::of(&Error::lifecycle(message))
         }
     }
 

@@ -101,9 +101,27 @@ impl Runner<'_> {
                 .await
                 .unwrap_or(true)
         {
-            return Failure::for_successor(event_type);
+            return Failure::for_successor(format!(
+                "this worker's version of the handler does not take `{event_type}`: the delivery waits for a worker that does"
+            ));
         }
         Failure::kept(error, &self.engine.store)
+    }
+
+    /// Turns the failure to decode a payload into a postponement, if a newer worker may be able to.
+    async fn wait_for_newer_worker(&self, failure: &mut Failure) {
+        // If the store cannot tell, the delivery waits too.
+        if self
+            .engine
+            .is_being_replaced(&self.spec.id)
+            .await
+            .unwrap_or(true)
+        {
+            *failure = Failure::for_successor(format!(
+                "the delivery waits for a newer worker, because this one cannot read it: {}",
+                failure.info.message
+            ));
+        }
     }
 
     /// Makes the call, and tells the observers and the tracer. Only its end shows which deliveries of a `batch` had an
@@ -154,7 +172,13 @@ impl Runner<'_> {
         }
         let mut endings: SmallVec<[Ending; 1]> =
             (0..confirmed).map(|_| Ending::Succeeded).collect();
-        let ending: Ending = ending.kept(&engine.store);
+        let event_type = &deliveries[0].event.event_type;
+        let is_undecodable = !spec.kind.is_route()
+            && matches!(&ending, Ending::Failed(Error::EventValidation { event_type: own, .. }) if own == event_type);
+        let mut ending: Ending = ending.kept(&engine.store);
+        if is_undecodable && let Ending::Failed(failure) = &mut ending {
+            Box::pin(self.wait_for_newer_worker(failure)).await;
+        }
         if confirmed < count {
             // The rest of a route's run needs no endings, because it is released.
             endings.extend((1..count).map_while(|_| ending.copy().filter(|_| is_batch)));

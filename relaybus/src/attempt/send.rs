@@ -20,6 +20,7 @@ use crate::engine::{Kind, RouteTarget};
 use crate::envelope::Envelope;
 use crate::error::Error;
 use crate::observe::{Interest, TransportSent};
+use crate::panics::lock;
 use crate::store::{Claimed, original_id};
 use crate::trace::TraceSpan;
 use crate::transport::SendRequest;
@@ -71,6 +72,16 @@ fn outgoing<'e>(
     // A transport knows event types, and their wire names, only by their current names.
     if let Some(name) = runner.spec.types.present_name(&stored.event_type) {
         event.to_mut().event_type = name.clone();
+        let relabelled = (runner.spec.id.clone(), stored.event_type.clone());
+        if lock(&runner.engine.warned_relabelled).insert(relabelled) {
+            tracing::warn!(
+                route = %runner.spec.id,
+                stored_as = %stored.event_type,
+                sent_as = %name,
+                "a route sends events of a former name under the present name, with their payloads unchanged: \
+                 if the shape or the meaning has changed too, remove `formerly` and route both event types"
+            );
+        }
     }
     if let Some(id) = original_id(stored) {
         event.to_mut().id = id;

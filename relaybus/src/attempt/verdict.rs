@@ -7,7 +7,7 @@
 //! | Failed because of the database | Is retried later, and a limited number of such attempts are not counted: see `uncharged` |
 //! | Was postponed by the handler | Is retried after the handler's delay, and no attempt is counted |
 //! | Met a rate limit | Waits for the limit to end, and no attempt is counted |
-//! | Has an event type that only another running worker takes | Is retried later, and no attempt is counted |
+//! | Has an event type that only another running worker takes, or a payload that a newer one may decode | Is retried later, and no attempt is counted |
 //! | Lost its lease | Is treated like a database failure, because the session may still be alive and must then settle it |
 //! | Was cancelled by a shutdown, or could not be made | Is released unchanged |
 //!
@@ -26,7 +26,7 @@ use crate::store::queues::QueueId;
 use crate::store::{Claimed, Lease, RateLimit, StoreFault, Verdict};
 use crate::task::Chance;
 
-/// How long a delivery is postponed when only another version of its handler takes its event type.
+/// How long a delivery is postponed when only another version of its handler can take its event.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(5);
 /// The shortest postponement or rate limit. No attempt limit applies, so a wait of zero would be a busy loop.
 const MIN_WAIT: Duration = Duration::from_millis(100);
@@ -321,6 +321,7 @@ mod tests {
         HandlerSpec {
             meter: crate::reports::Meter::default(),
             id: HandlerId::from_static("h"),
+            has_default_prefix: false,
             types: TakenTypes::one(TakenType::new(TYPE, &[])),
             kind: Kind::Closure {
                 decode: |_| Ok(Box::new(())),

@@ -41,7 +41,12 @@ impl<S: EventStore> RelayBusBuilder<S> {
         }
         let handlers = all_or_nothing(self.assemble(&transports), faults)?;
         // Last: a refused configuration changes no transport.
-        let names = declare_wire_types(&self.routes, &transports)?;
+        let names = declare_wire_types(
+            &self.routes,
+            &self.options.subscriptions,
+            &handlers,
+            &transports,
+        )?;
         let owned = Owned::by_a_new_bus(&transports)?;
         names.into_iter().for_each(|apply| apply());
         Ok(self.bus_of(handlers, transports, owned))
@@ -145,6 +150,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             failure_streaks: Default::default(),
             schedule_problems: Default::default(),
             warned_ignored: std::sync::Mutex::default(),
+            warned_relabelled: std::sync::Mutex::default(),
             commit_polls: Arc::default(),
             store_reports_commits: OnceLock::new(),
             store_time: StoreTime::default(),

@@ -10,7 +10,7 @@ use crate::context::HandlerContext;
 use crate::engine::{DynCall, Given, Kind};
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, Result};
-use crate::event::{Event, EventType, TakenType, TakenTypes};
+use crate::event::{Event, EventType, HashedType, TakenType, TakenTypes};
 use crate::on_dead::OnDead;
 use crate::registry::Backfill;
 use crate::registry::{
@@ -121,11 +121,7 @@ impl Handler {
     fn with_call<E: Event>(id: String, call: DynCall, needs: Vec<Needs>) -> Self {
         let given = Given {
             id,
-            types: TakenTypes::one(TakenType {
-                is_scheduled: E::SCHEDULED,
-                is_keyless: E::KEY.is_none(),
-                ..TakenType::new(E::TYPE, E::FORMERLY)
-            }),
+            types: TakenTypes::one(TakenType::handled(E::TYPE, &HashedType::of::<E>())),
             // It needs nothing else than its transaction.
             transactional: !needs.is_empty(),
             takes_batch: false,
@@ -136,6 +132,8 @@ impl Handler {
                 call,
             },
             location: "",
+            consumer: None,
+            has_default_prefix: false,
         };
         Self { given, fault: None }
     }
@@ -183,6 +181,8 @@ impl Handler {
                 call,
             },
             location: "",
+            consumer: None,
+            has_default_prefix: false,
         };
         Self { given, fault }
     }

@@ -284,9 +284,9 @@ impl Lifecycle {
         let reports = engine.options.reports && dispatches;
         let mut reporter = reports.then(|| Reporter::new(engine, &self.dispatchers));
         if let Some(reporter) = &mut reporter
-            && !engine.options.subscriptions.is_empty()
+            && (!engine.options.subscriptions.is_empty() || engine.options.version.is_some())
         {
-            // Other members of the group learn from this report which event types they must not discard.
+            // Older workers learn from this report which events they must not discard or dead-letter.
             reporter.introduce().await;
         }
         self.subscribe().await?;
@@ -381,6 +381,8 @@ impl Lifecycle {
         let _ = engine
             .store_reports_commits
             .set(capabilities.reports_commits);
+        warnings::warn_about_default_prefixes(engine);
+        warnings::warn_about_copied_type_names(engine);
         warnings::warn_about_parking_without_keys(engine);
         warnings::warn_about_connections(engine, capabilities);
         warnings::warn_about_unknown_handlers(engine).await

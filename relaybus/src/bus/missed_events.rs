@@ -1,16 +1,16 @@
 //! Detects events that were stored without a delivery for one of this worker's handlers.
 //!
-//! That happens when a process without the handler publishes the event and the handler has no durable subscription.
+//! That happens when a process without the handler stores the event while the handler has no durable subscription to its type.
 //! The worker looks at a bounded sample of recent events before each report, so a rare loss can go unnoticed.
 
 use std::collections::BTreeMap;
 
 use crate::clock::Timestamp;
-use crate::engine::Engine;
+use crate::engine::{Engine, HandlerSpec};
 use crate::error::Result;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
-use crate::reports::{self, ALWAYS, HOUR, MissedEvents, WorkerReport};
+use crate::reports::{self, ALWAYS, HOUR, MINUTE, MissedEvents, WorkerReport};
 use crate::store::operate::{AdminStore, ReportKind};
 use crate::store::subscriptions::EventSummary;
 use crate::store::{DEFAULT_PAGE, EventStore};
@@ -21,9 +21,9 @@ const SAMPLE: usize = 200;
 #[derive(Debug)]
 pub(super) struct MissedEventsCheck {
     started_at: Timestamp,
-    /// When the previous sample was taken.
-    checked_at: Option<Timestamp>,
-    /// When an earlier worker first ran each handler for each type. A handler cannot miss events older than itself.
+    /// When the next sample begins, or `None` before the first.
+    next_since: Option<Timestamp>,
+    /// When an earlier worker first ran each handler for each type.
     first_run: BTreeMap<(HandlerId, EventType), Timestamp>,
     pub(super) missed: BTreeMap<HandlerId, MissedEvents>,
 }
@@ -32,7 +32,7 @@ impl MissedEventsCheck {
     pub(super) fn new(started_at: Timestamp) -> Self {
         Self {
             started_at,
-            checked_at: None,
+            next_since: None,
             first_run: BTreeMap::new(),
             missed: BTreeMap::new(),
         }
@@ -43,19 +43,25 @@ impl MissedEventsCheck {
             return Ok(());
         };
         let now = engine.now();
-        if self.checked_at.is_none() {
-            self.read_earlier_workers(admin).await?;
-        }
-        let since = self.checked_at.unwrap_or(now.before(HOUR));
+        // The first sample is taken at once, before new events hide those that came just before the subscriptions.
+        let (since, next_since) = match self.next_since {
+            Some(since) => (since, now),
+            None => {
+                self.read_earlier_workers(admin).await?;
+                (now.before(MINUTE), now.before(HOUR))
+            }
+        };
         for event in store.recent_events(since, SAMPLE).await? {
-            // Routes are left out, because a received event rightly has no delivery for them.
-            for handler in engine.handlers.local_of(&event.event_type).iter() {
-                if !event.handlers.contains(handler) {
-                    self.note(handler, &event);
+            for handler in engine.handlers.of(&event.event_type).iter() {
+                if !event.handlers.contains(handler)
+                    && let Some(since) =
+                        self.missed_since(engine, &engine.handlers.by_id[handler], &event)
+                {
+                    self.note(engine, handler, &event, since);
                 }
             }
         }
-        self.checked_at = Some(now);
+        self.next_since = Some(next_since);
         Ok(())
     }
 
@@ -75,26 +81,70 @@ impl MissedEventsCheck {
         Ok(())
     }
 
-    fn note(&mut self, handler: &HandlerId, event: &EventSummary) {
-        let first_run = self
-            .first_run
-            .get(&(handler.clone(), event.event_type.clone()));
-        let since = first_run.map_or(self.started_at, |first| self.started_at.min(*first));
-        if event.stored_at < since {
-            return;
+    /// If the handler should have had this event, returns the time from which it may have missed others.
+    fn missed_since(
+        &self,
+        engine: &Engine,
+        spec: &HandlerSpec,
+        event: &EventSummary,
+    ) -> Option<Timestamp> {
+        let (name, other_names) = (
+            &event.event_type,
+            engine.handlers.other_names(&event.event_type),
+        );
+        let first_run = |is_meant: &dyn Fn(&EventType) -> bool| {
+            let runs = self
+                .first_run
+                .iter()
+                .filter(|((id, taken), _)| *id == spec.id && is_meant(taken));
+            runs.map(|(_, at)| *at)
+                .fold(self.started_at, Timestamp::min)
+        };
+        let of_this_type = first_run(&|taken| taken == name);
+        let of_any_version =
+            first_run(&|taken| taken.is_version_of(name) || other_names.contains(taken));
+        if event.stored_at < of_any_version {
+            // An older event that has a delivery may have gone to the handler's earlier id. A declared backfill has chosen its events.
+            let is_lost = event.handlers.is_empty() && !event.is_erased && spec.backfill.is_none();
+            return is_lost.then_some(Timestamp::EPOCH);
         }
+        // A received event rightly has no delivery for a route.
+        let may_be_received =
+            spec.id.is_route() && !event.handlers.is_empty() && event.stored_at >= of_this_type;
+        (!may_be_received).then_some(of_any_version)
+    }
+
+    fn note(
+        &mut self,
+        engine: &Engine,
+        handler: &HandlerId,
+        event: &EventSummary,
+        since: Timestamp,
+    ) {
+        let earlier = self.missed.get(handler).map(|missed| missed.since);
         let missed = MissedEvents {
             example: event.id.clone(),
             event_type: event.event_type.clone(),
-            since,
+            since: earlier.map_or(since, |earlier| earlier.min(since)),
         };
-        if self.missed.insert(handler.clone(), missed).is_none() {
-            tracing::warn!(
-                %handler,
-                event_type = %event.event_type,
-                event_id = ?event.id.as_str(),
-                "a handler is missing events, because a process without it publishes them: enable `durable_subscriptions` on this bus, then run `relaybus backfill` for the handler"
-            );
+        if self.missed.insert(handler.clone(), missed).is_some() {
+            return;
         }
+        let first = match engine.options.durable_subscriptions {
+            true => "they were stored before it subscribed:",
+            false => {
+                "a process without it publishes them: enable `durable_subscriptions` on this bus, then"
+            }
+        };
+        let command = match handler.is_route() {
+            true => "`relaybus deliver` for each of them".to_owned(),
+            false => format!("`relaybus backfill {handler}`"),
+        };
+        tracing::warn!(
+            %handler,
+            event_type = %event.event_type,
+            event_id = ?event.id.as_str(),
+            "a handler is missing events, because {first} run {command}"
+        );
     }
 }

@@ -20,7 +20,7 @@ use crate::transport::{Receive, ReceiveOutcome, Received};
 /// An answer for each event of a batch.
 type Answers = Vec<Result<ReceiveOutcome>>;
 /// The event types that have neither a handler here nor a subscription, each with the handlers that other running
-/// workers of this service have for it. A type without any is ignored.
+/// workers of this service have for it. A type without any is ignored, unless another version of it is handled.
 type Elsewhere = HashMap<EventType, Arc<[HandlerId]>>;
 
 /// The most event types that a bus warns about. A broker can send any number of them.
@@ -83,7 +83,11 @@ impl Receive for Engine {
     fn ignores<'a>(&'a self, event_type: &'a EventType) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
             let elsewhere: Elsewhere = self.unhandled_types(&[event_type]).await?;
-            Ok(self.is_ignored(event_type, &elsewhere))
+            let is_ignored = is_unhandled(event_type, &elsewhere);
+            if is_ignored {
+                self.warn_unhandled(event_type, false);
+            }
+            Ok(is_ignored)
         })
     }
 }
@@ -166,7 +170,7 @@ impl Engine {
         Ok(types.into_iter().map(takers).collect())
     }
 
-    /// The event to store, or `None` if its type has no handler.
+    /// The event to store, or `None` if no version of its type has a handler.
     fn accept(
         &self,
         event: Envelope,
@@ -174,30 +178,48 @@ impl Engine {
         elsewhere: &Elsewhere,
     ) -> Result<Option<NewEvent>> {
         check(&event)?;
-        if self.is_ignored(&event.event_type, elsewhere) {
-            return Ok(None);
+        if is_unhandled(&event.event_type, elsewhere) {
+            let is_kept = self.handles_a_version_of(&event.event_type);
+            self.warn_unhandled(&event.event_type, is_kept);
+            if !is_kept {
+                return Ok(None);
+            }
         }
+        let formerly = self.handlers.former_names(&event.event_type);
         let other_names = self.handlers.other_names(&event.event_type).to_vec();
         let mut event = NewEvent::new(event, Arc::default(), now);
         event.other_names = other_names;
         event.is_received = true;
+        event.formerly = formerly;
         event.allow_alias();
         Ok(Some(event))
     }
 
-    /// Whether no handler takes the type. Logs each such type once.
-    fn is_ignored(&self, event_type: &EventType, elsewhere: &Elsewhere) -> bool {
-        if elsewhere
-            .get(event_type)
-            .is_none_or(|handlers| !handlers.is_empty())
-        {
-            return false;
-        }
+    /// Whether the service handles another version of the type, so that it probably needs this one after an upgrade.
+    fn handles_a_version_of(&self, event_type: &EventType) -> bool {
+        let known = self.subscribers.known();
+        let local = known
+            .subscriptions
+            .iter()
+            .filter(|one| !one.handler.is_route());
+        let mut types = self
+            .handlers
+            .local_types()
+            .chain(local.map(|one| &one.event_type));
+        types.any(|handled| handled.is_version_of(event_type))
+    }
+
+    /// Logs each type without a handler once.
+    fn warn_unhandled(&self, event_type: &EventType, is_kept: bool) {
         let mut warned = lock(&self.warned_ignored);
-        if warned.len() < MAX_WARNED_TYPES && warned.insert(event_type.clone()) {
+        if warned.len() >= MAX_WARNED_TYPES || !warned.insert(event_type.clone()) {
+            return;
+        }
+        if is_kept {
+            tracing::warn!(%event_type, "a received event type has no handler, but another version of it has, so its events are stored without a delivery: deploy a handler for it with `durable_subscriptions`, then run `relaybus backfill` for that handler");
+        } else {
             tracing::warn!(%event_type, "a received event type has no handler: events of this type are acknowledged and not stored");
         }
-        true
     }
 
     async fn append_received(
@@ -255,6 +277,12 @@ impl Engine {
         };
         Ok(appended.outcomes.iter().map(outcome).collect())
     }
+}
+
+fn is_unhandled(event_type: &EventType, elsewhere: &Elsewhere) -> bool {
+    elsewhere
+        .get(event_type)
+        .is_some_and(|handlers| handlers.is_empty())
 }
 
 /// A broker's message may carry anything; what cannot be stored can never be handled.

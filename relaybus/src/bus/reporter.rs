@@ -108,17 +108,15 @@ impl Reporter {
     }
 
     async fn round(&mut self, store: &dyn AdminStore) -> Result {
-        if self.has_begun {
-            let checked = self.missed_events.run(&self.engine, store).await;
-            self.measure();
-            self.write(store).await?;
-            return self.serve_all(store).await.and(checked);
-        }
+        let checked = self.missed_events.run(&self.engine, store).await;
         self.measure();
         self.write(store).await?;
+        if self.has_begun {
+            return self.serve_all(store).await.and(checked);
+        }
         self.mark_version(store).await?;
         self.has_begun = true;
-        Ok(())
+        checked
     }
 
     /// Empties the meters into the minute in which the last report was made.

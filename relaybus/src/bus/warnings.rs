@@ -1,7 +1,10 @@
 //! Startup logging: the registered handlers, and warnings about likely configuration mistakes.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::engine::Engine;
 use crate::error::Result;
+use crate::event::{EventType, TakenType};
 use crate::handler_id::HandlerId;
 use crate::store::operate::Counting;
 use crate::store::{Capabilities, EventStore, HandlerBacklog};
@@ -29,6 +32,49 @@ pub(super) fn warn_about_none_found(engine: &Engine) {
     if engine.handlers.by_id.is_empty() {
         tracing::warn!(
             "`discover_handlers` found no handlers: Rust does not link a crate that the code never refers to, so add `use the_crate as _;` for each crate that defines handlers"
+        );
+    }
+}
+
+/// A default prefix is only the last name of a type or a catalog, so unrelated workers can have the same one.
+pub(super) fn warn_about_default_prefixes(engine: &Engine) {
+    let specs = engine
+        .handlers
+        .by_id
+        .values()
+        .filter(|spec| spec.has_default_prefix);
+    let prefixes: BTreeSet<&str> = specs
+        .filter_map(|spec| Some(spec.id.as_str().rsplit_once('.')?.0))
+        .collect();
+    for prefix in prefixes {
+        tracing::warn!(
+            prefix,
+            "a catalog's handlers have no `prefix`, so renaming their type changes their ids, and another worker's type of the same name would take their events: \
+             set `prefix = \"{prefix}\"` to keep the ids, and give any other such type another prefix"
+        );
+    }
+}
+
+/// This is not an error, because two Rust types can be views of one event.
+pub(super) fn warn_about_copied_type_names(engine: &Engine) {
+    let mut claims: BTreeMap<&EventType, BTreeSet<&str>> = BTreeMap::new();
+    for taken in engine
+        .handlers
+        .by_id
+        .values()
+        .flat_map(|spec| spec.types.iter())
+    {
+        claims
+            .entry(&taken.name)
+            .or_default()
+            .extend(taken.rust_name.short());
+    }
+    for (event_type, rust_types) in claims.into_iter().filter(|(_, names)| names.len() > 1) {
+        tracing::warn!(
+            %event_type,
+            ?rust_types,
+            "several Rust types declare one event type, so publishing any of them runs the handlers of all: \
+             if they are different events, give each its own name in `#[event(..)]`"
         );
     }
 }
@@ -79,7 +125,17 @@ pub(super) fn warn_about_connections(engine: &Engine, capabilities: Capabilities
 pub(super) async fn warn_about_unknown_handlers(engine: &Engine) -> Result<()> {
     let known = engine.subscribers.known();
     let is_subscribed = |id: &HandlerId| known.subscriptions.iter().any(|one| one.handler == *id);
-    for backlog in bounded_backlog(engine).await? {
+    let backlogs = bounded_backlog(engine).await?;
+    let subscribed = known.subscriptions.iter().map(|one| &one.handler);
+    let stored: BTreeSet<&HandlerId> = backlogs
+        .iter()
+        .map(|one| &one.handler)
+        .chain(subscribed)
+        .collect();
+    stored
+        .into_iter()
+        .for_each(|id| warn_about_former_route(engine, id));
+    for backlog in backlogs {
         if !engine.handlers.by_id.contains_key(&backlog.handler) && !is_subscribed(&backlog.handler)
         {
             tracing::warn!(
@@ -91,6 +147,24 @@ pub(super) async fn warn_about_unknown_handlers(engine: &Engine) -> Result<()> {
         }
     }
     Ok(())
+}
+
+fn warn_about_former_route(engine: &Engine, old: &HandlerId) {
+    let own = &engine.handlers.by_id;
+    if !old.is_route() || own.contains_key(old) {
+        return;
+    }
+    for (new, spec) in own {
+        let names = spec.types.iter().flat_map(TakenType::names);
+        if old.is_former_route_of(new, names.map(EventType::as_str)) {
+            tracing::warn!(
+                former_route = %old,
+                route = %new,
+                "renaming an event type has changed its route's destination, so this bus does not send the former route's deliveries: \
+                 when the last old worker has stopped, run `relaybus hand-over {old} {new}`"
+            );
+        }
+    }
 }
 
 /// Returns the handlers that have pending deliveries. Counting is bounded, so that a large backlog does not delay the

@@ -57,6 +57,7 @@ pub struct CatalogEntry {
     pub decode: DecodeFn,
     /// Calls the method.
     pub call: CallFn,
+    consumer: TypeRef,
 }
 
 /// The constants of an entry, which depend on its types.
@@ -84,6 +85,7 @@ impl CatalogEntry {
             transactional: false,
             decode: decode_any::<E>,
             call,
+            consumer: TypeRef::of::<(T, E)>(),
         }
     }
 
@@ -97,6 +99,7 @@ impl CatalogEntry {
         Self {
             needs: Parameters::<T, E, H>::TRANSACTIONAL,
             transactional: true,
+            consumer: TypeRef::of::<(T, E, H)>(),
             ..Self::of::<C, E, T>(method, call)
         }
     }
@@ -202,6 +205,7 @@ pub const fn entries<const N: usize>(
             transactional,
             decode,
             call,
+            consumer,
             ..
         } = handlers[i];
         let event = events[0].name;
@@ -216,7 +220,20 @@ pub const fn entries<const N: usize>(
             decode,
             call,
             location,
+            consumer,
+            has_default_prefix: false,
         };
+        i += 1;
+    }
+    entries
+}
+
+/// Marks the entries of a block without `prefix`. Used by generated code.
+#[must_use]
+pub const fn with_default_prefix<const N: usize>(mut entries: [Entry; N]) -> [Entry; N] {
+    let mut i = 0;
+    while i < N {
+        entries[i].has_default_prefix = true;
         i += 1;
     }
     entries

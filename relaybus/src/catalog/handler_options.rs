@@ -99,12 +99,8 @@ impl CatalogOptions {
     /// The handlers of the catalog `C` with these settings.
     pub(crate) fn given<C: Catalog>(&self, entries: &[CatalogEntry]) -> Vec<Given> {
         let prefix = self.prefix.as_deref().unwrap_or(C::NAME);
-        let taken = |event: &HashedType| TakenType {
-            name: EventType::from_static(event.name),
-            formerly: event.formerly,
-            is_scheduled: event.is_scheduled,
-            is_keyless: event.is_keyless,
-        };
+        let taken =
+            |event: &HashedType| TakenType::handled(EventType::from_static(event.name), event);
         let given = |entry: &CatalogEntry| Given {
             id: format!("{prefix}.{}", entry.method),
             types: entry.events.iter().map(taken).collect(),
@@ -117,6 +113,8 @@ impl CatalogOptions {
                 call: entry.call,
             },
             location: "",
+            consumer: None,
+            has_default_prefix: self.prefix.is_none(),
         };
         entries.iter().map(given).collect()
     }

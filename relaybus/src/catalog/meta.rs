@@ -2,7 +2,7 @@
 
 use super::MemberOf;
 use super::text::Text;
-use crate::event::{EventType, HashedType, same};
+use crate::event::{EventType, HashedType, RustName, same};
 use crate::store::TypeRef;
 
 impl HashedType {
@@ -29,6 +29,7 @@ pub struct EventMeta {
     /// Whether events of this type have a priority or a tenant.
     pub is_scheduled: bool,
     is_keyless: bool,
+    rust_name: RustName,
     /// The name of the event's method in the handler trait, such as `on_order_placed`.
     pub method: &'static str,
     /// The custom name that identifies this event in broker messages, as set with `#[wire("..")]`. If it is `None`,
@@ -55,6 +56,7 @@ impl EventMeta {
             formerly,
             is_scheduled,
             is_keyless,
+            rust_name,
         } = HashedType::of::<E>();
         Self {
             name,
@@ -63,6 +65,7 @@ impl EventMeta {
             formerly,
             is_scheduled,
             is_keyless,
+            rust_name,
             method,
             wire,
             rust_type: TypeRef::of::<E>(),
@@ -79,6 +82,7 @@ impl EventMeta {
             formerly: self.formerly,
             is_scheduled: self.is_scheduled,
             is_keyless: self.is_keyless,
+            rust_name: self.rust_name,
         }
     }
 }

@@ -78,7 +78,7 @@ mod text;
 #[cfg(not(feature = "schema"))]
 pub(crate) mod undescribed;
 mod view;
-mod wire;
+pub(crate) mod wire;
 
 pub(crate) use boot::Declarations;
 pub use contract::{Contract, Module};
@@ -87,9 +87,10 @@ pub use handler_options::CatalogOptions;
 pub use member::{Includes, MemberOf, SubsetOf};
 pub use meta::EventMeta;
 pub use role::{CatalogRole, Consume, Either, Produce, Role, RoleKind, catalog, consume, produce};
+pub(crate) use route::check_routes;
 pub use route::{CatalogRoute, Routes};
-pub(crate) use route::{check_routes, declare_wire_types};
 pub use view::{CatalogView, SubsetBatch, SubsetView};
+pub(crate) use wire::declare_wire_types;
 pub use wire::wire_types;
 
 // Release 0.1.0 exported these names from this module, so they stay.

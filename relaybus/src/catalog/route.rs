@@ -1,7 +1,6 @@
 //! Routes that send a catalog's events to one transport, and the checks for conflicts between routes.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use super::{Catalog, CatalogRole, EventMeta, MemberOf, Produce, Role};
@@ -9,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::event::{EventType, HashedType, TakenType};
 use crate::on_dead::OnDead;
 use crate::retry::RetryOverrides;
-use crate::transport::{ApplyWireTypes, DEFAULT_ROUTE_TIMEOUT, Route, Transport, WireType};
+use crate::transport::{DEFAULT_ROUTE_TIMEOUT, Route, WireType};
 
 /// A route that sends the events of a catalog to a transport. Create it with [`Route::catalog`] and pass it to
 /// `RelayBusBuilder::route`.
@@ -178,7 +177,7 @@ impl<C: Catalog> From<CatalogRoute<C>> for Routes {
             }
             routes[index]
                 .events
-                .push(TakenType::new(event_type, event.formerly));
+                .push(TakenType::routed(event_type, &event.hashed()));
         }
         Self { routes, fault }
     }
@@ -230,70 +229,6 @@ pub(crate) fn check_routes(routes: &[Route]) -> Result<()> {
         message: format!(
             "catalog routes send these events to the same destination twice:\n{}",
             twice.join("\n")
-        ),
-    })
-}
-
-/// Checks the wire names of every transport with it; what is returned applies them.
-pub(crate) fn declare_wire_types(
-    routes: &[Route],
-    transports: &BTreeMap<String, Arc<dyn Transport>>,
-) -> Result<Vec<ApplyWireTypes>> {
-    let mut by_transport: BTreeMap<&str, Vec<&Route>> = BTreeMap::new();
-    for route in routes {
-        by_transport
-            .entry(&route.transport)
-            .or_default()
-            .push(route);
-    }
-    let mut apply = Vec::new();
-    for (transport, routes) in by_transport {
-        let names = names_of(transport, &routes)?;
-        if names.is_empty() {
-            continue;
-        }
-        if let Some(transport) = transports.get(transport) {
-            apply.push(transport.declare_wire_types(&names)?);
-        }
-    }
-    Ok(apply)
-}
-
-/// The names of the events that a transport sends.
-fn names_of(transport: &str, routes: &[&Route]) -> Result<Vec<WireType>> {
-    let mut names: BTreeMap<&EventType, &str> = BTreeMap::new();
-    let mut clashes = Vec::new();
-    for WireType { event_type, name } in routes.iter().flat_map(|route| &route.wire) {
-        if let Some(other) = names.insert(event_type, name)
-            && other != name
-        {
-            clashes.push(format!(
-                "  - {event_type} has two wire names, `{other}` and `{name}`"
-            ));
-        }
-    }
-    let mut sent: BTreeMap<&str, &EventType> = BTreeMap::new();
-    for event in routes.iter().flat_map(|route| route.events.present()) {
-        let name = names.get(event).copied().unwrap_or(event.as_str());
-        if let Some(other) = sent.insert(name, event)
-            && other != event
-        {
-            clashes.push(format!(
-                "  - {other} and {event} would both be sent under the name `{name}`"
-            ));
-        }
-    }
-    if clashes.is_empty() {
-        let named = |(event, name): (&EventType, &str)| WireType {
-            event_type: event.clone(),
-            name: name.to_owned(),
-        };
-        return Ok(names.into_iter().map(named).collect());
-    }
-    Err(Error::WireTypeCollision {
-        message: format!(
-            "wire names of the transport `{transport}` clash:\n{}",
-            clashes.join("\n")
         ),
     })
 }

@@ -210,11 +210,8 @@ mod tests {
 
     fn event(name: &'static str, hash: u64) -> HashedType {
         HashedType {
-            name,
             hash,
-            formerly: &[],
-            is_scheduled: false,
-            is_keyless: false,
+            ..HashedType::named(name)
         }
     }
 

@@ -26,6 +26,8 @@ pub(crate) type DynCall =
 /// A handler or route, ready to run.
 pub(crate) struct HandlerSpec {
     pub(crate) id: HandlerId,
+    /// Whether this is a method of a catalog's handler trait, and no `prefix` was given.
+    pub(crate) has_default_prefix: bool,
     pub(crate) types: TakenTypes,
     pub(crate) kind: Kind,
     pub(crate) backfill: Option<Backfill>,
@@ -231,6 +233,22 @@ impl Handlers {
     /// handlers know them.
     pub(crate) fn other_names(&self, event_type: &EventType) -> &[EventType] {
         self.other_names.get(event_type).map_or(&[], Vec::as_slice)
+    }
+
+    /// The former names of a type, as far as the handlers know them.
+    pub(crate) fn former_names(&self, event_type: &EventType) -> &'static [EventType] {
+        if self.other_names(event_type).is_empty() {
+            return &[];
+        }
+        let ids = self.of(event_type);
+        let mut types = ids.iter().flat_map(|id| self.by_id[id].types.iter());
+        let renamed = types.find(|taken| taken.name == *event_type && !taken.formerly.is_empty());
+        renamed.map_or(&[], |taken| taken.formerly)
+    }
+
+    /// The event types of the handlers that are not routes.
+    pub(crate) fn local_types(&self) -> impl Iterator<Item = &EventType> {
+        self.local_for_event.keys()
     }
 
     pub(crate) fn list(&self) -> Vec<HandlerInfo> {

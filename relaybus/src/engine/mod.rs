@@ -100,6 +100,8 @@ pub(crate) struct Engine {
     pub(crate) schedule_problems: Mutex<BTreeMap<String, String>>,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,
     pub(crate) warned_ignored: Mutex<HashSet<EventType>>,
+    /// Routes, each with a former name that it has sent under the present one.
+    pub(crate) warned_relabelled: Mutex<HashSet<(HandlerId, EventType)>>,
     pub(crate) commit_polls: Arc<CommitPolls>,
     pub(crate) store_reports_commits: OnceLock<bool>,
     pub(crate) store_time: StoreTime,
@@ -205,7 +207,7 @@ impl Engine {
         let mut warned = lock(&self.warned_unrouted);
         if warned.insert(event_type.clone()) {
             let forgotten = self.forgotten_handler_of(event_type);
-            tracing::warn!(%event_type, forgotten, "event has no handler and no route: it is stored but will not be delivered");
+            tracing::warn!(%event_type, forgotten, "event has no handler and no route: it is stored but will not be delivered; if another process handles it, enable `durable_subscriptions` there, then run `relaybus backfill` for its handler");
         }
     }
 }

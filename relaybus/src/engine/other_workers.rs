@@ -1,5 +1,5 @@
-//! Finds out whether another running worker takes an event type that this bus does not take. That happens during a
-//! rolling deployment, and the event must then be kept for the other worker.
+//! Finds out whether another running worker takes an event type or a payload that this bus does not take. That happens during
+//! a rolling deployment, and the event must then be kept for the other worker.
 
 use std::time::Duration;
 
@@ -14,6 +14,8 @@ use crate::store::{EventStore, MAX_PAGE};
 
 /// A worker counts as running for this long after it has reported.
 const RUNNING: Duration = MINUTE;
+/// A deployment counts as under way for this long after one of its workers has started.
+const DEPLOYING: Duration = MINUTE.saturating_mul(10);
 
 impl Engine {
     /// Whether a running worker has a version of `handler` that takes `event_type`.
@@ -38,6 +40,24 @@ impl Engine {
         let workers = self.running_workers().await?;
         let mut reports = workers.iter().filter_map(|one| one.handlers.get(handler));
         Ok(reports.any(|report| report.policy.events.contains(event_type)))
+    }
+
+    /// Whether a worker with `handler` has started recently, after this one, and states another version.
+    pub(crate) async fn is_being_replaced(&self, handler: &HandlerId) -> Result<bool> {
+        if self.options.version.is_none() {
+            return Ok(false);
+        }
+        let workers = self.running_workers().await?;
+        let Some(own) = workers.iter().find(|one| one.id == self.worker_id()) else {
+            return Ok(false);
+        };
+        Ok(workers.iter().any(|one| {
+            one.handlers.contains_key(handler)
+                && one.version.is_some()
+                && one.version != own.version
+                && one.started_at > own.started_at
+                && self.now().since(one.started_at) < DEPLOYING
+        }))
     }
 
     /// The handlers of this service's running workers, with their event types, according to the workers' reports.

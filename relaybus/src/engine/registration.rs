@@ -26,18 +26,14 @@ pub(crate) struct Given {
     pub(crate) options: ConsumerOptions,
     pub(crate) kind: Kind,
     pub(crate) location: &'static str,
+    /// See [`Entry::consumer`]. `None` for a handler that was made at run time.
+    pub(crate) consumer: Option<TypeRef>,
+    pub(crate) has_default_prefix: bool,
 }
 
 impl Given {
     pub(crate) fn entry(entry: &Entry) -> Result<Self> {
-        let taken = |event: &HashedType| {
-            Ok(TakenType {
-                name: EventType::new(event.name)?,
-                formerly: event.formerly,
-                is_scheduled: event.is_scheduled,
-                is_keyless: event.is_keyless,
-            })
-        };
+        let taken = |event: &HashedType| Ok(TakenType::handled(EventType::new(event.name)?, event));
         Ok(Self {
             id: entry.id.to_owned(),
             types: entry.events.iter().map(taken).collect::<Result<_>>()?,
@@ -50,6 +46,8 @@ impl Given {
                 call: entry.call,
             },
             location: entry.location,
+            consumer: Some(entry.consumer),
+            has_default_prefix: entry.has_default_prefix,
         })
     }
 }
@@ -75,12 +73,12 @@ pub(crate) fn assemble(
 ) -> std::result::Result<Handlers, Vec<String>> {
     let mut faults: Vec<String> = Vec::new();
     let mut specs: BTreeMap<HandlerId, HandlerSpec> = BTreeMap::new();
-    let mut places: HashMap<String, &'static str> = HashMap::new();
+    let mut places: HashMap<String, (&'static str, Option<TypeRef>)> = HashMap::new();
     for handler in given {
-        if let Some(other) = places.insert(handler.id.clone(), handler.location) {
-            // The registry and an explicit list may both name one handler: that is
-            // the same handler.
-            if other != handler.location || handler.location.is_empty() {
+        let place = (handler.location, handler.consumer);
+        if let Some((other, consumer)) = places.insert(handler.id.clone(), place) {
+            // The registry and an explicit list may both name one handler. All handlers of one macro call have one location.
+            if (other, consumer) != place || consumer.is_none() {
                 let place = |location: &'static str| {
                     if location.is_empty() {
                         "a closure"
@@ -173,6 +171,7 @@ fn local_spec(
     Ok(HandlerSpec {
         meter: Meter::default(),
         id,
+        has_default_prefix: handler.has_default_prefix,
         types: handler.types,
         kind: handler.kind,
         backfill: handler.options.backfill,
@@ -228,6 +227,11 @@ fn check_needs(handler: &Given, around: &Surroundings<'_>) -> Vec<String> {
             )),
             Needs::State(state) if !around.states.has(state.id()) && state.short_name().starts_with("RelayBus<") => faults.push(format!(
                 "handler `{}` takes `State<{}>`, but this bus has another store type: name the type of the store that was passed to `RelayBus::builder`",
+                handler.id,
+                state.short_name()
+            )),
+            Needs::State(state) if !around.states.has(state.id()) && state.name().starts_with("dyn ") => faults.push(format!(
+                "handler `{0}` takes `State<{1}>`, which was not provided: call `.provide_shared::<{1}>(Arc::new(..))` on the builder",
                 handler.id,
                 state.short_name()
             )),
@@ -289,6 +293,7 @@ fn add_route(
     let spec = specs.entry(id.clone()).or_insert_with(|| HandlerSpec {
         meter: Meter::default(),
         id: id.clone(),
+        has_default_prefix: false,
         types: TakenTypes::default(),
         backfill: None,
         kind: Kind::Route(RouteTarget {

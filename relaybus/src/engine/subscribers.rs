@@ -86,6 +86,21 @@ impl Known {
         };
         combined.map_or_else(|| own_handlers(own, event_type, origin), Arc::clone)
     }
+
+    /// The handlers that are subscribed to one of these names, and that get events from `origin`.
+    pub(crate) fn subscribers_of<'a>(
+        &'a self,
+        names: &'a [EventType],
+        origin: Origin,
+    ) -> impl Iterator<Item = &'a HandlerId> {
+        let of_name = move |name: &'a EventType| {
+            self.subscriptions
+                .iter()
+                .filter(move |one| one.event_type == *name)
+        };
+        let handlers = names.iter().flat_map(of_name).map(|one| &one.handler);
+        handlers.filter(move |handler| origin == Origin::Published || !handler.is_route())
+    }
 }
 
 fn own_handlers(own: &Handlers, event_type: &EventType, origin: Origin) -> Arc<[HandlerId]> {

@@ -61,6 +61,18 @@ impl EventType {
             "`{shown}` is not an event type: use 1 to 255 characters of `A-Za-z0-9 . _ : / -`"
         )))
     }
+
+    /// Whether both names are the same except for a final version, such as `.v2`.
+    pub(crate) fn is_version_of(&self, other: &Self) -> bool {
+        without_version(self.as_str()) == without_version(other.as_str())
+    }
+}
+
+fn without_version(name: &str) -> &str {
+    let before_number = name.trim_end_matches(|character: char| character.is_ascii_digit());
+    let before_v = before_number.strip_suffix(['v', 'V']);
+    let stem = before_v.and_then(|rest| rest.strip_suffix(['.', '_', ':', '/', '-']));
+    stem.filter(|_| before_number != name).unwrap_or(name)
 }
 
 const fn is_valid(name: &[u8]) -> bool {

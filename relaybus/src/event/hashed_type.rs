@@ -20,7 +20,29 @@ pub struct HashedType {
     pub is_scheduled: bool,
     /// Whether the type declares no ordering key.
     pub(crate) is_keyless: bool,
+    pub(crate) rust_name: RustName,
 }
+
+/// The name of the Rust type that declares an event type, if there is one. It is only for messages, so all values are equal.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RustName(Option<fn() -> &'static str>);
+
+impl RustName {
+    pub(crate) const NONE: Self = Self(None);
+
+    /// The name without its module path and its generic arguments.
+    pub(crate) fn short(self) -> Option<&'static str> {
+        self.0?().split('<').next()?.rsplit("::").next()
+    }
+}
+
+impl PartialEq for RustName {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for RustName {}
 
 impl HashedType {
     /// A name by itself.
@@ -31,6 +53,7 @@ impl HashedType {
             formerly: &[],
             is_scheduled: false,
             is_keyless: false,
+            rust_name: RustName::NONE,
         }
     }
 
@@ -41,6 +64,7 @@ impl HashedType {
             formerly: E::FORMERLY,
             is_scheduled: E::SCHEDULED,
             is_keyless: E::KEY.is_none(),
+            rust_name: RustName(Some(std::any::type_name::<E>)),
             ..Self::named(type_name_of::<E>())
         }
     }

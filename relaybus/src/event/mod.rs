@@ -16,7 +16,7 @@ pub use crate::headers::Headers;
 pub use event_type::EventType;
 pub use hashed_type::HashedType;
 pub(crate) use hashed_type::fnv1a;
-pub(crate) use hashed_type::{same, type_name_of};
+pub(crate) use hashed_type::{RustName, same, type_name_of};
 pub use id::EventId;
 pub use key::{KeyValue, OrderingKey, key_of};
 pub(crate) use new_ids::EventIds;
@@ -48,8 +48,12 @@ use crate::error::BoxError;
 /// The payload is stored as JSON. Values round-trip exactly, including floats. JSON cannot represent NaN or infinite
 /// floats, so publishing an event that contains one fails.
 ///
-/// Because of a serde limitation, an `i128` or `u128` that does not fit in 64 bits cannot be decoded inside
-/// `#[serde(flatten)]` or inside an enum with `tag` or `untagged`. Use a string for such values.
+/// serde can write some payloads that it cannot read back, and they become dead letters. In debug builds, publishing such
+/// an event logs a warning. These are the usual causes:
+///
+/// - A field has `skip_serializing_if` without `default`, and is not an `Option`.
+/// - An `i128`, a `u128` or a map with integer keys is inside `#[serde(flatten)]`, or inside an enum with `tag` or
+///   `untagged`. Use strings there.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event",
     label = "not an event",

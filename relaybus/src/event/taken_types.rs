@@ -1,7 +1,7 @@
 //! The event types that a handler or route takes: under their present names, and
 //! under earlier ones.
 
-use super::EventType;
+use super::{EventType, HashedType, RustName};
 
 /// An event type with its earlier names.
 #[derive(Clone, Debug)]
@@ -12,6 +12,7 @@ pub(crate) struct TakenType {
     pub(crate) is_scheduled: bool,
     /// Whether it declares no ordering key. This is `false` for routes and raw handlers, which keep only its name.
     pub(crate) is_keyless: bool,
+    pub(crate) rust_name: RustName,
 }
 
 impl TakenType {
@@ -22,6 +23,24 @@ impl TakenType {
             formerly,
             is_scheduled: false,
             is_keyless: false,
+            rust_name: RustName::NONE,
+        }
+    }
+
+    /// The type of a handler's event, which has the name `name`.
+    pub(crate) fn handled(name: EventType, event: &HashedType) -> Self {
+        Self {
+            is_scheduled: event.is_scheduled,
+            is_keyless: event.is_keyless,
+            ..Self::routed(name, event)
+        }
+    }
+
+    /// The type of a route's event, which has the name `name`.
+    pub(crate) fn routed(name: EventType, event: &HashedType) -> Self {
+        Self {
+            rust_name: event.rust_name,
+            ..Self::new(name, event.formerly)
         }
     }
 

@@ -1,9 +1,10 @@
 //! Drafts: events that have been validated and serialized but do not have an id yet.
 
 use super::finite::is_finite;
-use crate::envelope::{RawPayload, check_storable};
+use crate::envelope::{RawPayload, check_storable, fault_of};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventType, OrderingKey, Scheduling};
+use crate::panics::guarded_sync;
 
 /// An event that has no id yet: its type, and either its serialized content or the error from producing it.
 #[derive(Debug)]
@@ -64,10 +65,25 @@ impl Content {
                 None,
             ));
         }
+        if cfg!(debug_assertions) {
+            warn_if_undecodable::<E>(&payload);
+        }
         Ok(Self {
             payload: RawPayload::stored(payload),
             key: event.ordering_key(),
             scheduling: E::SCHEDULED.then(|| event.scheduling()),
         })
+    }
+}
+
+/// This is only a warning, because the event's consumers may decode it with other types.
+fn warn_if_undecodable<E: Event>(payload: &str) {
+    if let Ok(Some(error)) = guarded_sync(|| Ok(serde_json::from_str::<E>(payload).err())) {
+        tracing::warn!(
+            event_type = %E::TYPE,
+            cause = %fault_of(&error),
+            "a published event cannot be decoded as its own type, so it will become a dead letter: \
+             check its serde attributes against the documentation of `relaybus::Event`"
+        );
     }
 }

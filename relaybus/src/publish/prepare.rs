@@ -150,6 +150,7 @@ pub(super) fn prepare(
         engine.seal(&mut event.envelope)?;
         event.fresh_id = fresh_id;
         event.other_names = other_names;
+        event.formerly = formerly;
         event.is_unordered = prepared.delayed && !settings.in_order && event.envelope.key.is_some();
         prepared.batch.events.push(event);
     }

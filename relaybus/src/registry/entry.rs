@@ -15,7 +15,7 @@ use crate::error::Result;
 use crate::event::HashedType;
 use crate::on_dead::OnDead;
 use crate::retry::RetryOverrides;
-use crate::store::{Family, Lends};
+use crate::store::{Family, Lends, TypeRef};
 
 /// A function that decodes an event into a boxed `Option<Envelope<E>>`, from which the handler's event argument is
 /// extracted.
@@ -49,6 +49,10 @@ pub struct Entry {
     pub call: CallFn,
     /// The handler's source location, as `path:line`.
     pub location: &'static str,
+    /// A type that distinguishes this handler from others with the same location.
+    pub(crate) consumer: TypeRef,
+    /// Whether this is a method of a catalog's handler trait, and no `prefix` was given.
+    pub(crate) has_default_prefix: bool,
 }
 
 impl Entry {
@@ -66,6 +70,8 @@ impl Entry {
             decode: decode_any::<C::Event>,
             call: C::call,
             location: C::LOCATION,
+            consumer: TypeRef::of::<C>(),
+            has_default_prefix: false,
         }
     }
 
@@ -81,6 +87,8 @@ impl Entry {
         decode: |_| Ok(Box::new(())),
         call: |_| Ok(Box::pin(std::future::ready(Ok(())))),
         location: "",
+        consumer: TypeRef::of::<()>(),
+        has_default_prefix: false,
     };
 }
 

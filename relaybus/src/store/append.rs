@@ -87,6 +87,8 @@ pub struct NewEvent {
     pub alias: Option<EventId>,
     /// Whether the event came from a broker.
     pub(crate) is_received: bool,
+    /// Former names of the event's type, whose subscribers get a delivery too.
+    pub(crate) formerly: &'static [EventType],
 }
 
 impl NewEvent {
@@ -119,6 +121,7 @@ impl NewEvent {
             other_names: Vec::new(),
             alias: None,
             is_received: false,
+            formerly: &[],
         }
     }
 

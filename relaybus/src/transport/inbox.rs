@@ -61,7 +61,8 @@ impl Received {
 /// What the inbox did with a received event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReceiveOutcome {
-    /// The event was stored, with one delivery for each handler of this bus and each subscribed handler.
+    /// The event was stored, with one delivery for each handler of this bus and each subscribed handler. An event that has
+    /// no handler is stored too if another version of its type has one, so that a backfill can deliver it.
     Accepted,
     /// An event with this source and id was already stored.
     Duplicate,

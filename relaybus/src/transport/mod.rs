@@ -82,8 +82,8 @@ pub trait Transport: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<()>>;
 
     /// Validates the wire names (the names that event types have in broker messages) and returns a function that
-    /// applies them. If routes or catalogs declare wire names, the bus calls this method once, before any transport
-    /// connects. An event type without a wire name is sent under its own name.
+    /// applies them. If routes or catalogs declare wire names, the bus calls this method before any transport
+    /// connects. If a receiving transport rejects the names, the bus calls it again with only those of its routes. An event type without a wire name is sent under its own name.
     ///
     /// The default implementation returns an error, because wire names need a codec that can map type names.
     ///

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::wire_type::WireType;
 use crate::error::Result;
-use crate::event::{Event, EventType, TakenType, TakenTypes};
+use crate::event::{Event, EventType, HashedType, TakenType, TakenTypes};
 use crate::handler_id::{HandlerId, ROUTE_PREFIX};
 use crate::on_dead::OnDead;
 use crate::retry::{RetryOverrides, RetryPolicy};
@@ -59,7 +59,8 @@ impl Route {
     /// current name.
     #[must_use]
     pub fn event<E: Event>(mut self) -> Self {
-        self.events.push(TakenType::new(E::TYPE, E::FORMERLY));
+        self.events
+            .push(TakenType::routed(E::TYPE, &HashedType::of::<E>()));
         self
     }
 

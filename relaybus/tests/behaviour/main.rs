@@ -30,6 +30,7 @@ mod kit;
 mod large_events;
 mod lifecycle;
 mod middleware;
+mod names;
 mod observers;
 mod options;
 mod panics;

@@ -17,6 +17,9 @@ mod contracts;
 mod contracts_of_types;
 mod facts;
 mod handling;
+#[path = "../behaviour/kit/log.rs"]
+#[allow(dead_code, reason = "these tests look at no spans")]
+mod log;
 mod routes;
 mod views;
 mod wire;

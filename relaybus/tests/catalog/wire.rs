@@ -1,6 +1,6 @@
 //! Wire names: of catalogs and of routes, and how they may clash.
 
-use relaybus::{Route, produce};
+use relaybus::{Handler, Route, produce};
 
 use super::*;
 
@@ -131,4 +131,51 @@ fn one_name_in_two_places_is_fine() {
         .build()
         .unwrap();
     assert_eq!(wire.names(), [pair("order.placed.v1", "A")]);
+}
+
+/// The names that a transport gets from a bus that receives `OrderShipped`, and the warnings about wire names.
+fn received(
+    builder: RelayBusBuilder<MemoryStore>,
+    wire: Wire,
+) -> (Vec<(String, String)>, Vec<String>) {
+    let (wire, log) = (Arc::new(wire), log::Logged::capture());
+    let handler = Handler::new("h", |_: Envelope<OrderShipped>, _| async {});
+    let builder = builder
+        .transport(wire.clone())
+        .receive_from("wire", ["orders"]);
+    builder.handler(handler).build().unwrap();
+    (wire.names(), log.with("wire name"))
+}
+
+#[test]
+fn a_receiver_gets_the_names_of_its_events_unless_they_would_change_what_it_sends() {
+    let shipped = vec![pair("order.shipped.v1", "Order Shipped")];
+    for builder in [builder(), builder().route(route())] {
+        assert_eq!(
+            received(builder, Wire::mapping_names()),
+            (shipped.clone(), vec![])
+        );
+    }
+    let plain = builder().route(Route::to("wire", "copies").event::<OrderShipped>());
+    for (builder, wire, cause) in [
+        (plain, Wire::mapping_names(), "would change what a route"),
+        (builder(), Wire::default(), "no names here"),
+    ] {
+        let (names, warnings) = received(builder, wire);
+        assert_eq!((names, warnings.len()), (vec![], 1));
+        assert!(warnings[0].contains(cause), "{warnings:?}");
+    }
+}
+
+#[test]
+fn the_route_of_a_subset_sends_the_event_type_and_names_the_parents_wire_name() {
+    let (wire, log) = (Arc::new(Wire::mapping_names()), log::Logged::capture());
+    let subset = Route::catalog(produce::<Fulfilment>(), "wire");
+    builder()
+        .transport(wire.clone())
+        .route(subset)
+        .build()
+        .unwrap();
+    assert_eq!(wire.names(), []);
+    assert_eq!(log.with(r#"wire_name="Order Shipped""#).len(), 1);
 }

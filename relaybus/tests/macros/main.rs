@@ -6,4 +6,5 @@ mod consumer;
 mod consumers;
 mod event;
 mod run;
+mod trait_objects;
 mod transaction;

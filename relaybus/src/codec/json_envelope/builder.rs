@@ -226,8 +226,8 @@ impl JsonEnvelopeBuilder {
     }
 
     /// Renames event types in broker messages. Each entry of `names` gives an event type and the name that messages
-    /// carry instead (its wire name). Other event types are sent unchanged. A service that only consumes a catalog can
-    /// get the catalog's names from [`catalog::wire_types`](crate::catalog::wire_types).
+    /// carry instead (its wire name). Other event types are sent unchanged. A bus adds the names of its catalogs
+    /// by itself; see [`catalog::wire_types`](crate::catalog::wire_types).
     pub fn wire_types(mut self, names: impl IntoIterator<Item = WireType>) -> Self {
         self.names.extend(names);
         self

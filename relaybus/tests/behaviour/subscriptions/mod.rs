@@ -3,6 +3,7 @@
 
 mod actions;
 mod registration;
+mod versions;
 mod without;
 
 use relaybus::admin::{Action, ActionRecord, Actor, HandlerId};

@@ -3,7 +3,7 @@
 use relaybus::admin::NeedKind;
 use relaybus::event::{EventId, EventType, RawPayload};
 use relaybus::transport::ReceiveOutcome;
-use relaybus::{Envelope, MemoryStore, RelayBus};
+use relaybus::{Envelope, EventBatch, MemoryStore, RelayBus};
 
 use super::{PLACED, SHIPPED, Service, recording, started};
 use crate::kit::{Broker, Logged, pass, placed, secs, shipped, start_time};
@@ -17,9 +17,13 @@ async fn problems(bus: &RelayBus<MemoryStore>) -> Vec<NeedKind> {
 async fn missed_events_are_a_warning_and_a_problem_until_a_backfill() {
     let (service, log) = (Service::new(), Logged::capture());
     let api = service.api();
-    api.publish_detached(placed("before the handler existed", 0))
+    let earlier = service.builder().handler(recording("other", &[PLACED]).0);
+    let earlier = earlier.build().unwrap();
+    earlier
+        .publish_detached(placed("before the handler existed", 0))
         .await
         .unwrap();
+    earlier.drain().await.unwrap();
     pass(secs(1)).await;
     let worker = started(service.builder().handler(recording("h", &[PLACED]).0)).await;
     worker
@@ -36,6 +40,13 @@ async fn missed_events_are_a_warning_and_a_problem_until_a_backfill() {
         pass(secs(15)).await;
     }
     assert_eq!(log.with("is missing events").len(), 1);
+    for warning in [log.with("is missing events"), log.with("has no handler")] {
+        let names = |text: &str| warning[0].contains(text);
+        assert!(
+            names("`durable_subscriptions`") && names("`relaybus backfill"),
+            "{warning:?}"
+        );
+    }
     let need = api.admin().needs().await.unwrap().remove(0);
     assert_eq!(need.kind, NeedKind::Missed);
     assert!(need.detail.contains("`durable_subscriptions`"), "{need:?}");
@@ -56,6 +67,31 @@ async fn missed_events_are_a_warning_and_a_problem_until_a_backfill() {
     service.act(need.remedy.unwrap()).await.unwrap();
     pass(secs(2)).await;
     assert_eq!((handled.count(), problems(&api).await), (2, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_from_before_the_first_start_are_reported_although_many_follow() {
+    let (service, log) = (Service::new(), Logged::capture());
+    let api = service.api();
+    let publish = async |count: u32| {
+        let events = (0..count).map(|number| placed("o-1", number));
+        api.publish_all_detached(EventBatch::from_iter(events))
+            .await
+            .unwrap();
+        pass(secs(1)).await;
+    };
+    publish(300).await;
+    let (handler, handled) = recording("h", &[PLACED]);
+    let _worker = started(service.durable().handler(handler)).await;
+    pass(secs(1)).await;
+    publish(300).await;
+    pass(secs(30)).await;
+    assert_eq!(log.with("run `relaybus backfill h`").len(), 1);
+    let need = api.admin().needs().await.unwrap().remove(0);
+    assert_eq!(need.command, "relaybus backfill h");
+    service.act(need.remedy.unwrap()).await.unwrap();
+    pass(secs(30)).await;
+    assert_eq!((handled.count(), problems(&api).await), (600, vec![]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,58 @@
+//! A catalog's wire names between two buses, on any broker.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use relaybus::codec::{JsonEnvelope, body};
+use relaybus::transport::Transport;
+use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus, Route, catalog, produce};
+use serde::{Deserialize, Serialize};
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("parcel.sent.v1")]
+struct Sent {
+    number: u32,
+}
+
+#[catalog]
+enum Parcels {
+    #[wire("Parcel was sent")]
+    Sent(Sent),
+}
+
+#[catalog(of = Parcels)]
+enum Outbound {
+    Sent(Sent),
+}
+
+/// The catalog's route sends the wire name and its subset's route the event type. The receiver's codec is given neither.
+pub(crate) async fn are_received(
+    name: &str,
+    destination: &str,
+    transport: impl Fn(JsonEnvelope) -> Arc<dyn Transport>,
+) {
+    let codec = JsonEnvelope::typed_by(body("name")).id(body("id"));
+    let codec = codec.payload("data").build().unwrap();
+    let bus = || RelayBus::builder(MemoryStore::new()).transport(transport(codec.clone()));
+    let (handled, mut numbers) = tokio::sync::mpsc::unbounded_channel();
+    let handler = Handler::new("tracking", move |event: Envelope<Sent>, _| {
+        handled.send(event.payload.number).unwrap();
+        std::future::ready(())
+    });
+    let receiver = bus().receive_from(name, [destination]).handler(handler);
+    let receiver = receiver.build().unwrap();
+    receiver.start().await.unwrap();
+    let senders = [
+        bus().route(Route::catalog(produce::<Parcels>(), name).destination(destination)),
+        bus().route(Route::catalog(produce::<Outbound>(), name).destination(destination)),
+    ];
+    for (number, sender) in (0..).zip(senders) {
+        let sender = sender.build().unwrap();
+        sender.start().await.unwrap();
+        sender.publish_detached(Sent { number }).await.unwrap();
+        let received = tokio::time::timeout(Duration::from_secs(120), numbers.recv());
+        assert_eq!(received.await.unwrap(), Some(number));
+        sender.stop().await.unwrap();
+    }
+    receiver.stop().await.unwrap();
+}

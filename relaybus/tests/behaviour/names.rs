@@ -1,0 +1,124 @@
+//! Mistakes in the names of handlers and events, and payloads that cannot be read back.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use relaybus::catalog::{CatalogOptions, HandlerResult};
+use relaybus::{Envelope, Event, Handler, HandlerContext, catalog, consumer, consumers, handlers};
+use serde::{Deserialize, Serialize};
+
+use crate::kit::{Logged, memory, refusal};
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("names.charged.v1")]
+struct Charged {}
+
+/// Copied from `Charged`.
+#[derive(Event, Serialize, Deserialize)]
+#[event("names.charged.v1")]
+struct Refunded {}
+
+mod view {
+    #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
+    #[event("names.charged.v1")]
+    pub(super) struct Charged {}
+}
+
+#[catalog]
+enum Payments {
+    Charged(Charged),
+}
+
+/// Everything that one macro call declares has the same source location.
+macro_rules! declare {
+    ($($function:ident)*; $($name:ident $(, $prefix:literal)?;)*) => {
+        $(#[consumer(Charged, id = "names.notify")]
+        async fn $function(_: Charged) {})*
+        $(struct $name;
+        #[consumers(Payments $(, prefix = $prefix)?)]
+        impl PaymentsHandlers for $name {
+            async fn on_charged(&self, _: &Envelope<Charged>, _: &HandlerContext) -> HandlerResult {
+                Ok(())
+            }
+        })*
+    };
+}
+declare! { by_mail by_text; Handlers; Billing, "Billing"; Shipping, "Billing"; }
+
+#[test]
+fn two_handlers_with_one_id_and_one_location_are_rejected() {
+    let functions = memory().handlers(handlers![by_mail, by_text]);
+    assert!(refusal(functions).contains("`names.notify` is used twice"));
+    let types = memory().provide(Billing).provide(Shipping);
+    let types = types.handlers(handlers![Billing, Shipping]);
+    assert!(refusal(types).contains("`Billing.on_charged` is used twice"));
+
+    let once = || handlers![by_mail, Billing];
+    let bus = memory().provide(Billing).handlers(once()).handlers(once());
+    assert_eq!(bus.build().unwrap().handlers().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_prefix_is_reported_with_the_one_that_keeps_the_ids() {
+    let log = Logged::capture();
+    let bus = memory().provide(Handlers).provide(Billing);
+    let bus = bus.handlers(handlers![Handlers, Billing]);
+    let bus = bus.catalog_handlers::<Payments, _>(Arc::new(Shipping), CatalogOptions::new());
+    bus.build().unwrap().start().await.unwrap();
+    let warnings = log.with("have no `prefix`");
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert!(warnings[0].contains(r#"`prefix = "Handlers"`"#));
+    assert!(warnings[1].contains(r#"`prefix = "Payments"`"#));
+}
+
+#[tokio::test(start_paused = true)]
+async fn differently_named_types_with_one_event_type_are_reported() {
+    fn of<E: Event>() -> Handler {
+        Handler::new("second", |_: Envelope<E>, _| async {})
+    }
+    for (second, warnings) in [(of::<Refunded>(), 1), (of::<view::Charged>(), 0)] {
+        let log = Logged::capture();
+        let bus = memory().handlers(handlers![by_mail]).handler(second);
+        bus.build().unwrap().start().await.unwrap();
+        assert_eq!(log.with("several Rust types").len(), warnings);
+        let named = r#"event_type=names.charged.v1 rust_types={"Charged", "Refunded"}"#;
+        assert_eq!(log.with(named).len(), warnings);
+    }
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("names.awkward.v1")]
+#[serde(tag = "kind")]
+enum Awkward {
+    List {
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        items: Vec<u32>,
+    },
+    Map {
+        by_number: BTreeMap<u32, String>,
+    },
+    Wide {
+        amount: u128,
+    },
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_debug_build_reports_an_event_that_cannot_be_read_back() {
+    let bus = memory().build().unwrap();
+    let by_number = BTreeMap::from([(4_242, "secret".to_owned())]);
+    for (event, is_readable) in [
+        (Awkward::List { items: vec![1] }, true),
+        (Awkward::List { items: vec![] }, false),
+        (Awkward::Map { by_number }, false),
+        (Awkward::Wide { amount: 1 }, false),
+    ] {
+        let log = Logged::capture();
+        bus.publish_detached(event).await.unwrap();
+        let warnings = log.with("cannot be decoded as its own type");
+        assert_eq!(
+            warnings.len(),
+            usize::from(cfg!(debug_assertions) && !is_readable)
+        );
+        assert!(log.with("4242").is_empty() && log.with("secret").is_empty());
+    }
+}

@@ -1,0 +1,180 @@
+//! Processes that disagree about an event's version. `tests/tests/subscriptions/changes` runs whole deployments.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use relaybus::admin::{Action, NeedKind};
+use relaybus::bus::RelayBusBuilder;
+use relaybus::event::{EventId, EventType, RawPayload};
+use relaybus::transport::ReceiveOutcome;
+use relaybus::{Envelope, Event, Handler, MemoryStore, Route, catalog, produce};
+use serde::{Deserialize, Serialize};
+
+use super::{PLACED, Service, id, recording, started};
+use crate::kit::{Broker, Logged, Placed, Seen, pass, placed, secs, start_time};
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("order.placed.v2", formerly = "order.placed.v1", key = order_id)]
+struct Renamed {
+    order_id: String,
+}
+
+/// A payload that [`Placed`] cannot decode, and one that it can.
+#[derive(Event, Serialize, Deserialize)]
+#[event("order.placed.v1", key = order_id)]
+struct Widened {
+    order_id: String,
+    number: i64,
+}
+
+#[catalog]
+enum Before {
+    Placed(Placed),
+}
+
+#[catalog]
+enum After {
+    Placed(Renamed),
+}
+
+fn received(event_type: &'static str) -> Envelope {
+    let (id, payload) = (EventId::new(event_type).unwrap(), r#"{"order_id":"o"}"#);
+    let event_type = EventType::from_static(event_type);
+    Envelope::new(
+        id,
+        event_type,
+        "shop",
+        RawPayload::stored(payload),
+        start_time(),
+    )
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_subscriber_of_a_former_name_gets_published_and_received_events() {
+    let service = Service::new();
+    service.subscribe("late", &[PLACED]).await;
+    let order_id = "o".to_owned();
+    service
+        .api()
+        .publish_detached(Renamed { order_id })
+        .await
+        .unwrap();
+    let early = Handler::new("early", |_: Envelope<Renamed>, _| async {});
+    let early = started(service.durable().handler(early)).await;
+    early.receive(received("order.placed.v2")).await.unwrap();
+    let (late, handled) = recording("late", &["order.placed.v2"]);
+    let _late = started(service.durable().handler(late)).await;
+    pass(secs(5)).await;
+    assert_eq!(handled.count(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receiver_keeps_only_other_versions_of_its_types() {
+    let (service, log) = (Service::new(), Logged::capture());
+    let bus = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
+    for name in ["order.placed.v2", "order.placed", "order.placed-V10"] {
+        let outcome = bus.receive(received(name)).await.unwrap();
+        assert_eq!(outcome, ReceiveOutcome::Accepted, "{name}");
+    }
+    for name in [
+        "order.placed.v",
+        "order.placedv2",
+        "order.placed.2",
+        "order.v1",
+    ] {
+        let outcome = bus.receive(received(name)).await.unwrap();
+        assert_eq!(outcome, ReceiveOutcome::Ignored, "{name}");
+    }
+    assert_eq!(log.with("stored without a delivery").len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renamed_route_names_its_former_id_and_reports_relabelling_once() {
+    let (service, log, broker) = (Service::new(), Logged::capture(), Broker::new("kafka"));
+    let relay = || service.durable().transport(broker.shared());
+    let old = started(relay().route(Route::catalog(produce::<Before>(), "kafka"))).await;
+    old.stop().await.unwrap();
+    let new = started(relay().route(Route::catalog(produce::<After>(), "kafka"))).await;
+    for number in 0..3 {
+        service
+            .api()
+            .publish_detached(placed("o", number))
+            .await
+            .unwrap();
+    }
+    pass(secs(15)).await;
+    let [from, to] =
+        ["v1", "v2"].map(|version| id(&format!("relaybus.transport:kafka:order.placed.{version}")));
+    assert_eq!(
+        log.with(&format!("`relaybus hand-over {from} {to}`")).len(),
+        1
+    );
+    let need = new.admin().needs().await.unwrap().remove(0);
+    assert_eq!(need.remedy, Some(Action::HandOver { from, to }));
+    assert_eq!(log.with("with their payloads unchanged").len(), 1);
+}
+
+/// Publishes an undecodable event and its successor beside an old worker and a new one. Returns the numbers that were
+/// handled after the old worker has stopped at `stops_after`, and whether there are dead letters.
+async fn roll_out(versions: [Option<&str>; 2], stops_after: u64) -> (Vec<i64>, bool) {
+    let (service, seen) = (Service::new(), Seen::<i64>::default());
+    let worker = |version: Option<&str>| -> RelayBusBuilder<MemoryStore> {
+        version
+            .into_iter()
+            .fold(service.durable(), RelayBusBuilder::version)
+    };
+    let keep = seen.clone();
+    let old = Handler::new("h", move |event: Envelope<Placed>, _| {
+        keep.handled(event.payload.number)
+    });
+    let old = started(worker(versions[0]).handler(old)).await;
+    pass(secs(1)).await;
+    // The second worker leaves the event to the old one for as long as that runs.
+    let old_has_stopped = Arc::new(AtomicBool::new(false));
+    let (keep, has_stopped) = (seen.clone(), old_has_stopped.clone());
+    let new = Handler::new("h", move |event: Envelope<Widened>, _| {
+        let is_its_turn = has_stopped.load(Ordering::SeqCst);
+        if is_its_turn {
+            keep.push(event.payload.number);
+        }
+        std::future::ready(
+            is_its_turn
+                .then_some(())
+                .ok_or(relaybus::Error::postponed(secs(1))),
+        )
+    });
+    let new = started(worker(versions[1]).handler(new)).await;
+    for number in [-1, 1] {
+        let order_id = "o".to_owned();
+        old.publish_detached(Widened { order_id, number })
+            .await
+            .unwrap();
+    }
+    pass(secs(stops_after)).await;
+    old.stop().await.unwrap();
+    old_has_stopped.store(true, Ordering::SeqCst);
+    pass(secs(10)).await;
+    let needs = new.admin().needs().await.unwrap();
+    (
+        seen.all(),
+        needs.iter().any(|need| need.kind == NeedKind::Dead),
+    )
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_undecodable_payload_waits_only_during_a_deployment_of_another_version() {
+    let (one, two) = (Some("1"), Some("2"));
+    assert_eq!(roll_out([one, two], 540).await, (vec![-1, 1], false));
+    for (versions, stops_after) in [
+        ([one, two], 900),
+        ([one, one], 60),
+        ([None, two], 60),
+        ([one, None], 60),
+    ] {
+        assert_eq!(
+            roll_out(versions, stops_after).await,
+            (vec![1], true),
+            "{versions:?}"
+        );
+    }
+}
