@@ -10,6 +10,7 @@
 
 mod at_rest;
 mod batches;
+mod changes;
 mod limits;
 mod place;
 mod poison;

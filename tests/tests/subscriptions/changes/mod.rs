@@ -1,0 +1,85 @@
+//! The table of `docs/changing.md`, row by row: the documented order on every store, and all orders in memory.
+
+mod rows;
+mod services;
+
+use rows::{Row, Step};
+use services::{Part, Services, Version};
+
+use crate::place::Place;
+
+/// Every event is handled once and in key order, and only the dead letters that the test has caused need an operator.
+async fn documented_order(row: &Row, place: fn() -> Place) {
+    let mut services = Services::start(row, place, true).await;
+    for step in row.steps {
+        services.traffic().await;
+        match *step {
+            Step::Roll(part, version) => services.roll(part, version).await,
+            Step::Replace(part, version) => services.replace(part, version).await,
+            Step::Act(action) => services.act_on_both(action()).await,
+            Step::Drain(duties) => services.drain(duties).await,
+        }
+    }
+    services.stop().await;
+}
+
+/// Upgrades the parts in `order` without any admin action. The part at `undone` is rolled back one step later, and upgraded again
+/// at the end. The reported remedies must then recover every event.
+async fn other_order(row: &Row, order: [Part; 4], undone: usize) {
+    let mut services = Services::start(row, Place::memory, false).await;
+    let mut steps = order.map(|part| (part, Version::New)).to_vec();
+    steps.insert((undone + 2).min(order.len()), (order[undone], Version::Old));
+    steps.push((order[undone], Version::New));
+    println!("{steps:?}");
+    for (part, version) in steps {
+        services.traffic().await;
+        services.roll(part, version).await;
+    }
+    services.drain(row.duties).await;
+    services.stop().await;
+}
+
+fn orders() -> Vec<[Part; 4]> {
+    let parts = [Part::Publisher, Part::Worker, Part::Route, Part::Receiver];
+    let all = (0..256).map(|digits: usize| [0, 2, 4, 6].map(|shift| parts[digits >> shift & 3]));
+    all.filter(|order| parts.iter().all(|part| order.contains(part)))
+        .collect()
+}
+
+macro_rules! rows {
+    ($($name:ident)*) => {
+        $(mod $name {
+            use super::*;
+
+            #[tokio::test(start_paused = true)]
+            async fn memory_in_every_order() {
+                documented_order(&rows::$name(), Place::memory).await;
+                for (number, order) in orders().into_iter().enumerate() {
+                    other_order(&rows::$name(), order, number % order.len()).await;
+                }
+            }
+
+            #[tokio::test]
+            async fn sqlite() {
+                documented_order(&rows::$name(), Place::sqlite).await;
+            }
+
+            #[cfg(feature = "postgres")]
+            #[tokio::test]
+            async fn postgres() {
+                documented_order(&rows::$name(), Place::postgres).await;
+            }
+
+            #[cfg(feature = "mongodb")]
+            #[tokio::test]
+            async fn mongodb() {
+                documented_order(&rows::$name(), Place::mongodb).await;
+            }
+        })*
+    };
+}
+
+rows! {
+    add_a_field add_a_variant change_the_shape change_the_meaning rename_the_version rename_the_type
+    move_a_handler rename_a_handler split_a_handler remove_a_handler
+}

@@ -1,0 +1,358 @@
+//! Two services under steady traffic. The first has a publisher, a worker and a route, each in a process of its own, and the second
+//! receives what the route sends.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use relaybus::admin::{Action, Actor, NeedKind};
+use relaybus::clock::{Timestamp, VirtualClock};
+use relaybus::event::EventId;
+use relaybus::observe::{Observer, ReceiveFinished};
+use relaybus::retry::RetryOverrides;
+use relaybus::store::{DeliveryId, DeliveryQuery, DeliveryStatus};
+use relaybus::transport::ReceiveOutcome;
+use relaybus::{DispatcherOptions, Error, EventBatch, RelayBus, Result, Route};
+use relaybus_testing::InMemoryBroker;
+use relaybus_tests::deployment::start;
+use serde::{Deserialize, Serialize};
+
+use super::rows::{Placed, Row};
+use crate::place::Place;
+
+/// The old publisher's events occurred before this time, and the new publisher's at it.
+pub(super) const CUT_OVER: Timestamp = Timestamp::from_micros(1_000_000);
+/// How often a condition is checked before the test fails.
+const MAX_TICKS: usize = 3_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Part {
+    Publisher,
+    Worker,
+    Route,
+    Receiver,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Version {
+    Old,
+    New,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Order {
+    pub(super) key: String,
+    number: u64,
+}
+
+impl Order {
+    /// Until a drain, the deliveries of the key `pending` are postponed, and those of the keys `dead-..` fail.
+    fn new(number: u64) -> Self {
+        let key = match number % 3 {
+            0 => "healthy".to_owned(),
+            1 => "pending".to_owned(),
+            _ => format!("dead-{number}"),
+        };
+        Self { key, number }
+    }
+
+    pub(super) fn euros(&self) -> u64 {
+        self.number + 1
+    }
+}
+
+/// What the handlers of one service have done, by duty.
+#[derive(Clone, Default)]
+pub(super) struct Journal {
+    done: Arc<Mutex<BTreeMap<&'static str, Vec<(Order, u64)>>>>,
+    is_draining: Arc<AtomicBool>,
+    has_ignored: Arc<AtomicBool>,
+    tick: Duration,
+}
+
+impl Journal {
+    pub(super) fn record(&self, duties: &[&'static str], order: &Order, cents: u64) -> Result {
+        match order.key.as_str() {
+            _ if self.is_draining.load(Ordering::SeqCst) => {}
+            "healthy" => {}
+            "pending" => return Err(Error::postponed(self.tick * 4)),
+            _ => return Err(Error::non_retryable("not yet")),
+        }
+        let mut done = self.done.lock().unwrap();
+        for duty in duties {
+            done.entry(duty).or_default().push((order.clone(), cents));
+        }
+        Ok(())
+    }
+
+    fn of(&self, duty: &str) -> Vec<(Order, u64)> {
+        self.done
+            .lock()
+            .unwrap()
+            .get(duty)
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    fn count(&self, duty: &str) -> usize {
+        let numbers = self.of(duty).into_iter().map(|(order, _)| order.number);
+        numbers.collect::<BTreeSet<u64>>().len()
+    }
+}
+
+/// The log reports the same events.
+impl Observer for Journal {
+    fn receive_finished(&self, report: &ReceiveFinished<'_>) {
+        let is_ignored = matches!(report.outcome, Ok(ReceiveOutcome::Ignored));
+        self.has_ignored.fetch_or(is_ignored, Ordering::SeqCst);
+    }
+}
+
+pub(super) struct Services<'r> {
+    row: &'r Row,
+    is_documented: bool,
+    /// Of the sending service, and of the receiving one.
+    sides: [(Place, Journal); 2],
+    broker: InMemoryBroker,
+    group: &'static str,
+    clock: Option<VirtualClock>,
+    tick: Duration,
+    running: BTreeMap<Part, (RelayBus, Version)>,
+    published: Vec<EventId>,
+}
+
+impl<'r> Services<'r> {
+    pub(super) async fn start(row: &'r Row, place: fn() -> Place, is_documented: bool) -> Self {
+        let places = [place(), place()];
+        let clock = places[0]
+            .is_memory()
+            .then(|| VirtualClock::starting_at("2026-01-01T00:00:00Z".parse().unwrap()));
+        let tick = Duration::from_millis(if clock.is_some() { 1_000 } else { 100 });
+        let mut services = Self {
+            row,
+            is_documented,
+            sides: places.map(|place| {
+                (
+                    place,
+                    Journal {
+                        tick,
+                        ..Journal::default()
+                    },
+                )
+            }),
+            broker: InMemoryBroker::new(),
+            group: "receiver",
+            clock,
+            tick,
+            running: BTreeMap::new(),
+            published: Vec::new(),
+        };
+        for part in [Part::Receiver, Part::Route, Part::Worker, Part::Publisher] {
+            services.start_part(part, Version::Old).await;
+        }
+        services
+    }
+
+    /// Returns the process that was running before.
+    async fn start_part(&mut self, part: Part, version: Version) -> Option<RelayBus> {
+        let (place, journal) = &self.sides[usize::from(part == Part::Receiver)];
+        let mut bus = RelayBus::builder(place.open().await)
+            .source(format!("{part:?}"))
+            .version(format!("{version:?}"))
+            .durable_subscriptions(true)
+            .dispatcher(DispatcherOptions::default().poll_interval(self.tick))
+            .provide(journal.clone());
+        if let Some(clock) = self.clock {
+            bus = bus.clock(clock);
+        }
+        let handlers = self.row.handlers[usize::from(version == Version::New)];
+        let transport = Arc::new(self.broker.transport("broker", self.group));
+        let route = Route::to("broker", "orders").retry(RetryOverrides {
+            initial_delay: Some(self.tick),
+            max_delay: Some(self.tick),
+            ..RetryOverrides::NONE
+        });
+        let bus = match (part, version) {
+            (Part::Publisher, _) => bus,
+            (Part::Worker, _) => handlers(bus, journal),
+            (Part::Route, Version::Old) => bus.transport(transport).route(route.event::<Placed>()),
+            (Part::Route, Version::New) => bus.transport(transport).route((self.row.route)(route)),
+            (Part::Receiver, _) => handlers(bus, journal)
+                .transport(transport)
+                .receive_from("broker", ["orders"])
+                .observer(Arc::new(journal.clone())),
+        };
+        let bus = bus.build().unwrap();
+        start(&bus).await.unwrap();
+        self.running
+            .insert(part, (bus, version))
+            .map(|(bus, _)| bus)
+    }
+
+    /// The broker is down while the route is upgraded, so that the route has pending deliveries too.
+    pub(super) async fn roll(&mut self, part: Part, version: Version) {
+        self.broker.set_away(part == Part::Route);
+        let before = self.start_part(part, version).await;
+        self.traffic().await;
+        before.unwrap().stop().await.unwrap();
+        self.broker.set_away(false);
+    }
+
+    pub(super) async fn replace(&mut self, part: Part, version: Version) {
+        self.running[&part].0.stop().await.unwrap();
+        self.traffic().await;
+        self.start_part(part, version).await;
+    }
+
+    /// Publishes one event of each kind of key, and lets the services work on them.
+    pub(super) async fn traffic(&mut self) {
+        self.pass().await;
+        let (bus, version) = &self.running[&Part::Publisher];
+        for _ in 0..3 {
+            let order = Order::new(self.published.len() as u64);
+            let (events, at) = match version {
+                Version::Old => (
+                    EventBatch::from_iter([Placed::from(order)]),
+                    Timestamp::EPOCH,
+                ),
+                Version::New => ((self.row.event)(order), CUT_OVER),
+            };
+            let published = bus
+                .publish_all_detached(events)
+                .occurred_at(at)
+                .await
+                .unwrap();
+            self.published
+                .extend(published.iter().map(|one| one.id.clone()));
+        }
+        self.pass().await;
+    }
+
+    async fn pass(&self) {
+        // sleep: time for the workers to poll. No result depends on how far they get.
+        tokio::time::sleep(self.tick).await;
+    }
+
+    fn services(&self) -> [&RelayBus; 2] {
+        [Part::Publisher, Part::Receiver].map(|part| &self.running[&part].0)
+    }
+
+    pub(super) async fn act_on_both(&self, action: Action) {
+        for bus in self.services() {
+            self.act(bus, action.clone()).await;
+        }
+    }
+
+    /// Repeats an action that is rejected because of a running backfill.
+    async fn act(&self, bus: &RelayBus, action: Action) {
+        let admin = bus.admin().allow_unknown_handlers();
+        for _ in 0..MAX_TICKS {
+            let done = async {
+                admin
+                    .act(admin.plan(action.clone()).await?, &Actor::new("test"), "")
+                    .await
+            };
+            match done.await {
+                Err(error) if error.to_string().contains("backfill") => self.pass().await,
+                done => return drop(done.unwrap()),
+            }
+        }
+        panic!("a backfill never ended: {action:?}");
+    }
+
+    /// Lets every handler succeed, applies remedies until the duties are done for every event, and checks the result.
+    pub(super) async fn drain(&mut self, duties: &[&'static str]) {
+        let journals = self.sides.each_ref().map(|(_, journal)| journal.clone());
+        let set_draining = |is_draining| {
+            for journal in &journals {
+                journal.is_draining.store(is_draining, Ordering::SeqCst);
+            }
+        };
+        set_draining(true);
+        let published = self.published.len();
+        let counts = || {
+            journals
+                .iter()
+                .flat_map(|journal| duties.iter().map(|duty| journal.count(duty)))
+        };
+        for tick in 0.. {
+            self.pass().await;
+            if counts().all(|count| count == published) {
+                break;
+            }
+            assert!(
+                tick < MAX_TICKS,
+                "{:?} of {published} events",
+                Vec::from_iter(counts())
+            );
+            self.apply_remedies().await;
+        }
+        set_draining(false);
+        for journal in &journals {
+            duties.iter().for_each(|duty| self.check(journal.of(duty)));
+        }
+    }
+
+    async fn apply_remedies(&mut self) {
+        for bus in self.services() {
+            if self.is_documented {
+                let all = bus
+                    .list_deliveries(&DeliveryQuery::all())
+                    .await
+                    .unwrap()
+                    .deliveries;
+                for dead in all.iter().filter(|one| one.status == DeliveryStatus::Dead) {
+                    assert!(
+                        format!("{:?}", dead.last_error).contains("not yet"),
+                        "{dead:?}"
+                    );
+                }
+            }
+            for need in bus.admin().needs().await.unwrap() {
+                match (need.kind, need.remedy) {
+                    (NeedKind::Dead, Some(remedy)) => self.act(bus, remedy).await,
+                    _ if self.is_documented => {}
+                    (NeedKind::Missed, Some(Action::Deliver { delivery })) => {
+                        for id in &self.published {
+                            let delivery = DeliveryId::new(delivery.handler().clone(), id.clone());
+                            self.act(bus, Action::Deliver { delivery }).await;
+                        }
+                    }
+                    (NeedKind::Missed | NeedKind::NoWorker, Some(remedy)) => {
+                        self.act(bus, remedy).await
+                    }
+                    _ => {}
+                }
+            }
+        }
+        // A new consumer group reads the topic again.
+        if self.sides[1].1.has_ignored.swap(false, Ordering::SeqCst) {
+            assert!(!self.is_documented, "the receiver dropped an event");
+            self.group = "replay";
+            let before = self.start_part(Part::Receiver, Version::New).await;
+            before.unwrap().stop().await.unwrap();
+        }
+    }
+
+    fn check(&self, done: Vec<(Order, u64)>) {
+        if self.is_documented || !self.row.may_repeat {
+            assert_eq!(done.len(), self.published.len(), "{done:?}");
+        }
+        let mut last: BTreeMap<&str, u64> = BTreeMap::new();
+        for (order, cents) in &done {
+            assert_eq!(*cents, order.euros() * 100);
+            let is_in_order = last.insert(&order.key, order.number) < Some(order.number);
+            assert!(is_in_order || !self.is_documented, "{done:?}");
+        }
+    }
+
+    pub(super) async fn stop(self) {
+        for (bus, _) in self.running.values() {
+            bus.stop().await.unwrap();
+        }
+        for (place, _) in self.sides {
+            place.remove().await;
+        }
+    }
+}
