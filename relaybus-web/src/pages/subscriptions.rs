@@ -47,7 +47,7 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
     )
 }
 
-/// A subscription can be removed only while no worker runs it, and a route cannot be backfilled.
+/// A subscription can be removed only while no worker runs it, and only the CLI backfills a route.
 fn row_action(request: &AuthorizedRequest, view: &SubscriptionView) -> Markup {
     let handler: HandlerId = view.subscription.handler.clone();
     let action: Action = if view.workers.is_empty() {

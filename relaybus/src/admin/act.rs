@@ -284,6 +284,7 @@ impl Progress {
             tried: Vec::new(),
             stage: Stage::None,
             types: Vec::new(),
+            sources: Vec::new(),
             owns_pause: false,
             uncounted: 0,
             skipped: 0,

@@ -100,7 +100,7 @@ pub enum Action {
     /// meanwhile, so that events with the same ordering key run in order. Erased events are skipped.
     #[doc(alias = "catch up")]
     Backfill {
-        /// The handler. It must have a durable subscription, and must not be a route.
+        /// The handler. It must have a durable subscription. A route gets only the events of sources that it is known to send.
         handler: HandlerId,
         /// If set, only events that were stored at or after this time are delivered.
         since: Option<Timestamp>,

@@ -3,6 +3,9 @@
 //! The action pauses the handler, scans the events, and resumes the handler. An added delivery keeps its event's place
 //! in the order of its key, so the order of the scan does not matter while the handler is paused.
 //!
+//! A route must not send received events back to the broker, and the store does not record which events were received. Only published
+//! events get deliveries for routes, so a route's backfill takes the events of those sources that recently had one.
+//!
 //! # Interleavings
 //!
 //! - *An event commits behind the scan.* The scan starts only when the handler's subscriptions are in effect, so that
@@ -12,6 +15,7 @@
 //! - *An operator pauses the handler.* That is rejected too if the backfill owns the pause, because its end removes it.
 //! - *The process dies.* The cursor is in the action's record, and any worker with the handler continues from there.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::access::Actor;
@@ -25,14 +29,18 @@ use super::words::time;
 use crate::clock::Timestamp;
 use crate::engine::DEFAULT_POLL_INTERVAL;
 use crate::error::{Error, Result};
+use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::reports::{HOUR, INTERVAL};
-use crate::store::operate::{Change, Pause, PauseTarget, Record};
+use crate::store::operate::{Change, EventSearch, Pause, PauseTarget, Record};
 use crate::store::subscriptions::{EventSummary, Subscription, SubscriptionChange};
 use crate::store::{EventStore, MAX_PAGE, announce, stable_hash};
 
 /// The longest wait for workers to notice the pause.
 const MAX_PAUSE_WAIT: Duration = Duration::from_secs(30);
+
+/// How many of the newest events show which sources publish to this store.
+const SOURCE_SAMPLE: usize = 200;
 
 /// A backfill in the audit log, with its handler.
 type Found = (Record, Progress, HandlerId);
@@ -196,6 +204,18 @@ impl Admin {
             "events with the same key run in order, and delayed events keep their due times"
                 .to_owned(),
         ]);
+        if handler.is_route() {
+            let sources = self.publishing_sources().await?;
+            if sources.is_empty() {
+                return Err(Error::configuration(format!(
+                    "cannot backfill the route `{handler}`, because no recent event was routed, so published events cannot be told from received ones: try again after the next routed event, or use `relaybus deliver` for single events"
+                )));
+            }
+            plan.notes.push(format!(
+                "only events from {}, so that no received event returns to the broker",
+                sources.join(", ")
+            ));
+        }
         plan.warnings.push(format!(
             "{handler} may already have run later events with the same ordering keys"
         ));
@@ -256,6 +276,9 @@ impl Admin {
             .into_iter()
             .map(|one| one.event_type)
             .collect();
+        if handler.is_route() {
+            progress.sources = self.publishing_sources().await?;
+        }
         let workers = self.workers().await?;
         let intervals = workers
             .iter()
@@ -299,9 +322,37 @@ impl Admin {
         let (erased, intact): (Vec<EventSummary>, Vec<EventSummary>) =
             missing.partition(|event| event.is_erased);
         progress.skipped += erased.len() as u64;
-        let ids = intact.into_iter().map(|event| event.id);
-        let change = SubscriptionChange::Deliver(handler.clone(), ids.collect());
+        let mut ids: Vec<EventId> = intact.into_iter().map(|event| event.id).collect();
+        if handler.is_route() && !ids.is_empty() {
+            let events = self
+                .store()?
+                .events(EventSearch::Ids(&ids), ids.len())
+                .await?;
+            let envelopes = events.items.into_iter().map(|event| event.envelope);
+            let published = envelopes.filter(|event| {
+                progress
+                    .sources
+                    .iter()
+                    .any(|source| **source == *event.source)
+            });
+            ids = published.map(|event| event.id).collect();
+        }
+        let change = SubscriptionChange::Deliver(handler.clone(), ids);
         Ok(NextChange::Subscription(change))
+    }
+
+    /// The sources of the newest events that a route has had.
+    pub(super) async fn publishing_sources(&self) -> Result<Vec<String>> {
+        let newest = self
+            .store()?
+            .events(EventSearch::Newest(None), SOURCE_SAMPLE)
+            .await?;
+        let routed = newest
+            .items
+            .iter()
+            .filter(|event| event.handlers.iter().any(HandlerId::is_route));
+        let sources: BTreeSet<&str> = routed.map(|event| &*event.envelope.source).collect();
+        Ok(sources.into_iter().map(str::to_owned).collect())
     }
 
     async fn required_subscriptions(&self, handler: &HandlerId) -> Result<Vec<Subscription>> {

@@ -406,6 +406,16 @@ impl Admin {
             return Ok(None);
         };
         let (example, headline) = (&example.envelope, format!("{handler} has missed events"));
+        // The event may have come from a broker.
+        if handler.is_route()
+            && !self
+                .publishing_sources()
+                .await?
+                .iter()
+                .any(|source| **source == *example.source)
+        {
+            return Ok(None);
+        }
         let mut detail = format!(
             "A process without this handler stored events of type {}, such as {} from {}. ",
             example.event_type, example.id, example.source
@@ -419,17 +429,11 @@ impl Admin {
             }
             false => "The handler is subscribed now, so ",
         };
-        let remedy = if handler.is_route() {
-            detail += "run `relaybus deliver` for each such event, oldest first. A route cannot be backfilled.";
-            Action::Deliver {
-                delivery: DeliveryId::new(handler.clone(), example.id.clone()),
-            }
-        } else {
-            detail += "run a backfill. Skip it if the handler does not need past events, or has handled them under an earlier id or type.";
-            Action::Backfill {
-                handler: handler.clone(),
-                since: Some(since).filter(|since| *since > Timestamp::EPOCH),
-            }
+        detail += "run a backfill, with an earlier `--since` if this began earlier. \
+                   Skip it if the handler does not need past events, or has handled them under an earlier id or type.";
+        let remedy = Action::Backfill {
+            handler: handler.clone(),
+            since: Some(since),
         };
         Ok(Some(
             Need::new(NeedKind::Missed, handler, headline, detail).mended_by(remedy),

@@ -135,6 +135,9 @@ pub(super) struct Progress {
     /// The event types that a backfill delivers.
     #[serde(default)]
     pub(super) types: Vec<EventType>,
+    /// The sources whose events the backfill of a route delivers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) sources: Vec<String>,
     /// Whether a backfill has created its handler's pause, and so must remove it.
     #[serde(default)]
     pub(super) owns_pause: bool,

@@ -60,9 +60,6 @@ impl Admin {
                 let retired = Retired { handler, event_type: event_type.as_ref(), discard: *discard };
                 return self.unsubscribe_refusal(retired).await;
             }
-            Action::Backfill { handler, .. } if handler.is_route() => format!(
-                "cannot backfill the route `{handler}`, because it would also send received events back to the broker: use `relaybus deliver` for single events"
-            ),
             Action::Pause(target) | Action::Resume(target) if target.key.is_none() => {
                 return self.backfill_refusal(action, &target.handler).await;
             }

@@ -51,7 +51,10 @@ impl MissedEventsCheck {
                 (now.before(MINUTE), now.before(HOUR))
             }
         };
-        for event in store.recent_events(since, SAMPLE).await? {
+        let mut events = store.recent_events(since, SAMPLE).await?;
+        // The newest becomes the example.
+        events.sort_by_key(|event| event.stored_at);
+        for event in events {
             for handler in engine.handlers.of(&event.event_type).iter() {
                 if !event.handlers.contains(handler)
                     && let Some(since) =
@@ -106,7 +109,7 @@ impl MissedEventsCheck {
         if event.stored_at < of_any_version {
             // An older event that has a delivery may have gone to the handler's earlier id. A declared backfill has chosen its events.
             let is_lost = event.handlers.is_empty() && !event.is_erased && spec.backfill.is_none();
-            return is_lost.then_some(Timestamp::EPOCH);
+            return is_lost.then(|| self.started_at.before(HOUR));
         }
         // A received event rightly has no delivery for a route.
         let may_be_received =
@@ -136,15 +139,11 @@ impl MissedEventsCheck {
                 "a process without it publishes them: enable `durable_subscriptions` on this bus, then"
             }
         };
-        let command = match handler.is_route() {
-            true => "`relaybus deliver` for each of them".to_owned(),
-            false => format!("`relaybus backfill {handler}`"),
-        };
         tracing::warn!(
             %handler,
             event_type = %event.event_type,
             event_id = ?event.id.as_str(),
-            "a handler is missing events, because {first} run {command}"
+            "a handler is missing events, because {first} run the `relaybus backfill` command that `relaybus status` suggests, unless it has handled them under an earlier id or type"
         );
     }
 }

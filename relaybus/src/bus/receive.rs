@@ -216,7 +216,7 @@ impl Engine {
             return;
         }
         if is_kept {
-            tracing::warn!(%event_type, "a received event type has no handler, but another version of it has, so its events are stored without a delivery: deploy a handler for it with `durable_subscriptions`, then run `relaybus backfill` for that handler");
+            tracing::warn!(%event_type, "a received event type has no handler, but another version of it has, so its events are stored without a delivery: deploy a handler for it with `durable_subscriptions`, then run `relaybus backfill` for that handler, unless the sender publishes each event in both versions");
         } else {
             tracing::warn!(%event_type, "a received event type has no handler: events of this type are acknowledged and not stored");
         }

@@ -69,11 +69,6 @@ pub(crate) fn declare_wire_types(
     linked
         .sort_by(|one, other| (&one.event_type, &one.name).cmp(&(&other.event_type, &other.name)));
     linked.dedup();
-    // A bus without handlers receives for the handlers of other processes.
-    let has_handlers = handlers.by_id.keys().any(|id| !id.is_route());
-    let is_handled =
-        |wire: &&WireType| !has_handlers || !handlers.local_of(&wire.event_type).is_empty();
-    let handled: Vec<&WireType> = linked.iter().filter(is_handled).collect();
     let mut apply = Vec::new();
     for (name, transport) in transports {
         let routes: Vec<&Route> = routes
@@ -84,7 +79,7 @@ pub(crate) fn declare_wire_types(
         warn_about_unused_names(&routes, &sent, &linked);
         let receives = subscriptions.iter().any(|one| one.transport == *name);
         let more = match receives {
-            true => received_names(&handled, &sent, &routes, handlers),
+            true => received_names(&linked, &sent, &routes, handlers),
             false => Vec::new(),
         };
         if !more.is_empty() {
@@ -95,7 +90,7 @@ pub(crate) fn declare_wire_types(
                 }
                 Err(error) => more
                     .iter()
-                    .for_each(|wire| warn_about_unread_name(wire, &error)),
+                    .for_each(|wire| warn_about_unread_name(wire, handlers, &error)),
             }
         }
         if !sent.is_empty() {
@@ -144,9 +139,10 @@ fn names_of(transport: &str, routes: &[&Route]) -> Result<Vec<WireType>> {
     })
 }
 
-/// Those of the `handled` names that a transport lacks, and that have only one meaning on this bus.
+/// Those of the `linked` names that a transport lacks, and that have only one meaning on this bus. The bus may receive an event for
+/// another process's handler, so it also takes names that it does not handle itself.
 fn received_names(
-    handled: &[&WireType],
+    linked: &[WireType],
     sent: &[WireType],
     routes: &[&Route],
     handlers: &Handlers,
@@ -157,7 +153,7 @@ fn received_names(
         .map(EventType::as_str)
         .collect();
     let mut names = Vec::new();
-    for &wire in handled.iter().filter(|wire| !sent.contains(wire)) {
+    for wire in linked.iter().filter(|wire| !sent.contains(wire)) {
         // A handler may already take the wire name as an event type.
         if EventType::new(&*wire.name).is_ok_and(|name| !handlers.local_of(&name).is_empty()) {
             continue;
@@ -167,10 +163,15 @@ fn received_names(
         if routed.contains(wire.event_type.as_str()) || routed.contains(&*wire.name) {
             warn_about_unread_name(
                 wire,
+                handlers,
                 &"the name would change what a route of this bus sends",
             );
-        } else if handled.iter().copied().chain(sent).any(clashes) {
-            warn_about_unread_name(wire, &"two catalogs or routes disagree about the name");
+        } else if linked.iter().chain(sent).any(clashes) {
+            warn_about_unread_name(
+                wire,
+                handlers,
+                &"two catalogs or routes disagree about the name",
+            );
         } else {
             names.push(wire.clone());
         }
@@ -178,7 +179,10 @@ fn received_names(
     names
 }
 
-fn warn_about_unread_name(wire: &WireType, cause: &dyn std::fmt::Display) {
+fn warn_about_unread_name(wire: &WireType, handlers: &Handlers, cause: &dyn std::fmt::Display) {
+    if handlers.local_of(&wire.event_type).is_empty() {
+        return;
+    }
     tracing::warn!(
         event_type = %wire.event_type,
         wire_name = wire.name,

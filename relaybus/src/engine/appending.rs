@@ -66,7 +66,7 @@ impl<'e> Appending<'e> {
                 event.handlers = handlers.clone();
             }
             // A worker that upgrades late then keeps the event, as a pending delivery or a dead letter.
-            for late in known.subscribers_of(event.formerly, self.origin) {
+            for late in known.subscribers_of(event.formerly) {
                 if let Err(place) = event.handlers.binary_search(late) {
                     let mut handlers = event.handlers.to_vec();
                     handlers.insert(place, late.clone());

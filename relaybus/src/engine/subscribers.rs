@@ -87,19 +87,19 @@ impl Known {
         combined.map_or_else(|| own_handlers(own, event_type, origin), Arc::clone)
     }
 
-    /// The handlers that are subscribed to one of these names, and that get events from `origin`.
+    /// The handlers that are subscribed to one of these names. Routes are left out, because a route would send a newer type that
+    /// it does not know, and without its wire name.
     pub(crate) fn subscribers_of<'a>(
         &'a self,
         names: &'a [EventType],
-        origin: Origin,
     ) -> impl Iterator<Item = &'a HandlerId> {
-        let of_name = move |name: &'a EventType| {
+        let of_name = |name: &'a EventType| {
             self.subscriptions
                 .iter()
                 .filter(move |one| one.event_type == *name)
         };
         let handlers = names.iter().flat_map(of_name).map(|one| &one.handler);
-        handlers.filter(move |handler| origin == Origin::Published || !handler.is_route())
+        handlers.filter(|handler| !handler.is_route())
     }
 }
 

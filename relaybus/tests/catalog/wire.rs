@@ -156,6 +156,13 @@ fn a_receiver_gets_the_names_of_its_events_unless_they_would_change_what_it_send
             (shipped.clone(), vec![])
         );
     }
+    let (wire, other) = (
+        Arc::new(Wire::mapping_names()),
+        Handler::raw("other", ["a"], |_, _| async {}),
+    );
+    let for_others = builder().transport(wire.clone()).handler(other);
+    for_others.receive_from("wire", ["orders"]).build().unwrap();
+    assert_eq!(wire.names(), shipped);
     let plain = builder().route(Route::to("wire", "copies").event::<OrderShipped>());
     for (builder, wire, cause) in [
         (plain, Wire::mapping_names(), "would change what a route"),

@@ -21,11 +21,14 @@ const MAX_IDLE: Duration = Duration::from_millis(5);
 /// Even a busy connection returns to the pool after this time, so that the pool can check and retire it.
 const MAX_CHECKOUT: Duration = Duration::from_secs(1);
 
+/// Connections and when they became idle, oldest first.
+type Idle = Vec<(Checkout<Taken>, Instant)>;
+
 #[derive(Debug)]
 pub(crate) struct Kept {
     pool: PgPool,
-    /// The connections and when they became idle, oldest first. `None` while no task is running to return them.
-    idle: Mutex<Option<Vec<(Checkout<Taken>, Instant)>>>,
+    /// `None` while no task is running to return the connections.
+    idle: Mutex<Option<Idle>>,
 }
 
 impl Kept {
@@ -34,7 +37,7 @@ impl Kept {
         Arc::new(Self { pool, idle })
     }
 
-    fn idle(&self) -> MutexGuard<'_, Option<Vec<(Checkout<Taken>, Instant)>>> {
+    fn idle(&self) -> MutexGuard<'_, Option<Idle>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -114,6 +114,37 @@ async fn a_renamed_route_names_its_former_id_and_reports_relabelling_once() {
     assert_eq!(log.with("with their payloads unchanged").len(), 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_late_route_is_backfilled_with_published_events_only() {
+    let (service, broker) = (Service::new(), Broker::new("kafka"));
+    let relay = |route: Route| service.durable().transport(broker.shared()).route(route);
+    let old = started(relay(Route::to("kafka", "orders").event::<Placed>())).await;
+    let early = Handler::new("early", |_: Envelope<Renamed>, _| async {});
+    let early = started(service.durable().handler(early)).await;
+    let api = service.api();
+    api.publish_detached(placed("o", 0)).await.unwrap();
+    early.receive(received("order.placed.v2")).await.unwrap();
+    pass(secs(1)).await;
+    for _ in 0..3 {
+        let order_id = "o".to_owned();
+        api.publish_detached(Renamed { order_id }).await.unwrap();
+    }
+    pass(secs(5)).await;
+    old.stop().await.unwrap();
+    assert_eq!(broker.sent().count(), 1);
+    let _new = started(relay(Route::to("kafka", "orders").event::<Renamed>())).await;
+    pass(secs(15)).await;
+    let need = api.admin().needs().await.unwrap().remove(0);
+    service.act(need.remedy.unwrap()).await.unwrap();
+    pass(secs(15)).await;
+    let sent = broker.sent().all();
+    assert_eq!(
+        Vec::from_iter(sent.iter().map(|(_, event)| &*event.source)),
+        ["api"; 4]
+    );
+    assert_eq!(api.admin().needs().await.unwrap(), []);
+}
+
 /// Publishes an undecodable event and its successor beside an old worker and a new one. Returns the numbers that were
 /// handled after the old worker has stopped at `stops_after`, and whether there are dead letters.
 async fn roll_out(versions: [Option<&str>; 2], stops_after: u64) -> (Vec<i64>, bool) {

@@ -86,9 +86,9 @@ async fn events_from_before_the_first_start_are_reported_although_many_follow() 
     pass(secs(1)).await;
     publish(300).await;
     pass(secs(30)).await;
-    assert_eq!(log.with("run `relaybus backfill h`").len(), 1);
+    assert_eq!(log.with("stored before it subscribed").len(), 1);
     let need = api.admin().needs().await.unwrap().remove(0);
-    assert_eq!(need.command, "relaybus backfill h");
+    assert!(need.command.starts_with("relaybus backfill h --since"));
     service.act(need.remedy.unwrap()).await.unwrap();
     pass(secs(30)).await;
     assert_eq!((handled.count(), problems(&api).await), (600, vec![]));

@@ -30,7 +30,7 @@ pub(super) struct Row {
     pub(super) steps: &'static [Step],
     /// What the new handlers must do for each event.
     pub(super) duties: &'static [&'static str],
-    /// Whether the manual says that another order of deployment can repeat work.
+    /// Whether work moves between handler ids. It can then be reported as missed, and another order of deployment can repeat it.
     pub(super) may_repeat: bool,
 }
 
@@ -330,6 +330,14 @@ fn whole(handler: &str) -> PauseTarget {
     }
 }
 
+fn remove_mail() -> Action {
+    Action::Unsubscribe {
+        handler: id(MAIL),
+        event_type: None,
+        discard: true,
+    }
+}
+
 pub(super) fn rename_a_handler() -> Row {
     Row {
         handlers: [ledger, |bus, journal| {
@@ -383,6 +391,7 @@ pub(super) fn split_a_handler() -> Row {
             Act(|| Action::Pause(whole(MAIL))),
             Roll(Worker, New),
             Roll(Worker, Old),
+            Act(remove_mail),
             Roll(Worker, New),
             Roll(Receiver, New),
             Roll(Publisher, New),
@@ -408,11 +417,7 @@ pub(super) fn remove_a_handler() -> Row {
             Drain(&[LEDGER, MAIL]),
             Roll(Worker, New),
             Roll(Receiver, New),
-            Act(|| Action::Unsubscribe {
-                handler: id(MAIL),
-                event_type: None,
-                discard: true,
-            }),
+            Act(remove_mail),
             Drain(&[LEDGER]),
         ],
         ..UNCHANGED

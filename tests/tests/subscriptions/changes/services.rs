@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use relaybus::admin::{Action, Actor, NeedKind};
 use relaybus::clock::{Timestamp, VirtualClock};
-use relaybus::event::EventId;
 use relaybus::observe::{Observer, ReceiveFinished};
 use relaybus::retry::RetryOverrides;
-use relaybus::store::{DeliveryId, DeliveryQuery, DeliveryStatus};
+use relaybus::store::{DeliveryQuery, DeliveryStatus};
 use relaybus::transport::ReceiveOutcome;
 use relaybus::{DispatcherOptions, Error, EventBatch, RelayBus, Result, Route};
 use relaybus_testing::InMemoryBroker;
@@ -62,10 +61,13 @@ impl Order {
     }
 }
 
+/// Orders with their amounts in cents, in the order in which they were handled.
+type Done = Vec<(Order, u64)>;
+
 /// What the handlers of one service have done, by duty.
 #[derive(Clone, Default)]
 pub(super) struct Journal {
-    done: Arc<Mutex<BTreeMap<&'static str, Vec<(Order, u64)>>>>,
+    done: Arc<Mutex<BTreeMap<&'static str, Done>>>,
     is_draining: Arc<AtomicBool>,
     has_ignored: Arc<AtomicBool>,
     tick: Duration,
@@ -86,7 +88,7 @@ impl Journal {
         Ok(())
     }
 
-    fn of(&self, duty: &str) -> Vec<(Order, u64)> {
+    fn of(&self, duty: &str) -> Done {
         self.done
             .lock()
             .unwrap()
@@ -119,7 +121,7 @@ pub(super) struct Services<'r> {
     clock: Option<VirtualClock>,
     tick: Duration,
     running: BTreeMap<Part, (RelayBus, Version)>,
-    published: Vec<EventId>,
+    published: usize,
 }
 
 impl<'r> Services<'r> {
@@ -146,7 +148,7 @@ impl<'r> Services<'r> {
             clock,
             tick,
             running: BTreeMap::new(),
-            published: Vec::new(),
+            published: 0,
         };
         for part in [Part::Receiver, Part::Route, Part::Worker, Part::Publisher] {
             services.start_part(part, Version::Old).await;
@@ -210,7 +212,7 @@ impl<'r> Services<'r> {
         self.pass().await;
         let (bus, version) = &self.running[&Part::Publisher];
         for _ in 0..3 {
-            let order = Order::new(self.published.len() as u64);
+            let order = Order::new(self.published as u64);
             let (events, at) = match version {
                 Version::Old => (
                     EventBatch::from_iter([Placed::from(order)]),
@@ -218,13 +220,11 @@ impl<'r> Services<'r> {
                 ),
                 Version::New => ((self.row.event)(order), CUT_OVER),
             };
-            let published = bus
-                .publish_all_detached(events)
+            bus.publish_all_detached(events)
                 .occurred_at(at)
                 .await
                 .unwrap();
-            self.published
-                .extend(published.iter().map(|one| one.id.clone()));
+            self.published += 1;
         }
         self.pass().await;
     }
@@ -247,7 +247,8 @@ impl<'r> Services<'r> {
     /// Repeats an action that is rejected because of a running backfill.
     async fn act(&self, bus: &RelayBus, action: Action) {
         let admin = bus.admin().allow_unknown_handlers();
-        for _ in 0..MAX_TICKS {
+        for tick in 0.. {
+            assert!(tick < MAX_TICKS, "a backfill never ended: {action:?}");
             let done = async {
                 admin
                     .act(admin.plan(action.clone()).await?, &Actor::new("test"), "")
@@ -258,7 +259,6 @@ impl<'r> Services<'r> {
                 done => return drop(done.unwrap()),
             }
         }
-        panic!("a backfill never ended: {action:?}");
     }
 
     /// Lets every handler succeed, applies remedies until the duties are done for every event, and checks the result.
@@ -270,7 +270,7 @@ impl<'r> Services<'r> {
             }
         };
         set_draining(true);
-        let published = self.published.len();
+        let published = self.published;
         let counts = || {
             journals
                 .iter()
@@ -312,13 +312,10 @@ impl<'r> Services<'r> {
             for need in bus.admin().needs().await.unwrap() {
                 match (need.kind, need.remedy) {
                     (NeedKind::Dead, Some(remedy)) => self.act(bus, remedy).await,
-                    _ if self.is_documented => {}
-                    (NeedKind::Missed, Some(Action::Deliver { delivery })) => {
-                        for id in &self.published {
-                            let delivery = DeliveryId::new(delivery.handler().clone(), id.clone());
-                            self.act(bus, Action::Deliver { delivery }).await;
-                        }
+                    (NeedKind::Missed, _) if self.is_documented => {
+                        assert!(self.row.may_repeat, "{}", need.detail);
                     }
+                    _ if self.is_documented => {}
                     (NeedKind::Missed | NeedKind::NoWorker, Some(remedy)) => {
                         self.act(bus, remedy).await
                     }
@@ -335,9 +332,9 @@ impl<'r> Services<'r> {
         }
     }
 
-    fn check(&self, done: Vec<(Order, u64)>) {
+    fn check(&self, done: Done) {
         if self.is_documented || !self.row.may_repeat {
-            assert_eq!(done.len(), self.published.len(), "{done:?}");
+            assert_eq!(done.len(), self.published, "{done:?}");
         }
         let mut last: BTreeMap<&str, u64> = BTreeMap::new();
         for (order, cents) in &done {
