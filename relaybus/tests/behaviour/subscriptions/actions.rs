@@ -6,10 +6,10 @@ use relaybus::admin::{
 use relaybus::bus::{RetainPayloads, RetentionOptions};
 use relaybus::event::EventType;
 use relaybus::store::RateLimit;
-use relaybus::{Backfill, Error, EventBatch, Handler, OnDead};
+use relaybus::{Backfill, Error, EventBatch, Handler, OnDead, Route};
 
 use super::{PLACED, SHIPPED, Service, id, recording, started};
-use crate::kit::{pass, placed, secs, shipped};
+use crate::kit::{Broker, Placed, pass, placed, secs, shipped};
 
 fn unsubscribe(event_type: Option<&'static str>, discard: bool) -> Action {
     let event_type = event_type.map(EventType::from_static);
@@ -160,9 +160,12 @@ async fn a_backfill_keeps_an_operators_pause_and_rejects_what_it_cannot_do() {
     service.act(Action::Pause(whole("h"))).await.unwrap();
     assert_eq!(service.act(backfill("h")).await.unwrap().count, 1);
     assert_eq!(service.api().admin().pauses().await.unwrap().len(), 1);
+    let route = Route::to("kafka", "orders").event::<Placed>();
+    let relay = service.durable().transport(Broker::new("kafka").shared());
+    let _relay = started(relay.route(route)).await;
     for (handler, why) in [
         ("typo", "no subscription"),
-        ("relaybus.transport:kafka:orders", "back to the broker"),
+        ("relaybus.transport:kafka:orders", "no recent event was routed"),
     ] {
         let error = service.act(backfill(handler)).await.unwrap_err();
         assert!(error.to_string().contains(why), "{error}");

@@ -83,3 +83,10 @@ rows! {
     add_a_field add_a_variant change_the_shape change_the_meaning rename_the_version rename_the_type
     move_a_handler rename_a_handler split_a_handler remove_a_handler
 }
+
+/// MongoDB takes long to start a bus, so the release gate runs its other rows.
+#[cfg(feature = "mongodb")]
+#[tokio::test]
+async fn euros_become_cents_on_mongodb() {
+    documented_order(&rows::change_the_meaning(), Place::mongodb).await;
+}
