@@ -26,6 +26,7 @@ page!(publishing, include_str!("../docs/publishing.md"));
 page!(handlers, include_str!("../docs/handlers.md"));
 page!(subscriptions, include_str!("../docs/subscriptions.md"));
 page!(changing, include_str!("../docs/changing.md"));
+page!(scaling, include_str!("../docs/scaling.md"));
 page!(scheduling, include_str!("../docs/scheduling.md"));
 page!(batches, include_str!("../docs/batches.md"));
 page!(rate_limits, include_str!("../docs/rate-limits.md"));

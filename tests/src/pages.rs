@@ -31,6 +31,7 @@ page!(Handlers, include_str!("../../docs/handlers.md"));
 page!(Batches, include_str!("../../docs/batches.md"));
 page!(Subscriptions, include_str!("../../docs/subscriptions.md"));
 page!(Changing, include_str!("../../docs/changing.md"));
+page!(Scaling, include_str!("../../docs/scaling.md"));
 page!(Scheduling, include_str!("../../docs/scheduling.md"));
 page!(RateLimits, include_str!("../../docs/rate-limits.md"));
 page!(Recurring, include_str!("../../docs/recurring.md"));

@@ -1,6 +1,10 @@
 //! Two services exchange events through each broker, while it and they are harmed.
 #![cfg(unix)]
 
+#[cfg(feature = "mongodb")]
+#[path = "exchange/bus_per_shard.rs"]
+mod bus_per_shard;
+
 use relaybus_tests::exchange::{OnKafka, OnRabbitMq, run};
 
 const MEMBER: &str = env!("CARGO_BIN_EXE_exchange-member");

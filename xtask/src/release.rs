@@ -3,7 +3,6 @@
 
 use std::process::Command;
 
-use relaybus_servers::mongodb::{self, Sharded};
 use relaybus_servers::{Folder, Started, halves, postgres, tools, variable};
 
 use crate::steps::Steps;
@@ -167,10 +166,10 @@ fn on_previous_clients(tally: &mut Tally) -> Outcome {
 }
 
 fn on_sharded_mongodb(tally: &mut Tally) -> Outcome {
-    let cluster: Sharded = Sharded::start()?;
-    let suite: Suite = Suite::of("mongodb", &["contract::", "--skip", WAKES_TWICE])
-        .with(mongodb::SERVICE.variable, &cluster.url());
-    Servers::start(&[])?.run(vec![suite], tally)
+    let contract = Suite::of("mongodb", &["contract::", "--skip", WAKES_TWICE]);
+    let mut suites = vec![contract.with("RELAYBUS_TEST_SHARDED", "1")];
+    suites.extend(gated("mongodb-sharded"));
+    Servers::start(&[])?.run(suites, tally)
 }
 
 /// The tests that are smaller in the full suite.

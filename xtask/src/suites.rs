@@ -39,9 +39,12 @@ const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relayb
 
 /// Tests that run in the release gate instead of the full suite: the gate's part, the test target, and a filter for the tests'
 /// names. An empty filter selects the whole target.
-const GATED: [(&str, &str, &str); 15] = [
+const GATED: [(&str, &str, &str); 19] = [
     ("pooler", "clients", "_with_prepared_statements"),
     ("pooler", "postgres", "pooled::contract::"),
+    ("mongodb-sharded", "mongodb", "sharded::"),
+    ("mongodb-sharded", "crash", "chunk_migrations_"),
+    ("mongodb-sharded", "exchange", "bus_per_shard::"),
     ("mongodb-failover", "crash", "fail_overs_of_a_set_of_three"),
     ("interop", "interop", ""),
     ("collector", "telemetry", "collector::"),
@@ -54,6 +57,7 @@ const GATED: [(&str, &str, &str); 15] = [
     ("drills", "quickstart", "mongodb::workers_on_one_database_"),
     ("drills", "operate", "the_evening_is_mended_on_mongodb"),
     ("drills", "operate", "the_evening_is_mended_without_"),
+    ("drills", "subscriptions", "::mongodb"),
     ("sizes", "mongodb", "fail_points::"),
 ];
 /// The quickstart's tests that plain `cargo test` does not run, or not completely.

@@ -5,6 +5,8 @@
 //!
 //! - *A command stops half-way*, or a fail-over keeps a part of it. Several completions of one key
 //!   go in a transaction: were only a later one kept, the earlier would run again after it.
+//! - *A chunk moves between shards.* A statement for several ids can then miss a document or count it twice, unless it is in a
+//!   transaction. So several completions go in one behind `mongos`.
 //! - *A commit is in doubt.* A read would see the state before a transaction that is still open. So
 //!   `inspect` writes, which waits for its end.
 
@@ -45,8 +47,10 @@ impl Inner {
         let leases: Vec<&Lease> = completed.iter().map(|one| &one.lease).collect();
         let mut commands = self.server.to(COMPLETING).within(session.limit());
         let mut tries = Tries::within(session.limit());
+        let needs_transaction =
+            share_a_key(&leases) || self.server.is_sharded() && leases.len() > 1;
         let mut matched = loop {
-            if !share_a_key(&leases) {
+            if !needs_transaction {
                 break self.write_completions(&mut commands, &leases, now).await?;
             }
             match self.complete_together(session.limit(), &leases, now).await {

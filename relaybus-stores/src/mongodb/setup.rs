@@ -28,6 +28,7 @@ const SLOW_BUILD: Duration = Duration::from_secs(5);
 impl Inner {
     pub(super) async fn setup(&self) -> Result<()> {
         self.server.hello().await?;
+        self.check_shard_keys().await?;
         let marker = self.schema_marker().await?;
         for (collection, _) in self.layout() {
             self.indexes(collection).await?;
@@ -115,6 +116,7 @@ impl Inner {
 
     pub(super) async fn verify(&self) -> Result<()> {
         self.server.require_fit().await?;
+        self.check_shard_keys().await?;
         self.schema_marker().await?;
         self.check_collections_without_indexes().await?;
         for (collection, wanted) in self.layout() {

@@ -8,16 +8,19 @@ use std::sync::Mutex;
 
 use mongodb::bson::doc;
 use relaybus::store::EventStore;
+use relaybus_servers::mongodb::Migrations;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore, MongoTransaction};
 use relaybus_testing::{StoreFactory, store_contract};
 
 use crate::kit::{Place, proxied_client, url};
 use crate::proxy::{Fault, is_in_transaction};
+use crate::sharded;
 
 #[derive(Default)]
 struct Factory {
     history: bool,
     scheduling: bool,
+    migrations: Mutex<Vec<Migrations>>,
     places: Mutex<Vec<Place>>,
 }
 
@@ -51,8 +54,15 @@ impl StoreFactory for Factory {
     async fn create(&self) -> MongoStore {
         let place = Place::new();
         let store = self.open(&place.name).await;
-        self.places.lock().unwrap().push(place);
         store.setup().await.unwrap();
+        if let Some(cluster) = sharded::for_the_contract() {
+            cluster.shard_store(&place.name).unwrap();
+            self.migrations
+                .lock()
+                .unwrap()
+                .push(cluster.migrate(&place.name));
+        }
+        self.places.lock().unwrap().push(place);
         store
     }
 

@@ -24,6 +24,9 @@ pub const PATIENCE: Duration = Duration::from_secs(50);
 
 pub fn url() -> &'static str {
     static URL: LazyLock<&str> = LazyLock::new(|| {
+        if let Some(cluster) = crate::sharded::for_the_contract() {
+            return cluster.url().leak();
+        }
         if let (None, Ok(Some(running))) = (variable(SERVICE.variable), SERVICE.status()) {
             return running.leak();
         }

@@ -65,6 +65,8 @@ pub struct Settings {
     pub workers: u32,
     /// Members of the replica set, for a database that has one.
     pub servers: usize,
+    /// Whether MongoDB is a sharded cluster with a slow shard, whose chunks keep moving.
+    pub is_sharded: bool,
     /// Whether to keep the files of a run that went well.
     pub keep: bool,
 }
@@ -92,6 +94,7 @@ impl Settings {
             duration,
             workers,
             servers: 1,
+            is_sharded: false,
             keep,
         })
     }

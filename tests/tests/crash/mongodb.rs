@@ -10,7 +10,7 @@
 use relaybus_stores::mongodb::MongoStore;
 use relaybus_tests::crash::{Settings, run};
 
-fn crash(servers: usize) {
+fn crash(servers: usize, is_sharded: bool) {
     let _turn = crate::wait_for_turn();
     let program = env!("CARGO_BIN_EXE_crash-worker").into();
     let run = Settings::from_environment(program, 8, 3).and_then(|settings| {
@@ -19,6 +19,7 @@ fn crash(servers: usize) {
             seed,
             run::<MongoStore>(&Settings {
                 servers,
+                is_sharded,
                 ..settings
             })?,
         ))
@@ -31,10 +32,15 @@ fn crash(servers: usize) {
 
 #[test]
 fn killed_processes_lose_nothing_and_do_nothing_twice() {
-    crash(1);
+    crash(1, false);
 }
 
 #[test]
 fn neither_do_fail_overs_of_a_set_of_three() {
-    crash(3);
+    crash(3, false);
+}
+
+#[test]
+fn neither_do_chunk_migrations_beside_a_slow_shard() {
+    crash(1, true);
 }

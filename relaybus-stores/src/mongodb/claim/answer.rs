@@ -72,7 +72,11 @@ impl Inner {
         is_queued: bool,
         now: Timestamp,
     ) -> Result<(Vec<Run>, Vec<HeldRun>)> {
-        let mut commands = self.server.to("read events").within(session.limit());
+        let mut commands = self
+            .server
+            .to("read events")
+            .within(session.limit())
+            .in_one_snapshot();
         let mut events = Events::new();
         take_events(&mut events, found.iter_mut().flat_map(|run| &mut run.rows));
         let missing = missing(&found, &events).into_iter().map(event_id).collect();

@@ -48,6 +48,7 @@ impl Inner {
             .server
             .to("claim deliveries")
             .within(session.limit())
+            .in_one_snapshot()
             .ask(queries)
             .await?;
         let mut read = HashMap::<(HandlerId, OrderingKey), Vec<Row>>::new();

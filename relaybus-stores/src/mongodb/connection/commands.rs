@@ -62,6 +62,7 @@ pub(crate) struct Commands<'a> {
     what: &'static str,
     limit: Duration,
     transaction: Option<&'a mut ClientSession>,
+    read_concern: &'static str,
 }
 
 impl Server {
@@ -72,6 +73,7 @@ impl Server {
             what,
             limit: PATIENCE,
             transaction: None,
+            read_concern: "majority",
         }
     }
 
@@ -89,6 +91,15 @@ impl<'a> Commands<'a> {
 
     pub(crate) fn inside(mut self, transaction: &'a mut ClientSession) -> Self {
         self.transaction = Some(transaction);
+        self
+    }
+
+    /// Makes all shards answer a read for the same moment, so that it sees a transaction whole or not at all. A replica set does that
+    /// anyway. A lagging shard must first advance its clock with a write, so other reads go without.
+    pub(crate) fn in_one_snapshot(mut self) -> Self {
+        if self.server.is_sharded() {
+            self.read_concern = "snapshot";
+        }
         self
     }
 
@@ -255,7 +266,7 @@ impl<'a> Commands<'a> {
 
     fn as_read(&self, mut command: Document) -> Document {
         if self.transaction.is_none() {
-            let mut concern = doc! { "level": "majority" };
+            let mut concern = doc! { "level": self.read_concern };
             if let Some(time) = self.server.written() {
                 concern.insert("afterClusterTime", time);
             }

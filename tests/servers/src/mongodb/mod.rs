@@ -7,7 +7,7 @@ use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-pub use self::sharded::Sharded;
+pub use self::sharded::{Migrations, SHARDS, Sharded};
 use self::wire::{Fields, ask, says};
 use crate::machine::{Folder, free_port, listens, variable};
 use crate::process::{Process, eventually};

@@ -23,6 +23,10 @@ impl Fields {
         )
     }
 
+    pub(super) fn flag(self, name: &str) -> Self {
+        self.field(0x08, name, &[1])
+    }
+
     pub(super) fn document(self, name: &str, value: &Self) -> Self {
         self.field(0x03, name, &value.bytes())
     }
@@ -33,6 +37,14 @@ impl Fields {
             .fold(Self::default(), |all, (index, item)| {
                 all.document(&index.to_string(), &item)
             });
+        self.field(0x04, name, &items.bytes())
+    }
+
+    pub(super) fn texts(self, name: &str, items: &[&str]) -> Self {
+        let indexed = items.iter().enumerate();
+        let items = indexed.fold(Self::default(), |all, (index, item)| {
+            all.text(&index.to_string(), item)
+        });
         self.field(0x04, name, &items.bytes())
     }
 
@@ -53,8 +65,19 @@ fn length(bytes: usize) -> [u8; 4] {
 
 /// Runs a command of the database `admin`, and answers the bytes of the reply.
 pub(super) fn ask(port: u16, command: Fields) -> Result<Vec<u8>> {
+    ask_within(Duration::from_secs(2), port, command)
+}
+
+/// Whether a slow command of the database `admin` succeeded.
+pub(super) fn succeeds(port: u16, command: Fields) -> bool {
+    let ok = Fields::default().field(0x01, "ok", &1_f64.to_le_bytes()).0;
+    let reply = ask_within(Duration::from_secs(120), port, command);
+    reply.is_ok_and(|reply| reply.windows(ok.len()).any(|bytes| bytes == ok))
+}
+
+fn ask_within(limit: Duration, port: u16, command: Fields) -> Result<Vec<u8>> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(Duration::from_secs(2)))?;
+    stream.set_read_timeout(Some(limit))?;
     // Two numbers of messages, the kind, flags, and the one section.
     let body = command.text("$db", "admin").bytes();
     let message = [&[0; 8][..], &OP_MSG.to_le_bytes(), &[0; 5], &body].concat();
@@ -69,7 +92,7 @@ pub(super) fn ask(port: u16, command: Fields) -> Result<Vec<u8>> {
 
 /// Whether the server's answer to `hello` has this field, as true.
 pub(super) fn says(port: u16, flag: &str) -> bool {
-    let field = Fields::default().field(0x08, flag, &[1]).0;
+    let field = Fields::default().flag(flag).0;
     ask(port, Fields::default().number("hello", 1))
         .is_ok_and(|reply| reply.windows(field.len()).any(|bytes| bytes == field))
 }

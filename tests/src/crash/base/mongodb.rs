@@ -1,13 +1,14 @@
 //! The MongoDB store: a replica set of the run's own. A set of one is killed and frozen; of a
-//! larger one the primary is, so that another takes its place.
+//! larger one the primary is, so that another takes its place. In a sharded cluster, the shard with the test's own collections is killed.
 
 use std::path::Path;
 use std::time::Duration;
 
 use mongodb::bson::{Document, Timestamp, doc};
 use mongodb::{Client, ClientSession, Collection, Database};
+use relaybus::store::EventStore;
 use relaybus::{BoxError, bus::RelayBusBuilder, handlers};
-use relaybus_servers::mongodb::Mongodb;
+use relaybus_servers::mongodb::{Migrations, Mongodb, SHARDS, Sharded};
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 
 use super::super::{Settings, features, handlers};
@@ -23,16 +24,25 @@ const NEXT_NUMBER: Timestamp = Timestamp {
     increment: 0,
 };
 
+/// The servers of a run.
+#[derive(Debug)]
+pub enum Server {
+    /// A replica set.
+    Set(Set),
+    /// A sharded cluster.
+    Cluster(Migrations, Box<Sharded>),
+}
+
 /// The replica set of a run.
 #[derive(Debug)]
-pub struct Server {
+pub struct Set {
     set: Mongodb,
     members: usize,
     /// The ways to harm it take turns, so that a short run has several.
     turn: u64,
 }
 
-impl Server {
+impl Set {
     fn harm_the_only_one(&mut self, rng: &mut fastrand::Rng) -> std::io::Result<()> {
         if self.turn.is_multiple_of(2) {
             return self.set.restart(0);
@@ -73,6 +83,29 @@ impl Server {
     }
 }
 
+async fn create_cluster(folder: &Path, seed: u64) -> Result<Server, BoxError> {
+    let cluster = Sharded::start_with(&[LIFETIME])?;
+    std::fs::write(folder.join(ADDRESS), cluster.url())?;
+    let admin = connect(folder).await?.client().database("admin");
+    admin
+        .run_command(doc! { "enableSharding": DATABASE, "primaryShard": SHARDS[0] })
+        .await?;
+    create_collections(folder).await?;
+    MongoStore::open(folder, seed).await?.setup().await?;
+    cluster.shard_store(DATABASE)?;
+    cluster.slow_down(20)?;
+    Ok(Server::Cluster(
+        cluster.migrate(DATABASE),
+        Box::new(cluster),
+    ))
+}
+
+async fn create_collections(folder: &Path) -> Result<(), BoxError> {
+    let database = connect(folder).await?;
+    database.create_collection("business").await?;
+    Ok(database.create_collection("effects").await?)
+}
+
 async fn connect(folder: &Path) -> Result<Database, BoxError> {
     Ok(Client::with_uri_str(address(folder)?)
         .await?
@@ -103,6 +136,9 @@ impl Base for MongoStore {
     const CONFLICTS: bool = true;
 
     async fn create(folder: &Path, settings: &Settings) -> Result<Server, BoxError> {
+        if settings.is_sharded {
+            return create_cluster(folder, settings.seed).await;
+        }
         let set = Mongodb::replica_set_with(settings.servers, &[LIFETIME])?;
         // Clients give up on a frozen member after seconds, not after twenty.
         let url = format!(
@@ -110,17 +146,23 @@ impl Base for MongoStore {
             set.url()
         );
         std::fs::write(folder.join(ADDRESS), url)?;
-        let database = connect(folder).await?;
-        database.create_collection("business").await?;
-        database.create_collection("effects").await?;
-        Ok(Server {
+        create_collections(folder).await?;
+        Ok(Server::Set(Set {
             set,
             members: settings.servers,
             turn: settings.seed,
-        })
+        }))
     }
 
     fn restart(server: &mut Server, rng: &mut fastrand::Rng) -> Result<bool, BoxError> {
+        let server = match server {
+            Server::Set(set) => set,
+            Server::Cluster(_, cluster) => {
+                cluster.shard(0).restart(0)?;
+                cluster.shard(0).primary()?;
+                return Ok(true);
+            }
+        };
         server.turn = server.turn.wrapping_add(1);
         match server.members {
             1 => server.harm_the_only_one(rng)?,
