@@ -1,4 +1,4 @@
-//! The load generator of the `postgres-sustained` group, which relaybus and its peers all compile.
+//! The load generator of the groups `postgres-sustained` and `postgres-fleet`, which relaybus and its peers all compile.
 //!
 //! A contender starts its workers and prints `ready`. It then answers each [`Load`] on its standard input with one
 //! [`Handled`], both as a line of JSON.
@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Each worker has its own connections.
-pub(crate) const WORKERS: usize = 3;
+/// The environment variable with the number of workers.
+pub(crate) const WORKERS_VARIABLE: &str = "RELAYBUS_BENCH_WORKERS";
 /// The concurrency of each worker.
 pub(crate) const SLOTS: u16 = 500;
 /// The events per call in a burst.
@@ -51,6 +51,11 @@ impl Tick {
     pub(crate) fn handle(&self) {
         latencies().push(now().saturating_sub(self.scheduled));
     }
+}
+
+/// The number of workers. Each has its own connections.
+pub(crate) fn workers() -> Result<usize, Failure> {
+    Ok(std::env::var(WORKERS_VARIABLE).map_or(Ok(3), |text| text.parse())?)
 }
 
 /// Runs loads until the standard input ends.

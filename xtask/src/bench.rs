@@ -67,6 +67,9 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     if wants(PEERS) {
         command.env(peers::VARIABLE, peers::build()?);
     }
+    if wants("postgres-fleet") {
+        command.env(peers::VARIABLE, peers::build_crates(&["riverqueue"])?);
+    }
     if wants("postgres-sustained") {
         command.env(
             peers::VARIABLE,

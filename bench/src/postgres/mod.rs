@@ -40,6 +40,7 @@ pub(crate) const GROUPS: &[&str] = &[
     "postgres-pages",
     "postgres-peers",
     "postgres-sustained",
+    "postgres-fleet",
     #[cfg(feature = "kafka")]
     "kafka",
     #[cfg(feature = "rabbitmq")]
@@ -48,13 +49,14 @@ pub(crate) const GROUPS: &[&str] = &[
 
 /// Those that take seconds even when they measure nothing: they wait for processes, or
 /// fill large tables.
-const SLOW: [&str; 6] = [
+const SLOW: [&str; 7] = [
     "postgres-headline",
     "postgres-pages",
     "postgres-latency",
     "postgres-workers",
     "postgres-peers",
     "postgres-sustained",
+    "postgres-fleet",
 ];
 
 /// Whether a smoke run leaves a group out that nobody asked for by its name.
@@ -114,6 +116,7 @@ async fn group_of(
         "postgres-watched" => watched::cost(server, (rounds * rounds).min(24), percent).await,
         "postgres-pages" => watched::pages(server, percent).await,
         "postgres-sustained" => sustained::run(percent).await,
+        "postgres-fleet" => sustained::fleet::run(percent).await,
         "postgres-peers" => peers::run(server, run, rounds.min(2), percent).await,
         #[cfg(feature = "kafka")]
         "kafka" => brokers::run(brokers::kafka::Kafka::connect()?, server, rounds, percent).await,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use awa::{
     Client, InsertParams, JobArgs, JobResult, QueueConfig, QueueStorage, QueueStorageConfig,
 };
-use load::{SLOTS, Tick, WORKERS};
+use load::{SLOTS, Tick};
 use serde::{Deserialize, Serialize};
 use sqlx::PgPool;
 
@@ -25,7 +25,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let pool: PgPool = PgPool::connect(&url).await?;
     awa::migrations::run(&pool).await?;
     let mut clients: Vec<Client> = Vec::new();
-    for _ in 0..WORKERS {
+    for _ in 0..load::workers()? {
         let queue = QueueConfig {
             max_workers: SLOTS.into(),
             // As in awa's own benchmark, jobs have no deadline, which is its fastest path.

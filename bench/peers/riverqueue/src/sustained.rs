@@ -9,7 +9,7 @@ use riverqueue::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::load::{self, SLOTS, Tick, WORKERS};
+use crate::load::{self, SLOTS, Tick};
 use crate::peer::Failure;
 
 /// The cooldown of River's own benchmark. Its short poll interval is not used, because notifications wake the workers.
@@ -29,7 +29,7 @@ pub(crate) async fn run() -> Result<(), Failure> {
         .migrate_up()
         .await?;
     let mut running = Vec::new();
-    for _ in 0..WORKERS {
+    for _ in 0..load::workers()? {
         let worker: Client = client(&url).await?;
         running.push((worker.start()?, worker));
     }

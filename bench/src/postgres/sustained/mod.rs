@@ -2,6 +2,7 @@
 
 pub(super) mod bus;
 mod chart;
+pub(super) mod fleet;
 #[path = "../../../peers/load.rs"]
 mod load;
 mod testbed;

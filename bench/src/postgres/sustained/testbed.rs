@@ -9,7 +9,7 @@ use sqlx::{Connection, Executor, PgConnection};
 
 /// `pg_stat_statements` counts at once, whereas `pg_stat_database` can lag by ten seconds.
 const SETTINGS: &str = "fsync = off\nsynchronous_commit = off\nfull_page_writes = off\nshared_buffers = 1GB\n\
-    max_wal_size = 4GB\nmax_connections = 300\nhot_standby_feedback = on\nwal_receiver_status_interval = 1\n\
+    max_wal_size = 4GB\nmax_connections = 1000\nhot_standby_feedback = on\nwal_receiver_status_interval = 1\n\
     shared_preload_libraries = 'pg_stat_statements'\npg_stat_statements.track_planning = on\n";
 /// Long enough for a standby's next feedback message.
 const FEEDBACK: Duration = Duration::from_millis(1_500);
@@ -55,6 +55,20 @@ impl Testbed {
         let sum: &str =
             "SELECT sum(shared_blks_hit + shared_blks_read)::float8 FROM pg_stat_statements(false)";
         Ok(sqlx::query_scalar(sum).fetch_one(&mut self.watch).await?)
+    }
+
+    /// The contender's statements so far.
+    pub(super) async fn statements(&mut self) -> Result<f64, BoxError> {
+        let sum: &str = "SELECT sum(calls)::float8 FROM pg_stat_statements(false)";
+        Ok(sqlx::query_scalar(sum).fetch_one(&mut self.watch).await?)
+    }
+
+    /// The contender's open connections.
+    pub(super) async fn connections(&mut self) -> Result<f64, BoxError> {
+        let all: &str =
+            "SELECT count(*)::float8 FROM pg_stat_activity WHERE backend_type = 'client backend'";
+        let all: f64 = sqlx::query_scalar(all).fetch_one(&mut self.watch).await?;
+        Ok(all - 2.0)
     }
 
     pub(super) async fn begin_long_transaction(&mut self) -> Result<(), BoxError> {
