@@ -5,17 +5,18 @@ use crate::configurations::{A, AB, B, requeued};
 use crate::mutant::Mutant;
 use crate::mutant::Mutant::{
     BusyKeys, CompletionWithoutClaims, ConnectionEndsDeadline, DirtyForgotten, DoubtIsSuccess,
-    FollowersKept, FreeLeftAlone, HaltFreesBusy, HaltWithoutNumber, HaltedKeepsMask,
-    HandBackAnyByte, HandBackBusy, HandBackDirty, LanesWithoutOwnRow, LeaseByServersClock,
-    LeaveBusy, LeaveKeepsLanes, MarksIgnoreReturned, MaskKept, MovedForgetsDone, MovedIsLost,
-    NoGrace, NoLocalDeadline, NoReread, NoShortDeadline, NoTurnNumber, NumberByLanes,
-    OrphansForgotten, RenameNotLearned, RenewalBeforeLoss, RereadOnce, RestartEndsPassedDeadline,
-    RunsOfReturned, SameOwner, SessionByNumber, SettleKeepsInFlight, ShareAmongAll,
-    ShareRoundedDown, SignOfAnyStart, SilenceNotTested, StartWhenWritten, StrictGoesOn,
-    TakeUnknown, TakeoverBeyondLanes, TakeoverChargesAll, TakeoverFencesKnown, TakeoverKeepsRow,
-    TakeoverLeavesBytes, TakeoverNeedsLanes, TakeoverNeedsSession, TakeoverOfRenewed,
-    TakeoverPartial, TakeoverPastLocks, TakeoverReadsBeforeLock, TakeoverWithoutBump,
-    TakeoverWithoutCharge, TurnBeforeSettled, TurnWithoutRow, UnnumberedReread,
+    FollowersKept, FreeLeftAlone, FullForEver, FullKeepsLanes, HaltFreesBusy, HaltWithoutNumber,
+    HaltedKeepsMask, HandBackAnyByte, HandBackBusy, HandBackDirty, LanesWithoutOwnRow,
+    LeaseByServersClock, LeaveBusy, LeaveKeepsLanes, MarksIgnoreReturned, MaskKept,
+    MovedForgetsDone, MovedIsLost, NoGrace, NoLocalDeadline, NoReread, NoShortDeadline,
+    NoTurnNumber, NumberByLanes, OrphansForgotten, RenameNotLearned, RenewalBeforeLoss, RereadOnce,
+    RestartEndsPassedDeadline, RunsOfReturned, SameOwner, SessionByNumber, SettleKeepsInFlight,
+    ShareAmongAll, ShareRoundedDown, SignOfAnyStart, SilenceNotTested, StartWhenWritten,
+    StrictGoesOn, TakeUnknown, TakeoverBeyondLanes, TakeoverChargesAll, TakeoverFencesKnown,
+    TakeoverKeepsRow, TakeoverLeavesBytes, TakeoverNeedsLanes, TakeoverNeedsSession,
+    TakeoverOfRenewed, TakeoverPartial, TakeoverPastLocks, TakeoverReadsBeforeLock,
+    TakeoverWithoutBump, TakeoverWithoutCharge, TurnBeforeSettled, TurnWithoutRow,
+    UnnumberedReread,
 };
 
 /// What is left out, and where that shows.
@@ -170,6 +171,8 @@ fn runs_and_shares() -> Vec<Catch> {
                 .absent(1)
                 .unkeyed(0, 0),
         ),
+        catch(&[FullKeepsLanes], unkeyed(&[A, A], "b")),
+        catch(&[FullForEver], unkeyed(&[A, A], "bb")),
         catch(&[TakeUnknown], two_handlers(&[AB, B], "c")),
     ]
 }

@@ -56,6 +56,10 @@ pub struct Budget {
     pub clock: u8,
     /// Times that a session gives its row a new number.
     pub rename: u8,
+    /// Workers whose slots are all occupied by calls that may never end.
+    pub full: u8,
+    /// Statements about lanes that change nothing, because a handler's row has changed since it was read.
+    pub race: u8,
 }
 
 /// A configuration.
@@ -133,7 +137,8 @@ impl Config {
     /// `h` hand back, `q` requeue, `x` leave, `k` the server's clock is set, `r` every worker
     /// restarts with its own handlers, `m` workers have signs of life, `d` the connection with one
     /// is lost, `s` the server restarts, `o` no lease ever ends, so that only signs free what a
-    /// dead process held, `n` a session renames its row, `v` claims use key marks.
+    /// dead process held, `n` a session renames its row, `v` claims use key marks, `b` a worker is full,
+    /// `w` a statement about lanes loses a race.
     #[must_use]
     pub fn with(mut self, letters: &str) -> Self {
         for letter in letters.chars() {
@@ -150,6 +155,8 @@ impl Config {
                 'o' => self.leases_end = false,
                 'k' => self.budget.clock += 1,
                 'n' => self.budget.rename += 1,
+                'b' => self.budget.full += 1,
+                'w' => self.budget.race += 1,
                 'v' => self.key_marks = true,
                 'r' => {
                     for worker in &mut self.workers {

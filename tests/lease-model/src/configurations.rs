@@ -5,7 +5,7 @@
 //! lost, `f` an attempt fails, `h` a lane is given away, `q` a dead letter is requeued, `x` a
 //! worker leaves, `k` the server's clock is set; with signs of life (`m`), `d` the connection with
 //! one is lost, `s` the server starts again, `o` no lease ends. With `n` a session renames its row, and with `v`
-//! claims use key marks.
+//! claims use key marks. With `b` a worker is full, and with `w` a statement about lanes loses a race.
 
 use crate::config::Config;
 
@@ -36,6 +36,7 @@ pub fn few() -> Vec<Config> {
     all.push(handlers_differ("{ab}{b}", &[AB, B], "lx"));
     all.push(handlers_differ("{ab}{a}{b}", &[AB, A, B], "cl"));
     all.push(arrives("l"));
+    all.extend([run_of_two("bl"), one_delivery("bbw"), two_lanes("b")]);
     all.push(key_and_unkeyed("fh"));
     all.push(requeued("cfq"));
     all.push(requeued("fhqv"));
@@ -58,6 +59,8 @@ pub fn every() -> Vec<Config> {
     all.extend(handlers());
     all.extend(sessions());
     all.extend(signs());
+    all.extend(["bc", "bp", "bx", "bf", "bd", "blw"].map(run_of_two));
+    all.extend(["bl", "bx", "bb", "bw", "xw"].map(two_lanes));
     all.extend(["cfqv", "lqv", "pqv"].map(requeued));
     all.push(requeued("fqv").bury().transactional(A).late());
     all.extend(
@@ -69,6 +72,14 @@ pub fn every() -> Vec<Config> {
 fn one_delivery(letters: &str) -> Config {
     Config::new(&format!("one delivery, {letters}"), &[A, A])
         .unkeyed(0, 0)
+        .with(letters)
+}
+
+fn two_lanes(letters: &str) -> Config {
+    Config::new(&format!("a key in each of 2 lanes, {letters}"), &[A, A])
+        .keyed(0, 0)
+        .keyed(0, 0)
+        .keyed_in(0, 1, 1)
         .with(letters)
 }
 

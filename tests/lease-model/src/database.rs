@@ -33,10 +33,12 @@ pub(crate) fn execute(config: &Config, state: &mut State, owner: Owner, stmt: &S
             }
             Some(Ok(Answer::Ok))
         }
-        Stmt::TouchSession { turn, wants, .. } => {
+        Stmt::TouchSession {
+            turn, wants, full, ..
+        } => {
             let row = me(config, state, owner, 0, *turn)?;
             if let Some(row) = row {
-                (row.turn, row.wants) = (*turn, *wants);
+                (row.turn, row.wants, row.full) = (*turn, *wants, *full);
             }
             Some(Ok(Answer::Ok))
         }
@@ -131,6 +133,7 @@ fn insert_session(
         lock: Lock::None,
         handlers,
         wants: false,
+        full: false,
         in_flight: 0,
         read: 0,
         reach: 0,
@@ -180,6 +183,7 @@ fn shares(config: &Config, state: &mut State, owner: Owner) -> Answer {
         workers,
         wanting,
         unwanted,
+        spare: state.spare(owner),
     }
 }
 

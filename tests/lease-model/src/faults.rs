@@ -235,6 +235,33 @@ pub(crate) fn drain(
     Some(Ok(()))
 }
 
+/// Long calls occupy all slots of a worker, or one of them ends.
+pub(crate) fn fill_or_free(state: &mut State, worker: usize) -> Effect {
+    let me = &mut state.workers[worker];
+    if me.life != Life::Up {
+        return None;
+    }
+    if !me.full {
+        state.budget.full = state.budget.full.checked_sub(1)?;
+    }
+    me.full = !me.full;
+    Some(Ok(()))
+}
+
+/// A statement about lanes finds that the owners have changed since they were read, and moves no lane.
+pub(crate) fn lose_race(state: &mut State, worker: usize) -> Effect {
+    state.budget.race = state.budget.race.checked_sub(1)?;
+    let out = state.workers[worker]
+        .out
+        .as_mut()
+        .filter(|out| out.answer.is_none())?;
+    match &mut out.stmt {
+        Stmt::Take { counts: moved, .. } | Stmt::HandBack { lanes: moved, .. } => moved.fill(0),
+        _ => return None,
+    }
+    Some(Ok(()))
+}
+
 /// A worker is told to leave.
 pub(crate) fn stop(state: &mut State, worker: usize) -> Effect {
     let me = &mut state.workers[worker];

@@ -2,7 +2,7 @@
 
 use crate::config::{Config, bits};
 use crate::mutant::Mutant;
-use crate::state::{H, Lanes, Out, Plan, State};
+use crate::state::{H, Lanes, Out, Plan, State, Worker};
 use crate::statement::{Answer, Stmt};
 use crate::work::{lose_session, send};
 
@@ -18,6 +18,7 @@ pub(crate) fn look(config: &Config, state: &mut State, worker: usize) {
             Stmt::TouchSession {
                 turn,
                 wants: state.workers[worker].wants,
+                full: state.workers[worker].told_full,
                 reread: true,
             },
         );
@@ -36,6 +37,7 @@ pub(crate) fn is_worth_a_look(config: &Config, state: &State, worker: usize) -> 
     let mine = state.lanes_of(row.no);
     let idle = idle_lanes(config, state, worker);
     me.unsure
+        || reports_full(config, me) != me.told_full
         || (may_hand_back(config, state, worker) && idle != [0; H])
         || bits(me.handlers).any(|handler| {
             let free = state.owners[handler][..config.lanes].contains(&0);
@@ -44,9 +46,7 @@ pub(crate) fn is_worth_a_look(config: &Config, state: &State, worker: usize) -> 
                 ((!other.expired && !state.is_silent(other)) || other.owner == owner)
                     && other.handlers & (1 << handler) != 0
             };
-            let share = config
-                .lanes
-                .div_ceil(state.sessions.iter().filter(live).count().max(1));
+            let share = (config.lanes / state.sessions.iter().filter(live).count().max(1)).max(1);
             let asked = state
                 .sessions
                 .iter()
@@ -54,10 +54,27 @@ pub(crate) fn is_worth_a_look(config: &Config, state: &State, worker: usize) -> 
                 .any(|other| other.wants && other.owner != owner);
             let claimed = me.mask[handler].count_ones() as usize;
             let leaving = me.leaving[handler].count_ones() as usize;
-            free || known != mine[handler]
+            let yields = yields(config, me, state.spare(owner), handler);
+            (free && !yields)
+                || known != mine[handler]
+                || (yields && me.mask[handler] & !state.busy_lanes(config, worker, handler) != 0)
                 || (asked && claimed > share)
-                || (claimed + leaving < share) != me.wants
+                || (has_slot(me) && claimed + leaving < share) != me.wants
         })
+}
+
+fn has_slot(me: &Worker) -> bool {
+    !me.full && !me.leaving_work
+}
+
+fn reports_full(config: &Config, me: &Worker) -> bool {
+    me.full || (me.told_full && config.lacks(Mutant::FullForEver))
+}
+
+/// Whether it gives away every idle lane of a handler, and takes none.
+fn yields(config: &Config, me: &Worker, spare: u8, handler: usize) -> bool {
+    me.leaving_work
+        || (me.full && spare & (1 << handler) != 0 && !config.lacks(Mutant::FullKeepsLanes))
 }
 
 /// The lanes that are leaving, and of which nothing is in hand.
@@ -84,6 +101,7 @@ pub(crate) fn seen(config: &Config, state: &mut State, worker: usize, answer: &A
         workers,
         wanting,
         unwanted,
+        spare,
     } = answer
     else {
         return;
@@ -97,7 +115,7 @@ pub(crate) fn seen(config: &Config, state: &mut State, worker: usize, answer: &A
         let share = if config.lacks(Mutant::ShareRoundedDown) {
             config.lanes / count
         } else {
-            config.lanes.div_ceil(count)
+            (config.lanes / count).max(1)
         };
         if reads {
             settle_masks(config, state, worker, handler, mine[handler]);
@@ -109,9 +127,13 @@ pub(crate) fn seen(config: &Config, state: &mut State, worker: usize, answer: &A
         );
         let (free, bit) = (usize::from(free[handler]), 1 << handler);
         let unwanted = unwanted & bit != 0;
-        if claimed > share && wanting & bit != 0 && free == 0 {
+        if yields(config, me, *spare, handler) {
+            for lane in bits(me.mask[handler] & !state.busy_lanes(config, worker, handler)) {
+                leave_lane(config, state, worker, handler, lane);
+            }
+        } else if claimed > share && wanting & bit != 0 && free == 0 {
             choose_leaving(config, state, worker, handler, claimed - share);
-        } else if free > 0 && leaving == 0 && (claimed < share || unwanted) {
+        } else if free > 0 && leaving == 0 && ((claimed < share && !me.full) || unwanted) {
             let most = if unwanted { config.lanes } else { share };
             missing[handler] = u8::try_from(most - claimed.min(most)).unwrap_or(u8::MAX);
             hungry |= claimed + free < share;
@@ -131,7 +153,8 @@ pub(crate) fn seen(config: &Config, state: &mut State, worker: usize, answer: &A
     state.workers[worker].plan = Some(Plan {
         hand_back: true,
         missing,
-        hungry,
+        hungry: hungry && has_slot(&state.workers[worker]),
+        full: reports_full(config, &state.workers[worker]),
     });
     go_on(config, state, worker);
 }
@@ -197,10 +220,11 @@ pub(crate) fn go_on(config: &Config, state: &mut State, worker: usize) {
     } else if plan.missing != [0; H] {
         let counts = std::mem::take(&mut plan.missing);
         Stmt::Take { turn, counts, no }
-    } else if plan.hungry != me.wants {
+    } else if (plan.hungry, plan.full) != (me.wants, me.told_full) {
         Stmt::TouchSession {
             turn,
             wants: plan.hungry,
+            full: plan.full,
             reread: false,
         }
     } else {
@@ -221,8 +245,8 @@ pub(crate) fn answered(config: &Config, state: &mut State, worker: usize, out: &
             send(state, worker, Stmt::Shares);
             return;
         }
-        (Stmt::TouchSession { wants, .. }, _) => {
-            me.wants = *wants;
+        (Stmt::TouchSession { wants, full, .. }, _) => {
+            (me.wants, me.told_full) = (*wants, *full);
             me.plan = None;
             return;
         }

@@ -23,13 +23,14 @@
 //! - Every lane belongs to nobody, or to a session that has a row and lists the handler. A
 //!   number has one row.
 //! - A key's low-water mark does not change what a claim returns.
-//! - From every state there is a way to the end of all work.
+//! - From every state there is a way to the end of all work, even if a full worker never gets a free slot.
 //!
 //! # What is not modelled
 //!
 //! How far a claim looks (cursors, sweeps, limits), rewrites of the table, when something is due,
 //! the rules of publishing and of purging, more lanes and deliveries than a handful. These have
-//! tests of their own against a real server.
+//! tests of their own against a real server. How long a full worker waits before it yields, and how
+//! shares are rounded, is simulated in the stores' `lanes/fleet.rs`.
 //!
 //! A lease lasts by clocks that only pass, and a taker looks again when it has locked the row; the
 //! server's clock may be set meanwhile. A worker that is not paused renews in time. A process hears

@@ -91,7 +91,11 @@ pub enum Mutant {
     StrictGoesOn,
     /// Lanes are shared among all sessions, whatever they can run.
     ShareAmongAll,
-    /// The share is rounded down.
+    /// A full worker keeps its share of the lanes.
+    FullKeepsLanes,
+    /// A worker that has a free slot again still reports that it is full.
+    FullForEver,
+    /// The share is rounded down, even to no lane.
     ShareRoundedDown,
     /// Lanes of handlers that the worker cannot run are taken.
     TakeUnknown,

@@ -95,6 +95,7 @@ pub(crate) struct Session {
     pub(crate) lock: Lock,
     pub(crate) handlers: u8,
     pub(crate) wants: bool,
+    pub(crate) full: bool,
     pub(crate) in_flight: u8,
     /// What a takeover has read of it; only a wrong takeover reads it before its lock.
     pub(crate) read: u8,
@@ -150,6 +151,7 @@ pub(crate) struct Plan {
     pub(crate) hand_back: bool,
     pub(crate) missing: [u8; H],
     pub(crate) hungry: bool,
+    pub(crate) full: bool,
 }
 
 /// A statement on its way.
@@ -176,6 +178,9 @@ pub(crate) struct Worker {
     pub(crate) unsure: bool,
     pub(crate) dirty: bool,
     pub(crate) wants: bool,
+    /// It has no free slot, and its row says so.
+    pub(crate) full: bool,
+    pub(crate) told_full: bool,
     pub(crate) doubted: bool,
     pub(crate) held: [Hold; D],
     pub(crate) claims: [u8; D],
@@ -247,6 +252,8 @@ impl Worker {
             unsure: false,
             dirty: false,
             wants: false,
+            full: false,
+            told_full: false,
             doubted: false,
             held: [Hold::Free; D],
             claims: [0; D],
@@ -355,6 +362,7 @@ impl State {
             lock: Lock::None,
             handlers: worker.handlers,
             wants: false,
+            full: false,
             in_flight: 0,
             read: 0,
             reach: 0,
@@ -402,6 +410,17 @@ impl State {
         })
     }
 
+    /// The handlers of the other live sessions that have not reported that they are full.
+    pub(crate) fn spare(&self, owner: Owner) -> u8 {
+        let is_spare = |row: &&Session| {
+            row.owner != owner && !row.expired && !self.is_silent(row) && !row.full
+        };
+        self.sessions
+            .iter()
+            .filter(is_spare)
+            .fold(0, |set, row| set | row.handlers)
+    }
+
     /// Whether the process of this session has it still.
     pub(crate) fn is_kept(&self, owner: Owner) -> bool {
         let worker = worker_of(owner);
@@ -424,6 +443,7 @@ impl State {
         config.workers.iter().enumerate().any(|(place, planned)| {
             let worker = &self.workers[place];
             let able = match worker.life {
+                _ if worker.full => 0,
                 Life::Up | Life::Paused if !worker.leaving_work => worker.handlers,
                 Life::Up | Life::Paused | Life::Down => planned.later,
                 Life::Gone => 0,

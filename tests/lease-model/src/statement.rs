@@ -19,6 +19,7 @@ pub(crate) enum Stmt {
     TouchSession {
         turn: u8,
         wants: bool,
+        full: bool,
         reread: bool,
     },
     Shares,
@@ -96,6 +97,8 @@ pub(crate) enum Answer {
         workers: [u8; H],
         wanting: u8,
         unwanted: u8,
+        /// The handlers for which another worker has not reported that it is full.
+        spare: u8,
     },
     Taken {
         changed: u8,

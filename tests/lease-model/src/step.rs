@@ -5,8 +5,8 @@ use std::fmt;
 use crate::config::Config;
 use crate::database::{execute, may_expire, picks};
 use crate::faults::{
-    becomes_due, crash, drain, end_loose, end_takeover, expire, lose, pause, requeue, restart,
-    resume, run_late, set_clock, stop,
+    becomes_due, crash, drain, end_loose, end_takeover, expire, fill_or_free, lose, lose_race,
+    pause, requeue, restart, resume, run_late, set_clock, stop,
 };
 use crate::invariants::{LIVES, check};
 use crate::lanes::{answered, is_worth_a_look, look, seen};
@@ -385,6 +385,22 @@ impl Steps<'_> {
                 worker,
                 ("passes its short deadline", "", None),
                 |state| run_out(state, worker),
+            );
+        }
+        if from.budget.full > 0 || from.workers[worker].full {
+            self.add(
+                false,
+                worker,
+                ("fills or frees its slots", "", None),
+                |state| fill_or_free(state, worker),
+            );
+        }
+        if from.budget.race > 0 {
+            self.add(
+                false,
+                worker,
+                ("loses a race for lanes", "", None),
+                |state| lose_race(state, worker),
             );
         }
         if from.budget.leave > 0 {

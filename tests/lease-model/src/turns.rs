@@ -13,7 +13,7 @@ pub(crate) fn compose(config: &Config, state: &State, worker: usize, sweep: bool
     let me = &state.workers[worker];
     let done = me.holds(|hold| hold == Hold::Completed);
     let committed = me.holds(|hold| hold == Hold::Committed);
-    let claiming = !me.leaving_work && me.failures() == 0 && !me.doubted;
+    let claiming = !me.leaving_work && !me.full && me.failures() == 0 && !me.doubted;
     // A stop ends runs early: what is behind the last completion goes back unseen.
     let behind = |place: usize| config.chain(place) & me.holds(|hold| hold == Hold::Queued);
     let strict = bits(done).filter(|&place| me.leaving_work && !config.is_chained(place));

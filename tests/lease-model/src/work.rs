@@ -32,6 +32,7 @@ pub(crate) fn lose_session(config: &Config, state: &mut State, worker: usize) {
     state.workers[worker] = Worker {
         orphans: me.orphans | runs,
         leaving_work: me.leaving_work,
+        full: me.full,
         turn: if config.lacks(Mutant::SameOwner) {
             me.turn
         } else {
