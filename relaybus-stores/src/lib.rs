@@ -33,6 +33,8 @@ pub mod sqlite;
 mod sqlx_errors;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod statements;
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
+mod waking;
 
 #[cfg(feature = "mongodb-any-bson")]
 pub use self::mongodb::MongoStore;

@@ -108,5 +108,11 @@ mod totals;
 mod transactions;
 #[path = "postgres/upgrade.rs"]
 mod upgrade;
+#[cfg(unix)]
+#[path = "postgres/wake_costs.rs"]
+mod wake_costs;
 #[path = "postgres/wakeups.rs"]
 mod wakeups;
+#[cfg(unix)]
+#[path = "shared/woken_fleet.rs"]
+mod woken_fleet;

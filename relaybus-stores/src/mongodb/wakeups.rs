@@ -1,5 +1,6 @@
 //! Wake-ups: one change stream a store tells of deliveries that were inserted and are due.
 //!
+//! It tells their handlers and buckets, so only their owners claim: see `waking`.
 //! It also tells when they became due. A claim does not read from the beginning, so one that a long
 //! transaction stored would lie behind it until the next sweep.
 //!
@@ -19,13 +20,14 @@ use std::time::Duration;
 use mongodb::bson::{Document, RawDocumentBuf, doc, oid::ObjectId, rawdoc};
 use mongodb::change_stream::ChangeStream;
 use mongodb::options::{ReadConcern, ReadPreference};
-use relaybus::store::{WakeUp, WatchGuard, Watchers};
+use relaybus::store::{WakeUp, WatchGuard};
 use tokio::sync::oneshot;
 
 use super::connection::lock;
 use super::connection::server::{PATIENCE, Server};
 use super::error::{DriverError, timed_out};
 use crate::background::{AbortOnDrop, instant, passed_since, pause, spawn, within};
+use crate::waking::{Listeners, Targets};
 
 /// How long the server keeps a question for changes: an idle stream costs one command in that time.
 const WAIT: Duration = Duration::from_secs(10);
@@ -43,7 +45,7 @@ type Listener = Mutex<Option<AbortOnDrop>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Wakeups {
-    watchers: Watchers,
+    pub(super) listeners: Listeners,
     /// It ends with the last watch.
     listener: Mutex<Weak<Listener>>,
     is_listening: AtomicBool,
@@ -58,7 +60,7 @@ impl Wakeups {
         server: Option<&Arc<Server>>,
         wake: WakeUp,
     ) -> WatchGuard {
-        let guard = self.watchers.add(wake);
+        let guard = self.listeners.watchers.add(wake);
         let Some(server) = server else {
             return guard;
         };
@@ -93,10 +95,14 @@ impl Wakeups {
 
     /// This store has committed something that is due.
     pub(super) fn committed(&self) {
-        if !self.is_listening.load(Ordering::Relaxed) || self.is_stream_slow.load(Ordering::Relaxed)
-        {
-            self.watchers.wake();
+        if !self.is_prompt() {
+            self.listeners.watchers.wake();
         }
+    }
+
+    /// Whether the stream reports every commit without delay.
+    pub(super) fn is_prompt(&self) -> bool {
+        self.is_listening.load(Ordering::Relaxed) && !self.is_stream_slow.load(Ordering::Relaxed)
     }
 
     pub(super) fn close(&self) {
@@ -170,21 +176,34 @@ impl Wakeups {
             };
             let commit = change.get_timestamp("clusterTime").ok();
             let due = change.get_i64("due").unwrap_or(ANYTHING);
+            let targets = targets_of(&change).unwrap_or_else(Targets::everything);
             // The changes of one commit come one by one.
             if last.is_none_or(|(before, least)| before != commit || due < least) {
                 last = Some((commit, due));
-                self.hear(due);
+                self.hear_of(due, &targets);
+            } else {
+                self.listeners.wake_sessions(&targets);
             }
         }
         Ok(())
     }
 
     pub(super) fn hear(&self, due: i64) {
+        self.hear_of(due, &Targets::everything());
+    }
+
+    fn hear_of(&self, due: i64, targets: &Targets) {
         for earliest in lock(&self.heard).iter().filter_map(Weak::upgrade) {
             earliest.fetch_min(due, Ordering::SeqCst);
         }
-        self.watchers.wake();
+        self.listeners.wake(targets);
     }
+}
+
+/// A [`bell`] has no handler.
+fn targets_of(change: &Document) -> Option<Targets> {
+    let bucket = u8::try_from(change.get_i32("l").ok()?).ok()?;
+    Some(Targets::one(change.get_str("h").ok()?, bucket))
 }
 
 async fn answers_within(server: &Server, limit: Duration) -> bool {
@@ -201,8 +220,10 @@ pub(super) fn bell(id: ObjectId) -> RawDocumentBuf {
 
 async fn open(server: &Server) -> Result<ChangeStream<Document>, DriverError> {
     let due = doc! { "operationType": "insert", "fullDocument.l": { "$exists": true }, "fullDocument.y": { "$exists": false } };
-    let told =
-        doc! { "clusterTime": 1, "due": { "$ifNull": ["$fullDocument.u", "$fullDocument.d"] } };
+    let told = doc! {
+        "clusterTime": 1, "due": { "$ifNull": ["$fullDocument.u", "$fullDocument.d"] },
+        "h": "$fullDocument.h", "l": "$fullDocument.l",
+    };
     let stream = server
         .outbox
         .watch()

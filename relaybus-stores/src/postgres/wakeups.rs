@@ -1,15 +1,19 @@
 //! Wakes dispatchers when deliveries may be due: directly in this process, and with `NOTIFY` in other processes.
 //!
-//! Invariant: a wake-up is only a hint, and has a constant size. If it is lost, polling still finds every delivery.
+//! Invariant: a wake-up is only a hint, and has a bounded size. If it is lost, polling still finds every delivery.
+//!
+//! A notification's payload is a tag, a space and its [`Targets`]. Any other payload is for everything, such as that of
+//! an older release or of `relaybus_publish`. Older releases take every payload but their own tag for everything.
 //!
 //! A `NOTIFY` inside a publishing transaction serializes all publishers on one server-wide lock. So when the store
 //! commits a transaction itself, it notifies after the commit, on a dedicated connection, at most once per
 //! [`PACE`].
 //!
 //! The store cannot observe the commit of a transaction that the application manages. There the `NOTIFY` is part of
-//! the transaction, but only one transaction per [`PACE`] includes it. A transaction without one may commit long
-//! after the store's next notification, so the store repeats that notification at increasing intervals. The delay
-//! between such a commit and a notification is at most the transaction's own duration plus [`PACE`]. Events from a
+//! the transaction, but a process lets only one transaction per [`PACE`] try to include it, and the server lets only a few
+//! do so at a time (`notify` in `sql/append.sql`). The others can therefore share a flush. A transaction without
+//! one may commit long after the store's next notification, so the store repeats its targets at increasing intervals. The
+//! delay between such a commit and a notification is at most the transaction's own duration plus [`PACE`]. Events from a
 //! transaction that takes longer than a few seconds are found by polling.
 //!
 //! Each commit wakes a process only once. The store's own commits wake this process directly, so their
@@ -26,9 +30,9 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use relaybus::store::{WakeUp, WatchGuard, Watchers};
+use relaybus::store::{WakeUp, WatchGuard};
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgListener, PgPoolOptions};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row};
 use tokio::sync::Notify;
@@ -40,12 +44,16 @@ use super::connection::pooler::reached;
 use super::error::sqlstate;
 use super::lease::liveness_lock::{Mark, Signs, lock_key};
 use super::options::WakeUpMode;
+use crate::background::instant;
 use crate::statements::Statement;
+use crate::waking::{Listeners, Targets};
 
 /// At most one notification in this time.
 const PACE: Duration = Duration::from_millis(10);
 /// The longest wait between two repetitions for a transaction of the application: with it they end.
 const LAST_REPEAT: Duration = Duration::from_millis(2_560);
+/// While notifications are frequent, a target is repeated after its age divided by this number.
+const REPEATS_PER_AGE: u32 = 8;
 /// How long the listening connection may be silent before it is tested.
 const QUIET: Duration = Duration::from_secs(30);
 /// Wait between two tries to replace a lost listening connection. The first ones come soon: whether
@@ -56,7 +64,7 @@ const QUICK_TRIES: u32 = 20;
 
 /// Who is woken, and how others are told.
 pub(super) struct Wakeups {
-    watchers: Watchers,
+    pub(super) listeners: Listeners,
     way: Arc<Way>,
     /// Where notifications are sent; `None` in the mode without.
     remote: Option<Remote>,
@@ -74,13 +82,24 @@ struct Remote {
     tag: Arc<str>,
     login: Login,
     wanted: Arc<Notify>,
-    /// Whether something was committed here that others are to hear of.
-    pending: Arc<AtomicBool>,
+    pending: Arc<Mutex<Pending>>,
     sender: Mutex<Option<AbortOnDrop>>,
-    /// Whether the next transaction of the application carries a notification: once in [`PACE`].
+    /// Whether the next transaction of the application tries to carry a notification: once in [`PACE`].
     inside: Arc<AtomicBool>,
-    /// Whether one was open that carries none.
-    silent: Arc<AtomicBool>,
+}
+
+/// What the next notification announces.
+#[derive(Default)]
+struct Pending {
+    committed: Targets,
+    /// Written in transactions of the application that may carry no notification.
+    uncommitted: Targets,
+}
+
+impl Remote {
+    fn pending(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl std::fmt::Debug for Wakeups {
@@ -107,11 +126,10 @@ impl Wakeups {
             pending: Arc::default(),
             sender: Mutex::default(),
             inside: Arc::new(AtomicBool::new(true)),
-            silent: Arc::default(),
         });
         let (ear, attending) = (Mutex::default(), tokio::sync::Mutex::default());
         Self {
-            watchers: Watchers::default(),
+            listeners: Listeners::default(),
             way,
             remote,
             login,
@@ -127,25 +145,46 @@ impl Wakeups {
         self.remote.is_some() && self.way.reach().listens
     }
 
-    /// Something due was committed: wakes this process now and the others soon.
+    /// Something due may have been committed anywhere: wakes this process now and the others soon.
     pub(super) fn published(&self) {
-        self.watchers.wake();
+        self.committed(&Targets::everything());
+    }
+
+    /// The same for known deliveries.
+    pub(super) fn committed(&self, targets: &Targets) {
+        if targets.is_empty() {
+            return;
+        }
+        self.listeners.wake(targets);
         if let Some(remote) = &self.remote {
-            remote.pending.store(true, Ordering::Release);
+            remote.pending().committed.add(targets);
             self.announce(remote);
         }
     }
 
-    /// Something due was written in a transaction of the application: the channel when it is to
-    /// carry the notification.
-    pub(super) fn inside(&self) -> Option<&str> {
-        let remote = self.remote.as_ref()?;
-        let carries = remote.inside.swap(false, Ordering::AcqRel);
-        if !carries {
-            remote.silent.store(true, Ordering::Release);
+    /// The payload with which a transaction of the application notifies all processes, if it needs one.
+    pub(super) fn payload(&self, targets: &Targets) -> Option<String> {
+        (self.remote.is_some() && !targets.is_empty()).then(|| payload("", targets))
+    }
+
+    /// Whether a transaction of the application may try to carry a notification now.
+    pub(super) fn may_carry(&self) -> bool {
+        self.remote.as_ref().is_some_and(|remote| {
+            let may = remote.inside.swap(false, Ordering::AcqRel);
+            if may {
+                // The sending task allows the next one.
+                self.announce(remote);
+            }
+            may
+        })
+    }
+
+    /// Announces these deliveries repeatedly, because their transaction may commit without a notification.
+    pub(super) fn repeat(&self, targets: &Targets) {
+        if let Some(remote) = &self.remote {
+            remote.pending().uncommitted.add(targets);
+            self.announce(remote);
         }
-        self.announce(remote);
-        carries.then_some(&*remote.channel)
     }
 
     fn announce(&self, remote: &Remote) {
@@ -160,7 +199,6 @@ impl Wakeups {
                 wanted: Arc::clone(&remote.wanted),
                 pending: Arc::clone(&remote.pending),
                 inside: Arc::clone(&remote.inside),
-                silent: Arc::clone(&remote.silent),
             };
             *sender = Some(spawn(task.run()));
         }
@@ -185,9 +223,19 @@ struct Sending {
     login: Login,
     way: Arc<Way>,
     wanted: Arc<Notify>,
-    pending: Arc<AtomicBool>,
+    pending: Arc<Mutex<Pending>>,
     inside: Arc<AtomicBool>,
-    silent: Arc<AtomicBool>,
+}
+
+/// Targets whose transactions may still be open.
+struct Repeated {
+    targets: Targets,
+    since: Instant,
+    sent: Instant,
+}
+
+fn payload(tag: &str, targets: &Targets) -> String {
+    format!("{tag} {}", targets.to_text())
 }
 
 impl Sending {
@@ -200,25 +248,25 @@ impl Sending {
         )
     }
 
-    async fn send(&self, connection: &mut Option<PgConnection>, tag: &str) {
+    async fn send(&self, connection: &mut Option<PgConnection>, payload: &str) {
         let was_open: bool = connection.is_some();
-        self.send_once(connection, tag).await;
+        self.send_once(connection, payload).await;
         // The server or a proxy may have closed the connection while it was idle.
         if was_open && connection.is_none() {
-            self.send_once(connection, tag).await;
+            self.send_once(connection, payload).await;
         }
     }
 
-    async fn send_once(&self, connection: &mut Option<PgConnection>, tag: &str) {
+    async fn send_once(&self, connection: &mut Option<PgConnection>, payload: &str) {
         if connection.is_none() {
             *connection = within(SERVER_TIMEOUT, self.options().connect())
                 .await
                 .and_then(Result::ok);
         }
         let Some(open) = connection else { return };
-        // The name has letters, digits, `_` and a dot.
+        // Neither the name nor the payload can contain a quote.
         let notify = sqlx::raw_sql(AssertSqlSafe(format!(
-            "NOTIFY \"{}\", '{tag}'",
+            "NOTIFY \"{}\", '{payload}'",
             self.channel
         )));
         if !matches!(
@@ -235,6 +283,7 @@ impl Sending {
     async fn run(self) {
         let mut connection: Option<PgConnection> = None;
         let mut repeat: Option<Duration> = None;
+        let mut repeated: Vec<Repeated> = Vec::new();
         loop {
             let is_new = match repeat {
                 None => {
@@ -243,19 +292,34 @@ impl Sending {
                 }
                 Some(wait) => within(wait, self.wanted.notified()).await.is_some(),
             };
-            let committed = self.pending.swap(false, Ordering::AcqRel);
-            let silent = self.silent.swap(false, Ordering::AcqRel);
-            if silent {
+            let Pending {
+                committed: mut targets,
+                uncommitted,
+            } = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+            let now = instant();
+            if !uncommitted.is_empty() {
                 repeat = Some(PACE);
+                repeated.push(Repeated {
+                    targets: uncommitted,
+                    since: now,
+                    sent: now,
+                });
             } else if !is_new {
                 repeat = repeat
                     .map(|wait| wait * 2)
                     .filter(|wait| *wait <= LAST_REPEAT);
             }
-            // Else a transaction carries its notification itself.
-            if committed || silent || !is_new {
-                let tag = if silent || !is_new { "" } else { &*self.tag };
-                self.send(&mut connection, tag).await;
+            let mut tag: &str = &self.tag;
+            for one in &mut repeated {
+                // Frequent notifications take older targets along less and less often.
+                if !is_new || (now - one.sent) * REPEATS_PER_AGE >= now - one.since {
+                    targets.add(&one.targets);
+                    (one.sent, tag) = (now, "");
+                }
+            }
+            repeated.retain(|one| repeat.is_some() && one.sent - one.since < 2 * LAST_REPEAT);
+            if !targets.is_empty() {
+                self.send(&mut connection, &payload(tag, &targets)).await;
             }
             pause(PACE).await;
             self.inside.store(true, Ordering::Release);
@@ -265,7 +329,7 @@ impl Sending {
 
 /// Adds `wake` to what this process commits and, where others tell, to their notifications.
 pub(super) async fn watch(wakeups: &Arc<Wakeups>, wake: WakeUp) -> WatchGuard {
-    let registered = wakeups.watchers.add(wake);
+    let registered = wakeups.listeners.watchers.add(wake);
     if wakeups.hears_others() {
         attend(wakeups).await;
     }
@@ -311,7 +375,7 @@ async fn hear(wakeups: Deaf, first: Option<PgListener>) {
             }
             if listener.is_some() {
                 (wait, tries) = (Duration::ZERO, 0);
-                ours.watchers.wake();
+                ours.listeners.watchers.wake();
             } else {
                 tries += 1;
                 wait = if tries < QUICK_TRIES {
@@ -327,13 +391,14 @@ async fn hear(wakeups: Deaf, first: Option<PgListener>) {
                 let Some(ours) = wakeups.0.upgrade() else {
                     return;
                 };
+                let (tag, targets) = told.payload().split_once(' ').unwrap_or_default();
                 // What carries the tag of this store has woken it already.
                 if ours
                     .remote
                     .as_ref()
-                    .is_none_or(|remote| told.payload() != &*remote.tag)
+                    .is_none_or(|remote| tag != &*remote.tag)
                 {
-                    ours.watchers.wake();
+                    ours.listeners.wake(&Targets::from_text(targets));
                 }
                 true
             }

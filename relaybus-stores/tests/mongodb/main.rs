@@ -44,3 +44,5 @@ mod tenants;
 mod transactions;
 mod upgrade;
 mod wakeups;
+#[path = "../shared/woken_fleet.rs"]
+mod woken_fleet;

@@ -133,3 +133,90 @@ async fn a_step_of_another_process_is_heard_without_a_sweep_and_leaves_no_docume
     }
     assert_eq!(count(&store, "relaybus_outbox").await, 2);
 }
+
+mod fleet {
+    use relaybus::store::{HandleOf, StoreTransaction};
+
+    use super::*;
+    use crate::woken_fleet::{self, Fleet, is_full};
+
+    async fn store(place: &Place) -> MongoStore {
+        place.options().connect(&place.url).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn every_way_to_publish_wakes_only_the_owner() {
+        let place = Place::new();
+        let stores = vec![
+            store(&place).await,
+            store(&place).await,
+            store(&place).await,
+        ];
+        let (publisher, fleet) = (store(&place).await, Fleet::start(stores, 3).await);
+        let detached = async |batch| drop(publisher.append_alone(&batch).await.unwrap());
+        fleet.wakes_only_the_owner("detached", detached).await;
+        let in_ours = async |batch| {
+            let mut transaction = begin(&publisher).await;
+            publisher
+                .append(transaction.handle(), &batch)
+                .await
+                .unwrap();
+            transaction.commit().await.unwrap();
+        };
+        fleet
+            .wakes_only_the_owner("the store's transaction", in_ours)
+            .await;
+        let in_theirs = async |batch| {
+            let mut session = publisher.db().client().start_session().await.unwrap();
+            session.start_transaction().await.unwrap();
+            publisher.append(session.handle(), &batch).await.unwrap();
+            session.commit_transaction().await.unwrap();
+        };
+        fleet
+            .wakes_only_the_owner("the application's transaction", in_theirs)
+            .await;
+        fleet.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_worker_claims_from_the_lanes_that_it_takes() {
+        let place = Place::new();
+        let stores = [
+            store(&place).await,
+            store(&place).await,
+            store(&place).await,
+        ];
+        woken_fleet::a_worker_claims_from_the_lanes_that_it_takes(stores).await;
+    }
+
+    /// Every process reads every change, so the count leaves out the streams' own commands.
+    #[tokio::test]
+    async fn an_event_costs_the_same_with_more_workers() {
+        let cost = async |workers: usize| {
+            let place = Place::new();
+            let (mut stores, mut proxies) = (Vec::new(), Vec::new());
+            for _ in 0..=workers {
+                let (client, proxy) = proxied_client(url()).await;
+                stores.push(place.options().with_client(client).unwrap());
+                proxies.push(proxy);
+            }
+            let (publisher, fleet) = (stores.pop().unwrap(), Fleet::start(stores, 3).await);
+            fleet.trickle(&publisher, 3).await;
+            let sent =
+                || -> Vec<String> { proxies.iter().flat_map(|proxy| proxy.names()).collect() };
+            sent();
+            let events = if is_full() { 100 } else { 20 };
+            fleet.trickle(&publisher, events).await;
+            let all = sent();
+            fleet.stop().await;
+            let streams = all.iter().filter(|name| *name == "getMore").count();
+            println!(
+                "{workers} workers, {events} events: {} commands, and {streams} of change streams",
+                all.len() - streams
+            );
+            all.len() - streams
+        };
+        let (few, many) = (cost(3).await, cost(if is_full() { 30 } else { 8 }).await);
+        assert!(2 * many <= 3 * few);
+    }
+}

@@ -163,7 +163,7 @@ async fn a_store_that_polls_tells_nobody() {
     worker.close().await.unwrap();
 }
 
-/// Many publishes of a moment are few notifications, of constant size.
+/// Many publishes of a moment are few notifications, of bounded size.
 #[tokio::test]
 async fn notifications_are_coalesced() {
     let schema = Schema::new();
@@ -186,11 +186,10 @@ async fn notifications_are_coalesced() {
     let most = started.elapsed().as_millis() / 10 + 3;
     let mut heard = 0;
     while let Ok(told) = tokio::time::timeout(Duration::from_millis(500), listener.recv()).await {
-        assert_eq!(
-            told.unwrap().payload().len(),
-            16,
-            "it says from which store it is"
-        );
+        let told = told.unwrap();
+        let (tag, targets) = told.payload().split_once(' ').unwrap();
+        assert_eq!(tag.len(), 16, "it says from which store it is");
+        assert!((11..=9 + 2 * 256).contains(&targets.len()), "{targets}");
         heard += 1;
     }
     assert!(

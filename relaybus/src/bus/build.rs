@@ -123,6 +123,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
         } else {
             ProcessDispatchers::of_this_process()
         };
+        let dispatchers = Watchers::default();
         let engine = Arc::new(Engine {
             store: AnyStore::new(store.clone()),
             sharer: Sharer::join(store.share()),
@@ -141,7 +142,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
             sealer: self.sealer,
             finished_events: Default::default(),
             middleware: self.middleware,
-            dispatchers: Watchers::default(),
+            dispatchers: dispatchers.clone(),
+            wake_dispatchers: Arc::new(move || dispatchers.wake()),
             hears_commits: false.into(),
             is_running: false.into(),
             has_published: false.into(),

@@ -293,8 +293,7 @@ impl Lifecycle {
         let mut watch = None;
         let mut dispatchers = Vec::new();
         if dispatches {
-            let wake = engine.dispatchers.clone();
-            watch = match engine.store.watch(Arc::new(move || wake.wake())).await {
+            watch = match engine.store.watch(engine.wake_dispatchers.clone()).await {
                 Ok(watch) => watch,
                 // Without wake-ups the poll finds everything.
                 Err(error) => {

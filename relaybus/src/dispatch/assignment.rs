@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! handlers                   -> `sessions` dispatchers, which divide the limits between them
-//! handler with global limits -> a dispatcher
+//! handler with global limits -> a dispatcher; all of these divide one limit of bytes between them
 //! routes of transport A      -> a dispatcher
 //! routes of transport B      -> a dispatcher
 //! ```
@@ -64,14 +64,18 @@ impl Assignment {
             .by_id
             .values()
             .filter(|spec| spec.global.are_set());
+        let count = limited.clone().count();
         let numbered = limited.zip(sessions + engine.transports.len()..);
-        all.into_iter()
-            .chain(numbered.map(|(spec, number)| Self::of_limited(engine, spec, number)))
+        all.into_iter().chain(
+            numbered.map(move |(spec, number)| Self::of_limited(engine, spec, number, count)),
+        )
     }
 
-    fn of_limited(engine: &Engine, spec: &Arc<HandlerSpec>, number: usize) -> Self {
+    /// `count` is the number of the bus's handlers with global limits.
+    fn of_limited(engine: &Engine, spec: &Arc<HandlerSpec>, number: usize, count: usize) -> Self {
         let mut options: DispatcherOptions = engine.options.dispatcher.clone();
         options.concurrency = spec.slots(options.concurrency);
+        options.bytes_in_flight = options.bytes_in_flight.div_ceil(count);
         Self {
             number,
             handlers: vec![(spec.clone(), usize::MAX)],

@@ -32,11 +32,14 @@ impl DispatchLoop {
         if self.completions.fall_behind() {
             return 0;
         }
-        let free: usize = self.free() + self.completions.ending_runs().count();
-        match &self.rate_budget {
-            Some(budget) => free.min(budget.calls(self.engine.clock.monotonic())),
-            None => free,
-        }
+        self.free() + self.completions.ending_runs().count()
+    }
+
+    /// The free slots that the timer counts. There are none while a global rate allows no call.
+    pub(super) fn free_for_timer(&self, now: Duration) -> usize {
+        let budget = self.rate_budget.as_ref();
+        let calls = budget.map_or(usize::MAX, |budget| budget.allowance(now).calls);
+        self.free_with_turn().min(calls)
     }
 
     /// Whether the timer drives claiming. It does not during shutdown or in a manual run.

@@ -38,7 +38,7 @@ use super::in_flight::{Freed, InFlight, Running};
 use super::lease_deadline::LeaseDeadline;
 use super::manual::Round;
 use super::overdue;
-use super::planner::Planner;
+use super::planner::{Offer, Planner};
 use super::poison::PoisonIsolation;
 use super::process_dispatchers::{Activity, ProcessDispatchers};
 use super::rate_budget::RateBudget;
@@ -57,7 +57,7 @@ pub(crate) struct DispatchLoop {
     pub(super) engine: Arc<Engine>,
     pub(super) shared: Arc<Shared>,
     pub(super) assignment: Arc<Assignment>,
-    wake: Wake,
+    pub(super) wake: Wake,
     pub(super) slots: Slots,
     /// The number of runs that the slots have not finished.
     pub(super) in_slots: usize,
@@ -97,6 +97,7 @@ pub(crate) struct DispatchLoop {
     pub(super) stop_now: CancellationToken,
     // Buffers that are reused to avoid allocations.
     pub(super) reports: Vec<Report>,
+    pub(super) offers: Vec<Offer>,
     pub(super) claimable: Vec<HandlerSlots>,
     pub(super) freed: Freed,
 }
@@ -153,6 +154,7 @@ impl DispatchLoop {
             flights: None,
             stop_now: CancellationToken::new(),
             reports: Vec::new(),
+            offers: Vec::new(),
             claimable: Vec::new(),
             freed: Freed::default(),
             engine,
@@ -241,7 +243,7 @@ impl DispatchLoop {
             // Claim a dead worker's deliveries in the same store call as the sweep that frees them.
             self.timer.wake();
         }
-        let free = self.free_with_turn();
+        let free = self.free_for_timer(now);
         let next = self.next_claim(now, free);
         let flushes = self.flush_due(now, free);
         if next == Next::Claim || (flushes && self.claims_along(now, free)) {
@@ -277,7 +279,10 @@ impl DispatchLoop {
     fn look_around(&mut self, now: Duration) {
         if self.wake.take() {
             self.timer.woken(now);
-            self.planner.wake();
+            match self.wake.take_handlers() {
+                Some(named) => named.iter().for_each(|one| self.planner.wake(Some(one))),
+                None => self.planner.wake(None),
+            }
         }
         if self.lease_deadline.is_told_something() {
             self.heed_alarm();

@@ -3,6 +3,9 @@
 //! **Invariant:** a dispatcher claims only after it has opened its session and then read that no other session has the
 //! handler. Of two rivals, the one that opens later sees the other, so at most one wins.
 //!
+//! A bus runs its elections in rounds. The first standby that is due reads the sessions, the others use that list, and only
+//! one stands at a time. An outdated list can only cause or delay an attempt, because the deciding read is always new.
+//!
 //! - *Rivals see each other.* All withdraw, except the one with the smallest name, which reads again for a while.
 //! - *The owner dies or freezes.* Its session excludes all others until a sweep takes it over, which also fences its claims.
 //!   Every standby's bus has a session that sweeps: see `assignment`.
@@ -15,12 +18,11 @@ use tokio::sync::watch::Receiver;
 
 use super::Phase;
 use super::dispatch_loop::DispatchLoop;
+use super::session_list::SessionList;
 use crate::clock::Timestamp;
-use crate::error::Result;
 use crate::handler_id::HandlerId;
 use crate::observe::Stage;
 use crate::store::EventStore;
-use crate::store::operate::Session;
 
 /// How long the rival with the smallest name waits for the others to withdraw, and how often it checks.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,62 +38,82 @@ impl DispatchLoop {
 
     /// Opens a session and keeps it, if this dispatcher can become the owner. Otherwise it sets the time of the next try.
     pub(super) async fn stand_for_election(&mut self, phase: &Receiver<Phase>) {
-        let rivals: Option<Vec<String>> = self.sessions_with_handler(phase).await;
-        if rivals.is_none() {
+        let (shared, assignment) = (self.shared.clone(), self.assignment.clone());
+        let Some(spec) = &assignment.limited else {
+            return;
+        };
+        let Some(mut list) = unless_stopping(phase, shared.election.lock()).await else {
+            return;
+        };
+        if self.engine.clock.monotonic() >= list.expires_at {
+            *list = self.read_sessions(phase).await;
+        }
+        match list.with(&spec.id).map(|rivals| rivals.len()) {
             // The handler may have no owner, so the bus is not ready.
-            self.shared.bus_sessions.enter(self.assignment.number, None);
-        } else if rivals.is_some_and(|all| !all.is_empty()) {
-            self.shared.bus_sessions.leave(self.assignment.number);
-        } else if let Some(own) = self.open_session().await {
-            if self.outlasts_rivals(&own, phase).await {
+            None => shared.bus_sessions.enter(assignment.number, None),
+            Some(0) => self.stand(&spec.id, &mut list, phase).await,
+            Some(_) => shared.bus_sessions.leave(assignment.number),
+        }
+        self.stands_by_until = list.expires_at;
+    }
+
+    async fn stand(
+        &mut self,
+        handler: &HandlerId,
+        list: &mut SessionList,
+        phase: &Receiver<Phase>,
+    ) {
+        let Some(own) = self.open_session().await else {
+            return;
+        };
+        let gives_up_at: Duration = self.engine.clock.monotonic() + WITHDRAWAL_TIMEOUT;
+        loop {
+            *list = self.read_sessions(phase).await;
+            let Some(all) = list.with(handler) else { break };
+            let now = self.engine.clock.monotonic();
+            if all.iter().all(|name| *name == own) {
                 // Rivals may have held some of the handler's lanes.
-                self.sweep_at = self.engine.clock.monotonic();
+                self.sweep_at = now;
                 if let Some(budget) = &self.rate_budget {
-                    budget.throttle.restart(self.sweep_at);
+                    budget.throttle.restart(now);
                 }
                 return;
             }
-            self.close().await;
-            self.shared.bus_sessions.leave(self.assignment.number);
-        }
-        let half: Duration = self.assignment.options.poll_interval / 2;
-        self.stands_by_until =
-            self.engine.clock.monotonic() + half + half.mul_f64(self.engine.chance.unit());
-    }
-
-    async fn outlasts_rivals(&mut self, own: &str, phase: &Receiver<Phase>) -> bool {
-        let gives_up_at: Duration = self.engine.clock.monotonic() + WITHDRAWAL_TIMEOUT;
-        while let Some(all) = self.sessions_with_handler(phase).await {
-            if all.iter().all(|name| name == own) {
-                return true;
-            }
-            if all.iter().any(|name| name.as_str() < own)
-                || self.engine.clock.monotonic() >= gives_up_at
-            {
+            if all.iter().any(|name| *name < own.as_str()) || now >= gives_up_at {
                 break;
             }
             self.engine.clock.sleep(CHECK_INTERVAL).await;
         }
-        false
+        self.close().await;
+        self.shared.bus_sessions.leave(self.assignment.number);
     }
 
-    /// The names of all sessions that have this dispatcher's handler, whether or not their leases have ended. Returns `None`
-    /// if the read fails or a shutdown begins.
-    async fn sessions_with_handler(&mut self, phase: &Receiver<Phase>) -> Option<Vec<String>> {
-        let steady: Timestamp = Timestamp::EPOCH.after(self.engine.clock.monotonic());
-        let mut phase: Receiver<Phase> = phase.clone();
-        let read: Result<Vec<Session>> = tokio::select! {
-            biased;
-            _ = phase.changed() => return None,
-            read = self.engine.store.operate()?.sessions(self.engine.now(), steady) => read,
-        };
-        let all: Vec<Session> = read
-            .map_err(|error| self.store_failed(Stage::Claim, error))
-            .ok()?;
-        let handler: &HandlerId = &self.assignment.limited.as_ref()?.id;
-        let rivals = all
-            .into_iter()
-            .filter(|session| session.handlers.contains(handler));
-        Some(rivals.map(|session| session.owner).collect())
+    /// The list has no sessions if the read fails or a shutdown begins.
+    async fn read_sessions(&mut self, phase: &Receiver<Phase>) -> SessionList {
+        let engine = self.engine.clone();
+        let steady: Timestamp = Timestamp::EPOCH.after(engine.clock.monotonic());
+        let mut sessions = None;
+        if let Some(store) = engine.store.operate() {
+            match unless_stopping(phase, store.sessions(engine.now(), steady)).await {
+                Some(Ok(all)) => sessions = Some(all),
+                Some(Err(error)) => self.store_failed(Stage::Claim, error),
+                None => return SessionList::default(),
+            }
+        }
+        let half: Duration = self.assignment.options.poll_interval / 2;
+        SessionList {
+            sessions,
+            expires_at: engine.clock.monotonic() + half + half.mul_f64(engine.chance.unit()),
+        }
+    }
+}
+
+/// Returns `None` if a shutdown begins before `work` ends.
+async fn unless_stopping<T>(phase: &Receiver<Phase>, work: impl Future<Output = T>) -> Option<T> {
+    let mut phase = phase.clone();
+    tokio::select! {
+        biased;
+        _ = phase.changed() => None,
+        done = work => Some(done),
     }
 }

@@ -7,11 +7,12 @@ use std::time::Duration;
 use super::assignment::Assignment;
 use super::claim_timer::Left;
 use super::pace::Pace;
+use super::planner::{Offer, Plan};
 use crate::engine::HandlerSpec;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::{Claimed, HandlerSlots, Lease};
+use crate::store::{Claimed, Lease};
 
 /// The delivery that a slot is processing.
 #[derive(Clone, Debug)]
@@ -171,17 +172,6 @@ pub(super) struct Freed {
     /// The handler index of each run.
     handlers: Vec<usize>,
     bytes: usize,
-}
-
-/// The capacity that is available to a claim.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Room {
-    /// The total number of runs.
-    pub(super) runs: usize,
-    /// The number of runs that a handler may claim instead if it claims ahead.
-    pub(super) runs_ahead: usize,
-    /// The total size of their events in bytes.
-    pub(super) bytes: usize,
 }
 
 /// The runs that a dispatcher has in flight.
@@ -407,32 +397,30 @@ impl InFlight {
         self.bytes.saturating_sub(freed.bytes)
     }
 
-    /// Fills `into` with the handlers that have free slots once the `freed` runs have ended, and the number of runs
-    /// that each may claim. If the byte limit is reached, only an idle handler may claim, and only one run, so that one
-    /// handler's large events cannot starve the others.
-    pub(super) fn claimable(&mut self, room: Room, freed: &Freed, into: &mut Vec<HandlerSlots>) {
-        into.clear();
-        // A turn that claims nothing changes nothing about who waits for room.
-        self.crowded &= room.runs == 0;
+    /// Fills `into` with each handler's state once the `freed` runs have ended.
+    pub(super) fn offers(&mut self, freed: &Freed, into: &mut Vec<Offer>) {
         for &handler in &freed.handlers {
             self.handlers[handler].running -= 1;
         }
-        for count in &mut self.handlers {
-            let mut free = count.free().min(room.runs);
-            if room.bytes == 0 && free > 0 {
-                self.crowded = true;
-                free = usize::from(count.running + count.light == 0);
-            }
-            count.free = free;
-            count.asked = free.max(room.runs_ahead.min(free.saturating_mul(count.depth())));
-            count.got = 0;
-            if free > 0 {
-                into.push(HandlerSlots::new(count.spec.id.clone(), count.asked));
-            }
-        }
+        into.clear();
+        into.extend(self.handlers.iter().map(|count| Offer {
+            depth: count.depth(),
+            is_idle: count.running + count.light == 0,
+            ..Offer::new(count.spec.id.clone(), count.free())
+        }));
         // They have not ended yet.
         for &handler in &freed.handlers {
             self.handlers[handler].running += 1;
+            into[handler].has_ending_run = true;
+        }
+    }
+
+    /// Records what the planner has made of the offers.
+    pub(super) fn claim_planned(&mut self, offers: &[Offer], plan: &Plan) {
+        // A turn that claims nothing changes nothing about who waits for room.
+        self.crowded = plan.is_crowded || (self.crowded && plan.slots == 0);
+        for (count, offer) in self.handlers.iter_mut().zip(offers) {
+            (count.free, count.asked, count.got) = (offer.slots, offer.runs, 0);
         }
     }
 

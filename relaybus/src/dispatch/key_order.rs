@@ -195,7 +195,9 @@ impl DispatchLoop {
         };
         if matches!(ended.subject, Subject::Key(..)) {
             // The key's next delivery may be in a queue.
-            self.planner.wake();
+            self.planner.unblock(&ended.spec.id);
+        } else {
+            self.planner.reopen(&ended.spec.id);
         }
         if self.in_flight.makes_room(&ended) {
             self.timer.made_room();

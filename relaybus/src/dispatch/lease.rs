@@ -24,7 +24,7 @@ use crate::engine::DispatcherOptions;
 use crate::handler_id::HandlerId;
 use crate::observe::Stage;
 use crate::reports::session_owner;
-use crate::store::{AfterCrash, EventStore, SessionRequest};
+use crate::store::{AfterCrash, EventStore, SessionRequest, SessionWaker};
 
 impl DispatchLoop {
     /// The rules for the deliveries that this dispatcher takes over.
@@ -32,9 +32,14 @@ impl DispatchLoop {
         let (engine, options) = (self.engine.clone(), &self.assignment.options);
         let delay = move |handler: &HandlerId, attempts| engine.after_crash(handler, attempts);
         let mut rules: AfterCrash = AfterCrash::new(delay);
+        // The dead session may have had more than a limited handler's part of the bytes.
+        let bytes = match self.assignment.limited {
+            Some(_) => self.engine.options.dispatcher.bytes_in_flight,
+            None => options.bytes_in_flight,
+        };
         for spec in self.engine.handlers.by_id.values() {
             let (longest, room): (usize, usize) = match &spec.batch {
-                Some(batch) => wide_limits(batch.size, options.run_length, options.bytes_in_flight),
+                Some(batch) => wide_limits(batch.size, options.run_length, bytes),
                 // Only these start a delivery before the previous completion is durable.
                 None if spec.is_chained() && !spec.transactional => {
                     (options.run_length, usize::MAX)
@@ -147,6 +152,7 @@ impl DispatchLoop {
         request.parking = parking.map(|spec| spec.id.clone()).collect();
         request.siblings = self.assignment.siblings;
         request.alarm = self.lease_deadline.begin();
+        request.waker = self.manual_run.is_none().then(|| self.waker());
         let opened = self.engine.store.open_session(&request).await;
         let owner: Option<String> = opened.is_ok().then_some(request.owner);
         if self.manual_run.is_none() {
@@ -164,6 +170,12 @@ impl DispatchLoop {
             Err(error) => self.store_failed(Stage::Claim, error),
         }
         owner
+    }
+
+    fn waker(&self) -> SessionWaker {
+        let wake = self.wake.clone();
+        let wake_for = move |handler: &HandlerId| wake.wake_for(handler);
+        SessionWaker::new(wake_for, self.engine.wake_dispatchers.clone())
     }
 
     /// Records that the store acknowledged a renewal. It was sent at `sent`, when the alarm had rung `rings` times.

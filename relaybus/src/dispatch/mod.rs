@@ -12,7 +12,7 @@
 //! [`dispatch_loop`] is the only task of a dispatcher that uses its session, and it owns the other parts:
 //!
 //! - [`claim_timer`] decides when to claim.
-//! - [`planner`] decides which handlers and queues a claim reads, and how much it takes.
+//! - [`planner`] alone decides which handlers and queues a claim reads, and how much it takes.
 //! - [`ahead`] lets a fast transactional handler claim more runs than it has slots.
 //! - [`turn`] makes one dispatch cycle: a single store call that completes, renews and claims.
 //! - [`in_flight`] tracks the claimed runs.
@@ -47,6 +47,7 @@ mod process_dispatchers;
 mod rate_budget;
 mod rate_limits;
 mod reports;
+mod session_list;
 mod settling;
 mod shared;
 mod slots;

@@ -5,11 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::attempt::Throttle;
-use crate::store::ClaimRequest;
 
 /// A delivery is claimed this long before its call, plus the duration of the previous claim.
 const LEAD: Duration = Duration::from_millis(20);
 const MAX_LEAD: Duration = Duration::from_millis(200);
+
+/// What a rate allows one claim.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Allowance {
+    /// The number of calls that may be claimed.
+    pub(super) calls: usize,
+    /// The number of calls that can start in a row before the next claim returns.
+    pub(super) calls_in_a_row: usize,
+    pub(super) batch: Option<usize>,
+}
 
 #[derive(Debug)]
 pub(super) struct RateBudget {
@@ -47,24 +56,18 @@ impl RateBudget {
             .filter(|at| *at > now)
     }
 
-    /// The number of calls that a claim may take at `now`.
-    pub(super) fn calls(&self, now: Duration) -> usize {
+    pub(super) fn allowance(&self, now: Duration) -> Allowance {
         let room: Option<Duration> = (now + self.lead).checked_sub(self.next_free(now));
-        room.map_or(0, |room| self.calls_in(room))
+        Allowance {
+            calls: room.map_or(0, |room| self.calls_in(room)),
+            calls_in_a_row: self.calls_in(self.lead),
+            batch: self.batch,
+        }
     }
 
     fn calls_in(&self, time: Duration) -> usize {
         usize::try_from(1 + time.as_nanos() / self.throttle.interval.as_nanos())
             .unwrap_or(usize::MAX)
-    }
-
-    /// Shortens the runs of a claim that has `slots` slots.
-    pub(super) fn fit(&self, claim: &mut ClaimRequest<'_>, slots: usize) {
-        let longest: usize = match self.batch {
-            Some(size) => slots.saturating_mul(size) / claim.limit.max(1),
-            None => self.calls_in(self.lead),
-        };
-        claim.run_length = claim.run_length.min(longest.max(1));
     }
 
     pub(super) fn claim_took(&mut self, took: Duration) {

@@ -46,7 +46,7 @@ impl DispatchLoop {
                 self.planner.rewind(Some(&failure.settlement.lease.handler));
                 self.timer.made_room();
             }
-            _ => self.planner.wake(),
+            _ => self.planner.unblock(&failure.settlement.lease.handler),
         }
         match answer {
             Settled::Applied => reports::failed(&self.engine, &failure),

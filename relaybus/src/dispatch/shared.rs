@@ -5,6 +5,7 @@ use super::manual::ManualRuns;
 use super::overdue::Overdue;
 use super::process_dispatchers::ProcessDispatchers;
 use super::rate_limits::KnownLimits;
+use super::session_list::SessionList;
 use crate::attempt::Uncharged;
 
 #[derive(Debug)]
@@ -13,6 +14,8 @@ pub(crate) struct Shared {
     pub(crate) process_dispatchers: ProcessDispatchers,
     /// The sessions of the running bus's dispatchers.
     pub(crate) bus_sessions: BusSessions,
+    /// Locked by the one dispatcher of the bus that is standing for election.
+    pub(super) election: tokio::sync::Mutex<SessionList>,
     /// Deliveries whose latest attempts failed because of the database.
     pub(super) uncharged: Uncharged,
     /// The rate limits of a bus whose store does not keep them.
@@ -28,6 +31,7 @@ impl Shared {
         Self {
             process_dispatchers,
             bus_sessions: BusSessions::default(),
+            election: tokio::sync::Mutex::default(),
             uncharged: Uncharged::default(),
             rate_limits: KnownLimits::default(),
             overdue: Overdue::default(),

@@ -5,17 +5,15 @@ use std::time::Duration;
 
 use super::claim_timer::{Aim, Left};
 use super::dispatch_loop::DispatchLoop;
-use super::in_flight::{Freed, Room};
+use super::in_flight::Freed;
 use super::key_order::bytes_of;
-use super::planner::runs_in;
-use super::poison::Suspect;
+use super::planner::{Capacity, Plan};
 use super::reports;
 use crate::clock::Timestamp;
 use crate::engine::DispatcherOptions;
 use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
 use crate::observe::{ClaimFinished, Interest, Stage};
-use crate::store::queues::{QueueClaim, QueueRead, QueueSearch};
 use crate::store::{ClaimRequest, Completed, EventStore, Lease, Settled, Turn, TurnRequest};
 
 /// What a dispatch cycle requested, and when it was sent.
@@ -31,14 +29,6 @@ struct Sent {
     rings: u64,
     /// The number of completions in the request.
     count: usize,
-}
-
-/// What a dispatch cycle asks the store to find.
-#[derive(Default)]
-struct Plan {
-    room: Room,
-    searches: Vec<QueueSearch>,
-    queues: Option<QueueClaim>,
 }
 
 impl Sent {
@@ -94,16 +84,7 @@ impl DispatchLoop {
         let plan: Plan = self.plan(&sent);
         let claimable = std::mem::take(&mut self.claimable);
         let options = &self.assignment.options;
-        let claim = (!claimable.is_empty()).then(|| {
-            let mut claim = ClaimRequest::new(&claimable, plan.room.runs, options.run_length)
-                .bytes(plan.room.bytes.max(1));
-            claim.queues = plan.queues.as_ref();
-            self.planner.fit(&mut claim);
-            if let Some(budget) = &self.rate_budget {
-                budget.fit(&mut claim, plan.room.runs);
-            }
-            claim
-        });
+        let claim = plan.claim(&claimable);
         let living = self.shared.bus_sessions.beside(self.assignment.number);
         let mut request = sent.request(options, &completed, &finished, claim);
         request.living = &living;
@@ -167,48 +148,39 @@ impl DispatchLoop {
     /// Plans the claim, and leaves its handlers in `claimable`.
     fn plan(&mut self, sent: &Sent) -> Plan {
         self.claimable.clear();
-        let mut plan: Plan = Plan::default();
-        if sent.aim == Aim::Claim {
-            self.notice_hanging(sent.at);
-            let options = &self.assignment.options;
-            let reused: Freed = std::mem::take(&mut self.freed);
-            let freed: Freed = self.in_flight.freed(self.completions.ending_runs(), reused);
-            let held: usize = self.held.iter().map(bytes_of).sum();
-            let taken: usize = self.in_flight.bytes_after(&freed).saturating_add(held);
-            plan.room.bytes = options.bytes_in_flight.saturating_sub(taken);
-            plan.room.runs = match self.poison.sought() {
-                Some(_) => 1,
-                None => self.free_with_turn().min(options.claim_limit()),
-            };
-            if self.poison.sought().is_none() && self.manual_run.is_none() {
-                plan.room.runs_ahead = runs_in(plan.room.bytes, options.run_length);
-            }
-            self.in_flight
-                .claimable(plan.room, &freed, &mut self.claimable);
-            self.freed = freed;
-        } else if !sent.sweeps {
-            return plan;
+        self.offers.clear();
+        let claims = sent.aim == Aim::Claim;
+        if !claims && !sent.sweeps {
+            return Plan::default();
         }
+        let mut taken: usize = self.held.iter().map(bytes_of).sum();
+        if claims {
+            self.notice_hanging(sent.at);
+            let reused: Freed = std::mem::take(&mut self.freed);
+            self.freed = self.in_flight.freed(self.completions.ending_runs(), reused);
+            self.in_flight.offers(&self.freed, &mut self.offers);
+            taken = taken.saturating_add(self.in_flight.bytes_after(&self.freed));
+        }
+        let options = &self.assignment.options;
+        let capacity = Capacity {
+            slots: self.free_with_turn(),
+            bytes: options.bytes_in_flight.saturating_sub(taken),
+            claim_limit: options.claim_limit(),
+            run_length: options.run_length,
+            claims_ahead: self.manual_run.is_none(),
+            rate: self.rate_budget.as_ref().map(|one| one.allowance(sent.at)),
+            suspect: self.poison.sought(),
+            sweeps: sent.sweeps,
+            now: sent.now,
+        };
         let mut limits = self.slots.board.rate_limits.lock();
         if sent.sweeps {
             limits.forget_expired(sent.now);
-            self.planner.rewind(None);
         }
-        plan.searches = self.planner.searches();
-        plan.queues = match self.poison.sought() {
-            Some(Suspect { handler, queue }) => {
-                self.claimable.retain(|slots| slots.handler == *handler);
-                let read = queue.clone().map(|queue| vec![QueueRead::new(queue, 1)]);
-                read.map(|read| QueueClaim::new(handler.clone(), read))
-            }
-            None => self.planner.plan(
-                &mut self.claimable,
-                plan.room,
-                &limits,
-                sent.sweeps,
-                sent.now,
-            ),
-        };
+        let plan = (self.planner).plan(&capacity, &mut self.offers, &limits, &mut self.claimable);
+        if claims {
+            self.in_flight.claim_planned(&self.offers, &plan);
+        }
         plan
     }
 
@@ -304,7 +276,7 @@ impl DispatchLoop {
                 // The slot of a chained run was free before; its key is free now.
                 None if pending.frees_its_key() => {
                     self.timer.made_room();
-                    self.planner.wake();
+                    self.planner.unblock(&pending.completed.lease.handler);
                 }
                 None => {}
             }

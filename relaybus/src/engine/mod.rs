@@ -56,7 +56,7 @@ use crate::observe::Observers;
 use crate::panics::lock;
 use crate::retry::RetryPolicy;
 use crate::seal::Sealer;
-use crate::store::{AnyStore, EventStore, Sharer, Watchers};
+use crate::store::{AnyStore, EventStore, Sharer, WakeUp, Watchers};
 use crate::task::Chance;
 use crate::trace::Tracer;
 use crate::transport::Transport;
@@ -88,6 +88,8 @@ pub(crate) struct Engine {
     pub(crate) middleware: Option<Middleware>,
     /// Wakes the dispatchers of the running bus.
     pub(crate) dispatchers: Watchers,
+    /// Does the same for the store's `watch`. The store recognizes this callback by its address.
+    pub(crate) wake_dispatchers: WakeUp,
     /// The store wakes the dispatcher itself, after each commit that stored something due.
     pub(crate) hears_commits: AtomicBool,
     /// The bus has started and nobody has stopped it.

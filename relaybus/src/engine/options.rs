@@ -202,7 +202,8 @@ impl DispatcherOptions {
     }
 
     /// Limits the total size of the payloads and headers of the events that this worker has fetched from the store but
-    /// not yet finished. Defaults to 32 MiB. The routes of each transport have a separate limit of the same size.
+    /// not yet finished. Defaults to 32 MiB. The routes of each transport have a separate limit of the same size, and
+    /// the handlers with global limits divide another one equally.
     ///
     /// The dispatcher stops fetching when it reaches the limit, so a fetch exceeds it by at most one event. There is
     /// one exception: even at the limit, the dispatcher fetches one event for a handler that is idle. This keeps one

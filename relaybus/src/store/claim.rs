@@ -106,6 +106,9 @@ pub struct ClaimRequest<'a> {
     pub bytes: usize,
     /// If set, the store claims only from these [queues](super::queues).
     pub queues: Option<&'a QueueClaim>,
+    /// Whether the claim leaves out handlers that have free slots, because no wake-up has named them. This happens only
+    /// between sweeps, and only after [`Turn::wakes_by_name`].
+    pub is_partial: bool,
 }
 
 impl<'a> ClaimRequest<'a> {
@@ -119,6 +122,7 @@ impl<'a> ClaimRequest<'a> {
             run_length,
             bytes: usize::MAX,
             queues: None,
+            is_partial: false,
         }
     }
 
@@ -197,6 +201,10 @@ pub struct Turn {
     pub rate_limits: Option<Vec<RateLimit>>,
     /// The results of each search in [`TurnRequest::searches`], in the order of the request.
     pub found: Vec<Vec<QueueEntry>>,
+    /// Whether the store promptly reports commits of all processes through the session's
+    /// [`SessionWaker`](super::SessionWaker). Between sweeps, the dispatcher then claims only for the handlers that were
+    /// named or may have more deliveries.
+    pub wakes_by_name: bool,
 }
 
 impl Turn {
@@ -217,6 +225,7 @@ impl Turn {
             paused: None,
             rate_limits: None,
             found: Vec::new(),
+            wakes_by_name: false,
         }
     }
 }

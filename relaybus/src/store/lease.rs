@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::admin::DeliveryId;
 use super::alarm::LeaseAlarm;
+use super::session_waker::SessionWaker;
 use crate::clock::Timestamp;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
@@ -56,6 +57,8 @@ pub struct SessionRequest {
     /// How often the dispatcher sends a [sweep](super::TurnRequest::sweep) for as long as the session is open. A store
     /// can treat the sweeps as heartbeats. Defaults to `None`, which promises no regular sweeps.
     pub sweep_interval: Option<Duration>,
+    /// Wakes this session's dispatcher alone. Defaults to `None`, for a session that takes no wake-ups.
+    pub waker: Option<SessionWaker>,
 }
 
 impl SessionRequest {
@@ -80,6 +83,7 @@ impl SessionRequest {
             scheduled: Vec::new(),
             transactional: Vec::new(),
             sweep_interval: None,
+            waker: None,
         }
     }
 

@@ -104,6 +104,7 @@ mod lease;
 pub mod operate;
 mod pauses;
 pub mod queues;
+mod session_waker;
 mod settle;
 mod share;
 pub mod subscriptions;
@@ -135,6 +136,7 @@ pub use lease::{
 };
 pub(crate) use pauses::RateLimits;
 pub use pauses::{PauseSet, RateLimit};
+pub use session_waker::SessionWaker;
 pub use settle::{Completed, RunPart, Settled, Settlement, Verdict};
 pub use share::Share;
 pub(crate) use share::Sharer;

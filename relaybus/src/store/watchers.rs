@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{WakeUp, WatchGuard};
+use super::{SessionWaker, WakeUp, WatchGuard};
 
 /// A list of wake-up callbacks, one for each dispatcher that watches a store.
 ///
@@ -36,9 +36,18 @@ impl Watchers {
     /// Calls every registered callback. Release the store's internal locks before you call this, because a callback may
     /// call back into the store immediately.
     pub fn wake(&self) {
+        self.wake_others([]);
+    }
+
+    /// Like [`wake`](Self::wake), but leaves out the buses of these sessions, which the store wakes through their
+    /// [`SessionWaker`]. A callback that an application or a store wrapper has made is always called.
+    pub fn wake_others<'a>(&self, served: impl IntoIterator<Item = &'a SessionWaker> + Clone) {
         let wakes = Arc::clone(&self.lock().wakes);
         for (_, wake) in wakes.iter() {
-            wake();
+            let mut served = served.clone().into_iter();
+            if !served.any(|waker| Arc::ptr_eq(&waker.replaces, wake)) {
+                wake();
+            }
         }
     }
 

@@ -419,6 +419,51 @@ async fn a_standby_that_cannot_take_a_vacant_handler_is_not_ready() {
     }
 }
 
+mod fleet {
+    use super::*;
+
+    /// A worker with `count` limited handlers, whose calls take an hour.
+    fn limited(cluster: &Cluster, worker: u64, count: usize) -> RelayBusBuilder<Probe> {
+        let builder = cluster.builder(worker).reports(false);
+        (0..count).fold(builder, |builder, number| {
+            let cluster = cluster.clone();
+            let handler = Handler::new(format!("h{number}"), move |_: Envelope<Note>, _| {
+                cluster.called(worker, 1);
+                pass(secs(3_600))
+            });
+            builder.handler(handler.without_timeout().global_concurrency(100))
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_standby_reads_the_sessions_once_for_all_limits_and_takes_over_all() {
+        let cluster = Cluster::with_backlog(1, 1).await;
+        let owner = started(limited(&cluster, 1, 10)).await;
+        let standby = started(limited(&cluster, 2, 10)).await;
+        let before = standby.store().admin_uses();
+        pass(secs(20)).await;
+        let reads = standby.store().admin_uses() - before;
+        assert!((20..=40).contains(&reads), "{reads}");
+        owner.stop().await.unwrap();
+        standby.publish_detached(note("n")).await.unwrap();
+        let calls = cluster.during(ms(1_010)).await;
+        assert_eq!((calls.len(), workers(&calls)), (10, vec![2]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn limited_handlers_share_one_limit_of_bytes() {
+        for count in [1, 10] {
+            let cluster = Cluster::with_backlog(1, 1).await;
+            let options = relaybus::DispatcherOptions::default().bytes_in_flight(200_000);
+            let bus = started(limited(&cluster, 1, count).dispatcher(options)).await;
+            let text = "x".repeat(10_000);
+            let notes: EventBatch = (0..50).map(|_| note(&text)).collect();
+            bus.publish_all_detached(notes).await.unwrap();
+            assert_eq!(cluster.during(secs(5)).await.len(), 20, "{count} handlers");
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn start_rejects_a_store_without_admin_operations() {
     let cluster: Cluster = Cluster::with_backlog(1, 1).await;

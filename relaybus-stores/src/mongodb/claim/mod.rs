@@ -144,6 +144,11 @@ impl Inner {
             .filter(|own| !own.buckets.claimed().is_empty())
             .any(|own| own.search.has_more());
         turn.full = wanted.deliveries == 0;
+        if let Some(listener) = &session.listener {
+            let owned = session.handlers.iter();
+            listener.claims_from(owned.map(|(id, own)| (id, own.buckets.claimed())));
+            turn.wakes_by_name = self.wakeups.is_prompt();
+        }
         session.was_cut_off = false;
         Ok(turn)
     }

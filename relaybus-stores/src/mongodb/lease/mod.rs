@@ -33,6 +33,7 @@ impl Inner {
         // An insert would create the collection, without the index that keeps sessions apart.
         self.verify().await?;
         let mut session = MongoSession::new(request, self.wakeups.earliest_heard());
+        session.listener = self.wakeups.listeners.add(request);
         session.heartbeat = silence::Heartbeat::of(request, self.options.silence_limit);
         let mut commands = self.server.to("open a session").within(session.limit());
         let others = commands.ask(vec![self.all_sessions()]).await?;

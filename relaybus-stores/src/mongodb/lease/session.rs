@@ -19,6 +19,7 @@ use crate::lanes::sharing::Owned;
 use crate::mongodb::claim::paused::Paused;
 use crate::mongodb::claim::search::Search;
 use crate::mongodb::documents::{BUCKETS, bucket_of, id_of};
+use crate::waking::Listener;
 
 /// A worker's registration with a [`MongoStore`](crate::MongoStore), called a session. The store uses it to track which
 /// deliveries the worker has claimed. The bus opens and closes sessions automatically.
@@ -54,6 +55,7 @@ pub struct MongoSession {
     /// Its last turn did not come to its end.
     pub(crate) was_cut_off: bool,
     pub(crate) earliest_heard: Arc<AtomicI64>,
+    pub(crate) listener: Option<Arc<Listener>>,
     /// The time of its last turn, and the latest of any.
     pub(crate) last_now: Timestamp,
     pub(crate) latest_now: Timestamp,
@@ -139,6 +141,7 @@ impl MongoSession {
             must_record: false,
             was_cut_off: false,
             earliest_heard,
+            listener: None,
             last_now: request.now,
             latest_now: request.now,
         }

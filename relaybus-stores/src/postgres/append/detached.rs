@@ -19,9 +19,8 @@ use relaybus::store::{
 };
 use relaybus::{Error, Result};
 
-use super::is_due;
 use super::limits::check;
-use super::rows::{Row, all_stored};
+use super::rows::{Row, all_stored, targets_of};
 use super::shared_connections::{
     Companion, MAX_BYTES, MAX_EVENTS, Parcel, SendOutcome, Slot, bytes_of,
 };
@@ -30,6 +29,7 @@ use crate::postgres::connection::handle::{Kind, PgHandle, RunError};
 use crate::postgres::error::STORING;
 use crate::postgres::error::{is_conflict, store_error};
 use crate::postgres::inner::Inner;
+use crate::waking::Targets;
 
 /// How often a publish is tried that a deadlock with transactions of the application ends, and the
 /// pause after the first time.
@@ -108,9 +108,8 @@ impl Inner {
             .await?;
         tx.commit().await.map_err(Error::from)?;
         // What a lost statement stored was told to nobody.
-        if is_due(batch) && (!new || stored.outcomes.iter().any(|one| one.deliveries() > 0)) {
-            self.wakeups.published();
-        }
+        let outcomes = if new { &stored.outcomes[..] } else { &[] };
+        self.wakeups.committed(&Targets::of(batch, outcomes));
         Ok(stored)
     }
 
@@ -193,9 +192,7 @@ impl Inner {
         drop(slot);
         match answer {
             Ok(stored) if stored.len() == rows.len() => {
-                if rows.iter().any(Row::is_due) {
-                    self.wakeups.published();
-                }
+                self.wakeups.committed(&targets_of(&rows));
                 others.into_iter().for_each(Companion::stored);
                 Ok(Sent::Stored)
             }
@@ -228,9 +225,7 @@ impl Inner {
                 .await
             {
                 Ok(stored) if stored.len() == rows.len() => {
-                    if rows.iter().any(Row::is_due) {
-                        self.wakeups.published();
-                    }
+                    self.wakeups.committed(&targets_of(&rows));
                     return Ok(Sent::Stored);
                 }
                 Ok(_) => return Ok(Sent::InDoubt),

@@ -40,23 +40,16 @@ use self::atomicity::{Required, explain_rejection};
 use self::limits::check;
 use self::rows::{Names, Numbers, Row};
 use crate::postgres::args::encode_id;
-use crate::postgres::connection::handle::{PgHandle, RunError};
+use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError, number};
 use crate::postgres::connection::transaction::unusable;
 use crate::postgres::connection::values::{PgValue, Values};
 use crate::postgres::error::STORING;
 use crate::postgres::inner::Inner;
 use crate::rejections::is_rejected_append;
+use crate::waking::Targets;
 
 /// How often an append starts over when others delete or extend what it was about to extend.
 const ATTEMPTS: usize = 16;
-
-/// Whether something of the batch is due at once.
-pub(crate) fn is_due(batch: &AppendBatch) -> bool {
-    batch
-        .events
-        .iter()
-        .any(|event| event.due_at <= batch.now && !event.handlers.is_empty())
-}
 
 impl Inner {
     pub(crate) async fn append(
@@ -84,33 +77,53 @@ impl Inner {
             marks.running = true;
             marks.holder.take(batch);
         }
+        let wake = match handle.marks() {
+            Some(_) => None,
+            None => self.wakeups.payload(&Targets::of(batch, &[])),
+        };
         let mut rows: Vec<Row<'_>> = Row::all(batch, &names);
-        rows.iter_mut().for_each(|row| row.required = required);
+        for row in &mut rows {
+            (row.required, row.wake) = (required, wake.as_deref());
+        }
         let stored = match self.append_whole(&mut handle, &rows).await {
             Err(error) if required == Required::Mark => {
                 Err(explain_rejection(&mut handle, error).await)
             }
             stored => stored,
         };
-        let due = is_due(batch)
-            && stored
-                .as_ref()
-                .is_ok_and(|stored| stored.outcomes.iter().any(|one| one.deliveries() > 0));
+        let due = stored.as_ref().map_or_else(
+            |_| Targets::default(),
+            |all| Targets::of(batch, &all.outcomes),
+        );
         if let Some(marks) = handle.marks() {
             marks.running = false;
-            marks.published |= due;
+            marks.published.add(&due);
             let is_new = |one: &AppendOutcome| matches!(one, AppendOutcome::Stored { .. });
             marks.is_verified = stored
                 .as_ref()
                 .is_ok_and(|all| all.outcomes.iter().any(is_new));
-        } else if due && let Some(channel) = self.wakeups.inside() {
-            let values = Values::one("channel", PgValue::text(channel));
-            handle
-                .run(&self.sql.notify, &values, &[], self.prepared())
-                .await
-                .map_err(|error| error.into_error(STORING))?;
+        } else if let Some(payload) = self.wakeups.payload(&due)
+            && !(self.wakeups.may_carry() && self.notify(&mut handle, &payload).await?)
+        {
+            self.wakeups.repeat(&due);
         }
         stored
+    }
+
+    /// Tries to put a notification into a transaction of the application. Returns whether the server allowed it.
+    async fn notify(&self, handle: &mut PgHandle<'_>, payload: &str) -> Result<bool> {
+        let values = Values::one("wake", PgValue::text(payload));
+        let answer = handle
+            .run(
+                &self.sql.notify,
+                &values,
+                &[PgColumn::Int8],
+                self.prepared(),
+            )
+            .await
+            .map_err(|error| error.into_error(STORING))?;
+        let count = answer.rows.first().and_then(|row| row.first());
+        Ok(number(count).is_ok_and(|count| count > 0))
     }
 
     /// What each event is stored under. For a statement of the store's own its connection

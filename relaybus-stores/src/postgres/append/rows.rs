@@ -11,6 +11,7 @@ use super::atomicity::Required;
 use super::key_locks::KeyLocks;
 use crate::postgres::args::{encode_id, key_number, key_slot};
 use crate::postgres::connection::values::{PgValue, Values};
+use crate::waking::Targets;
 
 /// The slots of the keys of a batch, each once, in their order.
 pub(crate) fn slots_of(rows: &[Row<'_>]) -> Vec<i32> {
@@ -22,6 +23,15 @@ pub(crate) fn slots_of(rows: &[Row<'_>]) -> Vec<i32> {
     slots.sort_unstable();
     slots.dedup();
     slots
+}
+
+/// The deliveries of new rows that are due at once.
+pub(crate) fn targets_of(rows: &[Row<'_>]) -> Targets {
+    let mut targets = Targets::default();
+    for row in rows.iter().filter(|row| row.is_due()) {
+        targets.add_event(row.event);
+    }
+    targets
 }
 
 /// An event of so many bytes is not worth counting.
@@ -50,6 +60,8 @@ pub(crate) struct Row<'e> {
     pub(crate) version: Option<i64>,
     /// The check of the transaction, which is the same for all rows of a statement.
     pub(crate) required: Required,
+    /// The payload for a transaction that already carries a notification. It is the same for all rows of a statement.
+    pub(crate) wake: Option<&'e str>,
     pub(crate) handlers: &'e Numbers,
     pub(crate) now: Timestamp,
     /// Whether that is the truth, and not the server's clock.
@@ -65,6 +77,7 @@ impl<'e> Row<'e> {
             alias: names.alias.as_deref(),
             version: batch.subscriptions_version,
             required: Required::Nothing,
+            wake: None,
             handlers: &names.handlers,
             now: batch.now,
             is_given,
@@ -86,7 +99,7 @@ impl<'e> Row<'e> {
     }
 
     /// Whether something of it is due at once.
-    pub(crate) fn is_due(&self) -> bool {
+    fn is_due(&self) -> bool {
         self.event.due_at <= self.now && !self.handlers.is_empty()
     }
 
@@ -167,7 +180,7 @@ impl<'e> Row<'e> {
         let envelope = &self.event.envelope;
         let correlation = self.correlation().map(Cow::Owned);
         let causation = self.causation().map(Cow::Owned);
-        let mut values = Values::with_capacity(19);
+        let mut values = Values::with_capacity(21);
         values.push("id", PgValue::Bytes(Some(Cow::Borrowed(self.id))));
         values.push("now", PgValue::Time(self.stored()));
         values.push("occurred", PgValue::Time(self.occurred()));
@@ -187,6 +200,7 @@ impl<'e> Row<'e> {
             values.push("slot", PgValue::Int4(key_slot(number)));
             values.push("key_locks", PgValue::Int4(locks as i32));
         }
+        values.push("wake", PgValue::Text(self.wake.map(Cow::Borrowed)));
         values.push("required", PgValue::Int2(self.required as i16));
         values.push("version", PgValue::Int8(self.version));
         if !fresh {
@@ -206,7 +220,7 @@ pub(crate) fn values_of<'e>(
 ) -> Values<'e> {
     let due = rows.first().map_or(Timestamp::EPOCH, Row::due);
     let deliveries = Deliveries::of(rows, due);
-    let mut values = Values::with_capacity(31);
+    let mut values = Values::with_capacity(32);
     push_events(&mut values, rows);
     let event_dues = unless_all(rows, &Some(due), |row| Some(row.due()));
     values.push("event_dues", PgValue::Times(event_dues));
@@ -226,6 +240,8 @@ pub(crate) fn values_of<'e>(
         values.push("slots", PgValue::Int4s(slots));
         values.push("key_locks", PgValue::Int4(locks as i32));
     }
+    let wake = rows.first().and_then(|row| row.wake);
+    values.push("wake", PgValue::Text(wake.map(Cow::Borrowed)));
     let required: Required = rows.first().map_or(Required::Nothing, |row| row.required);
     values.push("required", PgValue::Int2(required as i16));
     values.push(

@@ -58,6 +58,8 @@ pub(crate) struct Claim {
     pub(crate) now: Timestamp,
     /// A sweep is to begin, unless one is on its way.
     pub(crate) sweep: bool,
+    /// The dispatcher has left out handlers that no wake-up has named.
+    pub(crate) is_partial: bool,
 }
 
 /// So many rows behind a cursor.

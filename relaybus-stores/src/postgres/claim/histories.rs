@@ -299,6 +299,7 @@ impl World {
             lanes: self.lanes.into(),
         });
         let claim = Claim {
+            is_partial: false,
             limit: LIMIT,
             now: Self::at(self.now),
             sweep,

@@ -119,6 +119,11 @@ impl Inner {
         turn.more |=
             claim.is_some_and(|claim| claim.queues.is_none()) && session.search.has_skipped_keys();
         turn.full = room == 0 && request.claim.is_some_and(|claim| claim.limit > 0);
+        if let Some(listener) = &session.listener {
+            let owned = session.handlers.iter();
+            listener.claims_from(owned.map(|own| (&own.name, own.lanes.claimed())));
+            turn.wakes_by_name = self.wakeups.hears_others();
+        }
         Ok(turn)
     }
 
@@ -373,6 +378,7 @@ fn ask(session: &mut PostgresSession, claim: &ClaimRequest<'_>, request: &TurnRe
     let free = free.collect();
     let claim = Claim {
         limit: claim.limit,
+        is_partial: claim.is_partial,
         now: request.now,
         sweep: request.sweep,
     };

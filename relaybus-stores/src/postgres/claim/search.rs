@@ -11,7 +11,7 @@
 //!    least once per second, and scans each handler from beginning to end in separate turns. While claims are full,
 //!    every second turn is a normal one. If a turn of a sweep fails, the sweep ends and the interval before the
 //!    next sweep doubles. Completions and lease renewals must not be blocked by a scan that exceeds the statement
-//!    timeout.
+//!    timeout. A sweep that a partial claim begins covers only its handlers, so it does not postpone the sweep of all.
 //! 3. *Rotate through handlers.* A claim scans at most 64 handlers, and takes an equal share, but at least 20
 //!    deliveries, from each. The next turn starts after the handlers that were served.
 //! 4. *Keep full claims cheap.* While claims are full, a few handlers are enough to fill the next one. If no
@@ -75,7 +75,9 @@ pub(crate) struct Search {
     first: [usize; 2],
     /// Handlers that normal turns have not looked at yet.
     unseen: usize,
+    /// When the last sweep began, and the last that was not begun by a partial claim.
     swept_at: Option<Timestamp>,
+    all_swept_at: Option<Timestamp>,
     /// From the beginning of a sweep to the next one.
     pause: Duration,
     is_sweeping: bool,
@@ -106,6 +108,7 @@ impl Search {
             first: [0; 2],
             unseen: 0,
             swept_at: None,
+            all_swept_at: None,
             pause: SWEEP_EVERY,
             is_sweeping: false,
             last: Pass::Normal,
@@ -180,15 +183,22 @@ impl Search {
     fn choose_pass(&mut self, free: &mut Vec<Free>, claim: Claim) -> Pass {
         if std::mem::take(&mut self.is_unanswered) {
             (self.is_sweeping, self.swept_at) = (false, Some(claim.now));
+            self.all_swept_at = self.swept_at;
             self.pause = (self.pause * 2).min(MAX_PAUSE);
         }
-        let is_time = self
-            .swept_at
-            .is_none_or(|last| claim.now < last || claim.now.since(last) >= self.pause);
+        let is_over = |last: Timestamp| claim.now < last || claim.now.since(last) >= self.pause;
+        let is_time = match claim.is_partial {
+            // Its success would end the pause after a failure that another handler has caused.
+            true => self.pause == SWEEP_EVERY && self.swept_at.is_none_or(is_over),
+            false => self.all_swept_at.is_none_or(is_over),
+        };
         let is_wanted = claim.sweep && self.pause == SWEEP_EVERY;
         if !self.is_sweeping && (is_wanted || is_time) {
             self.is_sweeping = true;
             self.swept_at = Some(claim.now);
+            if !claim.is_partial {
+                self.all_swept_at = self.swept_at;
+            }
             for (&(handler, _), (_, has_waited)) in &mut self.freed {
                 if std::mem::replace(has_waited, true) {
                     self.handlers[handler].rewind(NO_MARK);
@@ -445,6 +455,7 @@ mod tests {
                 limit: LIMIT,
                 now: at(now),
                 sweep: false,
+                is_partial: false,
             };
             self.0.ask(free.collect(), claim)
         }
@@ -525,6 +536,33 @@ mod tests {
             while turns.take(now, |_| Found::default()).1 {}
         }
         assert_eq!(turns.next(31_001).0, sweep, "one has come to its end");
+    }
+
+    #[test]
+    fn the_sweep_of_a_partial_claim_does_not_postpone_that_of_all_handlers() {
+        let mut turns = Turns::begun(2);
+        let free = Free {
+            handler: 0,
+            slots: LIMIT,
+            lanes: LANES,
+        };
+        let claim = Claim {
+            limit: LIMIT,
+            now: at(1_001),
+            sweep: false,
+            is_partial: true,
+        };
+        let asks = turns.0.ask(vec![free], claim);
+        let read = Read {
+            found: vec![Found::default()],
+            ..Read::default()
+        };
+        assert_eq!(
+            (asks.pass, turns.0.learn(&asks, &read)),
+            (Pass::Sweep, false)
+        );
+        let asks = turns.ask(1_002);
+        assert_eq!((asks.pass, asks.handlers.len()), (Pass::Sweep, 2));
     }
 
     #[test]

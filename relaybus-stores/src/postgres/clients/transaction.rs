@@ -112,7 +112,7 @@ fn can_interrupt_settings(code: &str) -> bool {
 impl<P: PgClientPool> fmt::Debug for ClientTransaction<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientTransaction")
-            .field("published", &self.state.marks.published)
+            .field("published", &!self.state.marks.published.is_empty())
             .finish_non_exhaustive()
     }
 }

@@ -173,9 +173,7 @@ pub(crate) async fn commit_after<T: Commits>(
             });
         }
     };
-    if state.marks.published {
-        state.wakeups.published();
-    }
+    state.wakeups.committed(&state.marks.published);
     if chain.is_some() && is_usable {
         (state.chain, state.marks, state.is_shared) = (chain, state.marks.next(), false);
         return Ok(Some(transaction));

@@ -17,6 +17,7 @@ use super::values::{PgValue, Values};
 use crate::postgres::append::own_locks::{Holder, OwnLocks};
 use crate::postgres::error::{self, coded_error, store_error};
 use crate::statements::Statement;
+use crate::waking::Targets;
 
 /// A marker type for the PostgreSQL store. It tells the compiler which connection and transaction types you can use to
 /// publish events.
@@ -47,8 +48,8 @@ pub(crate) enum Kind<'c> {
 /// What happened in a transaction.
 #[derive(Debug)]
 pub(crate) struct Marks {
-    /// Something due at once was stored: others are woken after the commit.
-    pub(crate) published: bool,
+    /// The stored deliveries that are due at once. Their owners are woken after the commit.
+    pub(crate) published: Targets,
     /// A call of the store is under way; found at its end, the call was dropped.
     pub(crate) running: bool,
     /// The transaction's connection is gone.
@@ -64,7 +65,7 @@ pub(crate) struct Marks {
 impl Marks {
     pub(crate) fn new(locks: &Arc<OwnLocks>, budget: Option<Duration>) -> Self {
         Self {
-            published: false,
+            published: Targets::default(),
             running: false,
             lost: false,
             is_verified: false,

@@ -58,7 +58,7 @@ pub struct PgTransaction {
 impl fmt::Debug for PgTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PgTransaction")
-            .field("published", &self.state.marks.published)
+            .field("published", &!self.state.marks.published.is_empty())
             .finish_non_exhaustive()
     }
 }

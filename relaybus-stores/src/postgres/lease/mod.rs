@@ -65,6 +65,7 @@ impl Inner {
         let timeout = (request.lease / 3).clamp(MIN_TIMEOUT, MAX_TIMEOUT);
         let connection = SessionConnection::new(self.login.clone(), timeout, Arc::clone(&self.way));
         let mut session = PostgresSession::new(request.owner.clone(), connection, handlers);
+        session.listener = self.wakeups.listeners.add(request);
         session.after_crash = request.after_crash.clone();
         session.siblings = request.siblings;
         let parking = request.parking.iter().filter_map(|id| numbers.get(id));

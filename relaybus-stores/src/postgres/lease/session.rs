@@ -6,6 +6,7 @@
 //! returned, and no longer counts as owned as soon as the statement that releases it is sent.
 
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use relaybus::store::{AfterCrash, Lease, PauseSet};
@@ -28,6 +29,7 @@ use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::error::store_error;
 use crate::postgres::marks::Marks;
 use crate::statements::Statement;
+use crate::waking::Listener;
 
 /// A handler of this session, and the lanes of it that the session owns.
 #[derive(Debug)]
@@ -79,6 +81,7 @@ pub struct PostgresSession {
     pub(crate) unswept: HashSet<(i16, i64)>,
     /// Where it looks for deliveries.
     pub(crate) search: Search,
+    pub(crate) listener: Option<Arc<Listener>>,
     pub(crate) horizon: Horizon,
     /// Present only while vacuum is held back.
     pub(crate) marks: Option<Marks>,
@@ -134,6 +137,7 @@ impl PostgresSession {
             after_crash: AfterCrash::default(),
             siblings: 0,
             search: Search::new(handlers.len()),
+            listener: None,
             horizon: Horizon::default(),
             marks: None,
             key_marks: KeyMarks::default(),

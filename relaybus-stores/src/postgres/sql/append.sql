@@ -10,7 +10,7 @@
 
 -- name: append_one
 -- An event that is in no key's order.
--- binds: id now occurred handlers type source correlation causation headers payload due lane key required version alias
+-- binds: id now occurred handlers type source correlation causation headers payload due lane key wake required version alias
 WITH e AS (
   INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload, key{#revised}, due_at{/revised})
   SELECT :id, coalesce(:now::timestamptz, statement_timestamp()), :occurred::timestamptz, :handlers, :type, :source, :correlation, :causation,
@@ -25,7 +25,7 @@ FROM (SELECT unnest(:handlers::smallint[]) AS h FROM e) e
 -- name: append_one_keyed
 -- An event in the order of its key. Stores nothing while the transaction or another one has many keys.
 -- binds: id now occurred handlers type source correlation causation headers payload due lane key key_number lock_class slot key_locks
--- binds: required version alias
+-- binds: wake required version alias
 WITH locks AS MATERIALIZED (
   SELECT pg_advisory_xact_lock(:lock_class::int, :slot::int) AS slot
   WHERE CASE :key_locks::int WHEN 1 THEN set_config('relaybus.keys', ({>keys_so_far} + 1)::text, true)::int <= {most_key_locks} ELSE true END
@@ -52,12 +52,17 @@ CASE WHEN :required::smallint = 0 OR current_setting('relaybus.transaction', tru
   WHEN :required::smallint = 1 AND NOT EXISTS (SELECT 1 FROM pg_cursors WHERE name = '' AND creation_time = transaction_timestamp()) THEN true
   ELSE current_setting('relaybus.transaction_has_ended') IS NULL END
 
+-- name: notifies_again
+-- True. A transaction that `notify` has let through also announces its later events, without another round trip.
+CASE WHEN :wake::text IS NOT NULL AND current_setting('relaybus.notifies', true) = 'on'
+  THEN pg_notify({channel_literal}, :wake::text)::text IS NOT NULL ELSE true END
+
 -- name: may_store_one
-{>in_transaction} AND {>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM {events} WHERE id = :alias::bytea){/fresh}
+{>in_transaction} AND {>notifies_again} AND {>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM {events} WHERE id = :alias::bytea){/fresh}
 
 -- name: may_store
 -- One lookup for each alias: a join could be planned as a scan while the table is small.
-{>in_transaction} AND {>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM unnest(:aliases::bytea[]) a WHERE (SELECT true FROM {events} x WHERE x.id = a)){/fresh}
+{>in_transaction} AND {>notifies_again} AND {>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM unnest(:aliases::bytea[]) a WHERE (SELECT true FROM {events} x WHERE x.id = a)){/fresh}
 
 -- name: delayed_until
 CASE WHEN :due::timestamptz <> coalesce(:now::timestamptz, 'epoch') THEN {>available_at} END
@@ -68,7 +73,7 @@ CASE WHEN :due::timestamptz <> coalesce(:now::timestamptz, 'epoch') THEN {>avail
 -- `event_ids`, `lanes`, `due_times`, `sizes`, `key_numbers` and `places` (of their events in the batch) are columns of the deliveries.
 -- A text without `fresh` answers with the places of the events that it stored.
 -- binds: now ids stored occurred types sources correlations causations headers payloads firsts lasts handlers type source same_handlers event_dues
--- binds: event_ids lanes due_times due sizes keys unordered key_numbers places lock_class slots key_locks required version aliases
+-- binds: event_ids lanes due_times due sizes keys unordered key_numbers places lock_class slots key_locks wake required version aliases
 WITH {^keyed}s AS MATERIALIZED (SELECT 1 WHERE {>may_store}), {/keyed}{#keyed}{^many}{>lock_few_keys}{/many}{#many}{>lock_many_keys}{/many}, s AS MATERIALIZED (
   SELECT array_agg(number) AS numbers FROM (
     -- 0 for none: in an array with a null, each look for an element passes all before it.
@@ -206,4 +211,13 @@ ROLLBACK TO SAVEPOINT relaybus_append
 RELEASE SAVEPOINT relaybus_append
 
 -- name: notify
-SELECT pg_notify(:channel, '')
+-- A transaction with a notification holds a server-wide lock while its commit is flushed. So a transaction notifies only if it
+-- gets one of three advisory locks, and returns 0 otherwise. The locks change every second, so that long transactions do not keep
+-- them from short ones. Their numbers are below those of the keys and of the mark for many keys.
+SELECT count(*) FROM (
+  SELECT pg_notify({channel_literal}, :wake::text), set_config('relaybus.notifies', 'on', true)
+  FROM (SELECT -2 - 3 * (extract(epoch FROM statement_timestamp())::bigint % 86400)::int AS first) l
+  WHERE CASE WHEN current_setting('relaybus.notifies', true) = 'on' THEN true
+    WHEN pg_try_advisory_xact_lock({lock_class}, l.first) THEN true
+    WHEN pg_try_advisory_xact_lock({lock_class}, l.first - 1) THEN true
+    ELSE pg_try_advisory_xact_lock({lock_class}, l.first - 2) END) n

@@ -174,7 +174,7 @@ impl DispatchLoop {
     /// Returns the store's error. The caller must then clean up with [`DispatchLoop::abandon_round`].
     async fn run_round(&mut self) -> Result<usize> {
         // A manual run hears no wake-ups, and the last round may have published events.
-        self.planner.wake();
+        self.planner.wake(None);
         for _ in 0..MAX_ROUNDS {
             let ended = self.run_claim().await?;
             // A store may scan many deliveries before it finds one that can run. An empty result also proves nothing if

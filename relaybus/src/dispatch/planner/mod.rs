@@ -1,8 +1,9 @@
 //! Plans each claim: which handlers and queues it reads, and how much it takes. This is pure state without I/O; the stores
 //! only fetch.
 //!
-//! An *ordinary* claim takes the deliveries of all handlers in due order. A *narrow* claim is for one handler. It reads that
-//! handler's [queues](crate::store::queues), which `queues` chooses, or fills its batches as `width` says, or both.
+//! An *ordinary* claim takes the deliveries of all handlers in `scope` in due order, up to the limits in `size`. A *narrow*
+//! claim is for one handler. It reads that handler's [queues](crate::store::queues), which `queues` chooses, or fills its
+//! batches as `width` says, or both.
 //!
 //! # Rules
 //!
@@ -16,20 +17,24 @@
 //! Without scheduling, batches and claiming ahead, every claim is ordinary and there are no searches.
 
 mod queues;
+mod scope;
+mod size;
 #[cfg(test)]
 mod tests;
 mod width;
 
 use std::sync::{Arc, Mutex};
 
-pub(super) use self::width::{runs_in, wide_limits};
-use super::in_flight::Room;
+pub(super) use self::size::{Capacity, Offer, Plan};
+pub(super) use self::width::wide_limits;
+use super::poison::Suspect;
 use crate::clock::Timestamp;
 use crate::handler_id::HandlerId;
 use crate::panics::lock;
-use crate::store::queues::{QueueClaim, QueueSearch};
-use crate::store::{ClaimRequest, HandlerSlots, PauseSet, RateLimits, Turn, TurnRequest};
+use crate::store::queues::{QueueClaim, QueueRead, QueueSearch};
+use crate::store::{HandlerSlots, PauseSet, RateLimits, Turn, TurnRequest};
 use queues::{Queues, Staleness};
+use scope::Scope;
 use width::Width;
 
 /// While ordinary claims find nothing, this many claims from queues come between two of them.
@@ -47,6 +52,7 @@ struct Candidate {
 pub(super) struct Planner {
     /// In the order of their turns.
     candidates: Vec<Candidate>,
+    scope: Scope,
     /// How many narrow claims may come before the next ordinary one.
     narrow_left: u32,
     /// Whether the latest claim was narrow.
@@ -70,6 +76,7 @@ impl Planner {
             candidates: candidates
                 .filter(|one| one.queues.is_some() || one.width.is_some())
                 .collect(),
+            scope: Scope::default(),
             narrow_left: 0,
             is_narrow: false,
             paused,
@@ -90,38 +97,103 @@ impl Planner {
             .as_ref()
     }
 
-    /// Records that new deliveries may be due.
-    pub(super) fn wake(&mut self) {
-        self.scheduled()
-            .for_each(|(_, queues)| queues.mark(Staleness::Woken));
+    /// Records a wake-up: new deliveries may be due. `handler` is `None` for all handlers.
+    pub(super) fn wake(&mut self, handler: Option<&HandlerId>) {
+        self.scope.wake(handler);
+        self.mark_queues(handler, Staleness::Woken);
+    }
+
+    /// Records that a run has ended, so its handler may claim what had no slot.
+    pub(super) fn reopen(&mut self, handler: &HandlerId) {
+        self.scope.reopen(Some(handler));
+    }
+
+    /// Records that a key is free or a retry is stored, so another delivery may be due.
+    pub(super) fn unblock(&mut self, handler: &HandlerId) {
+        self.reopen(handler);
+        self.mark_queues(Some(handler), Staleness::Woken);
     }
 
     /// Records that deliveries may be due anywhere, even behind a cursor. `handler` is `None` for all handlers.
     pub(super) fn rewind(&mut self, handler: Option<&HandlerId>) {
+        self.scope.reopen(handler);
+        self.mark_queues(handler, Staleness::Swept);
+    }
+
+    fn mark_queues(&mut self, handler: Option<&HandlerId>, staleness: Staleness) {
         for (id, queues) in self.scheduled() {
             if handler.is_none_or(|handler| handler == id) {
-                queues.mark(Staleness::Swept);
+                queues.mark(staleness);
             }
         }
     }
 
+    /// Plans the next dispatch cycle, and adds the handlers of its claim to the empty `claimable`.
+    pub(super) fn plan(
+        &mut self,
+        capacity: &Capacity<'_>,
+        offers: &mut [Offer],
+        limits: &RateLimits,
+        claimable: &mut Vec<HandlerSlots>,
+    ) -> Plan {
+        if capacity.sweeps {
+            self.rewind(None);
+        }
+        let mut plan = Plan::ordinary(capacity, offers);
+        plan.searches = self.searches();
+        for one in &self.candidates {
+            if one.queues.as_ref().is_some_and(Queues::has_work) {
+                self.scope.reopen(Some(&one.id));
+            }
+        }
+        for offer in offers.iter().filter(|offer| offer.slots > 0) {
+            // The store continues a key in the cycle that completes its run.
+            let is_wanted = match capacity.suspect {
+                Some(suspect) => suspect.handler == offer.handler,
+                None => offer.has_ending_run || !self.scope.is_dry(&offer.handler),
+            };
+            if is_wanted {
+                claimable.push(HandlerSlots::new(offer.handler.clone(), offer.runs));
+            }
+            plan.is_partial |= !is_wanted && capacity.suspect.is_none();
+        }
+        plan.queues = match capacity.suspect {
+            Some(Suspect { handler, queue }) => {
+                let read = queue.clone().map(|queue| vec![QueueRead::new(queue, 1)]);
+                read.map(|read| QueueClaim::new(handler.clone(), read))
+            }
+            None => self.choose(claimable, plan.slots, capacity, limits),
+        };
+        if let [only] = &claimable[..] {
+            match self.width(&only.handler) {
+                Some(width) => width.fit(&mut plan, only.limit),
+                None if plan.queues.is_some() => plan.limit = only.limit,
+                None => {}
+            }
+        }
+        if let Some(rate) = capacity.rate {
+            plan.shorten_runs(rate);
+        }
+        plan
+    }
+
     /// The searches for the next dispatch cycle.
-    pub(super) fn searches(&mut self) -> Vec<QueueSearch> {
+    fn searches(&mut self) -> Vec<QueueSearch> {
         let search = |(id, queues): (&HandlerId, &mut Queues)| {
             Some(QueueSearch::new(id.clone(), queues.search()?.after()))
         };
         self.scheduled().filter_map(search).collect()
     }
 
-    /// Turns the handlers' free slots into the runs that the next claim asks for, and returns its queues if it reads any.
-    pub(super) fn plan(
+    /// Chooses between an ordinary claim for `slots` runs and a narrow one, and returns the claim's queues if it reads any.
+    fn choose(
         &mut self,
         claimable: &mut Vec<HandlerSlots>,
-        room: Room,
+        slots: usize,
+        capacity: &Capacity<'_>,
         limits: &RateLimits,
-        sweeps: bool,
-        now: Timestamp,
     ) -> Option<QueueClaim> {
+        let (sweeps, now) = (capacity.sweeps, capacity.now);
         claimable.retain(|slots| limits.on(&slots.handler, None, now).is_none());
         let follows_ordinary: bool = !self.is_narrow;
         if sweeps {
@@ -132,7 +204,7 @@ impl Planner {
         }
         for slots in claimable.iter_mut() {
             if let Some(width) = self.width(&slots.handler) {
-                slots.limit = width.runs(slots.limit, room.bytes);
+                slots.limit = width.runs(slots.limit, capacity.bytes);
             }
         }
         self.is_narrow = false;
@@ -141,43 +213,33 @@ impl Planner {
         }
         // A claim that can only go to one handler is wide anyway.
         let may_widen: bool = follows_ordinary && !sweeps && claimable.len() > 1;
-        let (place, queues) = self
-            .candidates
-            .iter_mut()
-            .enumerate()
-            .find_map(|(place, one)| {
-                let runs: usize = runs_of(&one.id, claimable, &self.paused)?;
-                let queues: Option<QueueClaim> = one.queues.as_mut().and_then(|queues| {
-                    let skipped_tenants = limits.tenants(&one.id, now);
-                    queues.forget_tenants(&skipped_tenants);
-                    let (handler, reads) = (one.id.clone(), queues.reads(runs, now));
-                    (!reads.is_empty()).then_some(QueueClaim {
-                        handler,
-                        reads,
-                        skipped_tenants,
-                    })
-                });
-                let widens: bool = may_widen
-                    && one.width.as_ref().is_some_and(|width| {
-                        width.has_backlog && (width.size > 1 || runs > room.runs)
+        let (place, queues) =
+            self.candidates
+                .iter_mut()
+                .enumerate()
+                .find_map(|(place, one)| {
+                    let runs: usize = runs_of(&one.id, claimable, &self.paused)?;
+                    let queues: Option<QueueClaim> = one.queues.as_mut().and_then(|queues| {
+                        let skipped_tenants = limits.tenants(&one.id, now);
+                        queues.forget_tenants(&skipped_tenants);
+                        let (handler, reads) = (one.id.clone(), queues.reads(runs, now));
+                        (!reads.is_empty()).then_some(QueueClaim {
+                            handler,
+                            reads,
+                            skipped_tenants,
+                        })
                     });
-                (queues.is_some() || widens).then_some((place, queues))
-            })?;
+                    let widens: bool = may_widen
+                        && one.width.as_ref().is_some_and(|width| {
+                            width.has_backlog && (width.size > 1 || runs > slots)
+                        });
+                    (queues.is_some() || widens).then_some((place, queues))
+                })?;
         claimable.retain(|slots| slots.handler == self.candidates[place].id);
         self.candidates.rotate_left(place + 1);
         self.narrow_left -= 1;
         self.is_narrow = true;
         queues
-    }
-
-    /// Sets the limits of a claim that has a single handler.
-    pub(super) fn fit(&self, claim: &mut ClaimRequest<'_>) {
-        let [slots] = claim.handlers else { return };
-        match self.width(&slots.handler) {
-            Some(width) => width.fit(claim, slots.limit),
-            None if claim.queues.is_some() => claim.limit = slots.limit,
-            None => {}
-        }
     }
 
     /// Records the store's response, and sets `turn.more` if another claim is needed. `is_running` tells whether a handler
@@ -208,6 +270,7 @@ impl Planner {
             } else {
                 let found_work: bool = turn.more || !turn.runs.is_empty();
                 self.narrow_left = if found_work { 1 } else { QUEUED_IN_A_ROW };
+                turn.more |= self.scope.claimed(claim.handlers, turn);
             }
         }
         let mut found = std::mem::take(&mut turn.found).into_iter();

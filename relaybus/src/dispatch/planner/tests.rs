@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
-use super::{Planner, Room};
+use super::{Capacity, Offer, Planner};
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, EventType, Headers, Priority, Scheduling};
@@ -14,8 +14,7 @@ use crate::handler_id::HandlerId;
 use crate::memory::{MemorySession, MemoryStore};
 use crate::store::operate::PauseTarget;
 use crate::store::{
-    AppendBatch, ClaimRequest, EventStore, HandlerSlots, NewEvent, RateLimit, RateLimits,
-    SessionRequest, TurnRequest,
+    AppendBatch, EventStore, NewEvent, RateLimit, RateLimits, SessionRequest, TurnRequest,
 };
 
 const MAIL: HandlerId = HandlerId::from_static("mail");
@@ -30,6 +29,20 @@ struct Started {
     number: usize,
     priority: Priority,
     tenant: String,
+}
+
+fn capacity(slots: usize, sweeps: bool, now: Timestamp) -> Capacity<'static> {
+    Capacity {
+        slots,
+        bytes: usize::MAX,
+        claim_limit: slots,
+        run_length: 1,
+        claims_ahead: false,
+        rate: None,
+        suspect: None,
+        sweeps,
+        now,
+    }
 }
 
 /// What a dispatcher does around the planner, without slots or completions.
@@ -103,30 +116,18 @@ impl World {
             .unwrap()
             .unwrap();
         self.published += count;
-        self.planner.wake();
+        self.planner.wake(None);
     }
 
     /// One dispatch cycle. Returns what it claimed, and whether the dispatcher would claim again at once.
     fn claim(&mut self, slots: usize, sweeps: bool) -> (Vec<Started>, bool) {
         let (planner, now) = (&mut self.planner, self.now);
-        if sweeps {
-            planner.rewind(None);
-        }
-        let searches = planner.searches();
-        let mut claimable = [MAIL, SMS, PLAIN]
-            .map(|id| HandlerSlots::new(id, slots))
-            .to_vec();
-        let room: Room = Room {
-            runs: slots,
-            runs_ahead: 0,
-            bytes: usize::MAX,
-        };
-        let queues = planner.plan(&mut claimable, room, &self.limits, sweeps, now);
-        let mut claim = ClaimRequest::new(&claimable, slots, 1);
-        claim.queues = queues.as_ref();
-        planner.fit(&mut claim);
+        let mut offers = [MAIL, SMS, PLAIN].map(|id| Offer::new(id, slots));
+        let (capacity, mut claimable) = (capacity(slots, sweeps, now), Vec::new());
+        let plan = planner.plan(&capacity, &mut offers, &self.limits, &mut claimable);
+        let claim = plan.claim(&claimable).unwrap();
         let mut request = TurnRequest::new(now).claiming(claim);
-        request.searches = &searches;
+        request.searches = &plan.searches;
         let mut turn = self
             .store
             .turn(&mut self.session, &request)
@@ -363,13 +364,10 @@ fn a_sweep_without_free_slots_makes_the_next_claim_plain() {
     world.publish(MAIL, Priority::Normal, "a", 100);
     world.take(1, 1);
     world.publish(PLAIN, Priority::Normal, "", 1);
-    world.planner.plan(
-        &mut Vec::new(),
-        Room::default(),
-        &world.limits,
-        true,
-        world.now,
-    );
+    let full = capacity(0, true, world.now);
+    world
+        .planner
+        .plan(&full, &mut [], &world.limits, &mut Vec::new());
     assert_eq!(world.take(1, 1)[0].handler, PLAIN);
 }
 

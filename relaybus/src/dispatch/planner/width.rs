@@ -4,11 +4,10 @@
 //! fill a batch. A claim for that handler alone is *wide*: it asks for a whole batch per free slot. A handler that
 //! [claims ahead](crate::dispatch::ahead) gets wide claims too.
 
+use super::size::{Plan, UNCOUNTED_BYTES};
 use crate::handler_id::HandlerId;
 use crate::store::{ClaimRequest, Turn};
 
-/// A store need not count smaller events toward the limit of bytes, so a wide claim assumes this size.
-const UNCOUNTED_BYTES: usize = 4_096;
 /// A busy key cannot be claimed while its run is being handled, so a run holds several batches to spare claims.
 const BATCHES_PER_RUN: usize = 4;
 const RUN_GROWTH: usize = 4;
@@ -23,11 +22,6 @@ pub(in crate::dispatch) fn wide_limits(
         size.saturating_mul(BATCHES_PER_RUN).max(run_length),
         (bytes / UNCOUNTED_BYTES).max(1),
     )
-}
-
-/// The number of full runs that fit in `bytes`.
-pub(in crate::dispatch) fn runs_in(bytes: usize, run_length: usize) -> usize {
-    bytes / UNCOUNTED_BYTES / run_length.max(1)
 }
 
 #[derive(Debug)]
@@ -55,7 +49,7 @@ impl Width {
     }
 
     /// Sets the limits of a wide claim for `runs` runs. Their product fits the room for events.
-    pub(super) fn fit(&self, claim: &mut ClaimRequest<'_>, runs: usize) {
+    pub(super) fn fit(&self, claim: &mut Plan, runs: usize) {
         if self.size == 1 {
             claim.limit = runs;
             return;
@@ -109,8 +103,8 @@ mod tests {
                 run_length,
                 ..Width::new(100)
             };
-            let mut claim: ClaimRequest<'_> = ClaimRequest::new(&[], 10, 20);
-            claim.bytes = bytes;
+            let mut claim = Plan::default();
+            (claim.limit, claim.run_length, claim.bytes) = (10, 20, bytes);
             width.fit(&mut claim, width.runs(10, bytes));
             let room: usize = (bytes / UNCOUNTED_BYTES).max(1);
             assert!(

@@ -1,0 +1,163 @@
+//! What a wake-up is for: some lanes of some handlers, or everything.
+//!
+//! Targets may include too much, which costs an empty claim. All their handlers share one set of lanes, and a handler
+//! is known only by a hash of its id.
+
+use relaybus::store::stable_hash;
+#[cfg(feature = "postgres")]
+use relaybus::store::{AppendBatch, AppendOutcome, NewEvent, lane_of};
+
+use crate::lanes::Mask;
+
+/// More handlers than this stand for everything. The text of the targets then stays below 3 kB.
+const MAX_HANDLERS: usize = 256;
+
+/// The default is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Targets {
+    is_everything: bool,
+    /// Sorted hashes.
+    handlers: Vec<u32>,
+    lanes: Mask,
+}
+
+impl Targets {
+    pub(crate) fn everything() -> Self {
+        Self {
+            is_everything: true,
+            ..Self::default()
+        }
+    }
+
+    #[cfg(feature = "mongodb-any-bson")]
+    pub(crate) fn one(handler: &str, lane: u8) -> Self {
+        let mut targets = Self::default();
+        targets.lanes.add(lane);
+        targets.add_handler(hash_of(handler));
+        targets
+    }
+
+    pub(crate) fn is_everything(&self) -> bool {
+        self.is_everything
+    }
+
+    pub(super) fn meets(&self, handler: u32, lanes: Mask) -> bool {
+        self.is_everything
+            || (self.handlers.binary_search(&handler).is_ok() && !self.lanes.and(lanes).is_empty())
+    }
+
+    fn add_handler(&mut self, hash: u32) {
+        match self.handlers.binary_search(&hash) {
+            Ok(_) => {}
+            Err(_) if self.handlers.len() == MAX_HANDLERS => self.is_everything = true,
+            Err(place) => self.handlers.insert(place, hash),
+        }
+    }
+}
+
+#[cfg(feature = "postgres")]
+impl Targets {
+    /// The deliveries of a batch that are due at once. `outcomes` is empty if they are unknown.
+    pub(crate) fn of(batch: &AppendBatch, outcomes: &[AppendOutcome]) -> Self {
+        let mut targets = Self::default();
+        for (place, event) in batch.events.iter().enumerate() {
+            let is_known = match outcomes.get(place) {
+                _ if event.due_at > batch.now => continue,
+                Some(outcome) if outcome.deliveries() == 0 => continue,
+                Some(outcome) => matches!(outcome, AppendOutcome::Known { .. }),
+                None => !event.fresh_id,
+            };
+            targets.add_event(event);
+            if let Some(key) = event.envelope.key.as_ref().filter(|_| is_known) {
+                // The stored copy decides whether the event is in its key's order.
+                targets.lanes.add(lane_of(key.as_str()));
+                targets.lanes.add(lane_of(event.envelope.id.as_str()));
+            }
+        }
+        targets
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.is_everything && self.handlers.is_empty()
+    }
+
+    /// Adds the deliveries of a new event.
+    pub(crate) fn add_event(&mut self, event: &NewEvent) {
+        let key = event.order_key().map(|key| key.as_str());
+        self.lanes
+            .add(lane_of(key.unwrap_or(event.envelope.id.as_str())));
+        for handler in event.handlers.iter() {
+            self.add_handler(hash_of(handler.as_str()));
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.is_everything |= other.is_everything;
+        other.lanes.lanes().for_each(|lane| self.lanes.add(lane));
+        other.handlers.iter().for_each(|&one| self.add_handler(one));
+    }
+
+    /// The hashes of the handlers with eight hexadecimal digits each, a colon, and the lanes with two each. Everything
+    /// is the empty text.
+    pub(crate) fn to_text(&self) -> String {
+        if self.is_everything {
+            return String::new();
+        }
+        let handlers = self.handlers.iter().map(|hash| format!("{hash:08x}"));
+        let lanes = self.lanes.lanes().map(|lane| format!("{lane:02x}"));
+        handlers.chain([":".to_owned()]).chain(lanes).collect()
+    }
+
+    /// Any text that [`to_text`](Self::to_text) has not made stands for everything.
+    pub(crate) fn from_text(text: &str) -> Self {
+        let read = || {
+            let (handlers, lanes) = text.split_once(':')?;
+            let mut targets = Self::default();
+            for at in (0..handlers.len()).step_by(8) {
+                targets.add_handler(u32::from_str_radix(handlers.get(at..at + 8)?, 16).ok()?);
+            }
+            for at in (0..lanes.len()).step_by(2) {
+                let lane = u8::from_str_radix(lanes.get(at..at + 2)?, 16).ok()?;
+                targets.lanes.add(lane);
+            }
+            (!targets.is_empty() && !targets.lanes.is_empty()).then_some(targets)
+        };
+        read().unwrap_or_else(Self::everything)
+    }
+}
+
+pub(super) fn hash_of(handler: &str) -> u32 {
+    let hash = stable_hash(handler);
+    u32::try_from((hash ^ (hash >> 32)) & 0xffff_ffff).unwrap_or(0)
+}
+
+#[cfg(all(test, feature = "postgres"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_names_handlers_and_lanes() {
+        let targets = Targets::from_text("00000001ffffffff:00ff");
+        assert_eq!(targets.to_text(), "00000001ffffffff:00ff");
+        let meets = |handler, lane| targets.meets(handler, [lane].into_iter().collect());
+        assert!(meets(1, 255) && meets(u32::MAX, 0) && !meets(2, 0) && !meets(1, 1));
+    }
+
+    #[test]
+    fn an_empty_unknown_or_overlong_text_is_everything() {
+        let hashes = (0..=MAX_HANDLERS).map(|hash| format!("{hash:08x}"));
+        let overlong: String = hashes.chain([":00".to_owned()]).collect();
+        for text in [
+            "",
+            ":",
+            "00000001:",
+            ":00",
+            "0000001:00",
+            "0000000é:00",
+            "00000001:00:",
+            &overlong,
+        ] {
+            assert!(Targets::from_text(text).is_everything(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,328 @@
+//! What events, standbys and publishers cost as the fleet grows. Each test that counts has a server of its own.
+
+mod fleet {
+    use std::time::{Duration, Instant};
+
+    use relaybus::store::{EventStore, HandleOf, StoreTransaction};
+    use relaybus::{Handler, RelayBus};
+    use relaybus_servers::{Started, postgres};
+    use relaybus_stores::PostgresStore;
+    use relaybus_testing::store_suite::kit::begin;
+    use sqlx::postgres::PgListener;
+    use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
+
+    use crate::kit::{Schema, connect, url};
+    use crate::woken_fleet::{self, Fleet, due_now, is_full, next_event};
+
+    struct Server {
+        started: Started,
+        connection: PgConnection,
+    }
+
+    impl Server {
+        async fn start(settings: &str) -> Self {
+            let settings = format!(
+                "shared_preload_libraries = pg_stat_statements\nautovacuum = off\nmax_connections = 600\n{settings}"
+            );
+            let started = postgres::with_settings(&settings).unwrap();
+            let mut connection = PgConnection::connect(started.address()).await.unwrap();
+            let prepare =
+                "CREATE EXTENSION pg_stat_statements; CREATE ROLE counted SUPERUSER LOGIN";
+            connection.execute(prepare).await.unwrap();
+            Self {
+                started,
+                connection,
+            }
+        }
+
+        fn store(&self, role: &str, schema: &str) -> PostgresStore {
+            let url = self
+                .started
+                .address()
+                .replace("//postgres@", &format!("//{role}@"));
+            PostgresStore::builder(url).schema(schema).build().unwrap()
+        }
+
+        /// The statements of the role `counted`, those of them that control transactions, and their buffers.
+        async fn counts(&mut self) -> [f64; 3] {
+            let text = "SELECT ARRAY[sum(calls), sum(calls * (query ~ '^(BEGIN|COMMIT|SET )')::int), sum(shared_blks_hit + shared_blks_read)]::float8[] \
+                FROM pg_stat_statements WHERE userid = 'counted'::regrole";
+            sqlx::query_scalar(text)
+                .fetch_one(&mut self.connection)
+                .await
+                .unwrap()
+        }
+
+        /// The statements and the buffers per event.
+        async fn cost(&mut self, workers: usize, handlers: usize) -> (f64, f64) {
+            let store = || self.store("counted", &format!("fleet_{workers}_{handlers}"));
+            let publisher = store();
+            let fleet = Fleet::start((0..workers).map(|_| store()).collect(), handlers).await;
+            let events = if is_full() { 200 } else { 20 };
+            // Each worker prepares its statements first.
+            fleet.trickle(&publisher, 4 * workers).await;
+            let before = self.counts().await;
+            for _ in 0..events {
+                fleet.trickle(&publisher, 1).await;
+                // sleep: events that follow each other closely share a notification.
+                tokio::time::sleep(Duration::from_millis(15)).await;
+            }
+            let after = self.counts().await;
+            fleet.stop().await;
+            publisher.close().await.unwrap();
+            let [statements, _, buffers] =
+                std::array::from_fn(|at| (after[at] - before[at]) / f64::from(events));
+            println!(
+                "{workers} workers, {handlers} handlers: {statements:.1} statements and {buffers:.0} buffers per event"
+            );
+            (statements, buffers)
+        }
+    }
+
+    #[tokio::test]
+    async fn an_event_costs_the_same_with_more_workers_and_handlers() {
+        let mut server = Server::start("fsync = off\n").await;
+        let (workers, handlers) = if is_full() { (60, 300) } else { (8, 70) };
+        let (statements, buffers) = server.cost(3, 3).await;
+        assert!(server.cost(workers, 3).await.0 <= 1.5 * statements);
+        assert!(server.cost(3, handlers).await.1 <= 2.0 * buffers);
+    }
+
+    #[tokio::test]
+    async fn every_way_to_publish_wakes_only_the_owner() {
+        let schema = Schema::new();
+        let store = || schema.builder().build().unwrap();
+        let (publisher, stores) = (store(), vec![store(), store(), store()]);
+        let local = stores[0].clone();
+        let fleet = Fleet::start(stores, 3).await;
+        for (way, store) in [("detached", &publisher), ("by a worker", &local)] {
+            let publish = async |batch| drop(store.append_alone(&batch).await.unwrap());
+            fleet.wakes_only_the_owner(way, publish).await;
+        }
+        let in_ours = async |batch| {
+            let mut transaction = begin(&publisher).await;
+            publisher
+                .append(transaction.handle(), &batch)
+                .await
+                .unwrap();
+            transaction.commit().await.unwrap();
+        };
+        fleet
+            .wakes_only_the_owner("the store's transaction", in_ours)
+            .await;
+        let in_theirs = async |batch| {
+            let mut transaction = publisher.pool().begin().await.unwrap();
+            publisher
+                .append(transaction.handle(), &batch)
+                .await
+                .unwrap();
+            transaction.commit().await.unwrap();
+        };
+        fleet
+            .wakes_only_the_owner("the application's transaction", in_theirs)
+            .await;
+        fleet.stop().await;
+        publisher.close().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn payloads_of_older_releases_wake_every_worker_for_every_handler() {
+        let schema = Schema::new();
+        let store = || schema.builder().build().unwrap();
+        let fleet = Fleet::start(vec![store(), store()], 2).await;
+        let silent = schema
+            .builder()
+            .wake_up(relaybus_stores::postgres::WakeUpMode::Poll)
+            .build()
+            .unwrap();
+        for payload in ["", "0123456789abcdef"] {
+            let events = due_now((0..20).map(|_| next_event().to(&["h0", "h1"])));
+            silent.append_alone(&events).await.unwrap();
+            let notify = format!(
+                "NOTIFY \"{}.relaybus_deliveries\", '{payload}'",
+                schema.name
+            );
+            fleet
+                .handles(40, connect().await.execute(AssertSqlSafe(notify)))
+                .await;
+        }
+        fleet.stop().await;
+        silent.close().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_worker_claims_from_the_lanes_that_it_takes() {
+        let schema = Schema::new();
+        let stores = [(); 3].map(|()| schema.builder().build().unwrap());
+        woken_fleet::a_worker_claims_from_the_lanes_that_it_takes(stores).await;
+    }
+
+    #[tokio::test]
+    async fn a_transaction_that_notifies_names_all_its_events() {
+        let schema = Schema::new();
+        let store = schema.builder().build().unwrap();
+        store.setup().await.unwrap();
+        let channel = format!("{}.relaybus_deliveries", schema.name);
+        let mut listener = PgListener::connect(&url()).await.unwrap();
+        listener.listen(&channel).await.unwrap();
+        let mut connection = connect().await;
+        let process = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut connection);
+        let process: i32 = process.await.unwrap();
+        let mut transaction = connection.begin().await.unwrap();
+        // One statement of each kind, each with its own handler.
+        for (number, (events, is_keyed)) in [
+            (1, false),
+            (1, false),
+            (1, true),
+            (2, false),
+            (2, true),
+            (200, true),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let drafts = (0..events).map(|key| {
+                let draft = next_event().fresh().to(&[&format!("h{number}")]);
+                if is_keyed {
+                    draft.key(&key.to_string())
+                } else {
+                    draft
+                }
+            });
+            store
+                .append(transaction.handle(), &due_now(drafts))
+                .await
+                .unwrap();
+        }
+        transaction
+            .execute(AssertSqlSafe(format!("NOTIFY \"{channel}\", 'end'")))
+            .await
+            .unwrap();
+        transaction.commit().await.unwrap();
+        let mut named = 0;
+        loop {
+            let told = listener.recv().await.unwrap();
+            if told.payload() == "end" {
+                break;
+            }
+            named += usize::from(i64::from(told.process_id()) == i64::from(process));
+        }
+        assert_eq!(named, 6);
+        store.close().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_standby_for_ten_global_limits_is_nearly_idle() {
+        let mut server = Server::start("fsync = off\n").await;
+        let mut buses = Vec::new();
+        for role in ["postgres", "counted"] {
+            let handlers = (0..10).map(|number| {
+                Handler::raw(format!("h{number}"), ["suite.happened"], async |_, _| {})
+                    .global_concurrency(1)
+            });
+            let builder = RelayBus::builder(server.store(role, "limits"));
+            let bus = handlers
+                .fold(builder, |builder, one| builder.handler(one))
+                .build()
+                .unwrap();
+            bus.start().await.unwrap();
+            buses.push(bus);
+            // Each bus has one session without handlers, and the first has ten more.
+            let sessions = "SELECT count(*) FROM limits.relaybus_sessions";
+            let expected = 10 + i64::try_from(buses.len()).unwrap();
+            while sqlx::query_scalar::<_, i64>(sessions)
+                .fetch_one(&mut server.connection)
+                .await
+                .unwrap()
+                < expected
+            {
+                // sleep: an election gives no signal.
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+        // A short measurement includes the end of the start.
+        let (seconds, most) = if is_full() { (30, 5.0) } else { (5, 9.0) };
+        let (began, before) = (Instant::now(), server.counts().await);
+        // sleep: this is the idle time that is measured.
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let after = server.counts().await;
+        let [all, control, _] =
+            std::array::from_fn(|at| (after[at] - before[at]) / began.elapsed().as_secs_f64());
+        println!(
+            "a standby: {:.1} statements per second, and {control:.1} of BEGIN, SET and COMMIT",
+            all - control
+        );
+        assert!(all - control <= most);
+        for bus in buses {
+            bus.stop().await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn publishers_in_their_own_transactions_share_flushes() {
+        // The last flush time is checked, because the publishers' own work limits what a short flush can collect.
+        let (delays, each): (&[u32], u32) = if is_full() {
+            (&[5_000, 25_000], 100)
+        } else {
+            (&[100_000], 10)
+        };
+        let mut server =
+            Server::start("fsync = on\nsynchronous_commit = on\ncommit_siblings = 0\n").await;
+        let stores: Vec<_> = (0..16)
+            .map(|_| server.store("counted", "flushes"))
+            .collect();
+        for store in &stores {
+            store.setup().await.unwrap();
+        }
+        let publish = async |store: &PostgresStore, count: u32, delay: u32| {
+            let mut connection = PgConnection::connect(server.started.address())
+                .await
+                .unwrap();
+            connection
+                .execute(AssertSqlSafe(format!("SET commit_delay = {delay}")))
+                .await
+                .unwrap();
+            for _ in 0..count {
+                let mut transaction = connection.begin().await.unwrap();
+                store
+                    .append(transaction.handle(), &due_now([next_event().fresh()]))
+                    .await
+                    .unwrap();
+                transaction.commit().await.unwrap();
+            }
+            connection.close().await.unwrap();
+        };
+        futures_util::future::join_all(stores.iter().map(|store| publish(store, 1, 0))).await;
+        let mut per_flush = 0.0;
+        for &delay in delays {
+            let (began, before) = (Instant::now(), flushes(&mut server.connection).await);
+            futures_util::future::join_all(stores.iter().map(|store| publish(store, each, delay)))
+                .await;
+            let rate = f64::from(16 * each) / began.elapsed().as_secs_f64();
+            per_flush = f64::from(16 * each) / (flushes(&mut server.connection).await - before);
+            println!(
+                "flushes of {delay} µs: {per_flush:.1} commits per flush, {rate:.0} per second"
+            );
+        }
+        assert!(per_flush >= 3.0);
+        for store in stores {
+            store.close().await.unwrap();
+        }
+    }
+
+    /// The server's flushes, once the publishers' connections have ended and so have reported theirs.
+    async fn flushes(connection: &mut PgConnection) -> f64 {
+        let others = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'postgres' AND backend_type = 'client backend'";
+        while sqlx::query_scalar::<_, i64>(others)
+            .fetch_one(&mut *connection)
+            .await
+            .unwrap()
+            > 1
+        {
+            // sleep: the server tells nobody when a connection has ended.
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        let flushes = sqlx::query_scalar("SELECT wal_sync::float8 FROM pg_stat_wal");
+        flushes.fetch_one(connection).await.unwrap()
+    }
+}
