@@ -45,6 +45,8 @@ mod guards;
 mod handles;
 #[path = "postgres/kit.rs"]
 mod kit;
+#[path = "shared/lanes.rs"]
+mod lanes;
 #[path = "postgres/log.rs"]
 mod log;
 #[path = "postgres/login.rs"]
@@ -116,3 +118,5 @@ mod wakeups;
 #[cfg(unix)]
 #[path = "shared/woken_fleet.rs"]
 mod woken_fleet;
+#[path = "postgres/workers.rs"]
+mod workers;

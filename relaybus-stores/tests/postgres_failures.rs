@@ -17,6 +17,8 @@
 
 #[path = "postgres/failures.rs"]
 mod failures;
+#[path = "postgres/idle.rs"]
+mod idle;
 #[path = "postgres/held_back/mod.rs"]
 mod held_back;
 #[path = "postgres/outage.rs"]

@@ -38,6 +38,9 @@ mod files;
 mod finalize;
 #[path = "sqlite/kit.rs"]
 mod kit;
+#[allow(dead_code, reason = "some of these cases need a store with lanes")]
+#[path = "shared/lanes.rs"]
+mod lanes;
 #[path = "sqlite/operators.rs"]
 mod operators;
 #[path = "sqlite/parked.rs"]
@@ -59,3 +62,5 @@ mod recipes;
 mod steps;
 #[path = "sqlite/upgrade.rs"]
 mod upgrade;
+#[path = "sqlite/workers.rs"]
+mod workers;

@@ -13,6 +13,8 @@
 //! | what an ended worker is charged for | `takeover` |
 
 pub(crate) mod ended_sessions;
+#[cfg(test)]
+mod fleet;
 mod mask;
 pub(crate) mod rejoining;
 pub(crate) mod sharing;

@@ -1,53 +1,123 @@
-//! How many lanes of a handler a worker has, which it takes and which it gives away.
+//! Decides which lanes of a handler a worker takes and which it gives away. This is pure state without I/O.
+//!
+//! **Invariant:** a worker claims from a lane only after the store has confirmed that it took the lane. It stops claiming
+//! when it decides to give the lane away, and hands the lane back only when no delivery of it is in flight. The rules below
+//! read other workers' reports, which may be outdated. An outdated report can delay events, but cannot give a lane two owners.
 //!
 //! # Rules
 //!
-//! 1. A worker's share is the lanes divided by the workers that know the handler, rounded up.
-//! 2. It takes free lanes up to its share.
-//! 3. It gives away what is above its share only when another wants lanes and none is free.
-//! 4. Free lanes that nobody took between two looks are taken by anybody, so that none stays with a
-//!    worker that does not come.
-//! 5. From the moment a lane is to leave, nothing is claimed from it. It is handed back when nothing
-//!    of it is in hand; idle lanes leave first.
-//! 6. A lane is claimed from only after the answer that it was taken.
+//! 1. A worker's *share* is the lanes divided by the handler's workers, rounded down, and at least one. A worker with a free
+//!    slot *wants* lanes while it has fewer. The others give it what they have above their shares.
+//! 2. The workers that have free slots divide the free lanes evenly. Any worker takes lanes that stay free between two looks.
+//! 3. A worker *yields* while it shuts down, or when all its slots have been occupied by the same calls for [`PATIENCE`] and
+//!    another worker has a slot to spare. It then gives away every lane without a delivery in flight, and takes none.
+//! 4. A worker passes on the lanes whose deliveries need a newer worker, until the others have twice their shares.
+//!
+//! # Why lanes do not bounce under a backlog
+//!
+//! - *All workers are full.* Each reports that, so none has a slot to spare, and none yields.
+//! - *A slot is free for a moment between two calls.* A worker reports a spare slot only at the second look that finds it.
+//! - *A worker that has yielded gets a free slot.* It wants its share, and does not count as spare until it has looked again
+//!   with that share. By then the backlog has filled its slots.
+//! - *One worker has a spare slot, and many are full.* They wait longer before they yield, so the longest calls go first.
+//! - *A worker of release 0.4.0 reports nothing.* It counts as spare only while it holds no delivery. It rounds its share up,
+//!   and gets more than that only through rule 2.
 
-use relaybus::store::LANES;
+use std::time::Duration;
+
+use relaybus::registry::HandlerId;
+use relaybus::store::{LANES, TurnRequest};
 
 use super::Mask;
 
+/// A worker that has yielded needs about this long to get its share back, so shorter calls gain nothing from yielding.
+const PATIENCE: Duration = Duration::from_millis(1_500);
+/// Slots that were filled more recently than this count as free, unless the previous look found them full too.
+const BRIEF: Duration = Duration::from_millis(250);
+/// The largest multiple of [`PATIENCE`] that a worker waits when full workers outnumber spare ones.
+const MAX_PATIENCE_FACTOR: usize = 4;
+
 /// What a worker sees of the lanes of a handler.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Seen {
-    /// Those that the store says are its own.
+    /// The lanes that the store says are its own.
     pub(crate) mine: Mask,
     pub(crate) free: usize,
-    /// Another number whenever lanes changed hands.
+    /// Changes whenever a lane changes its owner.
     pub(crate) epoch: i64,
-    /// Workers that know the handler, this one too.
-    pub(crate) workers: usize,
-    /// Others that want more lanes.
-    pub(crate) wanting: usize,
+    /// The other live workers of the handler.
+    pub(crate) rivals: Vec<Rival>,
+    /// The other sessions of its process, which count as workers before they are open.
+    pub(crate) siblings: usize,
 }
 
-/// What it does about them.
+/// Another worker of a handler.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rival {
+    pub(crate) lanes: usize,
+    /// On PostgreSQL, it may want the lanes of another handler.
+    pub(crate) wants: bool,
+    pub(crate) slots: Slots,
+}
+
+/// What a worker has reported about its slots for a handler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Slots {
+    Free,
+    Full,
+    Unknown,
+}
+
+impl Slots {
+    /// `is_full` is `None` for a worker of release 0.4.0 or earlier.
+    pub(crate) fn reported(is_full: Option<bool>, holds_deliveries: bool) -> Self {
+        match is_full {
+            Some(true) => Self::Full,
+            None if holds_deliveries => Self::Unknown,
+            Some(false) | None => Self::Free,
+        }
+    }
+}
+
+/// What keeps the worker itself from running a handler's deliveries.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Load {
+    pub(crate) is_draining: bool,
+    pub(crate) full_for: Option<Duration>,
+    /// The lanes with deliveries that need a newer worker.
+    pub(crate) declined: Mask,
+}
+
+impl Load {
+    /// `unit_of` maps a lane to the unit in which the store shares lanes out.
+    pub(crate) fn of(
+        request: &TurnRequest<'_>,
+        handler: &HandlerId,
+        unit_of: fn(u8) -> u8,
+    ) -> Self {
+        let load = request.loads.iter().find(|load| load.handler == *handler);
+        let declined = load.iter().flat_map(|load| &load.declined_lanes);
+        Self {
+            is_draining: request.draining,
+            full_for: load.and_then(|load| load.full_for),
+            declined: declined.copied().map(unit_of).collect(),
+        }
+    }
+}
+
+/// What a worker does after a look.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Decision {
-    /// Free lanes to take at most.
+    /// The number of free lanes to take.
     pub(crate) take: usize,
-    /// It has less than its share, and tells the others.
+    /// It reports that it has less than its share.
     pub(crate) wants: bool,
+    /// It reports that it has no slot to spare.
+    pub(crate) is_full: bool,
     /// It has lanes that it did not claim from before.
     pub(crate) has_new: bool,
-}
-
-impl Decision {
-    /// A worker that is shutting down would never claim from new lanes, so it neither takes nor asks for any.
-    pub(crate) fn taking_if(mut self, may_take: bool) -> Self {
-        if !may_take {
-            (self.take, self.wants) = (0, false);
-        }
-        self
-    }
+    /// It will yield after this time, unless a call ends.
+    pub(crate) yields_in: Option<Duration>,
 }
 
 /// The lanes of a handler that a worker owns, of the `ALL` that the store shares out.
@@ -55,52 +125,99 @@ impl Decision {
 pub(crate) struct Owned<const ALL: usize = LANES> {
     claimed: Mask,
     leaving: Mask,
-    /// The epoch at which lanes were seen free.
-    free_since: Option<i64>,
+    epoch: Option<i64>,
+    /// The number of consecutive looks that have found the same epoch again.
+    unchanged: u8,
+    /// Whether the previous look found no free slot, and whether it counted the worker as full.
+    was_occupied: bool,
+    was_full: bool,
 }
 
 impl<const ALL: usize> Owned<ALL> {
-    /// Those that it claims from.
+    /// The lanes that it claims from.
     pub(crate) fn claimed(&self) -> &Mask {
         &self.claimed
     }
 
-    /// Decides after a look; `busy` are the lanes in which it has something in hand.
-    pub(crate) fn look(&mut self, seen: &Seen, busy: impl FnOnce() -> Mask) -> Decision {
-        // Leaving, or handed back meanwhile.
-        self.leaving = self.leaving.and(seen.mine);
-        let before = self.claimed;
-        self.claimed = seen.mine.without(self.leaving);
-        let mut decision = Decision {
-            has_new: !self.claimed.without(before).is_empty(),
-            ..Decision::default()
-        };
-        let share = ALL.div_ceil(seen.workers.max(1));
-        let (claimed, leaving) = (self.claimed.count(), self.leaving.count());
-        let nobody_came = self.free_since == Some(seen.epoch);
-        self.free_since = (seen.free > 0).then_some(seen.epoch);
-        if claimed > share && seen.wanting > 0 && seen.free == 0 {
-            self.leave(claimed - share, busy());
-        } else if seen.free > 0 && leaving == 0 && (claimed < share || nobody_came) {
-            let most = if nobody_came { ALL } else { share };
-            decision.take = most.saturating_sub(claimed);
-            decision.wants = claimed + seen.free < share;
-        } else {
-            decision.wants = claimed + leaving < share;
+    /// Decides after a look. `busy` returns the lanes in which it has deliveries in flight.
+    pub(crate) fn look(&mut self, seen: &Seen, load: &Load, busy: impl Fn() -> Mask) -> Decision {
+        let has_new: bool = self.learn(seen);
+        // A rival that wants lanes in vain will not reach its share, so its free slots are spare now.
+        let fleet: Fleet = Fleet::of(seen, ALL, self.unchanged >= 2);
+        let left: Option<Duration> = (fleet.patience().zip(load.full_for))
+            .map(|(patience, full_for)| patience.saturating_sub(full_for));
+        let yields: bool = load.is_draining || left == Some(Duration::ZERO);
+        let surplus: usize = self.claimed.count().saturating_sub(fleet.share);
+        let owed: usize = surplus.min(
+            fleet
+                .wanted
+                .saturating_sub(seen.free + self.leaving.count()),
+        );
+        if yields {
+            self.leave(self.claimed.without(busy()), ALL, Mask::default());
+        } else if owed > 0 {
+            self.leave(self.claimed, owed, busy());
+        } else if !load.declined.is_empty() {
+            let idle: Mask = self.claimed.and(load.declined).without(busy());
+            self.leave(idle, fleet.room.saturating_sub(seen.free), Mask::default());
         }
-        decision
+        let has_passed_on: bool = !load.declined.without(self.claimed).is_empty();
+        let is_stuck: bool = has_passed_on || load.full_for >= Some(PATIENCE);
+        let was_occupied: bool = std::mem::replace(&mut self.was_occupied, load.full_for.is_some());
+        let is_full: bool = load
+            .full_for
+            .is_some_and(|time| was_occupied || time >= BRIEF);
+        let has_slot: bool = !load.is_draining && !has_passed_on && !is_full;
+        let claimed: usize = self.claimed.count();
+        let take: usize = if yields || !self.leaving.is_empty() {
+            0
+        } else if self.unchanged > 0 {
+            seen.free
+        } else if is_stuck {
+            0
+        } else {
+            let most: usize = if has_slot {
+                fleet.level
+            } else {
+                fleet.share + 1
+            };
+            let unwanted: usize = seen.free.saturating_sub(fleet.wanted);
+            let due: usize = fleet.share.saturating_sub(claimed).min(seen.free);
+            due.max(most.saturating_sub(claimed).min(unwanted))
+        };
+        let wants: bool = has_slot && claimed + self.leaving.count() + take < fleet.share;
+        let is_unproven: bool = std::mem::replace(&mut self.was_full, !has_slot) || take > 0;
+        Decision {
+            take,
+            wants,
+            is_full: !seen.rivals.is_empty() && (!has_slot || (is_unproven && !wants)),
+            has_new,
+            yields_in: left.filter(|_| !yields),
+        }
     }
 
-    /// Lets `surplus` lanes go, idle ones first.
-    fn leave(&mut self, surplus: usize, busy: Mask) {
+    /// Adopts what the store says. Returns whether that includes lanes that it did not claim from before.
+    fn learn(&mut self, seen: &Seen) -> bool {
+        let is_same: bool = self.epoch.replace(seen.epoch) == Some(seen.epoch);
+        self.unchanged = if is_same {
+            self.unchanged.saturating_add(1)
+        } else {
+            0
+        };
+        self.leaving = self.leaving.and(seen.mine);
+        let before: Mask = std::mem::replace(&mut self.claimed, seen.mine.without(self.leaving));
+        !self.claimed.without(before).is_empty()
+    }
+
+    /// Stops claiming from up to `count` of `lanes`, idle ones first.
+    fn leave(&mut self, lanes: Mask, count: usize, busy: Mask) {
         // From the end, so that what stays is what was taken first.
-        let mut lanes: Vec<u8> = self.claimed.lanes().rev().collect();
+        let mut lanes: Vec<u8> = lanes.lanes().rev().collect();
         lanes.sort_by_key(|&lane| busy.has(lane));
-        let surplus: Mask = lanes.into_iter().take(surplus).collect();
-        self.claimed = self.claimed.without(surplus);
-        for lane in surplus.lanes() {
+        for lane in lanes.into_iter().take(count) {
             self.leaving.add(lane);
         }
+        self.claimed = self.claimed.without(self.leaving);
     }
 
     /// Lanes that can be handed back now.
@@ -122,6 +239,57 @@ impl<const ALL: usize> Owned<ALL> {
     }
 }
 
+/// The totals of a handler's other workers.
+#[derive(Debug, Default)]
+struct Fleet {
+    share: usize,
+    /// The lanes that each worker with a free slot has once the free lanes are divided.
+    level: usize,
+    /// The lanes that rivals want.
+    wanted: usize,
+    /// The lanes that spare rivals lack to twice their shares.
+    room: usize,
+    spare: usize,
+    full: usize,
+}
+
+impl Fleet {
+    fn of(seen: &Seen, all: usize, is_settled: bool) -> Self {
+        let workers: usize = seen.rivals.len().max(seen.siblings) + 1;
+        let share: usize = (all / workers).max(1);
+        let (mut fleet, mut open) = (
+            Self {
+                share,
+                ..Self::default()
+            },
+            all,
+        );
+        for rival in &seen.rivals {
+            if rival.slots == Slots::Full {
+                fleet.full += 1;
+                open = open.saturating_sub(rival.lanes);
+            } else if rival.wants {
+                fleet.wanted += share.saturating_sub(rival.lanes);
+            }
+            if rival.slots == Slots::Free && (rival.lanes >= share || is_settled) {
+                fleet.spare += 1;
+                fleet.room += (2 * share + 1).saturating_sub(rival.lanes);
+            }
+        }
+        fleet.level = open.div_ceil(workers - fleet.full);
+        fleet
+    }
+
+    /// How long a worker must have been full before it yields. `None` if no rival has a slot to spare.
+    fn patience(&self) -> Option<Duration> {
+        let factor: usize = self
+            .full
+            .checked_div(self.spare)?
+            .clamp(1, MAX_PATIENCE_FACTOR);
+        Some(PATIENCE * u32::try_from(factor).ok()?)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -130,13 +298,21 @@ mod tests {
         range.collect()
     }
 
-    fn seen(mine: Mask, free: usize, workers: usize, wanting: usize) -> Seen {
+    fn rival(lanes: usize, wants: bool) -> Rival {
+        Rival {
+            lanes,
+            wants,
+            slots: Slots::Free,
+        }
+    }
+
+    fn seen(mine: Mask, rivals: &[Rival]) -> Seen {
         Seen {
             mine,
-            free,
+            free: LANES - mine.count() - rivals.iter().map(|rival| rival.lanes).sum::<usize>(),
             epoch: 1,
-            workers,
-            wanting,
+            rivals: rivals.to_vec(),
+            siblings: 0,
         }
     }
 
@@ -146,29 +322,61 @@ mod tests {
         owned
     }
 
+    fn look(owned: &mut Owned, seen: &Seen) -> Decision {
+        owned.look(seen, &Load::default(), Mask::default)
+    }
+
     #[test]
-    fn free_lanes_are_taken_up_to_the_share() {
-        for (mine, free, workers, take) in [(0, 256, 1, 256), (0, 256, 3, 86), (80, 100, 3, 6)] {
+    fn free_lanes_are_divided_among_the_workers_with_free_slots() {
+        let full = Rival {
+            slots: Slots::Full,
+            ..rival(2, false)
+        };
+        let cases: [(u8, &[Rival], usize); 5] = [
+            (0, &[], 256),
+            (0, &[rival(0, false); 2], 86),
+            (80, &[rival(38, false); 2], 6),
+            (80, &[rival(85, false), rival(6, true)], 6),
+            (85, &[rival(85, false), full], 42),
+        ];
+        for (mine, rivals, take) in cases {
             let mine = lanes(0..mine);
-            let decision = owning(mine).look(&seen(mine, free, workers, 0), Mask::default);
-            assert_eq!(decision.take, take, "{} of {workers}", mine.count());
+            assert_eq!(
+                look(&mut owning(mine), &seen(mine, rivals)).take,
+                take,
+                "{rivals:?}"
+            );
         }
     }
 
     #[test]
-    fn a_surplus_stays_unless_another_wants_it_and_none_is_free() {
-        for (free, wanting, left) in [(0, 0, 200), (3, 1, 200), (0, 1, 128)] {
+    fn a_surplus_stays_unless_another_wants_more_than_is_free() {
+        for (other, left) in [
+            (rival(56, false), 200),
+            (rival(56, true), 128),
+            (rival(53, true), 128),
+        ] {
             let mut owned = owning(lanes(0..200));
-            owned.look(&seen(lanes(0..200), free, 2, wanting), Mask::default);
-            assert_eq!(owned.claimed().count(), left, "{free} free, {wanting} want");
+            look(&mut owned, &seen(lanes(0..200), &[other]));
+            assert_eq!(owned.claimed().count(), left, "{other:?}");
         }
+        let mut owned = owning(lanes(0..100));
+        look(
+            &mut owned,
+            &seen(lanes(0..100), &[rival(0, true), rival(70, false)]),
+        );
+        assert_eq!(owned.claimed().count(), 100, "the free lanes are enough");
     }
 
     #[test]
     fn idle_lanes_leave_first_and_busy_ones_when_they_are_idle() {
         let mut owned = owning(lanes(0..130));
         let busy = || lanes(1..130);
-        owned.look(&seen(lanes(0..130), 0, 2, 1), busy);
+        owned.look(
+            &seen(lanes(0..130), &[rival(126, true)]),
+            &Load::default(),
+            busy,
+        );
         assert_eq!(owned.idle_leaving(busy), lanes(0..1));
         owned.handed_back(lanes(0..1));
         assert!(owned.idle_leaving(busy).is_empty(), "the other one is busy");
@@ -179,97 +387,97 @@ mod tests {
     #[test]
     fn what_nobody_takes_between_two_looks_is_anybodys() {
         let mine = lanes(0..128);
+        let half_free = seen(mine, &[rival(0, false)]);
         let mut owned = owning(mine);
-        assert_eq!(owned.look(&seen(mine, 128, 2, 0), Mask::default).take, 0);
-        assert_eq!(owned.look(&seen(mine, 128, 2, 0), Mask::default).take, 128);
+        assert_eq!(look(&mut owned, &half_free).take, 0);
+        assert_eq!(look(&mut owned, &half_free).take, 128);
         let mut owned = owning(mine);
-        owned.look(&seen(mine, 128, 2, 0), Mask::default);
+        look(&mut owned, &half_free);
         let others_took = Seen {
             epoch: 2,
-            ..seen(mine, 100, 2, 0)
+            ..seen(mine, &[rival(28, false)])
         };
-        assert_eq!(owned.look(&others_took, Mask::default).take, 0);
+        assert_eq!(look(&mut owned, &others_took).take, 0);
     }
 
     #[test]
     fn who_has_less_than_its_share_says_so() {
-        let wants = |free| {
-            let mine = lanes(0..10);
-            owning(mine)
-                .look(&seen(mine, free, 2, 0), Mask::default)
-                .wants
-        };
+        let mine = lanes(0..10);
+        let wants =
+            |free: usize| look(&mut owning(mine), &seen(mine, &[rival(246 - free, false)])).wants;
         assert!(wants(0) && wants(100) && !wants(118));
     }
 
     #[test]
     fn lanes_that_were_lost_or_won_unseen_show_at_the_next_look() {
         let mut owned = owning(lanes(0..10));
-        let decision = owned.look(&seen(lanes(5..20), 0, 16, 0), Mask::default);
+        let moved = seen(lanes(5..20), &[rival(241, false)]);
+        assert!(look(&mut owned, &moved).has_new);
         assert_eq!(*owned.claimed(), lanes(5..20));
-        assert!(decision.has_new);
-        assert!(
-            !owned
-                .look(&seen(lanes(5..20), 0, 16, 0), Mask::default)
-                .has_new
+        assert!(!look(&mut owned, &moved).has_new);
+    }
+
+    #[test]
+    fn a_full_worker_yields_its_idle_lanes_only_to_a_spare_slot() {
+        let mine = lanes(0..128);
+        for (slots, full_for, left) in [
+            (Slots::Free, PATIENCE, 1),
+            (Slots::Free, PATIENCE / 2, 128),
+            (Slots::Full, PATIENCE * 100, 128),
+            (Slots::Unknown, PATIENCE * 100, 128),
+        ] {
+            let load = Load {
+                full_for: Some(full_for),
+                ..Load::default()
+            };
+            let mut owned = owning(mine);
+            let other = Rival {
+                slots,
+                ..rival(128, false)
+            };
+            let decision = owned.look(&seen(mine, &[other]), &load, || lanes(7..8));
+            assert_eq!(owned.claimed().count(), left, "{slots:?}, {full_for:?}");
+            assert!(owned.claimed().has(7) && decision.is_full && !decision.wants);
+        }
+    }
+
+    #[test]
+    fn a_report_ignores_one_brief_call_and_one_free_moment() {
+        let (brief, mine) = (Some(Duration::ZERO), lanes(0..128));
+        let mut owned = owning(mine);
+        let reports = [brief, None, brief, brief, None, Some(BRIEF), None, None].map(|full_for| {
+            let load = Load {
+                full_for,
+                ..Load::default()
+            };
+            owned
+                .look(&seen(mine, &[rival(128, false)]), &load, Mask::default)
+                .is_full
+        });
+        assert_eq!(
+            reports,
+            [false, false, false, true, true, true, true, false]
         );
     }
 
-    /// Workers that come and go, each looking in its turn.
     #[test]
-    fn every_lane_has_one_owner_and_the_shares_become_fair() {
-        let mut owners = vec![0_u8; LANES];
-        let mut workers: Vec<(u8, Owned, bool)> = Vec::new();
-        let mut epoch = 0;
-        for round in 0..400_u32 {
-            match round {
-                0 | 100 | 101 | 200 => {
-                    let no = u8::try_from(round % 97 + 1).unwrap();
-                    workers.push((no, Owned::default(), false));
-                }
-                // One dies, and is taken over.
-                300 => {
-                    let (dead, _, _) = workers.remove(0);
-                    owners = Mask::owned(&owners, dead.into()).freed_in(&owners);
-                    epoch += 1;
-                }
-                _ => {}
-            }
-            for at in 0..workers.len() {
-                let count = workers.len();
-                let wanting = (0..count).filter(|&other| other != at && workers[other].2);
-                let wanting = wanting.count();
-                let (no, owned, wants) = &mut workers[at];
-                let seen = Seen {
-                    mine: Mask::owned(&owners, (*no).into()),
-                    free: owners.iter().filter(|&&owner| owner == 0).count(),
-                    epoch,
-                    workers: count,
-                    wanting,
-                };
-                let decision = owned.look(&seen, Mask::default);
-                *wants = decision.wants;
-                let back = owned.idle_leaving(Mask::default);
-                owned.handed_back(back);
-                owners = back.freed_in(&owners);
-                let free = owners.iter_mut().filter(|owner| **owner == 0);
-                free.take(decision.take).for_each(|owner| *owner = *no);
-                owned.took(Mask::owned(&owners, (*no).into()));
-                epoch += i64::from(!back.is_empty() || decision.take > 0);
-            }
-            // All own what they believe to own, so no lane has two owners.
-            for (no, owned, _) in &workers {
-                assert_eq!(*owned.claimed(), Mask::owned(&owners, (*no).into()));
-            }
-            if round % 100 > 50 {
-                let share = LANES.div_ceil(workers.len());
-                assert!(!owners.contains(&0), "round {round}: nobody's lanes");
-                let most = workers.iter().map(|(_, owned, _)| owned.claimed().count());
-                assert!(
-                    most.max() <= Some(share),
-                    "round {round}: more than {share}"
-                );
-            }
-        }
+    fn declined_lanes_are_passed_on_until_the_others_have_twice_their_shares() {
+        let mine = lanes(0..64);
+        let full = Rival {
+            slots: Slots::Full,
+            ..rival(36, false)
+        };
+        let load = Load {
+            declined: mine,
+            ..Load::default()
+        };
+        let mut owned = owning(mine);
+        let decision = owned.look(
+            &seen(mine, &[rival(120, false), full, full]),
+            &load,
+            Mask::default,
+        );
+        assert_eq!(owned.idle_leaving(Mask::default).count(), 9);
+        assert!(decision.is_full && !decision.wants);
     }
 }

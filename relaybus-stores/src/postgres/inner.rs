@@ -14,6 +14,7 @@ use super::append::shared_connections::Publishing;
 use super::background::{AbortOnDrop, spawn};
 use super::connection::kept::Kept;
 use super::connection::login::Login;
+use super::connection::own_statements::trim;
 use super::connection::pooler::Way;
 use super::connection::read_only::replace;
 use super::connection::shares::Shares;
@@ -68,6 +69,7 @@ pub(super) struct Inner {
     pub(super) share: Share,
     /// Replaces connections that can write nothing.
     _replacing: AbortOnDrop,
+    _trimming: AbortOnDrop,
 }
 
 impl Inner {
@@ -82,6 +84,7 @@ impl Inner {
         let replacing = replace(Arc::clone(&way), pools, login.clone());
         Ok(Self {
             _replacing: spawn(replacing),
+            _trimming: spawn(trim(work_pool.clone())),
             work_pool,
             kept: Kept::new(pool.clone()),
             has_complete_function: AtomicBool::new(false),

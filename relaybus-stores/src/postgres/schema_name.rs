@@ -75,7 +75,7 @@ impl Inner {
         }
         let failed = |error: sqlx::Error| store_error("read the connection's `search_path`", error);
         let row = sqlx::raw_sql(CURRENT_SCHEMA)
-            .fetch_one(&self.pool)
+            .fetch_one(self.pool_for_checks().await?)
             .await
             .map_err(failed)?;
         self.warn_about_search_path(row.try_get(0).map_err(failed)?);

@@ -220,8 +220,7 @@ statements! {
         lock_own;
         halt;
         shares;
-        take;
-        hand_back;
+        move_lanes;
         lock_pairs;
         lock_held = held_rows + lock + skip;
         lock_held_waiting = held_rows + lock;

@@ -24,6 +24,8 @@ mod fail_points;
 #[path = "../shared/finalize.rs"]
 mod finalize;
 mod kit;
+#[path = "../shared/lanes.rs"]
+mod lanes;
 mod many_keys;
 mod parked;
 #[path = "../shared/parked_keys.rs"]
@@ -35,6 +37,7 @@ mod queues;
 mod reservations;
 mod revision;
 mod setup;
+mod sharded;
 mod silence;
 mod steps;
 mod subscriptions;
@@ -46,3 +49,4 @@ mod upgrade;
 mod wakeups;
 #[path = "../shared/woken_fleet.rs"]
 mod woken_fleet;
+mod workers;

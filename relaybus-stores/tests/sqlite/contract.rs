@@ -19,7 +19,7 @@ pub(crate) struct SqliteFactory {
 }
 
 impl SqliteFactory {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         crate::kit::raise_open_file_limit();
         Self {
             folder: tempfile::tempdir().expect("a folder"),

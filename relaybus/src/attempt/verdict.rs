@@ -74,6 +74,8 @@ pub(crate) enum Trouble {
     LeaseLost,
     /// The handler met a rate limit.
     RateLimited(RateLimit),
+    /// Only a newer worker can run the delivery.
+    Outdated,
 }
 
 /// The inputs to a decision. The clocks are functions, so that they are read only when needed.
@@ -151,7 +153,7 @@ impl Judge<'_> {
             },
             report: Some((failure.info, Some(wait))),
             attempt: claimed.attempts.saturating_add(1),
-            trouble: None,
+            trouble: failure.awaits_successor.then_some(Trouble::Outdated),
             is_requested: false,
         }
     }
@@ -381,6 +383,7 @@ mod tests {
                     Some(Trouble::NoTransaction(_)) => ", claims wait",
                     Some(Trouble::LeaseLost) => ", lease lost",
                     Some(Trouble::RateLimited(_)) => ", rate limited",
+                    Some(Trouble::Outdated) => ", outdated",
                 };
                 format!("{verdict} {}{trouble}", judgement.attempt)
             }

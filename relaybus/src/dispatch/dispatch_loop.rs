@@ -36,6 +36,7 @@ use super::completions::Completions;
 use super::failures::Failures;
 use super::in_flight::{Freed, InFlight, Running};
 use super::lease_deadline::LeaseDeadline;
+use super::load::Declined;
 use super::manual::Round;
 use super::overdue;
 use super::planner::{Offer, Planner};
@@ -76,6 +77,7 @@ pub(crate) struct DispatchLoop {
     pub(super) in_flight: InFlight,
     pub(super) completions: Completions,
     pub(super) failures: Failures,
+    pub(super) declined: Declined,
     /// Leases that a handler's own transaction completed. The next dispatch cycle reports them to the store.
     pub(super) finished: Vec<Lease>,
     /// Claimed runs that are waiting for an orphan with the same key to end, or for suspects to be released.
@@ -143,6 +145,7 @@ impl DispatchLoop {
             in_flight: InFlight::new(&assignment),
             completions: Completions::new(options),
             failures: Failures::default(),
+            declined: Declined::default(),
             finished: Vec::new(),
             held: Vec::new(),
             store: Backoff::default(),

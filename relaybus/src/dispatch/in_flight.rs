@@ -58,6 +58,8 @@ pub(super) struct ActiveRun {
     pub(super) orphaned: bool,
     /// The delivery that the slot is processing. `None` while a completion is being written.
     pub(super) running: Option<Running>,
+    /// When a slot got its first delivery.
+    pub(super) began: Option<Duration>,
     /// The deliveries that the slot already has and will process next.
     pub(super) behind: VecDeque<Running>,
     /// Whether the run counts as only a part of a slot: see [`ahead`](super::ahead).
@@ -82,6 +84,7 @@ impl ActiveRun {
             subject,
             orphaned: false,
             running: None,
+            began: None,
             behind,
             is_light: false,
             slot: None,
@@ -93,6 +96,7 @@ impl ActiveRun {
     /// Records that a slot starts on these deliveries at `now`.
     pub(super) fn begins(&mut self, deliveries: &[Claimed], now: Duration) {
         let mut all = deliveries.iter().map(|claimed| Running::new(claimed, now));
+        self.began.get_or_insert(now);
         self.running = all.next();
         self.behind.extend(all);
     }

@@ -17,6 +17,7 @@
 //! - [`turn`] makes one dispatch cycle: a single store call that completes, renews and claims.
 //! - [`in_flight`] tracks the claimed runs.
 //! - [`lease_deadline`] computes how long the session's lease is certainly valid.
+//! - [`load`] tells the store which deliveries other workers should get.
 //! - [`poison`] isolates a delivery that may have crashed its process.
 //! - [`election`] and [`rate_budget`] serve a handler with global limits.
 //! - [`overdue`] reports handlers that run for too long.
@@ -37,6 +38,7 @@ mod in_flight;
 mod key_order;
 mod lease;
 mod lease_deadline;
+mod load;
 mod manual;
 mod outcomes;
 mod overdue;

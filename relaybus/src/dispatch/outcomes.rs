@@ -132,6 +132,7 @@ impl DispatchLoop {
             }
             Some(Trouble::LeaseLost) => reports::lost(&self.engine.observers, claimed.info()),
             Some(Trouble::NoTransaction(error)) => self.no_transaction(claimed.info(), error),
+            Some(Trouble::Outdated) => self.decline(&claimed.lease),
             None => {}
         }
         let mut settlement = Settlement::new(claimed.lease, judgement.verdict);

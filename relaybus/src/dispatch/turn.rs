@@ -78,6 +78,11 @@ impl DispatchLoop {
         };
         let engine = self.engine.clone();
         let sent = self.sent(aim);
+        let loads = if sent.sweeps || sent.renews {
+            self.loads(sent.at)
+        } else {
+            Vec::new()
+        };
         let group = self.completions.group().iter();
         let completed: Vec<Completed> = group.map(|pending| pending.completed.clone()).collect();
         let finished = std::mem::take(&mut self.finished);
@@ -88,6 +93,7 @@ impl DispatchLoop {
         let living = self.shared.bus_sessions.beside(self.assignment.number);
         let mut request = sent.request(options, &completed, &finished, claim);
         request.living = &living;
+        request.loads = &loads;
         request.searches = &plan.searches;
         if is_empty(&request) && !self.failures.are_doubted() {
             // Every handler is at its own limit, or there is no room: there is nothing to ask for.

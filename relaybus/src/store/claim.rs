@@ -40,6 +40,9 @@ pub struct TurnRequest<'a> {
     /// Whether the dispatcher is shutting down and will claim nothing more. A store that shares out its deliveries
     /// among the workers must not assign it any more of them.
     pub draining: bool,
+    /// The handlers whose deliveries the dispatcher cannot all run now. A store that shares out its deliveries among the
+    /// workers should give them to others. The dispatcher sets this when it sweeps or renews.
+    pub loads: &'a [HandlerLoad],
     /// The session names of other dispatchers that the caller knows to be alive. In this dispatch cycle, the store must
     /// not treat an expired lease as proof that one of them has died.
     pub living: &'a [String],
@@ -61,6 +64,7 @@ impl<'a> TurnRequest<'a> {
             renew: None,
             sweep: false,
             draining: false,
+            loads: &[],
             living: &[],
             claim: None,
             searches: &[],
@@ -153,6 +157,30 @@ impl HandlerSlots {
     #[must_use]
     pub fn new(handler: HandlerId, limit: usize) -> Self {
         Self { handler, limit }
+    }
+}
+
+/// What keeps a dispatcher from running a handler's deliveries.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct HandlerLoad {
+    /// The handler.
+    pub handler: HandlerId,
+    /// If the handler has no free slot, how long ago the last of its slots was filled.
+    pub full_for: Option<Duration>,
+    /// The [lanes](super::lane_of) in which the dispatcher has recently postponed a delivery for a newer worker.
+    pub declined_lanes: Vec<u8>,
+}
+
+impl HandlerLoad {
+    /// Describes a handler without declined lanes.
+    #[must_use]
+    pub fn new(handler: HandlerId, full_for: Option<Duration>) -> Self {
+        Self {
+            handler,
+            full_for,
+            declined_lanes: Vec::new(),
+        }
     }
 }
 

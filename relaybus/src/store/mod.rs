@@ -120,7 +120,7 @@ pub use alarm::{ALARM_TIME, LeaseAlarm};
 pub(crate) use announce::announce;
 pub use any::{AnyFamily, AnySession, AnyStore, AnyTransaction};
 pub use append::{AppendBatch, AppendOutcome, Appended, NewEvent};
-pub use claim::{ClaimRequest, Claimed, HandlerSlots, Run, Turn, TurnRequest};
+pub use claim::{ClaimRequest, Claimed, HandlerLoad, HandlerSlots, Run, Turn, TurnRequest};
 pub use commit::{CommitRequest, CompletionError};
 pub use database::Database;
 pub(crate) use database::{inside, with_marks};

@@ -172,7 +172,9 @@ impl Inner {
         turn.store_time = scanned.server_time;
         let read_at: Timestamp = request.steady.after(passed_since(began));
         turn.taken_over = self.take_over(session, others, request, read_at).await;
-        let took = self.share(session, others, !request.draining).await?;
+        let took = self
+            .share(session, others, request, &mut turn.look_again)
+            .await?;
         if took && session.must_record {
             turn.look_again = Some(AFTER_A_RACE);
         }

@@ -6,6 +6,7 @@
 //! | `x`, `ls`, `ck` | when its lease ends, how long that lasts, and by which clock |
 //! | `r` | when it was last renewed, by the server's clock; only for operators |
 //! | `hs`, `w` | its handlers, and those of which it wants more buckets |
+//! | `hf` | the handlers for which it has no slot to spare; release 0.4.0 omits the field |
 //! | `sl` | how long it may be silent, if it sends heartbeats |
 //! | `tx`, `ss` | its transactional handlers, and the driver sessions in which they run |
 //! | `own` | its pairs of a handler and a bucket, under a unique index |
@@ -41,6 +42,9 @@ pub(crate) struct Peer {
     pub(crate) transactional: Vec<HandlerId>,
     pub(crate) handlers: Vec<HandlerId>,
     pub(crate) wants: Vec<HandlerId>,
+    pub(crate) full: Option<Vec<HandlerId>>,
+    /// Whether `f` lists anything. Only a sweep reads this.
+    pub(crate) holds_deliveries: bool,
     pub(crate) pairs: HashSet<i64>,
     groups: Vec<Group>,
 }
@@ -74,6 +78,8 @@ impl Peer {
             transactional: handlers_in(array("tx")),
             handlers: handlers_in(array("hs")),
             wants: handlers_in(array("w")),
+            full: field(document, "hf").map(handlers_in),
+            holds_deliveries: document.get_bool("holds").unwrap_or(false),
             pairs: elements(array("own")).filter_map(number).collect(),
             groups: elements(array("f"))
                 .filter_map(|group| Group::read(group.as_document()?))

@@ -1,21 +1,28 @@
 //! Taking buckets and handing them back, by the rules of `lanes::sharing`.
 
+use std::time::Duration;
+
 use mongodb::bson::{Bson, doc};
 use relaybus::Result;
+use relaybus::registry::HandlerId;
+use relaybus::store::TurnRequest;
 
-use super::document::{Peer, pair};
+use super::document::{Peer, epoch_of, pair};
 use super::session::MongoSession;
 use crate::lanes::Mask;
-use crate::lanes::sharing::Seen;
+use crate::lanes::sharing::{Load, Rival, Seen, Slots};
 use crate::mongodb::connection::commands::{Commands, Query};
-use crate::mongodb::documents::BUCKETS;
+use crate::mongodb::documents::{BUCKETS, bucket_of};
 use crate::mongodb::error::{DUPLICATE, code_in};
 use crate::mongodb::inner::Inner;
 
 impl Inner {
     /// Every session without what it has in flight, and with the server's time.
     pub(crate) fn all_sessions(&self) -> Query<'_> {
-        let fields = doc! { "is": "session", "now": "$$NOW", "t": 1, "sl": 1, "x": 1, "ls": 1, "ck": 1, "hs": 1, "w": 1, "own": 1 };
+        let fields = doc! {
+            "is": "session", "now": "$$NOW", "t": 1, "sl": 1, "x": 1, "ls": 1, "ck": 1, "hs": 1, "w": 1, "hf": 1, "own": 1,
+            "holds": { "$gt": ["$f", []] },
+        };
         Query {
             collection: &self.server.sessions,
             stages: vec![doc! { "$project": fields }],
@@ -30,38 +37,30 @@ impl Inner {
         Ok(all.iter().map(|session| Peer::read(session)).collect())
     }
 
-    /// Decides what leaves and takes what is its due. Whether it has tried to take something.
+    /// Decides what leaves and takes what is its due. Whether it has tried to take something. `look_again`
+    /// gets the time after which a full session would yield.
     pub(crate) async fn share(
         &self,
         session: &mut MongoSession,
         others: &[Peer],
-        may_take: bool,
+        request: &TurnRequest<'_>,
+        look_again: &mut Option<Duration>,
     ) -> Result<bool> {
         let (mut after, mut taken) = (Vec::new(), Vec::<Bson>::new());
         for (id, handler) in &mut session.handlers {
-            let is_free = |&bucket: &u8| {
-                let pair = pair(id, bucket);
-                !handler.mine.has(bucket) && !others.iter().any(|other| other.pairs.contains(&pair))
-            };
-            let free: Vec<u8> = (0..).take(BUCKETS).filter(is_free).collect();
-            let rivals = || others.iter().filter(|other| other.handlers.contains(id));
-            let seen = Seen {
-                mine: handler.mine,
-                free: free.len(),
-                epoch: free.iter().map(|bucket| 1_i64 << bucket).sum(),
-                workers: rivals().count().max(session.siblings) + 1,
-                wanting: rivals().filter(|other| other.wants.contains(id)).count(),
-            };
+            let (seen, free) = see(id, handler.mine, others, session.siblings);
+            let load: Load = Load::of(request, id, bucket_of);
             let decision = handler
                 .buckets
-                .look(&seen, || handler.held.buckets())
-                .taking_if(may_take);
-            session.must_record |= handler.wants != decision.wants;
-            handler.wants = decision.wants;
+                .look(&seen, &load, || handler.held.buckets());
+            session.must_record |=
+                (handler.wants, handler.is_full) != (decision.wants, decision.is_full);
+            (handler.wants, handler.is_full) = (decision.wants, decision.is_full);
+            *look_again = look_again.iter().copied().chain(decision.yields_in).min();
             // The lowest for each handler: those with the same buckets share a query.
-            let take = free.into_iter().take(decision.take);
-            taken.extend(take.clone().map(|bucket| Bson::from(pair(id, bucket))));
-            after.push(handler.mine.lanes().chain(take).collect::<Mask>());
+            let take: Mask = free.lanes().take(decision.take).collect();
+            taken.extend(take.lanes().map(|bucket| Bson::from(pair(id, bucket))));
+            after.push(handler.mine.lanes().chain(take.lanes()).collect::<Mask>());
         }
         if taken.is_empty() {
             return Ok(false);
@@ -80,6 +79,42 @@ impl Inner {
         }
         Ok(true)
     }
+}
+
+/// What a session sees of a handler's buckets, and the free ones.
+fn see(id: &HandlerId, mine: Mask, others: &[Peer], siblings: usize) -> (Seen, Mask) {
+    let pairs: Vec<(u8, i64)> = (0..)
+        .take(BUCKETS)
+        .map(|bucket| (bucket, pair(id, bucket)))
+        .collect();
+    let number = |buckets: Mask| buckets.lanes().map(|bucket| 1_i64 << bucket).sum::<i64>();
+    let mut free: Mask = (0..).take(BUCKETS).collect::<Mask>().without(mine);
+    let (mut epoch, mut rivals) = (number(mine), Vec::new());
+    for other in others {
+        let owned = pairs.iter().filter(|(_, pair)| other.pairs.contains(pair));
+        let buckets: Mask = owned.map(|(bucket, _)| *bucket).collect();
+        free = free.without(buckets);
+        epoch = epoch.wrapping_add(epoch_of(&other.lease.owner).wrapping_mul(number(buckets)));
+        if !other.handlers.contains(id) {
+            continue;
+        }
+        let is_full: Option<bool> = other.full.as_ref().map(|full| full.contains(id));
+        rivals.push(Rival {
+            lanes: buckets.count(),
+            wants: other.wants.contains(id),
+            slots: Slots::reported(is_full, other.holds_deliveries),
+        });
+    }
+    (
+        Seen {
+            mine,
+            free: free.count(),
+            epoch,
+            rivals,
+            siblings,
+        },
+        free,
+    )
 }
 
 impl MongoSession {

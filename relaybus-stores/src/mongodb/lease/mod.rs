@@ -21,7 +21,7 @@ pub(super) mod takeover;
 
 use mongodb::bson::{Bson, DateTime, doc};
 use relaybus::registry::HandlerId;
-use relaybus::store::SessionRequest;
+use relaybus::store::{SessionRequest, TurnRequest};
 use relaybus::{Error, Result, clock::Timestamp};
 
 use super::inner::Inner;
@@ -40,7 +40,7 @@ impl Inner {
         let others: Vec<Peer> = others.iter().map(|other| Peer::read(other)).collect();
         let opened = DateTime::from_millis(self.server.now().await?.as_millis());
         let mut document = doc! {
-            "_id": &session.owner, "t": session.number, "own": session.pairs(),
+            "_id": &session.owner, "t": session.number, "own": session.pairs(), "hf": [],
             "x": session.ends.as_micros(), "ls": Timestamp::EPOCH.after(session.lease).as_micros(),
             "ck": takeover::own_clock(), "r": opened, "rv": crate::revision::REVISION,
             "hs": request.handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
@@ -65,7 +65,15 @@ impl Inner {
             .await?;
         drop(listed);
         // The session exists now, and may own buckets: its first turn goes on from here.
-        session.was_cut_off = self.share(&mut session, &others, true).await.is_err();
+        session.was_cut_off = self
+            .share(
+                &mut session,
+                &others,
+                &TurnRequest::new(request.now),
+                &mut None,
+            )
+            .await
+            .is_err();
         Ok(session)
     }
 
@@ -85,6 +93,11 @@ impl Inner {
         if std::mem::replace(&mut session.must_record, true) || !taken.is_empty() {
             let wanted = session.handlers.iter().filter(|(_, handler)| handler.wants);
             fields.insert("w", wanted.map(|(id, _)| id.as_str()).collect::<Vec<_>>());
+            let full = session
+                .handlers
+                .iter()
+                .filter(|(_, handler)| handler.is_full);
+            fields.insert("hf", full.map(|(id, _)| id.as_str()).collect::<Vec<_>>());
             fields.insert("own", [session.pairs(), taken].concat());
         }
         let mut change = doc! { "$set": fields, "$max": { "x": ends.as_micros() } };

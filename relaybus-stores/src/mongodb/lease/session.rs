@@ -68,6 +68,7 @@ pub(crate) struct Handler {
     pub(crate) mine: Mask,
     pub(crate) buckets: Owned<BUCKETS>,
     pub(crate) wants: bool,
+    pub(crate) is_full: bool,
     pub(crate) held: Held,
     pub(crate) rejoining: Rejoining<OrderingKey>,
     pub(crate) search: Search,

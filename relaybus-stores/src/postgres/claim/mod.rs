@@ -154,7 +154,7 @@ impl Inner {
         request: &TurnRequest<'_>,
     ) -> Result<()> {
         let silent = self
-            .share_lanes(session, request.now, request.steady, !request.draining)
+            .share_lanes(session, request)
             .await
             .inspect_err(|_| session.unsure = true)?;
         if self.builder.margin == Duration::MAX {
@@ -179,7 +179,7 @@ impl Inner {
             session.taken_over += taken;
         }
         if halted || taken > 0 {
-            self.share_lanes(session, request.now, request.steady, !request.draining)
+            self.share_lanes(session, request)
                 .await
                 .inspect_err(|_| session.unsure = true)?;
         }
@@ -295,10 +295,11 @@ impl Inner {
             .collect::<HashSet<_>>()
             .len();
         turn.taken_over = std::mem::take(&mut session.taken_over);
-        turn.look_again = session.missed.ripens_in();
-        if session.pauses_takeovers() {
-            turn.look_again = None;
-        }
+        let ripens_in = session
+            .missed
+            .ripens_in()
+            .filter(|_| !session.pauses_takeovers());
+        turn.look_again = ripens_in.into_iter().chain(session.look_again.take()).min();
         turn.store_time = session.told.take();
         turn.paused =
             std::mem::take(&mut session.has_untold_pauses).then(|| session.paused.targets());

@@ -2,8 +2,12 @@
 //!
 //! Each statement is its own transaction. Behind a pooler it is wrapped in an explicit transaction, because sqlx
 //! sends a statement in two parts and the pooler could switch the server session between them.
+//!
+//! These statements are rare, so their pool normally has one connection. It grows only while statements really overlap, and
+//! [`trim`] shrinks it again.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::postgres::{PgArguments, PgRow};
@@ -11,7 +15,7 @@ use sqlx::{AssertSqlSafe, Connection, PgPool, Row};
 
 use super::pooler::reached;
 use crate::postgres::args::{Binds, Time, query};
-use crate::postgres::background::to_its_end;
+use crate::postgres::background::{SERVER_TIMEOUT, pause, to_its_end, within};
 use crate::postgres::error::{is_connection_lost, is_outdated, store_error};
 use crate::postgres::inner::Inner;
 use crate::postgres::options::WORK_CONNECTIONS;
@@ -22,6 +26,11 @@ const SETTINGS: [(&str, &str); 2] = [
     ("default_transaction_isolation", "read committed"),
     ("jit", "off"),
 ];
+/// sqlx tests a released connection in another task, so the next statement would not find it idle and would open another.
+/// A statement therefore checks this often for an idle connection before it opens one.
+const RETURN_CHECKS: usize = 25;
+const RETURN_CHECK_INTERVAL: Duration = Duration::from_millis(1);
+const TRIM_INTERVAL: Duration = Duration::from_secs(3);
 
 impl Inner {
     /// The pool for them, which logs in as the one for transactions does now.
@@ -31,7 +40,23 @@ impl Inner {
             self.work_pool
                 .set_connect_options(reached(options, self.way.reach(), &SETTINGS));
         });
-        Ok(&self.work_pool)
+        let pool: &PgPool = &self.work_pool;
+        for _ in 0..RETURN_CHECKS {
+            if pool.num_idle() > 0 || !(1..WORK_CONNECTIONS).contains(&pool.size()) {
+                break;
+            }
+            pause(RETURN_CHECK_INTERVAL).await;
+        }
+        Ok(pool)
+    }
+
+    /// A pool whose connections have the application's settings. The store's own transaction pool stays empty until it is needed.
+    pub(crate) async fn pool_for_checks(&self) -> Result<&PgPool> {
+        if self.owns_pool {
+            self.work().await
+        } else {
+            Ok(&self.pool)
+        }
     }
 
     /// Before the first statement it looks what is between the store and the server.
@@ -124,6 +149,19 @@ impl Inner {
         row.try_get_unchecked::<Time, _>(0)
             .map(Timestamp::from)
             .map_err(|error| store_error(READING, error))
+    }
+}
+
+/// Closes all idle connections but one. sqlx's idle timeout cannot, because the pool uses its connections in turn.
+pub(crate) async fn trim(pool: PgPool) {
+    loop {
+        pause(TRIM_INTERVAL).await;
+        while pool.num_idle() > 1
+            && let Some(connection) = pool.try_acquire()
+        {
+            // A failure drops the connection, which closes it too.
+            let _ = within(SERVER_TIMEOUT, connection.close()).await;
+        }
     }
 }
 

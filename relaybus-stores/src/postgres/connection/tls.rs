@@ -22,7 +22,9 @@ impl Inner {
             PgSslMode::Allow => "replace `sslmode=allow` with `sslmode=require`",
             _ => return Ok(()),
         };
-        let rows = sqlx::raw_sql(OFFERS_TLS).fetch_all(&self.pool).await;
+        let rows = sqlx::raw_sql(OFFERS_TLS)
+            .fetch_all(self.pool_for_checks().await?)
+            .await;
         let rows = rows.map_err(|error| store_error("ask whether the server offers TLS", error))?;
         if !rows.is_empty() && (fix != ENABLE_TLS || Box::pin(lacks_tls(&options)).await) {
             tracing::warn!(

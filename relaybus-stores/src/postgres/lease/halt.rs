@@ -39,6 +39,7 @@ impl Inner {
                 .bind("renamed", session.renamed.as_deref())
                 .bind("turn", turn)
                 .bind("wants", wants)
+                .bind("handlers", super::report::list(session))
                 .bind("life", mark.map(|mark| mark.key));
             let rows = session.ask(SIGNING, &self.sql.sign, binds).await?;
             let row = rows.first().ok_or(Error::SessionLost)?;

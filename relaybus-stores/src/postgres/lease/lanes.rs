@@ -7,8 +7,9 @@
 //!
 //! - Every statement about lanes first locks the session's own row and advances its statement number. If the row no
 //!   longer exists, the statement does nothing.
-//! - Acquiring changes only free lanes, and releasing changes only the session's own lanes. Both compute the new
-//!   bytes from the locked row.
+//! - Acquiring changes only free lanes, and releasing changes only the session's own lanes. The session computes the
+//!   new bytes, and the statement writes them only if the locked row still has the bytes from which they were computed.
+//!   Otherwise it returns the row, and the session computes them again.
 //! - After a lost response, the session runs a numbered statement and then rereads which lanes it owns. Lanes that
 //!   it was releasing remain marked for release.
 //! - The lock order is the session's own row, then handlers by number, then deliveries. A transaction that has
@@ -17,14 +18,16 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use relaybus::store::TurnRequest;
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
+use super::report::{self, Report};
 use super::session::{PostgresSession, busy_lanes};
 use crate::lanes::Mask;
 use crate::lanes::ended_sessions::Other;
-use crate::lanes::sharing::Seen;
+use crate::lanes::sharing::{Decision, Load, Seen};
 use crate::postgres::args::{Binds, Time, clock_number};
 use crate::postgres::decode::first_or_default;
 use crate::postgres::error::store_error;
@@ -32,42 +35,103 @@ use crate::postgres::inner::Inner;
 use crate::postgres::marks::{Marks, NO_MARK};
 
 const SHARING: &str = "distribute lanes among the workers";
+/// How often lanes are computed again when other workers have changed the row. What is left waits for the next sweep.
+const ATTEMPTS: usize = 5;
+
+/// The lanes of a handler, as they were read.
+struct Table {
+    place: usize,
+    owners: Vec<u8>,
+    epoch: i64,
+}
+
+/// The lanes of a handler that a session hands back, and how many it takes.
+struct Move {
+    table: Table,
+    back: Mask,
+    take: usize,
+}
+
+impl Move {
+    /// The owners after session `no` has made this move.
+    fn after(&self, no: i16) -> Vec<u8> {
+        let before: &[u8] = &self.table.owners;
+        let mut owners: Vec<u8> = self.back.and(Mask::owned(before, no)).freed_in(before);
+        let free = owners.iter_mut().zip(before).filter(|(_, was)| **was == 0);
+        for (owner, _) in free.take(self.take) {
+            *owner = u8::try_from(no).unwrap_or(0);
+        }
+        owners
+    }
+}
+
 impl Inner {
-    /// Reads what is owned, free and shared, and who has ended; hands back what is too much, takes
-    /// what is missing. The keys of those whose sign of life is missing.
+    /// Reads the lanes and the other sessions, and then hands back and takes lanes. Returns the keys of the liveness locks
+    /// that are missing.
     pub(crate) async fn share_lanes(
         &self,
         session: &mut PostgresSession,
-        now: Timestamp,
-        steady: Timestamp,
-        may_take: bool,
+        request: &TurnRequest<'_>,
     ) -> Result<Vec<i64>> {
         if session.unsure || self.must_sign(session) {
             self.sign(session, session.wants).await?;
         }
-        let (seen, silent) = self.see_lanes(session, now, steady).await?;
+        let (tables, reports, silent) =
+            self.see_lanes(session, request.now, request.steady).await?;
         session.unsure = false;
-        let (mut missing, mut wants) = (Vec::new(), false);
-        for (place, seen) in seen {
-            let (own, held) = (&mut session.handlers[place], &session.held);
-            let decision = own
-                .lanes
-                .look(&seen, || busy_lanes(held, own.id))
-                .taking_if(may_take);
+        let (mut moves, mut full, mut wants) = (Vec::new(), Vec::new(), false);
+        for table in tables {
+            let (own, held) = (&mut session.handlers[table.place], &session.held);
+            let mut counts: [usize; 256] = [0; 256];
+            table
+                .owners
+                .iter()
+                .for_each(|&no| counts[usize::from(no)] += 1);
+            let seen: Seen = Seen {
+                mine: Mask::owned(&table.owners, session.no),
+                free: counts[0],
+                epoch: table.epoch,
+                rivals: reports
+                    .iter()
+                    .filter_map(|one| one.rival(own.id, &counts))
+                    .collect(),
+                siblings: session.siblings,
+            };
+            let (id, load) = (own.id, Load::of(request, &own.name, |lane| lane));
+            let decision: Decision = own.lanes.look(&seen, &load, || busy_lanes(held, id));
+            // While the session is dirty, its row may list deliveries that it does not know of.
+            let back: Mask = if session.dirty {
+                Mask::default()
+            } else {
+                own.lanes.idle_leaving(|| busy_lanes(held, id))
+            };
             if decision.has_new {
-                session.search.begin_anew(place);
+                session.search.begin_anew(table.place);
             }
-            if decision.take > 0 {
-                missing.push((own.id, decision.take));
-            }
+            // Only a sweep scans every handler, so new lanes call for one.
+            let is_unscanned: bool =
+                (decision.has_new || decision.take > 0) && session.has_turned && !request.sweep;
+            let waits = [
+                session.look_again,
+                decision.yields_in,
+                is_unscanned.then_some(Duration::ZERO),
+            ];
+            session.look_again = waits.into_iter().flatten().min();
             wants |= decision.wants;
+            full.extend(decision.is_full.then_some(id));
+            if decision.take > 0 || !back.is_empty() {
+                moves.push(Move {
+                    table,
+                    back,
+                    take: decision.take,
+                });
+            }
         }
-        self.hand_back(session).await?;
-        if !missing.is_empty() {
-            self.take(session, &missing).await?;
-        }
+        self.move_lanes(session, moves).await?;
+        full.sort_unstable();
         // A session that was only opened gets nothing for it: it may never come.
-        if wants != session.wants && session.has_turned {
+        if (wants != session.wants || full != session.full) && session.has_turned {
+            session.full = full;
             self.sign(session, wants).await?;
             if session.unsure {
                 // It was halted after it had read its lanes: they may be others' by now.
@@ -82,7 +146,7 @@ impl Inner {
         session: &mut PostgresSession,
         now: Timestamp,
         steady: Timestamp,
-    ) -> Result<(Vec<(usize, Seen)>, Vec<i64>)> {
+    ) -> Result<(Vec<Table>, Vec<Report>, Vec<i64>)> {
         let failed = |error| store_error(SHARING, error);
         let ended: Vec<&str> = session
             .ended
@@ -102,38 +166,25 @@ impl Inner {
             session.horizon.saw(next_id, held_back == 1);
         }
         self.learn_pauses(session, first).await.map_err(failed)?;
-        let (mut seen, mut silent, mut others, mut open_for) =
-            (Vec::new(), Vec::new(), Vec::new(), None);
+        let (mut tables, mut reports, mut others) = (Vec::new(), Vec::new(), Vec::new());
         for row in &rows {
-            session.told = Some(
-                row.try_get_unchecked::<Time, _>(6)
-                    .map(Timestamp::from)
-                    .map_err(failed)?,
-            );
-            silent = row.try_get_unchecked(10).map_err(failed)?;
-            others.extend(others_of(row, 11).map_err(failed)?);
-            let hidden: bool = row.try_get_unchecked(9).map_err(failed)?;
-            let age: Option<f64> = row.try_get_unchecked(8).map_err(failed)?;
-            open_for = (!hidden)
-                .then(|| Duration::try_from_secs_f64(age.unwrap_or(0.0)).unwrap_or_default());
-            let Some(id) = row.try_get_unchecked::<Option<i16>, _>(0).map_err(failed)? else {
-                continue;
-            };
-            let name: &str = row.try_get_unchecked(7).map_err(failed)?;
-            let place = session.place_of_number(id);
-            let is_it = |place: &usize| session.handlers[*place].name.as_str() == name;
-            if let Some(place) = place.filter(is_it) {
-                seen.push((place, read_lanes(row, session).map_err(failed)?));
-            }
+            session.told = Some(row.try_get_unchecked::<Time, _>(4).map_err(failed)?.into());
+            others.extend(others_of(row, 8).map_err(failed)?);
+            reports.extend(report::read(row, 12).map_err(failed)?);
+            tables.extend(table_of(row, session).map_err(failed)?);
         }
-        if seen.len() < session.handlers.len() {
+        if tables.len() < session.handlers.len() {
             // Somebody emptied or restored the tables: the numbers are others now.
             self.forget_handlers();
             return Err(Error::SessionLost);
         }
+        let hidden: bool = first.try_get("open_hidden").map_err(failed)?;
+        let age: Option<f64> = first.try_get("open_age").map_err(failed)?;
+        let open_for =
+            (!hidden).then(|| Duration::try_from_secs_f64(age.unwrap_or(0.0)).unwrap_or_default());
         session.ended = self.ended_of(&others, steady);
         session.search.look_back_to(now, open_for);
-        Ok((seen, silent))
+        Ok((tables, reports, first.try_get("silent").map_err(failed)?))
     }
 
     /// Those of the others whose lease has ended.
@@ -150,91 +201,66 @@ impl Inner {
         )
     }
 
-    /// Hands back the leaving lanes in which nothing is in hand. Not while the session's row may
-    /// list what it does not know.
-    async fn hand_back(&self, session: &mut PostgresSession) -> Result<()> {
-        if session.dirty {
-            return Ok(());
-        }
-        let (mut ids, mut masks) = (Vec::new(), Vec::new());
-        for own in &session.handlers {
-            let idle = own.lanes.idle_leaving(|| busy_lanes(&session.held, own.id));
-            if !idle.is_empty() {
-                ids.push(own.id);
-                masks.push(idle);
-            }
-        }
-        if ids.is_empty() {
-            return Ok(());
-        }
-        let turn = session.next_turn();
-        let lanes: Vec<&[u8]> = masks.iter().map(Mask::bytes).collect();
-        let binds = Binds::default()
-            .bind("owner", session.owner.as_str())
-            .bind("turn", turn)
-            .bind("handlers", ids.as_slice())
-            .bind("masks", lanes);
-        session.unsure = true;
-        let rows = session.ask(SHARING, &self.sql.hand_back, binds).await?;
-        session.unsure = false;
-        if !has_number(&rows)? {
-            return Err(self.refused(session).await);
-        }
-        for (id, mask) in ids.into_iter().zip(masks) {
-            if let Some(place) = session.place_of_number(id) {
-                session.handlers[place].lanes.handed_back(mask);
-            }
-        }
-        Ok(())
-    }
-
-    async fn take(&self, session: &mut PostgresSession, wanted: &[(i16, usize)]) -> Result<()> {
+    async fn move_lanes(&self, session: &mut PostgresSession, mut moves: Vec<Move>) -> Result<()> {
         let failed = |error| store_error(SHARING, error);
-        let turn = session.next_turn();
-        let ids: Vec<i16> = wanted.iter().map(|(id, _)| *id).collect();
-        let counts: Vec<i32> = wanted
-            .iter()
-            .map(|(_, count)| i32::try_from(*count).unwrap_or(0))
-            .collect();
-        let binds = Binds::default()
-            .bind("owner", session.owner.as_str())
-            .bind("turn", turn)
-            .bind("handlers", ids)
-            .bind("counts", counts);
-        session.unsure = true;
-        let rows = session.ask(SHARING, &self.sql.take, binds).await?;
-        session.unsure = false;
-        if !has_number(&rows)? {
-            return Err(self.refused(session).await);
-        }
-        for row in &rows {
-            let Some(id) = row.try_get_unchecked::<Option<i16>, _>(1).map_err(failed)? else {
-                continue;
-            };
-            let owners: &[u8] = row.try_get_unchecked(2).map_err(failed)?;
-            if let Some(place) = session.place_of_number(id) {
-                let mine = Mask::owned(owners, session.no);
-                session.handlers[place].lanes.took(mine);
-                session.search.begin_anew(place);
+        for _ in 0..ATTEMPTS {
+            moves.retain(|one| one.after(session.no) != one.table.owners);
+            if moves.is_empty() {
+                break;
+            }
+            let ids: Vec<i16> = moves
+                .iter()
+                .map(|one| session.handlers[one.table.place].id)
+                .collect();
+            let before: Vec<&[u8]> = moves.iter().map(|one| &one.table.owners[..]).collect();
+            let after: Vec<Vec<u8>> = moves.iter().map(|one| one.after(session.no)).collect();
+            let turn: i64 = session.next_turn();
+            let binds = Binds::default()
+                .bind("owner", session.owner.as_str())
+                .bind("turn", turn)
+                .bind("handlers", ids.as_slice())
+                .bind("before", before)
+                .bind("after", after);
+            session.unsure = true;
+            let rows = session.ask(SHARING, &self.sql.move_lanes, binds).await?;
+            session.unsure = false;
+            if !has_number(&rows)? {
+                return Err(self.refused(session).await);
+            }
+            for row in &rows {
+                let id: Option<i16> = row.try_get_unchecked(1).map_err(failed)?;
+                let Some(at) = ids.iter().position(|&one| Some(one) == id) else {
+                    continue;
+                };
+                let Move { table, back, take } = &mut moves[at];
+                table.owners = row.try_get_unchecked(2).map_err(failed)?;
+                if row.try_get_unchecked(3).map_err(failed)? {
+                    let lanes = &mut session.handlers[table.place].lanes;
+                    lanes.handed_back(std::mem::take(back));
+                    if std::mem::take(take) > 0 {
+                        lanes.took(Mask::owned(&table.owners, session.no));
+                        session.search.begin_anew(table.place);
+                    }
+                }
             }
         }
         Ok(())
     }
 }
 
-/// The lanes of a handler as a row tells of them.
-fn read_lanes(row: &PgRow, session: &PostgresSession) -> std::result::Result<Seen, sqlx::Error> {
-    let owners: &[u8] = row.try_get_unchecked(1)?;
-    let (workers, wanting): (i64, i64) = (row.try_get_unchecked(4)?, row.try_get_unchecked(5)?);
-    Ok(Seen {
-        mine: Mask::owned(owners, session.no),
-        free: owners.iter().filter(|&&owner| owner == 0).count(),
+/// The lanes in a row of `shares`, if its handler still has the number that the session knows.
+fn table_of(row: &PgRow, session: &PostgresSession) -> sqlx::Result<Option<Table>> {
+    let id: Option<i16> = row.try_get_unchecked(0)?;
+    let Some(place) = id.and_then(|id| session.place_of_number(id)) else {
+        return Ok(None);
+    };
+    let name: &str = row.try_get_unchecked(3)?;
+    let table: Table = Table {
+        place,
+        owners: row.try_get_unchecked(1)?,
         epoch: row.try_get_unchecked(2)?,
-        workers: usize::try_from(workers)
-            .unwrap_or(0)
-            .max(session.siblings + 1),
-        wanting: usize::try_from(wanting).unwrap_or(0),
-    })
+    };
+    Ok((session.handlers[place].name.as_str() == name).then_some(table))
 }
 
 /// The other sessions as a row tells of them, from this column on.

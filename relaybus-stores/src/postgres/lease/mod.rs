@@ -6,6 +6,7 @@ pub(super) mod halt;
 pub(super) mod lanes;
 pub(super) mod liveness_lock;
 pub(super) mod rename;
+mod report;
 mod row_place;
 pub(super) mod session;
 pub(super) mod takeover;
@@ -13,7 +14,7 @@ pub(super) mod takeover;
 use std::sync::Arc;
 use std::time::Duration;
 
-use relaybus::store::{Lease, LeaseState, SessionRequest};
+use relaybus::store::{Lease, LeaseState, SessionRequest, TurnRequest};
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
@@ -81,10 +82,9 @@ impl Inner {
         self.insert_session(&mut session, request).await?;
         self.wakeups.signs.opened();
         // What is free is taken at once; a failure here is repaired by the first sweep.
-        session.unsure = self
-            .share_lanes(&mut session, request.now, request.steady, true)
-            .await
-            .is_err();
+        let mut look: TurnRequest<'_> = TurnRequest::new(request.now);
+        look.steady = request.steady;
+        session.unsure = self.share_lanes(&mut session, &look).await.is_err();
         // A session that was dropped here would keep its lanes until its lease ends.
         let newest = self
             .stored_later(&mut session, request.now)
@@ -101,7 +101,7 @@ impl Inner {
         request: &SessionRequest,
     ) -> Result<()> {
         let failed = |error| store_error(OPENING, error);
-        let ids: Vec<i16> = session.handlers.iter().map(|own| own.id).collect();
+        let ids: Vec<i16> = report::list(session);
         // Near the server's time, for people, and for workers of the version before,
         // which judge by that.
         session.ahead = request

@@ -92,6 +92,10 @@ pub struct PostgresSession {
     pub(crate) unsure: bool,
     /// Its row says that it wants lanes that others have too many of.
     pub(crate) wants: bool,
+    /// The numbers of the handlers for which it reports no spare slot, sorted.
+    pub(crate) full: Vec<i16>,
+    /// When its lanes need another sweep.
+    pub(crate) look_again: Option<Duration>,
     /// What its row says of its sign of life, and whether that is not known.
     pub(crate) mark: Option<Mark>,
     pub(crate) unsigned: bool,
@@ -151,6 +155,8 @@ impl PostgresSession {
             dirty: false,
             unsure: false,
             wants: false,
+            full: Vec::new(),
+            look_again: None,
             mark: None,
             unsigned: false,
             missed: Missed::default(),

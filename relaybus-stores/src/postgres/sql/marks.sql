@@ -5,8 +5,8 @@
 
 -- name: horizon
 -- The next transaction id, and 1 if vacuum must still respect one before `earlier_xid`, provided that marks pay off and have their
--- index. This connection's own `backend_xmin` covers every open writer, prepared or not.
-ARRAY[{>next_xid}, CASE WHEN {>next_xid} - :earlier_xid::bigint >= greatest(0,
+-- index. A new session has no earlier id, and takes the one a thousand transactions ago. This connection's own `backend_xmin` covers every open writer, prepared or not.
+ARRAY[{>next_xid}, CASE WHEN {>next_xid} - coalesce(nullif(:earlier_xid::bigint, 0), {>next_xid} - 1000) >= greatest(0,
     (SELECT max(age(a.backend_xmin)) FROM pg_stat_get_activity(NULL) a
      WHERE a.usesysid IS NOT NULL AND (a.datid IS NULL OR a.datid = (SELECT datid FROM pg_stat_get_activity(pg_backend_pid())))),
     (SELECT max(age(r.xmin)) FROM pg_get_replication_slots() r)) THEN 0

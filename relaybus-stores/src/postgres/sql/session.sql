@@ -21,9 +21,10 @@ SELECT array_agg(s.owner::text) AS owners, array_agg({>ends}) AS ends,
 FROM {sessions} s WHERE s.owner <> :owner
 
 -- name: sign
--- binds: owner renamed turn wants life
+-- binds: owner renamed turn wants handlers life
 WITH u AS (
-  UPDATE {sessions} SET turn = :turn, wants = :wants, life = :life WHERE owner IN (:owner, :renamed) AND turn < :turn RETURNING owner, no
+  UPDATE {sessions} SET turn = :turn, wants = :wants, handlers = :handlers, life = :life
+  WHERE owner IN (:owner, :renamed) AND turn < :turn RETURNING owner, no
 )
 SELECT s.turn, u.owner, u.no FROM {sessions} s LEFT JOIN u ON true WHERE s.owner IN (:owner, :renamed)
 
@@ -68,75 +69,50 @@ UPDATE {sessions} SET turn = :turn WHERE owner = :owner AND turn < :turn RETURNI
 UPDATE {sessions} SET turn = turn + 1099511627776 WHERE owner = :owner
 
 -- name: shares
--- What the session owns, what is free, and among how many it is shared. With the first row comes what
--- tells which of the others have ended, and each has the server's time.
+-- The owners of the lanes of each of the session's handlers. One of the rows also has the other sessions, and their reports if
+-- they live. The function stands in for `pg_stat_activity`, which joins two catalogs for every connection.
 -- binds: owner ended sessions_mark earlier_xid
 WITH live AS MATERIALIZED (
-  SELECT owner, no, handlers, wants, life, lease_expires_at, ahead, lease, clock FROM {sessions} WHERE lease_expires_at >= :sessions_mark::timestamptz
+  SELECT owner, no, handlers, wants, cardinality(in_flight) > 0 AS holds, life, lease_expires_at, ahead, lease, clock
+  FROM {sessions} WHERE lease_expires_at >= :sessions_mark::timestamptz
 ), others AS MATERIALIZED (
-  SELECT s.owner::text AS owner, s.handlers, s.wants, s.life, s.owner <> ALL(:ended::text[]) AS lives,
+  SELECT s.owner::text AS owner, s.no, s.handlers, s.wants, s.holds, s.life, s.owner <> ALL(:ended::text[]) AS lives,
     s.owner <> ALL(:ended::text[]) AND {>silent} AS silent,
     {>ends} AS ends, coalesce(s.lease, 0) * 1000::bigint AS lease, coalesce(s.clock, 0)::bigint AS clock
   FROM live s WHERE s.owner <> :owner
-)
-SELECT h.id, h.owners, h.epoch, me.no,
-  (SELECT count(*) + 1 FROM others s WHERE s.lives AND NOT s.silent AND h.id = ANY(s.handlers)) AS workers,
-  (SELECT count(*) FROM others s WHERE s.lives AND s.wants AND NOT s.silent AND h.id = ANY(s.handlers)) AS wanting,
-  clock_timestamp() AS told,
-  h.name, o.age AS open_age, o.hidden AS open_hidden, ARRAY(SELECT s.life FROM others s WHERE s.silent) AS silent,
-  x.owners AS others, x.ends, x.leases, x.clocks, EXISTS (SELECT 1 FROM {pauses}) AS has_pauses,
-  (SELECT {>horizon} WHERE :earlier_xid IS NOT NULL) AS horizon
-FROM live me LEFT JOIN {handlers} h ON h.id = ANY(me.handlers)
-CROSS JOIN (
+), o AS MATERIALIZED (
   -- How long the oldest open transaction has been open that may have written, or waits to. Those of other users are not told, nor when a prepared one began.
   SELECT extract(epoch FROM clock_timestamp()
       - min(a.xact_start) FILTER (WHERE a.backend_xid IS NOT NULL OR a.wait_event_type = 'Lock'))::float8 AS age,
     coalesce(bool_or(a.backend_type IS NULL), false) OR EXISTS (SELECT 1 FROM pg_prepared_xacts p WHERE p.database = current_database()) AS hidden
-  FROM pg_stat_activity a WHERE a.datname = current_database() AND a.pid <> pg_backend_pid()
-    AND coalesce(a.backend_type, 'client backend') = 'client backend') o
-LEFT JOIN (
-  SELECT array_agg(s.owner) AS owners, array_agg(s.ends) AS ends, array_agg(s.lease) AS leases, array_agg(s.clock) AS clocks FROM others s) x ON h.id IS NOT DISTINCT FROM me.handlers[1]
+  FROM pg_stat_get_activity(NULL) a WHERE a.datid = (SELECT datid FROM pg_stat_get_activity(pg_backend_pid())) AND a.pid <> pg_backend_pid()
+    AND coalesce(a.backend_type, 'client backend') = 'client backend'
+), x AS MATERIALIZED (
+  SELECT * FROM (SELECT array_agg(s.owner) AS others, array_agg(s.ends) AS ends, array_agg(s.lease) AS leases, array_agg(s.clock) AS clocks FROM others s) a,
+    (SELECT array_agg(s.no) AS numbers, array_agg(s.wants) AS wants, array_agg(s.holds) AS holds,
+      array_agg(array_to_string(s.handlers, ' ')) AS lists FROM others s WHERE s.lives AND NOT s.silent) b
+)
+SELECT h.id, h.owners, h.epoch, h.name, clock_timestamp() AS told, o.age AS open_age, o.hidden AS open_hidden,
+  ARRAY(SELECT s.life FROM others s WHERE s.silent) AS silent, x.*, EXISTS (SELECT 1 FROM {pauses}) AS has_pauses,
+  (SELECT {>horizon} WHERE :earlier_xid IS NOT NULL) AS horizon
+FROM live me LEFT JOIN {handlers} h ON h.id = ANY(me.handlers) CROSS JOIN o
+LEFT JOIN x ON h.id IS NULL OR h.id = me.handlers[1]
 WHERE me.owner = :owner
 
--- name: take
--- Takes free lanes, `counts` of each handler at most. Only bytes of 0 change.
--- binds: owner turn handlers counts
+-- name: move_lanes
+-- Replaces the owners of each handler with `after` if they still are `before`. Returns the owners that each has then.
+-- binds: owner turn handlers before after
 WITH me AS MATERIALIZED (
   UPDATE {sessions} SET turn = :turn WHERE owner = :owner AND turn < :turn RETURNING no
 ), h AS MATERIALIZED (
   SELECT id, owners FROM {handlers} WHERE id = ANY(:handlers::smallint[]) AND EXISTS (SELECT 1 FROM me) ORDER BY id FOR UPDATE
-), merged AS (
-  SELECT h.id, (
-    SELECT string_agg(CASE WHEN b.byte = 0 AND b.free <= w.wanted THEN set_byte(decode('00', 'hex'), 0, (SELECT no FROM me)::int)
-      ELSE substring(h.owners FROM b.lane + 1 FOR 1) END, ''::bytea ORDER BY b.lane)
-    FROM (SELECT g.lane, get_byte(h.owners, g.lane) AS byte,
-        count(*) FILTER (WHERE get_byte(h.owners, g.lane) = 0) OVER (ORDER BY g.lane) AS free
-      FROM generate_series(0, 255) AS g(lane)) b) AS owners
-  FROM h JOIN unnest(:handlers::smallint[], :counts::int[]) AS w(id, wanted) ON w.id = h.id
 ), u AS (
-  UPDATE {handlers} t SET owners = m.owners, epoch = t.epoch + 1 FROM merged m
-  WHERE t.id = m.id AND t.owners <> m.owners RETURNING t.id, t.owners
+  UPDATE {handlers} t SET owners = n.after, epoch = t.epoch + 1
+  FROM h JOIN unnest(:handlers::smallint[], :before::bytea[], :after::bytea[]) AS n(id, before, after) ON n.id = h.id AND n.before = h.owners
+  WHERE t.id = h.id RETURNING t.id, t.owners
 )
-SELECT (SELECT no FROM me) AS no, u.id, u.owners FROM (VALUES (1)) v LEFT JOIN u ON true
-
--- name: hand_back
--- Only bytes of this session change.
--- binds: owner turn handlers masks
-WITH me AS MATERIALIZED (
-  UPDATE {sessions} SET turn = :turn WHERE owner = :owner AND turn < :turn RETURNING no
-), h AS MATERIALIZED (
-  SELECT id, owners FROM {handlers} WHERE id = ANY(:handlers::smallint[]) AND EXISTS (SELECT 1 FROM me) ORDER BY id FOR UPDATE
-), merged AS (
-  SELECT h.id, (
-    SELECT string_agg(CASE WHEN get_byte(h.owners, g.lane) = (SELECT no FROM me) AND get_bit(w.lanes, g.lane) <> 0 THEN decode('00', 'hex')
-      ELSE substring(h.owners FROM g.lane + 1 FOR 1) END, ''::bytea ORDER BY g.lane)
-    FROM generate_series(0, 255) AS g(lane)) AS owners
-  FROM h JOIN unnest(:handlers::smallint[], :masks::bytea[]) AS w(id, lanes) ON w.id = h.id
-), u AS (
-  UPDATE {handlers} t SET owners = m.owners, epoch = t.epoch + 1 FROM merged m
-  WHERE t.id = m.id AND t.owners <> m.owners RETURNING 1
-)
-SELECT (SELECT no FROM me) AS no, (SELECT count(*) FROM u) AS changed
+SELECT (SELECT no FROM me) AS no, h.id, coalesce(u.owners, h.owners) AS owners, u.id IS NOT NULL AS moved
+FROM (VALUES (1)) v LEFT JOIN h ON true LEFT JOIN u ON u.id = h.id
 
 -- name: lock_pairs
 SELECT id, owners, name FROM {handlers}

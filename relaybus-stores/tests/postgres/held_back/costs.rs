@@ -57,23 +57,26 @@ async fn stays_flat(load: Load, pin: &str) {
         .run(u32::try_from(pinned_events() / 500).unwrap(), 50, 10)
         .await;
     let late: Cost = service.cost().await;
+    let [first, started] = service.cost_of_a_new_worker().await;
     sqlx::raw_sql("ROLLBACK").execute(&mut old).await.unwrap();
     service.await_marks(false).await;
     service.vacuum().await;
     let after: Cost = service.cost().await;
-    let all: String =
-        format!("{load:?}: free {free:.0?}, early {early:.0?}, late {late:.0?}, after {after:.0?}");
+    let all: String = format!(
+        "{load:?}: free {free:.0?}, early {early:.0?}, late {late:.0?}, new worker {first:.0} and then {started:.0}, after {after:.0?}"
+    );
     println!("{all}");
     assert!(late.event <= (3.0 * free.event).min(AWA), "{all}");
-    assert!(late.idle <= 12.0 * free.idle, "{all}");
-    assert!(after.idle <= 1.5 * free.idle, "{all}");
-    // These two fail at a size at which the targets above would still hold without marks.
-    assert!(late.event <= 1.5 * early.event, "{all}");
+    assert!(started <= 3.0 * free.event, "{all}");
     // A count of the queues starts at the blocked key's deliveries, and a page holds about 50 dead rows.
     let counted: f64 = match load {
         Load::Keys(_) => pinned_events() as f64 / 50.0 / f64::from(PERIOD),
         Load::Unkeyed | Load::Scheduled => 0.0,
     };
+    assert!(late.idle <= (12.0 * free.idle).max(counted), "{all}");
+    assert!(after.idle <= 1.5 * free.idle, "{all}");
+    // These two fail at a size at which the targets above would still hold without marks.
+    assert!(late.event <= 1.5 * early.event, "{all}");
     assert!(late.idle - counted <= 2.0 * early.idle, "{all}");
 }
 
@@ -105,10 +108,7 @@ struct Service {
 impl Service {
     async fn start(load: Load) -> Self {
         let database: Database = Database::start(load == Load::Scheduled).await;
-        let worker: Worker = match load {
-            Load::Scheduled => Worker::open_scheduled(&database.store, &["h"], at(0)).await,
-            Load::Unkeyed | Load::Keys(_) => Worker::open(&database.store, &["h"], at(0)).await,
-        };
+        let worker: Worker = Self::open(&database, load, at(0)).await;
         if let Load::Keys(_) = load {
             let blocked = [
                 event("first").key("blocked").due(at(1_000_000)),
@@ -129,6 +129,28 @@ impl Service {
             handled: 0,
             done: Vec::new(),
         }
+    }
+
+    async fn open(database: &Database, load: Load, now: Timestamp) -> Worker {
+        match load {
+            Load::Scheduled => Worker::open_scheduled(&database.store, &["h"], now).await,
+            Load::Unkeyed | Load::Keys(_) => Worker::open(&database.store, &["h"], now).await,
+        }
+    }
+
+    /// Replaces the worker. Returns the buffers per event of the new one: first until it has claimed each recurring key once,
+    /// which includes its first survey, and then afterwards.
+    async fn cost_of_a_new_worker(&mut self) -> [f64; 2] {
+        let now: Timestamp = at(self.second);
+        self.claim(false, now).await;
+        let new: Worker = Self::open(&self.database, self.load, now).await;
+        std::mem::replace(&mut self.worker[0], new).close(now).await;
+        let periods: u64 = (pinned_events() / 200).div_ceil(50 * u64::from(PERIOD));
+        let mut first: f64 = 0.0;
+        for _ in 0..periods {
+            first += self.buffers(50).await / 50.0 / periods as f64;
+        }
+        [first, self.buffers(50).await / 50.0]
     }
 
     async fn await_marks(&mut self, are_used: bool) {

@@ -1,0 +1,117 @@
+//! How several workers share the lanes.
+
+mod fleet {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use relaybus::store::EventStore;
+    use relaybus::store::{HandlerLoad, TurnRequest};
+    use relaybus_testing::store_suite::kit::{Worker, at, handler};
+    use sqlx::AssertSqlSafe;
+
+    use crate::kit::{Schema, SchemaFactory, builder, connect};
+
+    crate::lanes::tests!(SchemaFactory::new(builder), 1);
+    crate::lanes::tests!(
+        SchemaFactory::new(builder),
+        1,
+        a_canary_gets_the_events_of_a_new_type
+    );
+
+    #[tokio::test]
+    async fn lanes_stay_until_a_worker_has_a_spare_slot() {
+        crate::lanes::lanes_stay_until_a_worker_has_a_spare_slot(&SchemaFactory::new(builder))
+            .await;
+    }
+
+    /// The number of lanes of each session, by its number.
+    async fn lanes(schema: &Schema) -> Vec<i64> {
+        let counts: String = format!(
+            "SELECT (SELECT count(*) FROM {0}.relaybus_handlers h, generate_series(0, 255) l WHERE get_byte(h.owners, l) = s.no)
+             FROM {0}.relaybus_sessions s ORDER BY s.no",
+            schema.name
+        );
+        sqlx::query_scalar(AssertSqlSafe(counts))
+            .fetch_all(&mut connect().await)
+            .await
+            .unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_full_worker_yields_to_the_previous_release_only_while_that_holds_nothing() {
+        let schema: Schema = Schema::new();
+        let store = Arc::new(schema.builder().build().unwrap());
+        store.setup().await.unwrap();
+        let mut full = Worker::open(&store, &["h"], at(0)).await;
+        let loads = [HandlerLoad::new(
+            handler("h"),
+            Some(Duration::from_secs(600)),
+        )];
+        let mut request: TurnRequest<'_> = TurnRequest::new(at(1));
+        (request.sweep, request.loads) = (true, &loads);
+        let mut old = Worker::open(&store, &["h"], at(0)).await;
+        for _ in 0..3 {
+            old.turn(&[], 1, 1, at(1)).await.unwrap();
+            full.turn(&[], 1, 1, at(1)).await.unwrap();
+        }
+        for (in_flight, left) in [("{7}", 128), ("{}", 0)] {
+            let as_before: String = format!(
+                "UPDATE {}.relaybus_sessions SET handlers = handlers[1:1], in_flight = '{in_flight}' WHERE no = 2",
+                schema.name
+            );
+            sqlx::raw_sql(AssertSqlSafe(as_before))
+                .execute(&mut connect().await)
+                .await
+                .unwrap();
+            for _ in 0..4 {
+                full.send(&request).await.unwrap();
+            }
+            assert_eq!(lanes(&schema).await, [left, 128]);
+        }
+    }
+
+    #[tokio::test]
+    async fn workers_that_take_at_the_same_time_get_different_lanes() {
+        let schema: Schema = Schema::new();
+        let store = Arc::new(schema.builder().build().unwrap());
+        store.setup().await.unwrap();
+        let mut workers: Vec<Worker<_>> = Vec::new();
+        for _ in 0..5 {
+            workers.push(Worker::open(&store, &["h"], at(0)).await);
+        }
+        workers.remove(0).close(at(0)).await;
+        // All read the same free lanes, and then wait for this lock.
+        let mut holder = connect().await;
+        let lock: String = format!(
+            "BEGIN; SELECT FROM {}.relaybus_handlers FOR UPDATE",
+            schema.name
+        );
+        sqlx::raw_sql(AssertSqlSafe(lock))
+            .execute(&mut holder)
+            .await
+            .unwrap();
+        let release = async {
+            let waiting: String = format!(
+                "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE '%\"{}\"%'",
+                schema.name
+            );
+            let mut watch = connect().await;
+            while sqlx::query_scalar::<_, i64>(AssertSqlSafe(waiting.clone()))
+                .fetch_one(&mut watch)
+                .await
+                .unwrap()
+                < 4
+            {
+                // sleep: the server gives no signal.
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            sqlx::raw_sql("COMMIT").execute(&mut holder).await.unwrap();
+        };
+        let sweeps = workers
+            .iter_mut()
+            .map(|worker| worker.turn(&[], 1, 1, at(1)));
+        let (turns, ()) = tokio::join!(futures_util::future::try_join_all(sweeps), release);
+        turns.unwrap();
+        assert_eq!(lanes(&schema).await, [64; 4]);
+    }
+}

@@ -1,0 +1,55 @@
+//! Tells the store which deliveries this dispatcher cannot run, so that a store with lanes can give them to other workers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::dispatch_loop::DispatchLoop;
+use crate::store::{HandlerLoad, Lease};
+
+/// Long enough for a postponed delivery to become due, and for the lane's new owner to claim it.
+const DECLINED_FOR: Duration = Duration::from_secs(10);
+
+/// Until when each lane of each handler is left to newer workers. The key is the handler's index and the lane.
+pub(super) type Declined = BTreeMap<(usize, u8), Duration>;
+
+impl DispatchLoop {
+    /// Records that this delivery was postponed for a newer worker.
+    pub(super) fn decline(&mut self, lease: &Lease) {
+        if let Some((handler, _)) = self.in_flight.spec(&lease.handler) {
+            let until: Duration = self.engine.clock.monotonic() + DECLINED_FOR;
+            self.declined.insert((handler, lease.token.lane), until);
+        }
+    }
+
+    /// The handlers that have no free slot, or have declined lanes.
+    pub(super) fn loads(&mut self, now: Duration) -> Vec<HandlerLoad> {
+        self.declined.retain(|_, until| *until > now);
+        if self.manual_run.is_some() || (self.in_flight.active() == 0 && self.declined.is_empty()) {
+            // A manual run ends when it finds nothing, so it must keep its lanes.
+            return Vec::new();
+        }
+        let mut youngest: BTreeMap<usize, Duration> = BTreeMap::new();
+        for run in self.in_flight.iter_mut() {
+            let is_ending: bool = run.running.is_none() && run.rest.is_empty();
+            let age: Duration = now.saturating_sub(run.began.filter(|_| !is_ending).unwrap_or(now));
+            let least: &mut Duration = youngest.entry(run.handler).or_insert(age);
+            *least = age.min(*least);
+        }
+        let is_full: bool = self.in_flight.occupied() >= self.assignment.options.concurrency;
+        let all: Option<Duration> = youngest.values().min().copied().filter(|_| is_full);
+        let mut loads: Vec<HandlerLoad> = Vec::new();
+        for (index, (spec, _)) in self.assignment.handlers.iter().enumerate() {
+            let own = youngest
+                .get(&index)
+                .filter(|_| self.in_flight.free_of(index) == 0);
+            let mut load: HandlerLoad = HandlerLoad::new(spec.id.clone(), all.max(own.copied()));
+            let lanes = self.declined.range((index, 0)..=(index, u8::MAX));
+            load.declined_lanes
+                .extend(lanes.map(|((_, lane), _)| *lane));
+            if load.full_for.is_some() || !load.declined_lanes.is_empty() {
+                loads.push(load);
+            }
+        }
+        loads
+    }
+}
