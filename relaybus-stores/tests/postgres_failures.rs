@@ -17,10 +17,10 @@
 
 #[path = "postgres/failures.rs"]
 mod failures;
-#[path = "postgres/idle.rs"]
-mod idle;
 #[path = "postgres/held_back/mod.rs"]
 mod held_back;
+#[path = "postgres/idle.rs"]
+mod idle;
 #[path = "postgres/outage.rs"]
 mod outage;
 #[path = "postgres/production.rs"]

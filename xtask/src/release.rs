@@ -15,7 +15,7 @@ use crate::{
 
 type Part = (&'static str, fn(&mut Tally) -> Outcome);
 
-const PARTS: [Part; 20] = [
+const PARTS: [Part; 21] = [
     ("features", |_| features::others()),
     ("docs", |_| checks::rustdoc()),
     ("new-user", |_| new_user::run()),
@@ -48,6 +48,7 @@ const PARTS: [Part; 20] = [
     ("drills", |tally| {
         Servers::start(&["mongodb"])?.run(gated("drills"), tally)
     }),
+    ("fleet", in_large_fleets),
     ("sizes", at_full_size),
     ("older-release", beside_older_releases),
 ];
@@ -66,6 +67,17 @@ const NEED_NEWER_POSTGRES: [&str; 2] = [
 ];
 /// On a sharded cluster, a commit wakes its own process at once, and again through the delayed change stream.
 const WAKES_TWICE: &str = "a_commit_wakes_once_or_not_at_all";
+
+/// The groups of the contract that also run during chunk migrations. A migration waits for open transactions and then blocks other
+/// commands, which stalls the cases that keep one open.
+const BESIDE_MIGRATIONS: [&str; 3] = [
+    "with_faults::claim::",
+    "with_faults::runs::",
+    "with_faults::settle::",
+];
+
+/// The test targets with modules named `fleet`.
+const FLEET_TARGETS: [&str; 4] = ["postgres", "postgres_failures", "mongodb", "sqlite"];
 
 /// The test target, the filter, and the variable and value that enlarge those tests.
 const FULL_SIZES: [(&str, &str, &str, &str); 13] = [
@@ -167,9 +179,27 @@ fn on_previous_clients(tally: &mut Tally) -> Outcome {
 
 fn on_sharded_mongodb(tally: &mut Tally) -> Outcome {
     let contract = Suite::of("mongodb", &["contract::", "--skip", WAKES_TWICE]);
-    let mut suites = vec![contract.with("RELAYBUS_TEST_SHARDED", "1")];
+    let moving = Suite {
+        name: "mongodb with moving chunks".to_owned(),
+        ..Suite::of("mongodb", &BESIDE_MIGRATIONS)
+    };
+    let mut suites = vec![
+        contract.with("RELAYBUS_TEST_SHARDED", "1"),
+        moving.with("RELAYBUS_TEST_SHARDED", "moving"),
+    ];
     suites.extend(gated("mongodb-sharded"));
     Servers::start(&[])?.run(suites, tally)
+}
+
+/// The suites run one after another, because each of them keeps both cores busy.
+fn in_large_fleets(tally: &mut Tally) -> Outcome {
+    let servers = Servers::start(&["mongodb"])?;
+    let run = |target: &str| {
+        let suite = Suite::of(target, &["fleet::", "--test-threads=1"]);
+        servers.run(vec![suite.with("RELAYBUS_FLEET", "full")], tally)
+    };
+    let notes: Result<Vec<String>, _> = FLEET_TARGETS.map(run).into_iter().collect();
+    Ok(notes?.join("; "))
 }
 
 /// The tests that are smaller in the full suite.

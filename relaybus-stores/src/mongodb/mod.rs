@@ -50,6 +50,7 @@ mod rate_limits;
 mod revision;
 mod settle;
 mod setup;
+mod sharding;
 mod subscriptions_version;
 mod upgrade;
 mod url;
@@ -266,6 +267,7 @@ impl EventStore for MongoStore {
 
     async fn verify(&self) -> Result<()> {
         self.inner.verify().await?;
+        self.inner.check_shard_keys().await?;
         self.inner.require_upgraded().await
     }
 

@@ -116,7 +116,6 @@ impl Inner {
 
     pub(super) async fn verify(&self) -> Result<()> {
         self.server.require_fit().await?;
-        self.check_shard_keys().await?;
         self.schema_marker().await?;
         self.check_collections_without_indexes().await?;
         for (collection, wanted) in self.layout() {

@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use mongodb::bson::doc;
 use relaybus::store::EventStore;
 use relaybus_servers::mongodb::Migrations;
+use relaybus_servers::variable;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore, MongoTransaction};
 use relaybus_testing::{StoreFactory, store_contract};
 
@@ -57,10 +58,10 @@ impl StoreFactory for Factory {
         store.setup().await.unwrap();
         if let Some(cluster) = sharded::for_the_contract() {
             cluster.shard_store(&place.name).unwrap();
-            self.migrations
-                .lock()
-                .unwrap()
-                .push(cluster.migrate(&place.name));
+            if variable("RELAYBUS_TEST_SHARDED").as_deref() == Some("moving") {
+                let migrations = cluster.migrate(&place.name);
+                self.migrations.lock().unwrap().push(migrations);
+            }
         }
         self.places.lock().unwrap().push(place);
         store

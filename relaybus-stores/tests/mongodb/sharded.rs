@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::kit::{PATIENCE, Place};
 
 /// With `RELAYBUS_TEST_SHARDED`, the contract runs on this cluster, which has a slow shard and ends with the process.
+/// With the value `moving`, its chunks also keep moving.
 pub fn for_the_contract() -> Option<&'static Sharded> {
     static CLUSTER: LazyLock<Option<Sharded>> = LazyLock::new(|| {
         relaybus_servers::variable("RELAYBUS_TEST_SHARDED")?;

@@ -235,7 +235,10 @@ pub(crate) async fn events_pass_a_stopping_worker(factory: &impl StoreFactory, t
         .await;
 }
 
-pub(crate) async fn a_canary_gets_the_events_of_a_new_type(factory: &impl StoreFactory, _together: u8) {
+pub(crate) async fn a_canary_gets_the_events_of_a_new_type(
+    factory: &impl StoreFactory,
+    _together: u8,
+) {
     let mut stores = stores(factory, 2).await.into_iter();
     let mut builder = || RelayBus::builder(stores.next().unwrap()).dispatcher(options());
     let jobs = Handler::new("jobs", async |_: Envelope<Job>, _: HandlerContext| {});

@@ -54,7 +54,12 @@ impl DispatchLoop {
             Some(0) => self.stand(&spec.id, &mut list, phase).await,
             Some(_) => shared.bus_sessions.leave(assignment.number),
         }
-        self.stands_by_until = list.expires_at;
+        // An attempt that failed slowly has outlasted the list, and needs a pause too.
+        let now = self.engine.clock.monotonic();
+        self.stands_by_until = match list.expires_at {
+            expires_at if expires_at > now => expires_at,
+            _ => now + self.engine.options.dispatcher.poll_interval,
+        };
     }
 
     async fn stand(

@@ -55,7 +55,7 @@ impl fmt::Display for Error {
                 event_type,
             } => write!(
                 f,
-                "handler `{handler}` takes {}, and this delivery is of type `{event_type}`: if that is an earlier name, write `formerly = \"{event_type}\"` in the event's `#[event(..)]` and requeue the delivery, else give the handler an id of its own",
+                "handler `{handler}` takes {}, and this delivery is of type `{event_type}`: if that is a newer version, deploy a handler for it and requeue the delivery; if that is an earlier name of the same payload, write `formerly = \"{event_type}\"` in the event's `#[event(..)]` and requeue the delivery, else give the handler an id of its own",
                 listed(takes)
             ),
             Self::InvalidEnvelope { reason } => {

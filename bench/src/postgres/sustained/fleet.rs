@@ -78,11 +78,7 @@ pub(crate) async fn run(percent: usize) -> Result<Report, BoxError> {
         }
         bars.push((name, per_event[0]));
     }
-    report.plot = Some(Plot::new(
-        "fleet",
-        "Statements per event",
-        bars,
-    ));
+    report.plot = Some(Plot::new("fleet", "Statements per event", bars));
     Ok(report)
 }
 

@@ -110,7 +110,7 @@ impl Planner {
 
     /// Records that a key is free or a retry is stored, so another delivery may be due.
     pub(super) fn unblock(&mut self, handler: &HandlerId) {
-        self.reopen(handler);
+        self.scope.wake(Some(handler));
         self.mark_queues(Some(handler), Staleness::Woken);
     }
 

@@ -4,7 +4,7 @@
 //! for it and no end of one of its runs. No handler is dry unless the store wakes by name.
 //!
 //! - *A wake-up arrives during a claim.* The dispatcher takes it after the response, so it reopens the handler.
-//! - *A wake-up arrives between the claims of a series*, each of which says that more may be due. The store may be
+//! - *A wake-up arrives, or a key becomes free, between the claims of a series*, each of which says that more may be due. The store may be
 //!   visiting the handlers in turn, and may have passed this one. So the handler gets another claim after the series.
 //! - *A retry or a delayed event becomes due, or a wake-up is lost.* The next sweep reopens all handlers.
 

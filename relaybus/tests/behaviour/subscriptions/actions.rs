@@ -165,7 +165,10 @@ async fn a_backfill_keeps_an_operators_pause_and_rejects_what_it_cannot_do() {
     let _relay = started(relay.route(route)).await;
     for (handler, why) in [
         ("typo", "no subscription"),
-        ("relaybus.transport:kafka:orders", "no recent event was routed"),
+        (
+            "relaybus.transport:kafka:orders",
+            "no recent event was routed",
+        ),
     ] {
         let error = service.act(backfill(handler)).await.unwrap_err();
         assert!(error.to_string().contains(why), "{error}");
