@@ -175,7 +175,7 @@ impl<const ALL: usize> Fleet<ALL> {
         worker.owned.handed_back(back);
         let wait = worker
             .reported
-            .yields_in
+            .looks_in
             .map(|wait| u64::try_from(wait.as_millis()).unwrap());
         worker.sweeps_at = now + wait.unwrap_or(SWEEP).min(SWEEP);
         let take: usize = worker.reported.take;

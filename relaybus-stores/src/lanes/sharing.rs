@@ -9,7 +9,7 @@
 //! 1. A worker's *share* is the lanes divided by the handler's workers, rounded down, and at least one. A worker with a free
 //!    slot *wants* lanes while it has fewer. The others give it what they have above their shares.
 //! 2. The workers that have free slots divide the free lanes evenly. Any worker takes lanes that stay free between two looks.
-//! 3. A worker *yields* while it shuts down, or when all its slots have been occupied by the same calls for [`PATIENCE`] and
+//! 3. A worker *yields* while it shuts down, or when all its slots have been occupied by the same calls for [`YIELD_DELAY`] and
 //!    another worker has a slot to spare. It then gives away every lane without a delivery in flight, and takes none.
 //! 4. A worker passes on the lanes whose deliveries need a newer worker, until the others have twice their shares.
 //!
@@ -31,11 +31,13 @@ use relaybus::store::{LANES, TurnRequest};
 use super::Mask;
 
 /// A worker that has yielded needs about this long to get its share back, so shorter calls gain nothing from yielding.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const YIELD_DELAY: Duration = Duration::from_millis(1_500);
+/// How often a worker that has yielded looks, however long its poll interval is.
+const YIELDED_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Slots that were filled more recently than this count as free, unless the previous look found them full too.
 const BRIEF: Duration = Duration::from_millis(250);
-/// The largest multiple of [`PATIENCE`] that a worker waits when full workers outnumber spare ones.
-const MAX_PATIENCE_FACTOR: usize = 4;
+/// The largest multiple of [`YIELD_DELAY`] that a worker waits when full workers outnumber spare ones.
+const MAX_YIELD_DELAY_FACTOR: usize = 4;
 
 /// What a worker sees of the lanes of a handler.
 #[derive(Clone, Debug)]
@@ -116,8 +118,8 @@ pub(crate) struct Decision {
     pub(crate) is_full: bool,
     /// It has lanes that it did not claim from before.
     pub(crate) has_new: bool,
-    /// It will yield after this time, unless a call ends.
-    pub(crate) yields_in: Option<Duration>,
+    /// It must look again after this time: to yield, or to take lanes again when a call has ended.
+    pub(crate) looks_in: Option<Duration>,
 }
 
 /// The lanes of a handler that a worker owns, of the `ALL` that the store shares out.
@@ -162,7 +164,7 @@ impl<const ALL: usize> Owned<ALL> {
             self.leave(idle, fleet.room.saturating_sub(seen.free), Mask::default());
         }
         let has_passed_on: bool = !load.declined.without(self.claimed).is_empty();
-        let is_stuck: bool = has_passed_on || load.full_for >= Some(PATIENCE);
+        let is_stuck: bool = has_passed_on || load.full_for >= Some(YIELD_DELAY);
         let was_occupied: bool = std::mem::replace(&mut self.was_occupied, load.full_for.is_some());
         let is_full: bool = load
             .full_for
@@ -192,7 +194,10 @@ impl<const ALL: usize> Owned<ALL> {
             wants,
             is_full: !seen.rivals.is_empty() && (!has_slot || (is_unproven && !wants)),
             has_new,
-            yields_in: left.filter(|_| !yields),
+            looks_in: match yields {
+                true => (!load.is_draining).then_some(YIELDED_LOOK_INTERVAL),
+                false => left,
+            },
         }
     }
 
@@ -285,8 +290,8 @@ impl Fleet {
         let factor: usize = self
             .full
             .checked_div(self.spare)?
-            .clamp(1, MAX_PATIENCE_FACTOR);
-        Some(PATIENCE * u32::try_from(factor).ok()?)
+            .clamp(1, MAX_YIELD_DELAY_FACTOR);
+        Some(YIELD_DELAY * u32::try_from(factor).ok()?)
     }
 }
 
@@ -421,10 +426,10 @@ mod tests {
     fn a_full_worker_yields_its_idle_lanes_only_to_a_spare_slot() {
         let mine = lanes(0..128);
         for (slots, full_for, left) in [
-            (Slots::Free, PATIENCE, 1),
-            (Slots::Free, PATIENCE / 2, 128),
-            (Slots::Full, PATIENCE * 100, 128),
-            (Slots::Unknown, PATIENCE * 100, 128),
+            (Slots::Free, YIELD_DELAY, 1),
+            (Slots::Free, YIELD_DELAY / 2, 128),
+            (Slots::Full, YIELD_DELAY * 100, 128),
+            (Slots::Unknown, YIELD_DELAY * 100, 128),
         ] {
             let load = Load {
                 full_for: Some(full_for),

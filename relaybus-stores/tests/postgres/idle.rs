@@ -136,7 +136,7 @@ mod fleet {
     async fn an_idle_worker_holds_four_connections_and_reads_few_buffers() {
         let workers: i64 = size(6, 30);
         // Twenty workers must fit into the default of 100.
-        let mut fleet: Fleet = Fleet::start(workers, 30, workers * 5).await;
+        let mut fleet: Fleet = Fleet::start(workers, 30, size(100, workers * 5)).await;
         let connections: i64 = fleet.until(CONNECTIONS, |open| open <= workers * 4).await;
         // The planner repeats subqueries only once it knows how small the tables are.
         let reset: &str = "ANALYZE; SELECT pg_stat_statements_reset()";

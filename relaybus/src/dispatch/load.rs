@@ -37,6 +37,11 @@ impl DispatchLoop {
         }
         let is_full: bool = self.in_flight.occupied() >= self.assignment.options.concurrency;
         let all: Option<Duration> = youngest.values().min().copied().filter(|_| is_full);
+        // Free slots that cannot be used must not attract the lanes of other workers.
+        let bytes = self.in_flight.bytes_after(&Default::default());
+        let is_blocked =
+            self.poison.is_isolating() || bytes >= self.assignment.options.bytes_in_flight;
+        let all: Option<Duration> = all.or(is_blocked.then_some(Duration::ZERO));
         let mut loads: Vec<HandlerLoad> = Vec::new();
         for (index, (spec, _)) in self.assignment.handlers.iter().enumerate() {
             let own = youngest

@@ -194,6 +194,11 @@ impl PoisonIsolation {
         enters
     }
 
+    /// Whether this dispatcher claims nothing but a suspect.
+    pub(super) fn is_isolating(&self) -> bool {
+        !matches!(self.state, State::Open)
+    }
+
     /// Whether a suspect has been found and is not running yet.
     pub(super) fn waits(&self) -> bool {
         matches!(self.state, State::Waiting { .. })

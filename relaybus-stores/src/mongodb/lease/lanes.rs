@@ -56,7 +56,7 @@ impl Inner {
             session.must_record |=
                 (handler.wants, handler.is_full) != (decision.wants, decision.is_full);
             (handler.wants, handler.is_full) = (decision.wants, decision.is_full);
-            *look_again = look_again.iter().copied().chain(decision.yields_in).min();
+            *look_again = look_again.iter().copied().chain(decision.looks_in).min();
             // The lowest for each handler: those with the same buckets share a query.
             let take: Mask = free.lanes().take(decision.take).collect();
             taken.extend(take.lanes().map(|bucket| Bson::from(pair(id, bucket))));

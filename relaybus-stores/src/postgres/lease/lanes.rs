@@ -113,7 +113,7 @@ impl Inner {
                 (decision.has_new || decision.take > 0) && session.has_turned && !request.sweep;
             let waits = [
                 session.look_again,
-                decision.yields_in,
+                decision.looks_in,
                 is_unscanned.then_some(Duration::ZERO),
             ];
             session.look_again = waits.into_iter().flatten().min();
