@@ -130,7 +130,7 @@ async fn missed_events_are_severe_and_a_long_backfill_shows_its_progress() {
     let overview: String = page(router, "").await;
     for expected in [
         "has missed events",
-        "Enable <code>durable_subscriptions</code> on",
+        "is subscribed now, so run a backfill, with an earlier <code>--since</code>",
         r#"class="badge dead""#,
         "Backfill…",
     ] {
