@@ -40,8 +40,9 @@ pub(super) const TOOK_TOO_LONG: i32 = 50;
 const WRITE_CONCERN_FAILED: i32 = 64;
 pub(super) const DUPLICATE: i32 = 11_000;
 
-/// `LockTimeout`, `WriteConflict`, `SnapshotTooOld`, `SnapshotUnavailable`, and those of [`is_aborted`].
-const CONFLICTS: [i32; 6] = [24, 112, 239, 246, 251, 290];
+/// `LockTimeout`, `WriteConflict`, `SnapshotTooOld`, `SnapshotUnavailable`, those of [`is_aborted`], and those of a chunk or
+/// database that has moved: `StaleEpoch`, `StaleDbVersion`, `StaleChunkHistory`, `MigrationConflict` and `StaleConfig`.
+const CONFLICTS: [i32; 11] = [24, 112, 239, 246, 251, 290, 150, 249, 250, 272, 13_388];
 /// The server stops, is not the primary, or does not reach enough of the others.
 const OUTAGES: [i32; 15] = [
     6, 7, 64, 89, 91, 134, 189, 262, 9_001, 10_107, 11_600, 11_601, 11_602, 13_435, 13_436,

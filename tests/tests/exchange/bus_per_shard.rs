@@ -69,7 +69,8 @@ async fn each_bus_reads_and_writes_only_its_own_shard() {
     }
     for (index, (bus, _)) in services.iter().enumerate() {
         bus.stop().await.unwrap();
-        let url = cluster.shard(index).url();
+        let port = cluster.shard(index).port(0);
+        let url = format!("mongodb://127.0.0.1:{port}/?directConnection=true");
         assert!(operations(&url, SHARDS[index]).await > 0);
         assert_eq!(operations(&url, SHARDS[1 - index]).await, 0);
     }

@@ -345,7 +345,11 @@ impl Ending {
     async fn supersede(mut self) {
         if self.own.start(&mut self.session).await.is_ok() {
             let server = &self.all.server;
-            let nothing = server.command(doc! { "find": &server.keys, "filter": { "_id": 0 } });
+            let nothing = server.command(match server.is_sharded() {
+                // Without the shard key, the query reaches every shard on which the earlier transaction may open.
+                true => doc! { "find": server.outbox.name(), "filter": { "at": i64::MIN } },
+                false => doc! { "find": &server.keys, "filter": { "_id": 0 } },
+            });
             // If the server does not get it, its own limit on transactions is what is left.
             drop(within(PATIENCE, nothing.session(&mut *self.session).into_future()).await);
             abort(&mut self.session).await;
