@@ -1,16 +1,14 @@
 //! A store whose outbox and keys are spread over two shards.
 
-use std::sync::{Arc, LazyLock, Mutex};
+use std::cell::Cell;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use mongodb::bson::doc;
 use relaybus::store::EventStore;
-use relaybus::{DispatcherOptions, Envelope, Event, EventBatch, Handler, RelayBus};
 use relaybus_servers::mongodb::Sharded;
-use relaybus_stores::MongoStore;
-use serde::{Deserialize, Serialize};
 
-use crate::kit::{PATIENCE, Place};
+use crate::kit::{Place, Worker, append, at, event, ids};
 
 /// With `RELAYBUS_TEST_SHARDED`, the contract runs on this cluster, which has a slow shard and ends with the process.
 /// With the value `moving`, its chunks also keep moving.
@@ -55,60 +53,45 @@ async fn start_rejects_a_shard_key_that_the_store_changes() {
     }
 }
 
-#[derive(Event, Serialize, Deserialize)]
-#[event("step.taken.v1", key = key)]
-struct Step {
-    key: usize,
-    number: u32,
-}
-
-/// A key's first event is due while a transaction stores the next four. Two handlers put a delivery and its event on different shards.
+/// Transactions keep adding to a key while a claim reads it, so some commit between the answers of the two shards. The second
+/// handler's deliveries are documents of their own, often on another shard than their events.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_shard_breaks_no_order_and_hides_no_event() {
-    const KEYS: usize = 240;
+async fn a_run_has_no_gap_although_one_shard_answers_late() {
     let cluster = Sharded::start().unwrap();
     let place = Place::at(&cluster.url());
-    let store = MongoStore::clone(&*place.store().await);
+    let store = place.store().await;
     cluster.shard_store(&place.name).unwrap();
-    cluster.slow_down(150).unwrap();
-    let seen = Arc::new(Mutex::new(vec![Vec::<u32>::new(); 2 * KEYS]));
-    let handler = |id: &str, offset: usize| {
-        let seen = Arc::clone(&seen);
-        Handler::new(id, move |step: Envelope<Step>, _| {
-            seen.lock().unwrap()[offset + step.payload.key].push(step.payload.number);
-            async {}
-        })
-    };
-    let bus = RelayBus::builder(store)
-        .handler(handler("a", 0))
-        .handler(handler("b", KEYS));
-    let bus = bus
-        .dispatcher(DispatcherOptions::default().concurrency(100))
-        .build()
-        .unwrap();
-    bus.start().await.unwrap();
-    let publish = async |key: usize| {
-        // sleep: spreads the commits over the worker's reads.
-        let wait = |millis: usize| tokio::time::sleep(Duration::from_millis(millis as u64));
-        wait(key * 50).await;
-        bus.publish_detached(Step { key, number: 0 }).await.unwrap();
-        wait(key * 37 % 700).await;
-        let rest = EventBatch::from_iter((1..5).map(|number| Step { key, number }));
-        bus.publish_all_detached(rest).await.unwrap();
-    };
-    futures_util::future::join_all((0..KEYS).map(publish)).await;
-    let finished = async {
-        while bus
-            .statistics()
-            .await
-            .map(|all| all.pending + all.processing)
-            .unwrap()
-            > 0
-        {}
-    };
-    tokio::time::timeout(PATIENCE * 4, finished).await.unwrap();
-    bus.stop().await.unwrap();
-    for numbers in &*seen.lock().unwrap() {
-        assert_eq!(*numbers, [0, 1, 2, 3, 4]);
+    let mut worker = Worker::open(&store, &["second"], at(0)).await;
+    worker.expect_nothing(at(0)).await;
+    cluster.slow_down(400).unwrap();
+    for key in ["a", "b", "c"] {
+        let publish = async |first: usize| {
+            let draft = |number: usize| {
+                event(&format!("{key}{number}"))
+                    .key(key)
+                    .to(&["first", "second"])
+                    .fresh()
+            };
+            append(&*store, (first..first + 4).map(draft), at(1)).await;
+        };
+        publish(0).await;
+        let is_claimed = Cell::new(false);
+        let claiming = async {
+            let turn = worker.turn(&[], 1, 1_000, at(1)).await.unwrap();
+            is_claimed.set(true);
+            turn
+        };
+        let publishing = async {
+            for first in (4..).step_by(4).take_while(|_| !is_claimed.get()) {
+                publish(first).await;
+                // sleep: keeps the key's events within one run.
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        let (turn, ()) = tokio::join!(claiming, publishing);
+        let run = ids(&turn.runs[0].deliveries);
+        let expected = Vec::from_iter((0..run.len()).map(|number| format!("{key}{number}")));
+        assert_eq!(run, expected);
+        assert!(run.len() > 4, "no transaction committed during the claim");
     }
 }

@@ -84,7 +84,7 @@ impl Sharded {
     /// When the shard rejects the fail point.
     pub fn slow_down(&self, millis: i32) -> Result<()> {
         let data = Fields::default()
-            .texts("failCommands", &["aggregate", "find"])
+            .texts("failCommands", &["aggregate", "find", "getMore"])
             .flag("failInternalCommands")
             .flag("blockConnection")
             .number("blockTimeMS", millis);
