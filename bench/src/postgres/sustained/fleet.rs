@@ -106,6 +106,8 @@ async fn measure(mut command: Command, period: Duration) -> Result<Measured, Box
     };
     contender.ask::<Handled>(&load)?;
     testbed.vacuum().await?;
+    // The server plans every statement again, which would count as idle work.
+    contender.ask::<Handled>(&load)?;
     let (idle, idle_seconds) = work_during(&mut testbed, tokio::time::sleep(period)).await?;
     let connections = testbed.connections().await?;
     let mut handled = None;
