@@ -6,7 +6,7 @@
 //!
 //! - *The session takes a lane, scans it, and a commit follows before the lane is listed.* Listing a new lane wakes the
 //!   session for that handler.
-//! - *The lane is free or leaving at the commit.* Nobody is woken, and the same rule makes the next owner scan it.
+//! - *The lane is free or leaving at the commit.* No worker is woken, and the same rule makes the next owner scan it.
 //! - *The session has given the lane away.* It makes one claim in vain.
 
 mod targets;

@@ -49,7 +49,7 @@ async fn pages(connection: &mut PgConnection, schema: &str) -> i64 {
             return now;
         }
         last = now;
-        // sleep: the server tells nobody when a connection has ended.
+        // sleep: the server gives no signal when a connection has ended.
         tokio::time::sleep(std::time::Duration::from_millis(700)).await;
     }
 }

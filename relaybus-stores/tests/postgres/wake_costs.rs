@@ -319,7 +319,7 @@ mod fleet {
             .unwrap()
             > 1
         {
-            // sleep: the server tells nobody when a connection has ended.
+            // sleep: the server gives no signal when a connection has ended.
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         let flushes = sqlx::query_scalar("SELECT wal_sync::float8 FROM pg_stat_wal");

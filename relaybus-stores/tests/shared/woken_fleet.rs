@@ -179,7 +179,7 @@ impl<S: EventStore> Fleet<S> {
     }
 }
 
-/// The wake-up for events in free lanes reaches nobody, and the sweep that takes those lanes claims nothing.
+/// The wake-up for events in free lanes reaches no worker, and the sweep that takes those lanes claims nothing.
 pub async fn a_worker_claims_from_the_lanes_that_it_takes<S: EventStore>(stores: [S; 3]) {
     let [publisher, first, second] = stores;
     let mut fleet = Fleet::start(vec![first], 2).await;
