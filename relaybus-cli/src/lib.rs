@@ -3,6 +3,7 @@
 //!
 //! The exit code is 0 on success, 1 when a check found a problem or an action changed nothing, and 2 when the
 //! command could not run.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod commands;
 mod messages;

@@ -11,6 +11,7 @@
 //! The analysis resolves names but does not infer types. It follows imports, aliases, parameters, fields, statics,
 //! patterns and `let` bindings, and recognizes clients that are returned by functions in the same crate. It does not
 //! follow generics or other return values. Bodies are scanned as tokens, so calls inside macro arguments are found too.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod allow;
 mod binding;

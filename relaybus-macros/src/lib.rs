@@ -4,6 +4,7 @@
 //! rules that involve several parts of the model, and `generate` writes the code. All errors in one input are reported
 //! together (see `diag`). After an error, the macro still emits the item with a stub implementation, which avoids
 //! follow-up errors. The generated code is small: a constant and calls into `relaybus::__private`.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod args;
 mod catalog;
@@ -119,6 +120,8 @@ pub fn derive_event(input: TokenStream) -> TokenStream {
 ///   transaction.
 /// - `batch = 100`: lets up to this many events share one transaction. A function that takes `&[OrderPlaced]` or
 ///   `Vec<Envelope<OrderPlaced>>` is called once per batch, and need not be transactional. See `relaybus::docs::batches`.
+/// - `backfill = "7d"` or `"all"`: gives the handler past events when it first subscribes. It requires durable
+///   subscriptions. See `relaybus::docs::subscriptions`.
 /// - `order = "strict"` (the default) or `"replay"`: with `"strict"`, the next event with the same ordering key waits
 ///   until the previous event's completion is stored durably. With `"replay"` it does not wait, so after a crash
 ///   several events of that key may be handled again, in order.

@@ -15,6 +15,7 @@
 //!     .build()?;
 //! # Ok::<(), relaybus::Error>(())
 //! ```
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod attributes;
 mod backlog;

@@ -1,7 +1,8 @@
-//! Database-backed stores for relaybus: SQLite, PostgreSQL and MongoDB.
+//! The SQLite, PostgreSQL and MongoDB stores.
 //!
-//! Each store has its own module and Cargo feature, implements [`relaybus::store::EventStore`], and passes the same
-//! contract test suite. The in-memory store for tests is part of the `relaybus` crate.
+// The README's example compiles only with this feature.
+#![cfg_attr(any(not(doctest), feature = "sqlite"), doc = include_str!("../README.md"))]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod admin_store;

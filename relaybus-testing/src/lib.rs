@@ -22,6 +22,7 @@
     clippy::disallowed_methods,
     reason = "a test kit is about real tasks, timers and chance: it starts them, and decides who owns them"
 )]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "schema")]
 mod catalog_snapshots;

@@ -1,4 +1,8 @@
-//! The Kafka and RabbitMQ transports for relaybus. Enable them with the Cargo features `kafka` and `rabbitmq`.
+//! The Kafka and RabbitMQ transports.
+//!
+// The README's example compiles only with this feature.
+#![cfg_attr(any(not(doctest), feature = "rabbitmq"), doc = include_str!("../README.md"))]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "kafka")]
 pub mod kafka;

@@ -31,6 +31,7 @@
     clippy::disallowed_methods,
     reason = "a server runs in real time, in the tasks of its requests"
 )]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod access;
 mod actions;

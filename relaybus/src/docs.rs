@@ -7,7 +7,8 @@
 ///
 /// A page defines its link labels as relative file paths, which do not work in rustdoc. This macro
 /// puts `docs_labels.txt`, which defines the same labels as module paths, ahead of the page's text.
-/// In Markdown, the first definition of a label takes precedence.
+/// In Markdown, the first definition of a label takes precedence. A section has its own label,
+/// `page#anchor`, and `cargo xtask tidy` checks that both definitions of a label agree.
 macro_rules! page {
     ($name:ident, $text:expr) => {
         #[doc = concat!(include_str!("docs_labels.txt"), "\n")]

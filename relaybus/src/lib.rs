@@ -64,6 +64,7 @@
     all(doc, not(doctest)),
     doc = concat!(include_str!("docs_labels.txt"), "\n", include_str!("../docs/README.md"))
 )]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 extern crate self as relaybus;
 

@@ -24,6 +24,7 @@ use crate::transport::Transport;
 
 type Transports = BTreeMap<String, Arc<dyn Transport>>;
 
+/// # Building the bus
 impl<S: EventStore> RelayBusBuilder<S> {
     /// Validates the whole configuration and builds the bus. This does no I/O and starts no tasks; call
     /// [`RelayBus::start`] to start the bus.

@@ -98,32 +98,36 @@ impl<S: EventStore> RelayBusBuilder<S> {
         }
     }
 
-    /// Sets the service name that is recorded on every published event. Defaults to `relaybus`.
-    #[doc(alias = "service_name")]
-    pub fn source(mut self, source: impl Into<String>) -> Self {
-        let source = source.into();
-        if source.is_empty() || source.len() > MAX_SOURCE_BYTES || source.contains('\0') {
-            self.fault(format!(
-                "`source` has {} bytes: set a service name of 1 to {MAX_SOURCE_BYTES} bytes with no NUL character",
-                source.len()
-            ));
-        }
-        self.options.source = source.into();
+    fn duration(&mut self, option: &str, value: impl IntoDuration) -> Duration {
+        value.into_duration().unwrap_or_else(|error| {
+            self.fault(format!("option `{option}`: {error}"));
+            // Not zero: a second message about zero would only repeat the first fault.
+            Duration::from_secs(1)
+        })
+    }
+
+    fn fault(&mut self, message: String) {
+        self.faults.push(Error::configuration(message));
+    }
+}
+
+/// # Handlers
+///
+/// Register handlers with [`module`](Self::module) if their events are in a catalog, and otherwise with
+/// [`handlers`](Self::handlers).
+impl<S: EventStore> RelayBusBuilder<S> {
+    /// Registers the handlers of a module that was declared with `relaybus::module!`. `start` then checks that each
+    /// event that the module consumes has a handler, and that each event that it produces has a route.
+    pub fn module<M: Module<Handles: LentBy<S::Family>>>(mut self) -> Self {
+        self.given.extend(M::CONTRACT.entries().map(Given::entry));
+        self.declarations.add_module(M::CONTRACT);
         self
     }
 
-    /// Sets the timeout for each `bus.transaction`. A transaction that exceeds it is rolled back. Zero disables the
-    /// timeout. Defaults to 5 seconds.
-    pub fn transaction_timeout(mut self, timeout: impl IntoDuration) -> Self {
-        let budget = self.duration("transaction_timeout", timeout);
-        self.options.transaction_timeout = (!budget.is_zero()).then_some(budget);
-        self
-    }
-
-    /// Sets what happens when a published event has no handler and no route. By default, the bus stores the event and
-    /// logs a warning.
-    pub fn unrouted_events(mut self, policy: UnroutedEvents) -> Self {
-        self.options.unrouted = policy;
+    /// Registers the handlers listed in `handlers![..]`. The compiler checks that each transactional handler takes a
+    /// transaction type that this store provides.
+    pub fn handlers(mut self, list: HandlerList<S::Family>) -> Self {
+        self.given.extend(list.entries().iter().map(Given::entry));
         self
     }
 
@@ -137,224 +141,6 @@ impl<S: EventStore> RelayBusBuilder<S> {
     #[doc(alias("subscribe", "rolling deploy"))]
     pub fn durable_subscriptions(mut self, enabled: bool) -> Self {
         self.options.durable_subscriptions = enabled;
-        self
-    }
-
-    /// Sets the default retry policy for handlers. Defaults to 10 attempts, with a backoff that starts at 1 second and
-    /// doubles up to 10 minutes. Each delay is a random time between zero and the backoff (full jitter).
-    pub fn retry(mut self, retry: RetryPolicy) -> Self {
-        self.retry = retry;
-        self
-    }
-
-    /// Sets the default timeout for each attempt of a handler. By default, handlers have no timeout.
-    pub fn handler_timeout(mut self, timeout: impl IntoDuration) -> Self {
-        let timeout = self.duration("handler_timeout", timeout);
-        if timeout.is_zero() {
-            self.fault(
-                "`handler_timeout` is 0: set it to at least 1ms, or leave it unset if handlers should have no timeout"
-                    .to_owned(),
-            );
-        }
-        self.handler_timeout = Some(timeout);
-        self
-    }
-
-    /// Sets the dispatcher's options, such as concurrency, poll interval and lease duration.
-    pub fn dispatcher(mut self, dispatcher: DispatcherOptions) -> Self {
-        self.options.dispatcher = dispatcher;
-        self
-    }
-
-    /// Not public API. Runs one handler at a time and keeps the dispatcher's other options, for `relaybus-testing`.
-    #[doc(hidden)]
-    pub fn __one_at_a_time(mut self) -> Self {
-        self.options.dispatcher = self.options.dispatcher.concurrency(1).sessions(1);
-        self
-    }
-
-    /// Sets how long completed events and dead letters are kept.
-    pub fn retention(mut self, retention: RetentionOptions) -> Self {
-        self.options.retention = retention;
-        self
-    }
-
-    /// Sets whether `start` creates or upgrades the store's schema. If false, `start` only verifies the schema.
-    /// Defaults to true.
-    #[doc(alias("migrate", "migrations"))]
-    pub fn setup_store(mut self, setup: bool) -> Self {
-        self.options.setup_store = setup;
-        self
-    }
-
-    /// Sets the version of this service, such as `env!("CARGO_PKG_VERSION")`. The admin tools show it next to each
-    /// worker, and the dashboard's charts mark when each version started. Defaults to none.
-    ///
-    /// For ten minutes after a worker with another version has started, this worker postpones a payload that it cannot
-    /// decode instead of dead-lettering it. See [Changing events and handlers](crate::docs::changing).
-    pub fn version(mut self, version: impl Into<String>) -> Self {
-        self.options.version = Some(version.into());
-        self
-    }
-
-    /// Enables or disables the built-in metrics. When they are enabled, a bus that runs handlers writes its metrics to
-    /// the store every ten seconds, where [`Admin`](crate::admin::Admin) reads them. Defaults to true.
-    #[doc(alias = "metrics")]
-    pub fn reports(mut self, reports: bool) -> Self {
-        self.options.reports = reports;
-        self
-    }
-
-    /// Makes the running bus read backlog statistics from the store at this interval and pass them to
-    /// [`Observer::backlog`]. Disabled by default.
-    pub fn backlog_interval(mut self, interval: impl IntoDuration) -> Self {
-        let interval = self.duration("backlog_interval", interval);
-        if interval.is_zero() {
-            self.fault(
-                "`backlog_interval` is 0: set it to at least 1ms, or leave it unset to disable backlog statistics"
-                    .to_owned(),
-            );
-        }
-        self.options.backlog_interval = Some(interval);
-        self
-    }
-
-    /// Registers every handler that is declared with `#[consumer]` or `#[consumers]` in any crate linked into the
-    /// binary, and every `relaybus::module!` that those handlers belong to.
-    ///
-    /// Rust does not link a dependency that the code never refers to, so its handlers are not found. Add
-    /// `use the_crate as _;` for such a crate. `relaybus_testing::linked_handlers!` generates a test that checks this.
-    pub fn discover_handlers(mut self) -> Self {
-        self.given.extend(linked().map(Given::entry));
-        inventory::iter::<Contract>
-            .into_iter()
-            .for_each(|module| self.declarations.add_module(*module));
-        self.declarations.discovers = true;
-        self
-    }
-
-    /// Registers the handlers listed in `handlers![..]`. The compiler checks that each transactional handler takes a
-    /// transaction type that this store provides.
-    pub fn handlers(mut self, list: HandlerList<S::Family>) -> Self {
-        self.given.extend(list.entries().iter().map(Given::entry));
-        self
-    }
-
-    /// Excludes handlers that are linked into the binary but belong to another process or bus. Pass handler ids. A
-    /// trailing `*` matches a prefix, so `billing.*` excludes every id that starts with `billing.`.
-    ///
-    /// If you register some handlers of an event type but not others, `start` logs a warning for the missing ones,
-    /// because they will not receive the events that this bus publishes. It does not warn about handlers that you
-    /// exclude here.
-    ///
-    /// An excluded handler gets none of the events that this bus publishes, unless the process that runs the handler
-    /// enables [`durable_subscriptions`](Self::durable_subscriptions).
-    #[doc(alias = "exclude")]
-    pub fn leave_out(mut self, handlers: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        self.options
-            .left_out
-            .extend(handlers.into_iter().map(Into::into));
-        self
-    }
-
-    /// Registers a closure as a handler.
-    pub fn handler(mut self, handler: Handler) -> Self {
-        self.given
-            .push(handler.fault.map_or(Ok(handler.given), Err));
-        self
-    }
-
-    /// The former name of [`RelayBusBuilder::handler`].
-    #[deprecated(since = "0.3.0", note = "renamed to `handler`")]
-    pub fn subscribe(self, handler: Handler) -> Self {
-        self.handler(handler)
-    }
-
-    /// Registers a handler for each event of the catalog `C` (an enum of events). `handlers` must implement the trait
-    /// that `#[catalog]` generates for `C`. Each method of that trait becomes a handler with the id
-    /// `<prefix>.on_<event>`, where the prefix comes from `options`. The bus stores `handlers` as shared state, looked
-    /// up by type, so you can register only one instance of `T`.
-    pub fn catalog_handlers<C, T>(self, handlers: Arc<T>, options: CatalogOptions) -> Self
-    where
-        C: HandledBy<T>,
-        T: Send + Sync + 'static,
-    {
-        self.provide_once(handlers)
-            .with_given(options.given::<C>(C::ENTRIES))
-    }
-
-    /// The former name of [`RelayBusBuilder::catalog_handlers`].
-    #[deprecated(since = "0.3.0", note = "renamed to `catalog_handlers`")]
-    pub fn subscribe_catalog<C, T>(self, handlers: Arc<T>, options: CatalogOptions) -> Self
-    where
-        C: HandledBy<T>,
-        T: Send + Sync + 'static,
-    {
-        self.catalog_handlers::<C, T>(handlers, options)
-    }
-
-    /// Like [`RelayBusBuilder::catalog_handlers`], but for the catalog's transactional handler trait. Each method
-    /// receives a database transaction as `&mut H`. The bus marks the delivery as completed in that same transaction.
-    pub fn catalog_handlers_in_transaction<C, T, H>(
-        self,
-        handlers: Arc<T>,
-        options: CatalogOptions,
-    ) -> Self
-    where
-        C: HandledBy<T, InTransaction<H>>,
-        T: Send + Sync + 'static,
-        S::Family: Lends<H>,
-    {
-        self.provide_once(handlers)
-            .with_given(options.given::<C>(C::ENTRIES))
-    }
-
-    /// The former name of [`RelayBusBuilder::catalog_handlers_in_transaction`].
-    #[deprecated(since = "0.3.0", note = "renamed to `catalog_handlers_in_transaction`")]
-    pub fn subscribe_catalog_in_transaction<C, T, H>(
-        self,
-        handlers: Arc<T>,
-        options: CatalogOptions,
-    ) -> Self
-    where
-        C: HandledBy<T, InTransaction<H>>,
-        T: Send + Sync + 'static,
-        S::Family: Lends<H>,
-    {
-        self.catalog_handlers_in_transaction::<C, T, H>(handlers, options)
-    }
-
-    fn with_given(mut self, given: Vec<Given>) -> Self {
-        self.given.extend(given.into_iter().map(Ok));
-        self
-    }
-
-    /// Declares that this service produces or consumes the events of a catalog (an enum of events). `start` then checks
-    /// that the consumed events have handlers and that the produced events have routes to a broker. Call this method
-    /// once for each catalog that the service produces or consumes.
-    ///
-    /// ```
-    /// # use relaybus::{catalog, catalog::consume, Event, MemoryStore, RelayBus};
-    /// # #[derive(Event, serde::Serialize, serde::Deserialize)] #[event("order.placed.v1")] struct OrderPlaced {}
-    /// # #[catalog] enum OrderEvents { OrderPlaced(OrderPlaced) }
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> relaybus::Result {
-    /// let bus = RelayBus::builder(MemoryStore::new()).catalog(consume::<OrderEvents>()).build()?;
-    /// let error = bus.start().await.unwrap_err().to_string();
-    /// assert!(error.contains("OrderEvents.OrderPlaced (order.placed.v1): consumed here, needs handler method on_order_placed"));
-    /// # Ok(()) }
-    /// ```
-    pub fn catalog(mut self, role: impl Into<CatalogRole>) -> Self {
-        if let Err(fault) = self.declarations.add_role(role.into()) {
-            self.faults.push(fault);
-        }
-        self
-    }
-
-    /// Registers the handlers of a module that was declared with `relaybus::module!`. `start` then checks that each
-    /// event that the module consumes has a handler, and that each event that it produces has a route.
-    pub fn module<M: Module<Handles: LentBy<S::Family>>>(mut self) -> Self {
-        self.given.extend(M::CONTRACT.entries().map(Given::entry));
-        self.declarations.add_module(M::CONTRACT);
         self
     }
 
@@ -375,71 +161,23 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Provides an instance of handlers, unless it is there already.
-    fn provide_once<T: Send + Sync + 'static>(self, value: Arc<T>) -> Self {
-        match self.provided.get::<T>() {
-            Some(there) if Arc::ptr_eq(&there, &value) => self,
-            _ => self.provide_shared(value),
+    /// Sets the default retry policy for handlers. Defaults to 10 attempts, with a backoff that starts at 1 second and
+    /// doubles up to 10 minutes. Each delay is a random time between zero and the backoff (full jitter).
+    pub fn retry(mut self, retry: RetryPolicy) -> Self {
+        self.retry = retry;
+        self
+    }
+
+    /// Sets the default timeout for each attempt of a handler. By default, handlers have no timeout.
+    pub fn handler_timeout(mut self, timeout: impl IntoDuration) -> Self {
+        let timeout = self.duration("handler_timeout", timeout);
+        if timeout.is_zero() {
+            self.fault(
+                "`handler_timeout` is 0: set it to at least 1ms, or leave it unset if handlers should have no timeout"
+                    .to_owned(),
+            );
         }
-    }
-
-    /// Adds a broker transport for routes and subscriptions to use. The bus owns the transport and closes it on
-    /// shutdown, so a transport cannot be shared between buses.
-    pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
-        self.transports.push(transport);
-        self
-    }
-
-    /// Adds a route, which sends events to a broker. Pass a [`Route`], or use [`Route::catalog`] to route the events of
-    /// a catalog.
-    pub fn route(mut self, route: impl Into<Routes>) -> Self {
-        let Routes { routes, fault } = route.into();
-        self.routes.extend(routes);
-        self.faults.extend(fault);
-        self
-    }
-
-    /// Subscribes to `destinations` (topics or queues) on the transport named `transport`. Received events are stored
-    /// and delivered to this bus's local handlers.
-    pub fn receive_from<D: Into<String>>(
-        mut self,
-        transport: impl Into<String>,
-        destinations: impl IntoIterator<Item = D>,
-    ) -> Self {
-        let destinations: Vec<String> = destinations.into_iter().map(Into::into).collect();
-        self.options.subscriptions.push(Subscription {
-            transport: transport.into(),
-            destinations,
-        });
-        self
-    }
-
-    /// The former name of [`RelayBusBuilder::receive_from`].
-    #[deprecated(since = "0.3.0", note = "renamed to `receive_from`")]
-    pub fn subscription<D: Into<String>>(
-        self,
-        transport: impl Into<String>,
-        destinations: impl IntoIterator<Item = D>,
-    ) -> Self {
-        self.receive_from(transport, destinations)
-    }
-
-    /// Adds an [`Observer`], for example to record metrics. Call this once per observer.
-    pub fn observer(mut self, observer: Arc<dyn Observer>) -> Self {
-        self.observers.push(observer);
-        self
-    }
-
-    /// Encrypts the payloads of published and received events before they are stored. See [`crate::seal`].
-    #[doc(alias = "encryption")]
-    pub fn sealer(mut self, sealer: impl Sealer) -> Self {
-        self.sealer = Some(Box::new(sealer));
-        self
-    }
-
-    /// Sets the [`Tracer`] that creates spans for publishing, sending and handling events.
-    pub fn tracer(mut self, tracer: Arc<dyn Tracer>) -> Self {
-        self.tracer = Some(tracer);
+        self.handler_timeout = Some(timeout);
         self
     }
 
@@ -476,7 +214,308 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self.middleware = Some(Middleware::around(self.middleware.take(), layer));
         self
     }
+}
 
+/// # Other ways to register and check handlers
+impl<S: EventStore> RelayBusBuilder<S> {
+    /// Registers every handler that is declared with `#[consumer]` or `#[consumers]` in any crate linked into the
+    /// binary, and every `relaybus::module!` that those handlers belong to.
+    ///
+    /// Rust does not link a dependency that the code never refers to, so its handlers are not found. Add
+    /// `use the_crate as _;` for such a crate. `relaybus_testing::linked_handlers!` generates a test that checks this.
+    pub fn discover_handlers(mut self) -> Self {
+        self.given.extend(linked().map(Given::entry));
+        inventory::iter::<Contract>
+            .into_iter()
+            .for_each(|module| self.declarations.add_module(*module));
+        self.declarations.discovers = true;
+        self
+    }
+
+    /// Excludes handlers that are linked into the binary but belong to another process or bus. Pass handler ids. A
+    /// trailing `*` matches a prefix, so `billing.*` excludes every id that starts with `billing.`.
+    ///
+    /// If you register some handlers of an event type but not others, `start` logs a warning for the missing ones,
+    /// because they will not receive the events that this bus publishes. It does not warn about handlers that you
+    /// exclude here.
+    ///
+    /// An excluded handler gets none of the events that this bus publishes, unless the process that runs the handler
+    /// enables [`durable_subscriptions`](Self::durable_subscriptions).
+    #[doc(alias = "exclude")]
+    pub fn leave_out(mut self, handlers: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.options
+            .left_out
+            .extend(handlers.into_iter().map(Into::into));
+        self
+    }
+
+    /// Registers a closure as a handler.
+    pub fn handler(mut self, handler: Handler) -> Self {
+        self.given
+            .push(handler.fault.map_or(Ok(handler.given), Err));
+        self
+    }
+
+    /// The former name of [`RelayBusBuilder::handler`].
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `handler`")]
+    pub fn subscribe(self, handler: Handler) -> Self {
+        self.handler(handler)
+    }
+
+    /// Registers a handler for each event of the catalog `C` (an enum of events). `handlers` must implement the trait
+    /// that `#[catalog]` generates for `C`. Each method of that trait becomes a handler with the id
+    /// `<prefix>.on_<event>`, where the prefix comes from `options`. The bus stores `handlers` as shared state, looked
+    /// up by type, so you can register only one instance of `T`.
+    pub fn catalog_handlers<C, T>(self, handlers: Arc<T>, options: CatalogOptions) -> Self
+    where
+        C: HandledBy<T>,
+        T: Send + Sync + 'static,
+    {
+        self.provide_once(handlers)
+            .with_given(options.given::<C>(C::ENTRIES))
+    }
+
+    /// The former name of [`RelayBusBuilder::catalog_handlers`].
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `catalog_handlers`")]
+    pub fn subscribe_catalog<C, T>(self, handlers: Arc<T>, options: CatalogOptions) -> Self
+    where
+        C: HandledBy<T>,
+        T: Send + Sync + 'static,
+    {
+        self.catalog_handlers::<C, T>(handlers, options)
+    }
+
+    /// Like [`RelayBusBuilder::catalog_handlers`], but for the catalog's transactional handler trait. Each method
+    /// receives a database transaction as `&mut H`. The bus marks the delivery as completed in that same transaction.
+    pub fn catalog_handlers_in_transaction<C, T, H>(
+        self,
+        handlers: Arc<T>,
+        options: CatalogOptions,
+    ) -> Self
+    where
+        C: HandledBy<T, InTransaction<H>>,
+        T: Send + Sync + 'static,
+        S::Family: Lends<H>,
+    {
+        self.provide_once(handlers)
+            .with_given(options.given::<C>(C::ENTRIES))
+    }
+
+    /// The former name of [`RelayBusBuilder::catalog_handlers_in_transaction`].
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `catalog_handlers_in_transaction`")]
+    pub fn subscribe_catalog_in_transaction<C, T, H>(
+        self,
+        handlers: Arc<T>,
+        options: CatalogOptions,
+    ) -> Self
+    where
+        C: HandledBy<T, InTransaction<H>>,
+        T: Send + Sync + 'static,
+        S::Family: Lends<H>,
+    {
+        self.catalog_handlers_in_transaction::<C, T, H>(handlers, options)
+    }
+
+    /// Declares that this service produces or consumes the events of a catalog (an enum of events). `start` then checks
+    /// that the consumed events have handlers and that the produced events have routes to a broker. Call this method
+    /// once for each catalog that the service produces or consumes.
+    ///
+    /// ```
+    /// # use relaybus::{catalog, catalog::consume, Event, MemoryStore, RelayBus};
+    /// # #[derive(Event, serde::Serialize, serde::Deserialize)] #[event("order.placed.v1")] struct OrderPlaced {}
+    /// # #[catalog] enum OrderEvents { OrderPlaced(OrderPlaced) }
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> relaybus::Result {
+    /// let bus = RelayBus::builder(MemoryStore::new()).catalog(consume::<OrderEvents>()).build()?;
+    /// let error = bus.start().await.unwrap_err().to_string();
+    /// assert!(error.contains("OrderEvents.OrderPlaced (order.placed.v1): consumed here, needs handler method on_order_placed"));
+    /// # Ok(()) }
+    /// ```
+    pub fn catalog(mut self, role: impl Into<CatalogRole>) -> Self {
+        if let Err(fault) = self.declarations.add_role(role.into()) {
+            self.faults.push(fault);
+        }
+        self
+    }
+
+    fn with_given(mut self, given: Vec<Given>) -> Self {
+        self.given.extend(given.into_iter().map(Ok));
+        self
+    }
+
+    /// Provides an instance of handlers, unless it is there already.
+    fn provide_once<T: Send + Sync + 'static>(self, value: Arc<T>) -> Self {
+        match self.provided.get::<T>() {
+            Some(there) if Arc::ptr_eq(&there, &value) => self,
+            _ => self.provide_shared(value),
+        }
+    }
+}
+
+/// # Publishing
+impl<S: EventStore> RelayBusBuilder<S> {
+    /// Sets the service name that is recorded on every published event. Defaults to `relaybus`.
+    #[doc(alias = "service_name")]
+    pub fn source(mut self, source: impl Into<String>) -> Self {
+        let source = source.into();
+        if source.is_empty() || source.len() > MAX_SOURCE_BYTES || source.contains('\0') {
+            self.fault(format!(
+                "`source` has {} bytes: set a service name of 1 to {MAX_SOURCE_BYTES} bytes with no NUL character",
+                source.len()
+            ));
+        }
+        self.options.source = source.into();
+        self
+    }
+
+    /// Sets the timeout for each `bus.transaction`. A transaction that exceeds it is rolled back. Zero disables the
+    /// timeout. Defaults to 5 seconds.
+    pub fn transaction_timeout(mut self, timeout: impl IntoDuration) -> Self {
+        let budget = self.duration("transaction_timeout", timeout);
+        self.options.transaction_timeout = (!budget.is_zero()).then_some(budget);
+        self
+    }
+
+    /// Sets what happens when a published event has no handler and no route. By default, the bus stores the event and
+    /// logs a warning.
+    pub fn unrouted_events(mut self, policy: UnroutedEvents) -> Self {
+        self.options.unrouted = policy;
+        self
+    }
+
+    /// Sets the function that generates event ids. Defaults to version 7 UUIDs.
+    pub fn event_ids(mut self, make: impl Fn() -> EventId + Send + Sync + 'static) -> Self {
+        self.id_maker = Some(Arc::new(make));
+        self
+    }
+}
+
+/// # Dispatching and storage
+impl<S: EventStore> RelayBusBuilder<S> {
+    /// Sets the dispatcher's options, such as concurrency, poll interval and lease duration.
+    pub fn dispatcher(mut self, dispatcher: DispatcherOptions) -> Self {
+        self.options.dispatcher = dispatcher;
+        self
+    }
+
+    /// Sets the version of this service, such as `env!("CARGO_PKG_VERSION")`. The admin tools show it next to each
+    /// worker, and the dashboard's charts mark when each version started. Defaults to none.
+    ///
+    /// For ten minutes after a worker with another version has started, this worker postpones a payload that it cannot
+    /// decode instead of dead-lettering it. See [Changing events and handlers](crate::docs::changing).
+    pub fn version(mut self, version: impl Into<String>) -> Self {
+        self.options.version = Some(version.into());
+        self
+    }
+
+    /// Sets how long completed events and dead letters are kept.
+    pub fn retention(mut self, retention: RetentionOptions) -> Self {
+        self.options.retention = retention;
+        self
+    }
+
+    /// Sets whether `start` creates or upgrades the store's schema. If false, `start` only verifies the schema.
+    /// Defaults to true.
+    #[doc(alias("migrate", "migrations"))]
+    pub fn setup_store(mut self, setup: bool) -> Self {
+        self.options.setup_store = setup;
+        self
+    }
+
+    /// Encrypts the payloads of published and received events before they are stored. See [`crate::seal`].
+    #[doc(alias = "encryption")]
+    pub fn sealer(mut self, sealer: impl Sealer) -> Self {
+        self.sealer = Some(Box::new(sealer));
+        self
+    }
+}
+
+/// # Brokers
+impl<S: EventStore> RelayBusBuilder<S> {
+    /// Adds a broker transport for routes and subscriptions to use. The bus owns the transport and closes it on
+    /// shutdown, so a transport cannot be shared between buses.
+    pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
+        self.transports.push(transport);
+        self
+    }
+
+    /// Adds a route, which sends events to a broker. Pass a [`Route`], or use [`Route::catalog`] to route the events of
+    /// a catalog.
+    pub fn route(mut self, route: impl Into<Routes>) -> Self {
+        let Routes { routes, fault } = route.into();
+        self.routes.extend(routes);
+        self.faults.extend(fault);
+        self
+    }
+
+    /// Subscribes to `destinations` (topics or queues) on the transport named `transport`. Received events are stored
+    /// and delivered to this bus's local handlers.
+    pub fn receive_from<D: Into<String>>(
+        mut self,
+        transport: impl Into<String>,
+        destinations: impl IntoIterator<Item = D>,
+    ) -> Self {
+        let destinations: Vec<String> = destinations.into_iter().map(Into::into).collect();
+        self.options.subscriptions.push(Subscription {
+            transport: transport.into(),
+            destinations,
+        });
+        self
+    }
+
+    /// The former name of [`RelayBusBuilder::receive_from`].
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `receive_from`")]
+    pub fn subscription<D: Into<String>>(
+        self,
+        transport: impl Into<String>,
+        destinations: impl IntoIterator<Item = D>,
+    ) -> Self {
+        self.receive_from(transport, destinations)
+    }
+}
+
+/// # Monitoring
+impl<S: EventStore> RelayBusBuilder<S> {
+    /// Enables or disables the built-in metrics. When they are enabled, a bus that runs handlers writes its metrics to
+    /// the store every ten seconds, where [`Admin`](crate::admin::Admin) reads them. Defaults to true.
+    #[doc(alias = "metrics")]
+    pub fn reports(mut self, reports: bool) -> Self {
+        self.options.reports = reports;
+        self
+    }
+
+    /// Makes the running bus read backlog statistics from the store at this interval and pass them to
+    /// [`Observer::backlog`]. Disabled by default.
+    pub fn backlog_interval(mut self, interval: impl IntoDuration) -> Self {
+        let interval = self.duration("backlog_interval", interval);
+        if interval.is_zero() {
+            self.fault(
+                "`backlog_interval` is 0: set it to at least 1ms, or leave it unset to disable backlog statistics"
+                    .to_owned(),
+            );
+        }
+        self.options.backlog_interval = Some(interval);
+        self
+    }
+
+    /// Adds an [`Observer`], for example to record metrics. Call this once per observer.
+    pub fn observer(mut self, observer: Arc<dyn Observer>) -> Self {
+        self.observers.push(observer);
+        self
+    }
+
+    /// Sets the [`Tracer`] that creates spans for publishing, sending and handling events.
+    pub fn tracer(mut self, tracer: Arc<dyn Tracer>) -> Self {
+        self.tracer = Some(tracer);
+        self
+    }
+}
+
+/// # Testing
+impl<S: EventStore> RelayBusBuilder<S> {
     /// Sets the clock. Defaults to [`SystemClock`](crate::clock::SystemClock).
     pub fn clock(mut self, clock: impl Clock) -> Self {
         self.clock = Some(Arc::new(clock));
@@ -496,22 +535,11 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Sets the function that generates event ids. Defaults to version 7 UUIDs.
-    pub fn event_ids(mut self, make: impl Fn() -> EventId + Send + Sync + 'static) -> Self {
-        self.id_maker = Some(Arc::new(make));
+    /// Not public API. Runs one handler at a time and keeps the dispatcher's other options, for `relaybus-testing`.
+    #[doc(hidden)]
+    pub fn __one_at_a_time(mut self) -> Self {
+        self.options.dispatcher = self.options.dispatcher.concurrency(1).sessions(1);
         self
-    }
-
-    fn duration(&mut self, option: &str, value: impl IntoDuration) -> Duration {
-        value.into_duration().unwrap_or_else(|error| {
-            self.fault(format!("option `{option}`: {error}"));
-            // Not zero: a second message about zero would only repeat the first fault.
-            Duration::from_secs(1)
-        })
-    }
-
-    fn fault(&mut self, message: String) {
-        self.faults.push(Error::configuration(message));
     }
 }
 

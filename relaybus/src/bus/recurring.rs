@@ -11,6 +11,7 @@ use crate::recurring::{Recurring, Ticker};
 use crate::store::EventStore;
 use crate::task::AbortOnDrop;
 
+/// # Recurring events
 impl<S: EventStore> RelayBusBuilder<S> {
     /// Adds a [recurring event](crate::recurring). A started bus publishes it on schedule, even if its dispatcher is
     /// disabled. `run_once` and `drain` publish the due ticks before they run handlers.

@@ -100,7 +100,8 @@ impl DispatcherOptions {
         self
     }
 
-    /// Sets the maximum number of handlers that run at the same time. Defaults to 10.
+    /// Sets the maximum number of handlers that run at the same time. Defaults to 10. A handler with a global limit has
+    /// additional slots of its own.
     #[doc(alias("parallelism", "workers"))]
     #[must_use]
     pub fn concurrency(mut self, concurrency: usize) -> Self {
@@ -110,7 +111,8 @@ impl DispatcherOptions {
 
     /// Sets the maximum number of deliveries that the dispatcher fetches from the store in one call. Consecutive
     /// deliveries with the same ordering key are fetched as a group (a run) and count as one. Defaults to the value of
-    /// `concurrency`, and cannot exceed it.
+    /// `concurrency`, and cannot exceed it. It does not limit a claim that fills a handler's `batch`, or that claims ahead
+    /// for a fast transactional handler.
     #[must_use]
     pub fn batch_size(mut self, batch_size: usize) -> Self {
         self.batch_size = Some(batch_size);
@@ -161,7 +163,8 @@ impl DispatcherOptions {
     }
 
     /// Sets the maximum number of consecutive deliveries with the same ordering key that a worker fetches from the
-    /// store together (a run). With 1, each delivery is fetched separately. Defaults to 20.
+    /// store together (a run). With 1, each delivery is fetched separately. Defaults to 20. A run of a handler with `batch`
+    /// can hold four batches, if that is more.
     #[must_use]
     pub fn run_length(mut self, length: usize) -> Self {
         self.run_length = length;

@@ -64,6 +64,7 @@ pub(crate) fn run() -> Outcome {
         pages::check(&file.path, &file.text, exists, &mut findings);
     }
     pages::check_included(&files, &mut findings);
+    pages::check_sections(&files, &mut findings);
     budgets::check(&files, &sources, &mut findings);
     findings.sort();
     if findings.is_empty() {

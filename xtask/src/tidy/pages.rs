@@ -4,6 +4,9 @@ use super::File;
 use super::finding::Finding;
 use crate::workspace::beside;
 
+/// The definitions of the manual's link labels for rustdoc.
+const LABELS: &str = "relaybus/src/docs_labels.txt";
+
 /// Checks one text. `exists` tells whether a path from the root of the repository is there.
 pub(crate) fn check(
     path: &str,
@@ -48,6 +51,67 @@ pub(crate) fn check_included(files: &[File], findings: &mut Vec<Finding>) {
     }
 }
 
+/// Each link to a section names a heading, and each label of the manual works on a git host and in rustdoc.
+pub(crate) fn check_sections(files: &[File], findings: &mut Vec<Finding>) {
+    let find = |path: &str| files.iter().find(|file| file.path == path);
+    let labels: &str = find(LABELS).map_or("", |file| file.text.as_str());
+    for page in files.iter().filter(|file| file.path.ends_with(".md")) {
+        for (index, line) in prose(&page.text) {
+            for link in links(line) {
+                if let Some((_, anchor)) = link.split_once('#')
+                    && let Some(linked) = find(&target(&page.path, link))
+                    && linked.path.ends_with(".md")
+                    && !anchors(&linked.text).any(|known| known == anchor)
+                {
+                    let text = format!("`{}` has no heading for `#{anchor}`", linked.path);
+                    findings.push(Finding::fail(&page.path, index, "dead-anchor", text));
+                }
+            }
+            if page.path.starts_with("docs/")
+                && let Some(text) = label_problem(page, line, labels)
+            {
+                findings.push(Finding::fail(&page.path, index, "link-label", text));
+            }
+        }
+    }
+}
+
+/// Finds a label that a line uses and its page does not define, or that the line defines and `labels` lacks.
+fn label_problem(page: &File, line: &str, labels: &str) -> Option<String> {
+    let Some((label, link)) = definition(line) else {
+        let outside_code: String = line.split('`').step_by(2).collect();
+        let used = outside_code.split("][").skip(1);
+        let missing: &str = used
+            .filter_map(|rest| rest.split(']').next())
+            .find(|label| !page.text.contains(&format!("\n[{label}]: ")))?;
+        return Some(format!("define `[{missing}]` at the end of this page"));
+    };
+    let (path, section) = link.split_once(".md")?;
+    let module: String = match path.rsplit('/').next()? {
+        "README" => "contents".to_owned(),
+        name => name.replace('-', "_"),
+    };
+    let wanted = format!("[{label}]: crate::docs::{module}{section}");
+    let in_manual = !link.contains("://") && target(&page.path, link).starts_with("docs/");
+    (in_manual && !labels.lines().any(|known| known == wanted))
+        .then(|| format!("`{LABELS}` needs the line `{wanted}`"))
+}
+
+/// The anchors of the headings, as git hosts and rustdoc derive them.
+fn anchors(text: &str) -> impl Iterator<Item = String> {
+    prose(text).filter_map(|(_, line)| {
+        let title = line.strip_prefix('#')?.trim_start_matches('#');
+        let mut anchor: String = title.strip_prefix(' ')?.to_lowercase().replace(' ', "-");
+        anchor.retain(|letter| letter.is_alphanumeric() || matches!(letter, '-' | '_'));
+        Some(anchor)
+    })
+}
+
+/// The lines outside code blocks, with their indexes.
+fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    lines(text).filter_map(|(index, line, block)| block.is_none().then_some((index, line)))
+}
+
 /// Each line with its index and, inside a code block, the language of that.
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str, Option<&str>)> {
     let mut block = None;
@@ -64,27 +128,33 @@ fn lines(text: &str) -> impl Iterator<Item = (usize, &str, Option<&str>)> {
     })
 }
 
-/// Links to files: `[text](path)` and `[name]: path`.
+/// Links to files and sections: `[text](path)` and `[name]: path`.
 fn links(line: &str) -> impl Iterator<Item = &str> {
     let inline = line
         .split("](")
         .skip(1)
         .filter_map(|rest| rest.split(')').next());
-    let defined = line
-        .strip_prefix('[')
-        .and_then(|rest| rest.split_once("]: "));
-    let all = inline.chain(defined.map(|(_, link)| link));
-    all.filter(|link| !link.contains("://") && !link.starts_with('#'))
+    let all = inline.chain(definition(line).map(|(_, link)| link));
+    all.filter(|link| !link.contains("://"))
+}
+
+/// The label and the link of a line `[label]: link`.
+fn definition(line: &str) -> Option<(&str, &str)> {
+    let parts = line.strip_prefix('[')?.split_once(']');
+    parts.and_then(|(label, rest)| Some((label, rest.strip_prefix(": ")?)))
 }
 
 /// The file that a link in the file `path` leads to, from the root.
 fn target(path: &str, link: &str) -> String {
-    beside(path, link.split('#').next().unwrap_or_default())
+    match link.split('#').next().unwrap_or_default() {
+        "" => path.to_owned(),
+        file => beside(path, file),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{File, check, check_included};
+    use super::{File, LABELS, check, check_included, check_sections};
 
     fn rules(text: &str) -> Vec<(&'static str, usize)> {
         let mut findings = Vec::new();
@@ -115,6 +185,40 @@ mod tests {
             rules("x\n[a](a.md)\n[b]: ../b.md\n"),
             [("dead-link", 2), ("dead-link", 3)]
         );
+    }
+
+    fn section_rules(text: &str) -> Vec<&'static str> {
+        let files = [
+            ("docs/stores/x.md", text),
+            (
+                "docs/a-b.md",
+                "# One\n## What's `run_once`?\n```sh\n# code\n```\n",
+            ),
+            (LABELS, "[a-b#one]: crate::docs::a_b#one\n"),
+        ];
+        let files = files.map(|(path, text)| File {
+            path: path.to_owned(),
+            text: text.to_owned(),
+        });
+        let mut findings = Vec::new();
+        check_sections(&files, &mut findings);
+        findings.iter().map(|finding| finding.rule).collect()
+    }
+
+    #[test]
+    fn anchors_name_headings() {
+        assert!(section_rules("# Own\n[a](#own) [b](../a-b.md#whats-run_once)\n").is_empty());
+        for text in ["[a](#one)", "[a](../a-b.md#two)", "[a](../a-b.md#code)"] {
+            assert_eq!(section_rules(text), ["dead-anchor"], "{text}");
+        }
+    }
+
+    #[test]
+    fn a_label_leads_to_the_same_section_on_its_page_and_in_rustdoc() {
+        assert!(section_rules("[a][a-b#one] `m[0][1]`\n\n[a-b#one]: ../a-b.md#one\n").is_empty());
+        for text in ["[a][a-b#one]", "[a-b]: ../a-b.md", "[a-b#one]: ../a-b.md"] {
+            assert_eq!(section_rules(text), ["link-label"], "{text}");
+        }
     }
 
     #[test]
