@@ -10,13 +10,17 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
 
+/// The first and the longest interval of [`warn_while_slow`].
+const FIRST_WARNING: Duration = Duration::from_secs(3);
+const MAX_WARNING_INTERVAL: Duration = Duration::from_secs(300);
+
 /// A task that ends with its owner.
 #[derive(Debug)]
 pub(crate) struct AbortOnDrop(JoinHandle<()>);
 
 impl AbortOnDrop {
     /// Whether it has ended by itself, or with its runtime.
-    #[cfg(feature = "postgres")]
+    #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
     pub(crate) fn is_finished(&self) -> bool {
         self.0.is_finished()
     }
@@ -79,4 +83,23 @@ pub(crate) async fn pause(duration: Duration) {
 /// The value of `future`, or `None` when it takes longer than `limit` of real time.
 pub(crate) async fn within<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
     tokio::time::timeout(limit, future).await.ok()
+}
+
+/// Awaits `work`, and meanwhile calls `warn` at growing intervals.
+pub(crate) async fn warn_while_slow<T, F: Future<Output = ()>>(
+    work: impl Future<Output = T>,
+    warn: impl Fn() -> F,
+) -> T {
+    let warnings = async {
+        let mut interval = FIRST_WARNING;
+        loop {
+            pause(interval).await;
+            warn().await;
+            interval = (interval * 2).min(MAX_WARNING_INTERVAL);
+        }
+    };
+    tokio::select! {
+        value = work => value,
+        never = warnings => never,
+    }
 }

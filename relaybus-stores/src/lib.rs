@@ -20,6 +20,8 @@ mod lent;
 mod machine;
 #[cfg(feature = "mongodb-any-bson")]
 pub mod mongodb;
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
+mod optional_steps;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]

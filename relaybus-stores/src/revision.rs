@@ -10,11 +10,15 @@
 //! | 1 | 0.1.0 | the first tables |
 //! | 2, 3 | 0.2.0 | liveness locks, pauses, the audit log, reports |
 //! | 4 | 0.3.0 | the revision itself; each session records the revision of its code; durable subscriptions; parked keys |
-//! | 5 | 0.4.0 | PostgreSQL: B-tree indexes on the age of events and on the expiry of sessions |
+//! | 5 | 0.4.0 | PostgreSQL: indexes on the age of events, the expiry of sessions and returned deliveries |
+
+use std::time::Duration;
 
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::store::EventStore;
 use relaybus::{Error, Result};
+
+use crate::background::pause;
 
 /// The revision of this code.
 pub(crate) const REVISION: i64 = 5;
@@ -22,6 +26,9 @@ pub(crate) const REVISION: i64 = 5;
 const KNOWS_ALL_FEATURES: i64 = 4;
 /// The minimum reader that `setup` writes. Release 0.2.0 starts only if it finds exactly this number.
 pub(crate) const MINIMUM_READER: i64 = 3;
+/// A PostgreSQL session records its revision shortly after it has opened, so a session without one is checked again.
+const RECHECKS: usize = 10;
+const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The two numbers that a store keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,9 +78,9 @@ pub(crate) fn of_sessions(settings: Vec<(String, i64)>) -> Vec<(String, i64)> {
 /// Rejects a finalization while a session of older code is alive.
 ///
 /// `recorded` reads the revision that each session has recorded, by owner. Releases up to 0.2.0 record none.
-pub(crate) async fn require_no_older_session(
+pub(crate) async fn require_no_older_session<F: Future<Output = Result<Vec<(String, i64)>>>>(
     store: &impl EventStore,
-    recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
+    recorded: impl Fn() -> F,
 ) -> Result<()> {
     let older = older_sessions(store, recorded, REVISION).await?;
     if older.is_empty() {
@@ -86,9 +93,9 @@ pub(crate) async fn require_no_older_session(
 }
 
 /// Warns if a session of older code is alive, because that code ignores `feature`.
-pub(crate) async fn warn_about_older_sessions(
+pub(crate) async fn warn_about_older_sessions<F: Future<Output = Result<Vec<(String, i64)>>>>(
     store: &impl EventStore,
-    recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
+    recorded: impl Fn() -> F,
     feature: &str,
 ) -> Result<()> {
     let older = older_sessions(store, recorded, KNOWS_ALL_FEATURES).await?;
@@ -101,7 +108,24 @@ pub(crate) async fn warn_about_older_sessions(
     Ok(())
 }
 
-async fn older_sessions(
+async fn older_sessions<F: Future<Output = Result<Vec<(String, i64)>>>>(
+    store: &impl EventStore,
+    recorded: impl Fn() -> F,
+    than: i64,
+) -> Result<Vec<String>> {
+    let mut older = apparently_older(store, recorded(), than).await?;
+    for _ in 0..RECHECKS {
+        if older.is_empty() {
+            break;
+        }
+        pause(RECHECK_INTERVAL).await;
+        let still = apparently_older(store, recorded(), than).await?;
+        older.retain(|session| still.contains(session));
+    }
+    Ok(older)
+}
+
+async fn apparently_older(
     store: &impl EventStore,
     recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
     than: i64,
@@ -128,7 +152,28 @@ async fn older_sessions(
 
 #[cfg(test)]
 mod tests {
-    use super::Marker;
+    use std::cell::Cell;
+
+    use relaybus::MemoryStore;
+    use relaybus::store::SessionRequest;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_session_that_records_its_revision_late_is_not_older() -> Result<()> {
+        let (store, clock) = (MemoryStore::new(), SystemClock::default());
+        let mut sessions = Vec::new();
+        for owner in ["late", "old"] {
+            let lease = Duration::from_secs(3_600);
+            let mut request = SessionRequest::new(owner, Vec::new(), lease, clock.now());
+            request.steady = Timestamp::EPOCH.after(clock.monotonic());
+            sessions.push(store.open_session(&request).await?);
+        }
+        let records = Cell::new(Vec::new());
+        let recorded = || async { Ok(records.replace(vec![("late".to_owned(), REVISION)])) };
+        assert_eq!(older_sessions(&store, recorded, REVISION).await?, ["`old`"]);
+        Ok(())
+    }
 
     #[test]
     fn the_revision_is_the_version_unless_a_later_one_is_recorded() {

@@ -39,12 +39,7 @@ pub(super) async fn admin(options: &Options) -> Result<Admin> {
 }
 
 fn is_missing(message: &str) -> bool {
-    let signs: [&str; 4] = [
-        "not exist: call",
-        "` has no ",
-        "lacks its index",
-        "are missing",
-    ];
+    let signs = ["not exist: call", "` has no table ", "are missing"];
     message.contains(": call `setup`")
         && !message.contains("completion history")
         && signs.iter().any(|sign| message.contains(sign))
@@ -83,9 +78,14 @@ pub(super) fn capped(admin: Admin, read_only: bool) -> Admin {
 }
 
 pub(super) async fn set_up(options: &Options, out: &Output) -> Result<(), Failure> {
-    #[cfg(feature = "postgres")]
-    if let Place::Postgres(builder) = place(options)? {
-        builder.build()?.complete_setup().await?;
+    match place(options)? {
+        Place::Sqlite(_) => {}
+        #[cfg(feature = "postgres")]
+        Place::Postgres(builder) => builder.build()?.complete_setup().await?,
+        #[cfg(feature = "mongodb")]
+        Place::MongoDb(builder, address) => {
+            builder.connect(address).await?.complete_setup().await?
+        }
     }
     let store = open(options).await?;
     store.setup().await?;

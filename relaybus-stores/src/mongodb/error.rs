@@ -33,6 +33,8 @@ pub(super) fn cause(error: &Error) -> Option<&DriverError> {
 /// What an append does, for messages.
 pub(super) const STORING: &str = "store events";
 
+/// Among other causes, a hint names an index that is missing or unfinished.
+pub(super) const BAD_VALUE: i32 = 2;
 pub(super) const UNAUTHORIZED: i32 = 13;
 pub(super) const NO_COLLECTION: i32 = 26;
 pub(super) const NO_INDEX: i32 = 27;

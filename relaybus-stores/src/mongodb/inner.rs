@@ -20,6 +20,7 @@ use super::subscriptions_version::SubscriptionsVersion;
 use super::wakeups::Wakeups;
 use crate::background::within;
 use crate::lanes::ended_sessions::Sightings;
+use crate::optional_steps::OptionalSteps;
 
 /// A snapshot shows one state of the database, and lets two transactions commit that each wrote
 /// what the other has read.
@@ -45,6 +46,7 @@ pub(super) struct Inner {
     pub(super) together: Arc<Together>,
     pub(super) questions: Semaphore,
     pub(super) share: Share,
+    pub(super) optional_steps: OptionalSteps,
 }
 
 impl Inner {
@@ -69,6 +71,7 @@ impl Inner {
             together: Arc::default(),
             questions: Semaphore::new(QUESTIONS),
             share: Share::default(),
+            optional_steps: OptionalSteps::default(),
         })
     }
 

@@ -80,6 +80,7 @@ pub use options::{
 
 use crate::background::{detach, within};
 use crate::delegate::delegate;
+use crate::optional_steps::{Goal, require_indexes};
 use inner::Inner;
 
 /// Connections of a client that the store opens, unless the URL has `maxPoolSize`. Each command
@@ -124,6 +125,20 @@ impl MongoStore {
         self.db().client()
     }
 
+    /// Creates or upgrades the collections like `setup`, but returns only when every index is built.
+    ///
+    /// Use this method in a deployment step, as the CLI command `relaybus setup` does. The plain `setup` method builds
+    /// the indexes for purges and admin queries in the background, and logs a failed build instead of returning an error.
+    ///
+    /// # Errors
+    /// The errors of `setup`, and the error of any index build.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the next `setup` continues.
+    pub async fn complete_setup(&self) -> Result<()> {
+        self.inner.setup(Goal::Complete).boxed().await
+    }
+
     /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these collections. The
     /// database records the minimum schema version that a release must support, and this call raises that minimum.
     /// Release 0.2.0 can still start afterwards, because it does not check the minimum on MongoDB.
@@ -133,16 +148,17 @@ impl MongoStore {
     /// events, so make sure that you have upgraded those first.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` if the store is not set up or a worker of an older release is running. The call can
-    /// also fail with any error that `setup` returns.
+    /// `RELAYBUS_CONFIGURATION` if the store is not set up, has lost an index, or a worker of an older release is
+    /// running. The call can also fail with any error that `setup` returns.
     ///
     /// # Cancel safety
     /// Dropping the future never leaves the upgrade partly finalized. You can safely call this method again.
     pub async fn finalize_upgrade(&self) -> Result<()> {
         // A mistyped name must fail, not create and finalize an empty store.
         self.verify().await?;
-        self.setup().await?;
-        crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
+        require_indexes(&self.inner.missing_index_names().await?)?;
+        self.complete_setup().await?;
+        crate::revision::require_no_older_session(self, || self.inner.session_revisions()).await?;
         self.inner.raise_minimum_reader().await
     }
 
@@ -261,8 +277,7 @@ impl EventStore for MongoStore {
     }
 
     async fn setup(&self) -> Result<()> {
-        self.inner.setup().boxed().await?;
-        self.inner.upgrade().boxed().await
+        self.inner.setup(Goal::Usable).boxed().await
     }
 
     async fn verify(&self) -> Result<()> {
@@ -326,11 +341,12 @@ impl EventStore for MongoStore {
     }
 
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
-        let recorded = self.inner.session_revisions();
+        let recorded = || self.inner.session_revisions();
         crate::revision::warn_about_older_sessions(self, recorded, feature).await
     }
 
     async fn close(&self) -> Result<()> {
+        self.inner.optional_steps.cancel();
         self.inner.wakeups.close();
         self.inner.transactions.handler_sessions.clear();
         if self.owns_client {
@@ -341,6 +357,7 @@ impl EventStore for MongoStore {
     }
 
     fn force_close(&self) {
+        self.inner.optional_steps.cancel();
         self.inner.wakeups.close();
         self.inner.server.close();
         self.inner.transactions.handler_sessions.clear();

@@ -5,7 +5,7 @@
 //! queries that share a command cannot name their index. Those that are for operators alone have
 //! only deliveries that failed. The position `n` lets a page begin among many of one time.
 
-use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mongodb::bson::{Bson, Document, doc};
@@ -14,7 +14,8 @@ use relaybus::{Error, Result};
 use super::connection::server::PATIENCE;
 use super::error::{NO_COLLECTION, UNAUTHORIZED, code_in, malformed};
 use super::inner::Inner;
-use crate::background::within;
+use crate::background::warn_while_slow;
+use crate::optional_steps::Goal;
 use crate::revision::{MINIMUM_READER, REVISION};
 
 /// The counter of a key is deleted after a week without an event. The next one starts from the
@@ -22,11 +23,11 @@ use crate::revision::{MINIMUM_READER, REVISION};
 const IDLE_KEY_SECONDS: i32 = 7 * 86_400;
 /// An index that was dropped is built anew over everything that is stored.
 const BUILD_LIMIT: Duration = Duration::from_secs(3_600);
-/// A build that takes longer is logged.
-const SLOW_BUILD: Duration = Duration::from_secs(5);
+/// The indexes that neither a start, a publish nor a claim uses. Without them, purges and admin queries are slower.
+const OPTIONAL: [&str; 6] = ["dead", "age", "dead_order", "failing", "history", "idle"];
 
 impl Inner {
-    pub(super) async fn setup(&self) -> Result<()> {
+    pub(super) async fn setup(self: &Arc<Self>, goal: Goal) -> Result<()> {
         self.server.hello().await?;
         self.check_shard_keys().await?;
         let marker = self.schema_marker().await?;
@@ -34,15 +35,29 @@ impl Inner {
             self.indexes(collection).await?;
         }
         self.check_collections_without_indexes().await?;
-        if marker.is_some_and(|marker| marker.revision > REVISION) {
-            return self.add_missing_indexes().await;
-        }
-        let outdated = self.outdated_indexes().await?;
+        let is_newer = marker.is_some_and(|marker| marker.revision > REVISION);
+        let outdated = if is_newer {
+            Vec::new()
+        } else {
+            self.outdated_indexes().await?
+        };
         if !outdated.is_empty() {
             self.add_error_ids().await?;
         }
-        for (collection, indexes) in self.layout() {
-            self.create_indexes(collection, indexes).await?;
+        let mut deferred = Vec::new();
+        for (collection, mut wanted) in self.layout() {
+            let found = self.indexes(collection).await?;
+            if is_newer {
+                // Existing indexes keep their definitions.
+                wanted.retain(|index| is_missing(index, &found));
+            }
+            // A new collection gets all its indexes at once.
+            if goal == Goal::Usable && !found.is_empty() {
+                let optional = wanted.extract_if(.., |index| is_optional(index));
+                let missing = optional.filter(|index| is_missing(index, &found));
+                deferred.push((collection.to_owned(), missing.collect()));
+            }
+            self.create_indexes(collection, wanted).await?;
         }
         self.drop_indexes(outdated).await?;
         if marker.is_some_and(|marker| marker.revision < REVISION) {
@@ -52,38 +67,39 @@ impl Inner {
                 raised => raised?,
             }
         }
-        Ok(())
-    }
-
-    /// Under a newer revision, existing indexes keep their definitions. An optional one may still be missing.
-    async fn add_missing_indexes(&self) -> Result<()> {
-        for (collection, wanted) in self.layout() {
-            let missing = self.missing_indexes(collection, wanted).await?;
-            if !missing.is_empty() {
-                self.create_indexes(collection, missing).await?;
+        let inner = Arc::clone(self);
+        let rest = async move {
+            for (collection, indexes) in deferred {
+                inner.create_indexes(&collection, indexes).await?;
             }
-        }
-        Ok(())
+            Ok(())
+        };
+        self.optional_steps.start(Box::pin(rest)).await;
+        let warn =
+            || async { tracing::warn!("still copying the events of the TypeScript package") };
+        warn_while_slow(Box::pin(self.upgrade()), warn).await
     }
 
     /// Also creates the collection, which would make concurrent transactions conflict if they did it.
     async fn create_indexes(&self, collection: &str, indexes: Vec<Document>) -> Result<()> {
+        if indexes.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(indexes.iter().map(name_of)).join(", ");
         // By default the build waits for every voting member, and so for one that is down.
         let create =
             doc! { "createIndexes": collection, "indexes": indexes, "commitQuorum": "majority" };
         let mut commands = self.server.to("create the collections").within(BUILD_LIMIT);
-        let mut building = pin!(commands.write(create));
-        let mut wait: Duration = SLOW_BUILD;
-        loop {
-            if let Some(built) = within(wait, &mut building).await {
-                return built.map(drop);
-            }
+        let warn = || async {
             tracing::warn!(
                 collection,
-                "still building indexes, which takes long on a large collection and needs a majority of the replica set"
+                indexes = names,
+                "still building indexes, which takes long on a large collection, waits for its open transactions and needs a majority of the replica set"
             );
-            wait *= 2;
-        }
+        };
+        warn_while_slow(Box::pin(commands.write(create)), warn)
+            .await
+            .map(drop)
     }
 
     async fn check_collections_without_indexes(&self) -> Result<()> {
@@ -97,21 +113,15 @@ impl Inner {
         }
     }
 
-    async fn missing_indexes(
-        &self,
-        collection: &str,
-        mut wanted: Vec<Document>,
-    ) -> Result<Vec<Document>> {
-        let found = self.indexes(collection).await?;
-        wanted.retain(|index| {
-            let mut found = found.iter().filter_map(Bson::as_document);
-            !found.any(|found| {
-                ["name", "unique"]
-                    .iter()
-                    .all(|part| found.get(part) == index.get(part))
-            })
-        });
-        Ok(wanted)
+    /// An index that the server is still building is not listed as missing.
+    pub(super) async fn missing_index_names(&self) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        for (collection, wanted) in self.layout() {
+            let found = self.indexes(collection).await?;
+            let missing = wanted.iter().filter(|index| is_missing(index, &found));
+            names.extend(missing.map(|index| format!("{collection}.{}", name_of(index))));
+        }
+        Ok(names)
     }
 
     pub(super) async fn verify(&self) -> Result<()> {
@@ -119,12 +129,16 @@ impl Inner {
         self.schema_marker().await?;
         self.check_collections_without_indexes().await?;
         for (collection, wanted) in self.layout() {
-            if let Some(index) = self.missing_indexes(collection, wanted).await?.first() {
-                return Err(Error::configuration(format!(
-                    "the collection `{collection}` lacks its index `{}`: call `setup` first, or start a bus, which calls it",
-                    index.get_str("name").unwrap_or_default()
-                )));
-            }
+            let found = self.indexes(collection).await?;
+            let mut required = wanted.iter().filter(|index| !is_optional(index));
+            let problem = match required.find(|index| is_missing(index, &found)) {
+                _ if found.is_empty() => "does not exist".to_owned(),
+                Some(index) => format!("lacks its index `{}`", name_of(index)),
+                None => continue,
+            };
+            return Err(Error::configuration(format!(
+                "the collection `{collection}` {problem}: call `setup` first, or start a bus, which calls it"
+            )));
         }
         Ok(())
     }
@@ -203,6 +217,23 @@ impl Inner {
             ),
         ]
     }
+}
+
+fn name_of(index: &Document) -> &str {
+    index.get_str("name").unwrap_or_default()
+}
+
+fn is_optional(index: &Document) -> bool {
+    OPTIONAL.contains(&name_of(index))
+}
+
+fn is_missing(index: &Document, found: &[Bson]) -> bool {
+    let mut found = found.iter().filter_map(Bson::as_document);
+    !found.any(|found| {
+        ["name", "unique"]
+            .iter()
+            .all(|part| found.get(part) == index.get(part))
+    })
 }
 
 /// An index of the documents that have these fields.

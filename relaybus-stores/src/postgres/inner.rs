@@ -27,6 +27,7 @@ use super::purge_candidates::Candidates;
 use super::sql::{Names, Statements};
 use super::wakeups::Wakeups;
 use crate::lanes::ended_sessions::Sightings;
+use crate::optional_steps::OptionalSteps;
 
 #[derive(Debug)]
 pub(super) struct Inner {
@@ -67,6 +68,7 @@ pub(super) struct Inner {
     /// See [`Inner::count_marks`].
     pub(super) marks: Mutex<Option<Marks>>,
     pub(super) share: Share,
+    pub(super) optional_steps: OptionalSteps,
     /// Replaces connections that can write nothing.
     _replacing: AbortOnDrop,
     _trimming: AbortOnDrop,
@@ -116,6 +118,7 @@ impl Inner {
             sightings: Mutex::default(),
             marks: Mutex::default(),
             share: Share::default(),
+            optional_steps: OptionalSteps::default(),
             builder,
         })
     }

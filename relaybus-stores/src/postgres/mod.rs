@@ -63,6 +63,7 @@ mod erase;
 mod error;
 mod event_columns;
 mod handler_numbers;
+mod indexes;
 mod inner;
 mod lease;
 mod marks;
@@ -105,10 +106,10 @@ pub use options::{
 pub use schema::{DEFAULT_SCHEMA, UpgradeStep};
 
 use crate::delegate::delegate;
+use crate::optional_steps::Goal;
 use connection::commit;
 use inner::Inner;
 use options::Source;
-use upgrade::Goal;
 
 /// The PostgreSQL store. See the [module documentation](self) for its guarantees.
 ///
@@ -169,8 +170,8 @@ impl PostgresStore {
     /// Creates or upgrades the tables like `setup`, but returns only when every index is built.
     ///
     /// Use this method in a deployment step, as the CLI command `relaybus setup` does. The plain `setup` method is
-    /// meant for service startup, so it returns as soon as the tables are usable. It does not wait for indexes that
-    /// another process is building, and it logs a failed index build instead of returning an error.
+    /// meant for service startup, so it returns as soon as the tables are usable. It builds missing indexes in the
+    /// background until the store closes, and it logs a failed build instead of returning an error.
     ///
     /// # Errors
     /// The errors of `setup`, and the error of any upgrade step.
@@ -189,16 +190,17 @@ impl PostgresStore {
     /// events, so make sure that you have upgraded those first. Finally, it drops an index that only older releases use.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` if the store is not set up or a worker of an older release is running. The call can
-    /// also fail with any error that `setup` returns.
+    /// `RELAYBUS_CONFIGURATION` if the store is not set up, has lost an index, or a worker of an older release is
+    /// running. The call can also fail with any error that `setup` returns.
     ///
     /// # Cancel safety
     /// Dropping the future can at most leave the unused index behind. You can safely call this method again.
     pub async fn finalize_upgrade(&self) -> Result<()> {
         // A mistyped name must fail, not create and finalize an empty store.
         self.verify().await?;
+        self.located(Box::pin(self.inner.require_recorded_indexes()).await)?;
         Box::pin(self.complete_setup()).await?;
-        crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
+        crate::revision::require_no_older_session(self, || self.inner.session_revisions()).await?;
         self.located(Box::pin(self.inner.finalize()).await)
     }
 
@@ -352,11 +354,12 @@ impl EventStore for PostgresStore {
 
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
         self.located(self.inner.require_additions(feature).await)?;
-        let recorded = self.inner.session_revisions();
+        let recorded = || self.inner.session_revisions();
         crate::revision::warn_about_older_sessions(self, recorded, feature).await
     }
 
     async fn close(&self) -> Result<()> {
+        self.inner.optional_steps.cancel();
         self.inner.wakeups.close();
         self.inner.publishing.close().await;
         if self.inner.owns_pool {
@@ -370,6 +373,7 @@ impl EventStore for PostgresStore {
     }
 
     fn force_close(&self) {
+        self.inner.optional_steps.cancel();
         self.inner.wakeups.close();
         self.inner.publishing.force_close();
         // Marks the pools closed at once; what they are doing ends by itself.

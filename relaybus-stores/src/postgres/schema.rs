@@ -12,6 +12,8 @@ use crate::revision::MINIMUM_READER;
 
 /// The schema that holds the tables unless you choose another.
 pub const DEFAULT_SCHEMA: &str = "public";
+const TABLES: &str = include_str!("sql/schema.sql");
+pub(super) const HISTORY: &str = include_str!("sql/history.sql");
 /// The revision that `sql/schema.sql` creates.
 const FIRST_REVISION: i64 = 1;
 /// While a statement waits for a table lock, publishers and workers queue behind it.
@@ -36,9 +38,13 @@ pub(super) enum Step {
         name: &'static str,
         /// What follows `ON` in `CREATE INDEX`.
         on: &'static str,
+        /// `INDEX` or `UNIQUE INDEX`.
+        kind: &'static str,
         /// Fills the indexed column before the build, so a valid index proves that the backfill is complete.
         backfill: Option<Backfill>,
     },
+    /// Records that this revision is applied. Release 0.1.0 can restart until the first revision that is recorded.
+    Record(i64),
 }
 
 /// An update of existing rows.
@@ -65,12 +71,28 @@ const fn index(name: &'static str, on: &'static str) -> Step {
     Step::Index {
         name,
         on,
+        kind: "INDEX",
         backfill: None,
     }
 }
 
-/// Revisions 2 and later. Do not put indexes in a revision with a [`Step::Alter`]: a process starts as
-/// soon as the last revision with a [`Step::Alter`] is applied.
+/// The indexes that are created together with their tables: those of the statements that begin a line.
+pub(super) fn initial_indexes(history: bool) -> impl Iterator<Item = Step> {
+    let history = if history { HISTORY } else { "" };
+    TABLES.lines().chain(history.lines()).filter_map(|line| {
+        let statement = line.strip_prefix("CREATE ")?.strip_suffix(';')?;
+        let (kind, rest) = statement.split_once(" IF NOT EXISTS ")?;
+        let (name, on) = rest.split_once(" ON ")?;
+        kind.ends_with("INDEX").then_some(Step::Index {
+            name,
+            on,
+            kind,
+            backfill: None,
+        })
+    })
+}
+
+/// Revisions 2 and later.
 pub(super) const REVISIONS: &[&[Step]] = &[
     &[
         // The memory that a large event takes, in bytes: see `append/texts`.
@@ -109,6 +131,7 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         Step::Index {
             name: "{moved}",
             on: "{deliveries} (event_id) WHERE updated_at IS NOT NULL",
+            kind: "INDEX",
             backfill: Some(MOVED),
         },
         index(
@@ -155,7 +178,7 @@ pub(super) const SCHEDULING: [Step; 3] = [
         "{queued}",
         "{deliveries} (handler, queue, available_at, id) WHERE dead < true AND key IS NULL",
     ),
-    // The last step: its table shows that all of them are applied.
+    // The last step: its table shows that the columns exist.
     Step::Alter(include_str!("sql/rate_limits_schema.sql").trim_ascii_end()),
 ];
 
@@ -197,27 +220,27 @@ impl UpgradeStep {
             new_tables: Vec::new(),
         }
     }
-
-    /// Records that `revision` is complete. Release 0.1.0 can restart until the first revision that is recorded.
-    pub(super) fn record(names: &Names, revision: i64) -> Option<Self> {
-        let sql = names.fill(&record_sql(revision));
-        (revision >= MINIMUM_READER).then(|| Self::transactional(revision, &sql))
-    }
 }
 
 impl Step {
     fn at_once(self) -> String {
         match self {
             Self::Alter(sql) | Self::Addition(sql) => format!("{sql};\n"),
+            Self::Record(revision) => record_sql(revision) + ";\n",
             Self::PrimaryKey => {
                 let [drop_invalid, build, attach] = primary_key("");
                 format!("{drop_invalid};\n{build};\n{attach};\n")
             }
-            Self::Index { name, on, backfill } => {
+            Self::Index {
+                name,
+                on,
+                kind,
+                backfill,
+            } => {
                 let backfill = backfill.map(|backfill| format!("{};\n", backfill.at_once));
                 let backfill = backfill.unwrap_or_default();
                 let drop_invalid = drop_invalid_index(name);
-                format!("{backfill}{drop_invalid};\nCREATE INDEX IF NOT EXISTS {name} ON {on};\n")
+                format!("{backfill}{drop_invalid};\nCREATE {kind} IF NOT EXISTS {name} ON {on};\n")
             }
         }
     }
@@ -228,6 +251,8 @@ impl Step {
         let standalone = |sql: &str| UpgradeStep::standalone(revision, names.fill(sql));
         match self {
             Self::Alter(sql) | Self::Addition(sql) => vec![transactional(sql)],
+            Self::Record(..MINIMUM_READER) => Vec::new(),
+            Self::Record(revision) => vec![transactional(&record_sql(revision))],
             Self::PrimaryKey => {
                 let [drop_invalid, build, attach] = primary_key("CONCURRENTLY ");
                 vec![
@@ -236,9 +261,14 @@ impl Step {
                     transactional(&attach),
                 ]
             }
-            Self::Index { name, on, backfill } => {
+            Self::Index {
+                name,
+                on,
+                kind,
+                backfill,
+            } => {
                 let drop_invalid = transactional(&drop_invalid_index(name));
-                let build = format!("CREATE INDEX CONCURRENTLY IF NOT EXISTS {name} ON {on}");
+                let build = format!("CREATE {kind} CONCURRENTLY IF NOT EXISTS {name} ON {on}");
                 let backfill = backfill.map(|backfill| standalone(backfill.in_batches));
                 let rest = [drop_invalid, standalone(&build)];
                 backfill.into_iter().chain(rest).collect()
@@ -246,18 +276,21 @@ impl Step {
         }
     }
 
-    /// A query that returns whether the step is already applied. It spares a role that does not own the
-    /// tables from DDL that it may not run.
-    pub(super) fn is_applied_sql(self, names: &Names) -> Option<String> {
+    /// The placeholder for the name of the index that this step builds.
+    pub(super) fn index(self) -> Option<&'static str> {
         match self {
-            Self::Alter(_) => None,
-            Self::PrimaryKey => Some(names.fill(&format!("SELECT {HAS_PRIMARY_KEY}"))),
-            Self::Addition(_) => {
-                Some(names.fill("SELECT to_regclass('{subscriptions_version}') IS NOT NULL"))
-            }
-            Self::Index { name, .. } => {
-                Some(names.fill(&format!("SELECT {}", index_exists(name, "indisvalid"))))
-            }
+            Self::PrimaryKey => Some(PRIMARY_INDEX),
+            Self::Index { name, .. } => Some(name),
+            _ => None,
+        }
+    }
+
+    /// An SQL condition that holds if this step builds an index which is missing or invalid.
+    pub(super) fn lacks_index_sql(self) -> String {
+        match self {
+            Self::PrimaryKey => format!("NOT {HAS_PRIMARY_KEY}"),
+            Self::Index { name, .. } => format!("NOT {}", index_exists(name, "indisvalid")),
+            _ => "false".to_owned(),
         }
     }
 }
@@ -279,7 +312,7 @@ fn drop_invalid_index(name: &str) -> String {
     format!("DO $$ BEGIN IF {is_invalid} THEN DROP INDEX {{schema}}.{name}; END IF; END $$")
 }
 
-fn index_exists(name: &str, condition: &str) -> String {
+pub(super) fn index_exists(name: &str, condition: &str) -> String {
     format!(
         "EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass('{{schema}}.{name}') AND {condition})"
     )
@@ -321,7 +354,7 @@ pub(super) fn upgrade_steps(
     let mut all: Vec<UpgradeStep> = Vec::new();
     for (number, steps) in numbered(revisions) {
         all.extend(steps.iter().flat_map(|step| step.online(names, number)));
-        all.extend(UpgradeStep::record(names, number));
+        all.extend(Step::Record(number).online(names, number));
     }
     all.extend(
         optional
@@ -343,9 +376,9 @@ pub(super) fn schema_sql(
         // `IF NOT EXISTS` would need the privilege to create schemas even if this one exists.
         text.push_str("DO $$ BEGIN IF to_regnamespace('{schema}') IS NULL THEN CREATE SCHEMA IF NOT EXISTS {schema}; END IF; END $$;\n");
     }
-    text.push_str(include_str!("sql/schema.sql"));
+    text.push_str(TABLES);
     if history {
-        text.push_str(include_str!("sql/history.sql"));
+        text.push_str(HISTORY);
     }
     text.extend(
         revisions
@@ -354,8 +387,8 @@ pub(super) fn schema_sql(
             .chain(optional)
             .map(|step| step.at_once()),
     );
-    text.push_str(&record_sql(latest(revisions)));
-    names.fill(&text) + ";\n"
+    text.push_str(&Step::Record(latest(revisions)).at_once());
+    names.fill(&text)
 }
 
 #[cfg(test)]

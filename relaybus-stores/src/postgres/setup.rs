@@ -15,8 +15,9 @@ use super::background::to_its_end;
 use super::decode::each_row;
 use super::error::store_error;
 use super::inner::Inner;
-use super::schema::{latest, required, schema_sql};
-use super::upgrade::Goal;
+use super::schema::{HISTORY, latest, required, schema_sql};
+use crate::background::warn_while_slow;
+use crate::optional_steps::Goal;
 use crate::revision::{Marker, setting};
 
 /// The first key of the advisory lock under which tables are created.
@@ -29,10 +30,14 @@ impl Inner {
         let inner = Arc::clone(self);
         let ended = to_its_end(async move {
             if inner.marker().await?.is_none() || !inner.has_history().await? {
-                inner.create_missing_tables().await?;
+                let warn = || async {
+                    tracing::warn!(
+                        "`setup` is still waiting to create the tables: look for another `setup` or a migration in `pg_stat_activity`"
+                    );
+                };
+                warn_while_slow(Box::pin(inner.create_missing_tables()), warn).await?;
             }
             inner.upgrade(goal).await?;
-            inner.add_scheduling().await?;
             inner.advance_sequences().await?;
             inner.look_for_additions_and(true).await?;
             inner.check_tls().await?;
@@ -71,7 +76,7 @@ impl Inner {
                 builder.optional_steps(),
             )
         } else if self.builder.history {
-            self.names.fill(include_str!("sql/history.sql"))
+            self.names.fill(HISTORY)
         } else {
             String::new()
         };
@@ -186,7 +191,7 @@ impl Inner {
         Ok(!self.builder.history || self.has_table("completed_deliveries").await?)
     }
 
-    async fn has_table(&self, suffix: &str) -> Result<bool> {
+    pub(super) async fn has_table(&self, suffix: &str) -> Result<bool> {
         const LOOKING: &str = "look for the tables";
         let binds = Binds::default().bind("table", self.names.table(suffix));
         let rows = self.ask(LOOKING, &self.sql.table_there, binds).await?;

@@ -1,7 +1,7 @@
 //! Upgrading tables that are in use.
 //!
-//! Invariant: no publisher or worker waits for the upgrade longer than one lock timeout (see `schema`), and
-//! the recorded revision never includes an unfinished step.
+//! Invariant: no publisher or worker waits for the upgrade longer than one lock timeout (see `schema`), and a start
+//! waits only for the steps that its code cannot run without. The catalog decides which other steps are missing.
 //!
 //! Interleavings:
 //! - *A long transaction uses a table.* The `ALTER TABLE` times out, which frees everyone queued behind
@@ -9,32 +9,36 @@
 //! - *Several processes start at once.* One takes the upgrade lock. The others poll for it: a blocked lock
 //!   statement would hold a snapshot, and a concurrent index build waits for older snapshots. They start
 //!   as soon as the tables are usable, without waiting for indexes.
-//! - *The upgrading process dies.* Its lock ends with its connection. The next `setup` repeats the
-//!   unfinished revision, and rebuilds an index that was left invalid.
+//! - *The upgrading process stops or dies.* Its lock ends with its connection, and a polling process or the next `setup`
+//!   continues. It drops an invalid index concurrently, because a plain `DROP INDEX` would stall writers behind a dump.
+//! - *An index is being built without the upgrade lock*, by a migration tool or by the backend of a dead process. That
+//!   index is invalid until it is finished, so the upgrade polls until the build has ended.
 //! - *The backfill updates a delivery that a worker has claimed.* The row moves, and the worker finds it
 //!   again by its index entry, as after a table rewrite (see `settle`). The backfill skips locked rows.
 //!
 //! The upgrade lock is transaction-scoped and held by an idle transaction on a connection of its own,
 //! so it also works through a pooler in transaction mode.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use relaybus::{Error, Result};
 use sqlx::postgres::PgConnection;
-use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Row, Transaction};
+use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Transaction};
 
 use super::args::{Binds, key_number, key_slot};
 use super::error::{sqlstate, store_error};
 use super::inner::Inner;
 use super::lease::rename::session_name;
 use super::lease::session::PostgresSession;
-use super::schema::{DROP_REPLACED, SCHEDULING, Step, UpgradeStep, latest, numbered, required};
+use super::schema::{DROP_REPLACED, SCHEDULING, Step, index_exists, latest, numbered, required};
 use super::sql::BEGIN;
-use crate::background::{instant, passed_since, pause};
+use crate::background::{instant, passed_since, pause, warn_while_slow};
+use crate::optional_steps::{Goal, require_indexes};
 use crate::revision::{REVISION, of_sessions};
 
 const UPGRADING: &str = "upgrade the tables";
-const DUPLICATE_IDS: &str = "two deliveries have the same id";
 /// The first key of the upgrade lock. It differs from that of `setup`, for which older releases block.
 const UPGRADE_LOCK: i32 = 0x7262_7570;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,54 +48,84 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// A lock timeout, a deadlock, a serialization failure, and a table that another session created first.
 const RETRYABLE: [&str; 4] = ["55P03", "40P01", "40001", "23505"];
 
-/// When `setup` may return.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Goal {
-    /// As soon as this code can use the tables, if another process is upgrading them or an optional step fails.
-    Usable,
-    /// Only when every revision is applied.
-    Complete,
-}
-
 impl Inner {
-    pub(super) async fn upgrade(&self, goal: Goal) -> Result<()> {
-        match self.try_upgrade(goal).await {
-            // A worker tells its deliveries apart by their ids, so it could complete the wrong one.
-            Err(error) if error.to_string().contains(DUPLICATE_IDS) => Err(error),
-            Err(error) if goal == Goal::Usable && self.verify().await.is_ok() => {
-                tracing::warn!(
-                    error = %relaybus::observe::ErrorInfo::of(&error).message,
-                    "the tables are usable, but their upgrade is incomplete: run `relaybus setup` as their owner, on a direct connection"
-                );
-                Ok(())
-            }
-            result => result,
+    pub(super) async fn upgrade(self: &Arc<Self>, goal: Goal) -> Result<()> {
+        let pending = self.pending(Goal::Complete).await?;
+        if pending.is_empty() {
+            return Ok(());
         }
+        if pending.iter().any(|step| matches!(step, Step::PrimaryKey)) {
+            self.reject_duplicate_ids().await?;
+        }
+        self.reach(Goal::Usable).await?;
+        let inner = Arc::clone(self);
+        let rest = async move {
+            inner.reach(Goal::Complete).await?;
+            inner.name_errors().await
+        };
+        match goal {
+            Goal::Usable => self.optional_steps.start(Box::pin(rest)).await,
+            Goal::Complete => rest.await?,
+        }
+        Ok(())
     }
 
-    async fn try_upgrade(&self, goal: Goal) -> Result<()> {
+    /// The steps that remain until `goal`, with the indexes last.
+    async fn pending(&self, goal: Goal) -> Result<Vec<Step>> {
         let revisions = &self.builder.revisions;
-        loop {
-            if self.existing_marker().await?.revision >= latest(revisions) {
-                return Ok(());
+        let (required, latest) = (required(revisions), latest(revisions));
+        let recorded = self.existing_marker().await?.revision;
+        let lacks_additions = !self.has_table("subscriptions_version").await?;
+        let lacks_scheduling = self.builder.scheduling && !self.look_for_queues().await?;
+        let mut pending = Vec::<Step>::new();
+        for (number, steps) in numbered(revisions) {
+            if (recorded + 1..=required).contains(&number) {
+                pending.extend(steps);
+                pending.push(Step::Record(number));
+            } else if lacks_additions && (goal == Goal::Complete || lacks_scheduling) {
+                pending.extend(
+                    steps
+                        .iter()
+                        .filter(|step| matches!(step, Step::Addition(_))),
+                );
             }
-            let lock = self.try_upgrade_lock().await?;
-            let from = self.existing_marker().await?.revision;
-            if let Some(lock) = lock {
-                let upgraded = self.apply_revisions(from).await;
-                // A failed commit means a lost connection, which also releases the lock.
-                let _ = lock.commit().await;
-                return upgraded;
-            }
-            if goal == Goal::Usable && from >= required(revisions) {
-                return Ok(());
-            }
-            pause(POLL_INTERVAL).await;
         }
+        if lacks_scheduling {
+            pending.extend(SCHEDULING);
+        }
+        pending.retain(|step| step.index().is_none());
+        if goal == Goal::Complete {
+            pending.extend(self.missing_indexes().await?);
+            pending.extend((recorded < latest).then_some(Step::Record(latest)));
+        }
+        Ok(pending)
+    }
+
+    /// Applies the pending steps, or waits while another process applies them.
+    async fn reach(&self, goal: Goal) -> Result<()> {
+        let work = async {
+            let mut backoff = POLL_INTERVAL;
+            while !self.pending(goal).await?.is_empty() {
+                if let Some(lock) = self.try_upgrade_lock().await? {
+                    let applied = self.apply_pending(goal).await;
+                    // A failed commit means a lost connection, which also releases the lock.
+                    let _ = lock.commit().await;
+                    return applied;
+                }
+                back_off(&mut backoff).await;
+            }
+            Ok(())
+        };
+        warn_while_slow(work.boxed(), || self.warn_about_wait().boxed()).await
     }
 
     /// Rejects tables that lack the objects for an optional feature. Waits if another process is adding them.
     pub(super) async fn require_additions(&self, feature: &str) -> Result<()> {
+        let wait = self.wait_for_additions(feature).boxed();
+        warn_while_slow(wait, || self.warn_about_wait().boxed()).await
+    }
+
+    async fn wait_for_additions(&self, feature: &str) -> Result<()> {
         let began = instant();
         let mut is_upgrading = true;
         while !self.look_for_additions().await? {
@@ -101,9 +135,12 @@ impl Inner {
                     self.tables()
                 )));
             }
-            match self.try_upgrade_lock().await? {
-                Some(lock) => is_upgrading = lock.commit().await.is_err(),
-                None => pause(POLL_INTERVAL).await,
+            if !self.optional_steps.are_running()
+                && let Some(lock) = self.try_upgrade_lock().await?
+            {
+                is_upgrading = lock.commit().await.is_err();
+            } else {
+                pause(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -115,46 +152,13 @@ impl Inner {
         let key = key_slot(key_number(&self.names.table("")));
         // A simple query leaves no portal open, whose snapshot an index build would wait for.
         let text = format!(
-            "SET LOCAL idle_in_transaction_session_timeout = 0; \
-             SELECT set_config(name, '0', true) FROM pg_settings WHERE name = 'transaction_timeout'; \
+            "set_config(name, '0', true) FROM pg_settings WHERE name IN ('idle_in_transaction_session_timeout', 'transaction_timeout'); \
              SELECT pg_try_advisory_xact_lock({UPGRADE_LOCK}, {key})"
         );
-        if is_true(&mut tx, text).await.map_err(failed)? {
+        if self.select(&mut *tx, &text).await.map_err(failed)? {
             return Ok(Some(tx));
         }
         tx.commit().await.map(|()| None).map_err(failed)
-    }
-
-    /// Creates the objects for scheduling if the option is set, or waits while another process creates them.
-    pub(super) async fn add_scheduling(&self) -> Result<()> {
-        while self.builder.scheduling && !self.look_for_queues().await? {
-            let Some(lock) = self.try_upgrade_lock().await? else {
-                pause(POLL_INTERVAL).await;
-                continue;
-            };
-            let added = self.apply_scheduling().await;
-            // A failed commit means a lost connection, which also releases the lock.
-            let _ = lock.commit().await;
-            added?;
-        }
-        Ok(())
-    }
-
-    async fn apply_scheduling(&self) -> Result<()> {
-        if self.look_for_queues().await? {
-            return Ok(());
-        }
-        // Another process may have died in the middle of the upgrade.
-        self.apply_revisions(self.existing_marker().await?.revision)
-            .await?;
-        let mut connection = self.upgrade_connection().await?;
-        for step in SCHEDULING {
-            let statements = step.online(&self.names, REVISION);
-            let applied = run_with_retries(&mut connection, &statements).await;
-            applied.map_err(|error| store_error("add scheduling to the tables", error))?;
-        }
-        let _ = connection.close().await;
-        Ok(())
     }
 
     /// A connection without timeouts.
@@ -170,50 +174,78 @@ impl Inner {
         Ok(connection)
     }
 
-    async fn apply_revisions(&self, from: i64) -> Result<()> {
-        let failed = |error: sqlx::Error| match has_duplicate_ids(&error) {
-            true => self.duplicate_ids(),
-            false => store_error(UPGRADING, error),
-        };
-        let revisions = &self.builder.revisions;
+    async fn apply_pending(&self, goal: Goal) -> Result<()> {
         let mut connection = self.upgrade_connection().await?;
-        for (revision, steps) in numbered(revisions).filter(|(number, _)| *number > from) {
-            tracing::info!(revision, "upgrading the tables");
-            let applied = self.apply_revision(&mut connection, revision, steps);
-            applied.await.map_err(failed)?;
+        tracing::info!("upgrading the tables");
+        for step in self.pending(goal).await? {
+            let (began, mut backoff) = (instant(), POLL_INTERVAL);
+            while let Err(error) = self.apply(&mut connection, step).await {
+                if !is_retryable(&error) || passed_since(began) > RETRY_TIMEOUT {
+                    return Err(store_error(UPGRADING, error));
+                }
+                tracing::warn!(
+                    %error,
+                    "an upgrade step is blocked by another transaction and will be retried: look for long transactions in `pg_stat_activity`"
+                );
+                back_off(&mut backoff).await;
+            }
         }
         let _ = connection.close().await;
-        self.name_errors().await
+        tracing::info!("upgraded the tables");
+        Ok(())
     }
 
-    /// The next `setup` advances the sequence past the ids that the repair assigns.
-    fn duplicate_ids(&self) -> Error {
+    async fn apply(&self, connection: &mut PgConnection, step: Step) -> sqlx::Result<()> {
+        if let Some(name) = step.index() {
+            let mut backoff = POLL_INTERVAL;
+            while self.is_building(&mut *connection).await? {
+                back_off(&mut backoff).await;
+            }
+            let is_invalid = index_exists(name, "NOT indisvalid");
+            if self.select(&mut *connection, &is_invalid).await? {
+                let text = self.names.fill(&format!(
+                    "DROP INDEX CONCURRENTLY IF EXISTS {{schema}}.{name}"
+                ));
+                connection
+                    .execute(sqlx::raw_sql(AssertSqlSafe(text)))
+                    .await?;
+            }
+        }
+        for statement in step.online(&self.names, REVISION) {
+            let sql = sqlx::raw_sql(AssertSqlSafe(statement.sql));
+            if statement.in_transaction {
+                let mut tx = connection.begin_with(BEGIN).await?;
+                match tx.execute(sql).await {
+                    Ok(_) => tx.commit().await?,
+                    Err(error) => return tx.rollback().await.and(Err(error)),
+                }
+            } else {
+                connection.execute(sql).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A worker tells its deliveries apart by their ids, so it could complete the wrong one. The next `setup` advances the
+    /// sequence past the ids that the repair assigns.
+    async fn reject_duplicate_ids(&self) -> Result<()> {
+        let duplicates = "EXISTS (SELECT FROM {deliveries} GROUP BY id HAVING count(*) > 1)";
+        // A role that only publishes need not be able to read the table.
+        if !self
+            .select(self.work().await?, duplicates)
+            .await
+            .unwrap_or(false)
+        {
+            return Ok(());
+        }
         let repair: String = self.names.fill(
             "UPDATE {deliveries} d SET id = n.id FROM (SELECT ctid AS address, \
              (SELECT max(id) FROM {deliveries}) + row_number() OVER (ORDER BY id) AS id FROM {deliveries} \
              WHERE id IN (SELECT id FROM {deliveries} GROUP BY id HAVING count(*) > 1)) n WHERE d.ctid = n.address",
         );
-        Error::configuration(format!(
-            "{DUPLICATE_IDS}, as after a restore without the sequences: stop the services, run `{repair}`, and run `relaybus setup` again"
-        ))
-    }
-
-    async fn apply_revision(
-        &self,
-        connection: &mut PgConnection,
-        revision: i64,
-        steps: &[Step],
-    ) -> sqlx::Result<()> {
-        for step in steps {
-            if let Some(query) = step.is_applied_sql(&self.names)
-                && is_true(connection, query).await?
-            {
-                continue;
-            }
-            run_with_retries(connection, &step.online(&self.names, revision)).await?;
-        }
-        let record = UpgradeStep::record(&self.names, revision);
-        run_with_retries(connection, record.as_slice()).await
+        Err(Error::configuration(format!(
+            "two deliveries have the same id, as after a restore without the sequences: stop the services, run `{repair}`, and run `relaybus setup` again"
+        )))
     }
 
     /// Records the revision of this code for a session that has just opened, and removes the records of
@@ -239,6 +271,14 @@ impl Inner {
         Ok(recorded.into_iter().map(by_name).collect())
     }
 
+    /// Rejects tables that lack an index although their upgrade is recorded as complete.
+    pub(super) async fn require_recorded_indexes(&self) -> Result<()> {
+        if self.existing_marker().await?.revision < REVISION {
+            return Ok(());
+        }
+        require_indexes(&self.missing_index_names().await?)
+    }
+
     /// Raises the minimum reader, and then drops what only older code needs.
     pub(super) async fn finalize(&self) -> Result<()> {
         let binds = Binds::default().bind("revision", REVISION);
@@ -246,8 +286,9 @@ impl Inner {
         self.ask("finalize the upgrade", statement, binds).await?;
         let mut connection: PgConnection = self.upgrade_connection().await?;
         let text: String = self.names.fill(DROP_REPLACED);
+        let dropping = connection.execute(sqlx::raw_sql(AssertSqlSafe(text)));
         // A role that does not own the tables may finalize too.
-        if let Err(error) = connection.execute(sqlx::raw_sql(AssertSqlSafe(text))).await {
+        if let Err(error) = warn_while_slow(dropping, || self.warn_about_wait()).await {
             tracing::warn!(%error, "the upgrade is finalized, but an unused index remains: run `relaybus setup --finalize` as the owner of the tables");
         }
         let _ = connection.close().await;
@@ -255,49 +296,9 @@ impl Inner {
     }
 }
 
-/// Runs the statements of one step. A retry starts at the first, which removes an invalid index.
-async fn run_with_retries(
-    connection: &mut PgConnection,
-    statements: &[UpgradeStep],
-) -> sqlx::Result<()> {
-    let (began, mut backoff) = (instant(), POLL_INTERVAL);
-    loop {
-        match run(connection, statements).await {
-            Err(error) if is_retryable(&error) && passed_since(began) < RETRY_TIMEOUT => {
-                tracing::warn!(
-                    %error,
-                    "an upgrade step is blocked by another transaction and will be retried: look for long transactions in `pg_stat_activity`"
-                );
-                pause(backoff).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
-            }
-            result => return result,
-        }
-    }
-}
-
-async fn run(connection: &mut PgConnection, statements: &[UpgradeStep]) -> sqlx::Result<()> {
-    for statement in statements {
-        let sql = sqlx::raw_sql(AssertSqlSafe(statement.sql.clone()));
-        if statement.in_transaction {
-            let mut tx = connection.begin_with(BEGIN).await?;
-            match tx.execute(sql).await {
-                Ok(_) => tx.commit().await?,
-                Err(error) => return tx.rollback().await.and(Err(error)),
-            }
-        } else {
-            connection.execute(sql).await?;
-        }
-    }
-    Ok(())
-}
-
-/// The value in the last row that `text` returns.
-async fn is_true(connection: &mut PgConnection, text: String) -> sqlx::Result<bool> {
-    let rows = connection
-        .fetch_all(sqlx::raw_sql(AssertSqlSafe(text)))
-        .await?;
-    rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get(0)
+async fn back_off(backoff: &mut Duration) {
+    pause(*backoff).await;
+    *backoff = (*backoff * 2).min(MAX_BACKOFF);
 }
 
 fn is_retryable(error: &sqlx::Error) -> bool {

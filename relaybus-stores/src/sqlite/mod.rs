@@ -210,7 +210,7 @@ impl SqliteStore {
         // A mistyped name must fail, not create and finalize an empty store.
         self.verify().await?;
         self.setup().await?;
-        crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
+        crate::revision::require_no_older_session(self, || self.inner.session_revisions()).await?;
         self.inner.raise_minimum_reader().await
     }
 
@@ -372,7 +372,12 @@ impl EventStore for SqliteStore {
     }
 
     async fn setup(&self) -> Result<()> {
-        self.inner.setup().await
+        let warn = || async {
+            tracing::warn!(
+                "`setup` is still waiting for the file's write lock, or upgrading large tables: look for a long write transaction"
+            );
+        };
+        crate::background::warn_while_slow(Box::pin(self.inner.setup()), warn).await
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<SqliteTransaction> {
@@ -464,7 +469,7 @@ impl EventStore for SqliteStore {
     }
 
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
-        let recorded = self.inner.session_revisions();
+        let recorded = || self.inner.session_revisions();
         crate::revision::warn_about_older_sessions(self, recorded, feature).await
     }
 

@@ -3,7 +3,7 @@
 use mongodb::bson::doc;
 use mongodb::options::{ReadConcern, ReadPreference, TransactionOptions, WriteConcern};
 use relaybus::Error;
-use relaybus::store::operate::{Change, Count, ErrorId};
+use relaybus::store::operate::{Change, Count, ErrorId, EventSearch};
 use relaybus::store::{EventStore, SessionRequest};
 use relaybus_servers::mongodb::Mongodb;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
@@ -173,4 +173,68 @@ async fn dead_letters_of_the_first_layout_get_their_error_ids() {
     assert_eq!(groups[0].count, Count::Exact(1_100));
     let indexes = outbox.list_index_names().await.unwrap();
     assert!(!indexes.iter().any(|name| name.starts_with("due")));
+}
+
+#[tokio::test]
+async fn a_start_does_not_wait_for_the_indexes_of_purges_and_admin_queries() {
+    let server = Mongodb::replica_set(1).unwrap();
+    let place = Place::at(&server.url());
+    append(&*place.store().await, fresh(2), at(0)).await;
+    let options = place.options().completion_history(true);
+    let store = std::sync::Arc::new(options.connect(&place.url).await.unwrap());
+    let lost = ["dead", "age", "dead_order", "failing"];
+    let drop = doc! { "dropIndexes": "relaybus_outbox", "index": lost.to_vec() };
+    store.db().run_command(drop).await.unwrap();
+    let admin = store.operate().unwrap();
+    let shown = admin.database_problems(at(0)).await.unwrap().remove(0);
+    let rejected = store.finalize_upgrade().await.unwrap_err();
+    for name in lost.into_iter().chain(["history"]) {
+        let name = format!("relaybus_outbox.{name}");
+        assert!(shown.headline.contains(&name), "{shown:?}");
+        says(&rejected, &name);
+    }
+
+    let hold_builds = async |mode: &str| {
+        let point =
+            doc! { "configureFailPoint": "hangAfterStartingIndexBuildUnlocked", "mode": mode };
+        store
+            .client()
+            .database("admin")
+            .run_command(point)
+            .await
+            .unwrap();
+    };
+    hold_builds("alwaysOn").await;
+    // The second replica finds a build that is running.
+    for _ in 0..2 {
+        let replica = place
+            .options()
+            .completion_history(true)
+            .connect(&place.url)
+            .await;
+        let bus = relaybus::RelayBus::builder(replica.unwrap());
+        let bus = bus
+            .retention(relaybus::bus::RetentionOptions::default().keep_completed())
+            .build()
+            .unwrap();
+        tokio::time::timeout(PATIENCE, bus.start())
+            .await
+            .unwrap()
+            .unwrap();
+        bus.admin().overview().await.unwrap();
+        bus.stop().await.unwrap();
+    }
+    let newest = admin.events(EventSearch::Newest(None), 5).await.unwrap();
+    assert_eq!(newest.items.len(), 2);
+    assert_eq!(admin.count_completed().await.unwrap(), 0);
+    let request = SessionRequest::new("one", vec![], LEASE, at(0));
+    store.open_session(&request).await.unwrap();
+    let hinted = doc! { "count": "relaybus_outbox", "query": { "at": 0 }, "hint": "age" };
+    store.db().run_command(hinted.clone()).await.unwrap_err();
+
+    hold_builds("off").await;
+    store.complete_setup().await.unwrap();
+    store.db().run_command(hinted).await.unwrap();
+    assert_eq!(admin.database_problems(at(0)).await.unwrap(), []);
+    store.finalize_upgrade().await.unwrap();
 }

@@ -406,7 +406,7 @@ async fn what_the_version_before_has_stored_is_found_after_the_upgrade() {
         ).await;
         desk.store.verify().await.unwrap_err();
         if is_by_setup {
-            desk.store.setup().await.unwrap();
+            desk.store.complete_setup().await.unwrap();
         } else {
             desk.run(&desk.schema.builder().schema_sql().unwrap()).await;
             let count = desk

@@ -395,7 +395,7 @@ async fn indexes_are_built_concurrently_through_the_pooler() {
     );
     let downgrade = sqlx::raw_sql(sqlx::AssertSqlSafe(downgrade));
     downgrade.execute(&mut direct).await.unwrap();
-    store.setup().await.unwrap();
+    store.complete_setup().await.unwrap();
     let valid = format!(
         "SELECT indisvalid FROM pg_index WHERE indexrelid = '{tables}deliveries_moved'::regclass"
     );

@@ -1,17 +1,27 @@
 //! Upgrades of tables that are in use: one test for each interleaving of `postgres/upgrade.rs`.
 
+use std::time::Duration;
+
+use relaybus::RelayBus;
 use relaybus::store::{AppendBatch, EventStore, Settled, Settlement, Verdict};
+use relaybus_stores::PostgresStore;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use crate::desk::{Desk, open};
 use crate::kit::{Worker, at, connect, event, options};
+use crate::log::Warnings;
 
 const DROP_INDEXES: &str = "DROP INDEX @deliveries_moved, @deliveries_failing, @deliveries_dead_kinds, @deliveries_dead_order";
 /// As release 0.2.0 leaves the marker.
 const NO_REVISION: &str = "DELETE FROM @meta WHERE name = 'revision'";
 /// A transaction that has read the deliveries, and keeps its snapshot.
 const LONG_READER: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM @deliveries";
+const DUMP: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET application_name = 'the dump'; SELECT FROM @events, @deliveries";
+const REVISION_4: &str = "DROP INDEX @events_age, @sessions_expiry, @deliveries_returned; UPDATE @meta SET value = 4 WHERE name = 'revision'";
+/// Ends a test whose start waits for a transaction that never ends.
+const HUNG: Duration = Duration::from_secs(60);
 const BUILDING: &str = "wait_event = 'virtualxid' AND query LIKE 'CREATE INDEX CONCURRENTLY%'";
 
 async fn downgrade_to_revision_1(desk: &Desk) {
@@ -58,6 +68,19 @@ async fn indexes(desk: &Desk) -> (i64, i64) {
 fn start_setup(desk: &Desk) -> JoinHandle<relaybus::Result<()>> {
     let store = desk.store.clone();
     tokio::spawn(async move { store.complete_setup().await })
+}
+
+async fn await_revision_5(desk: &Desk) {
+    let recorded = "SELECT count(*) FROM @meta WHERE name = 'revision' AND value = 5";
+    until("the upgrade ends", async || {
+        number(desk, recorded).await == 1
+    })
+    .await;
+}
+
+async fn problems(store: &PostgresStore) -> String {
+    let found = store.operate().unwrap().database_problems(at(0)).await;
+    found.unwrap().into_iter().map(|one| one.headline).collect()
 }
 
 async fn end(reader: PgConnection) {
@@ -122,11 +145,129 @@ async fn others_start_during_an_index_build_and_an_interrupted_build_is_repeated
     ))
     .await;
     setup.await.unwrap().unwrap_err();
-    assert_eq!(indexes(&desk).await, (8, 1));
+    assert_eq!(indexes(&desk).await.0, 8);
     end(reader).await;
-    other.setup().await.unwrap();
+    // The other store continues the upgrade by itself.
+    await_revision_5(&desk).await;
     assert_eq!(indexes(&desk).await, (12, 0));
-    assert_eq!(marker(&desk, "revision").await, 5);
+}
+
+#[tokio::test]
+async fn a_start_behind_a_dump_returns_and_logs_what_the_index_waits_for() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let (desk, warnings) = (Desk::new().await, Warnings::collect());
+    desk.run(REVISION_4).await;
+    let dump = desk.run(DUMP).await;
+    let bus = RelayBus::builder(desk.store.clone()).build().unwrap();
+    timeout(HUNG, bus.start()).await.unwrap().unwrap();
+    assert_eq!(warnings.count("invalid indexes: relaybus_events_age"), 1);
+    until("the log names the dump", async || {
+        warnings.count("(the dump)") > 0
+    })
+    .await;
+    bus.stop().await.unwrap();
+    // An older server does not notice that the client has gone.
+    desk.run(&format!(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = '{}'
+           AND current_setting('server_version_num')::int < 140000",
+        desk.schema.name
+    ))
+    .await;
+    desk.until(0, "true").await;
+
+    // The replacement finds an invalid index, and requests no lock that writers would queue behind.
+    let replacement = open(&desk.schema);
+    timeout(HUNG, replacement.setup()).await.unwrap().unwrap();
+    desk.until(
+        1,
+        "wait_event = 'virtualxid' AND query LIKE 'DROP INDEX CONCURRENTLY%'",
+    )
+    .await;
+    desk.run("BEGIN; LOCK @events IN ROW EXCLUSIVE MODE NOWAIT; COMMIT")
+        .await;
+    assert_eq!(warnings.count("will be retried"), 0);
+    end(dump).await;
+    await_revision_5(&desk).await;
+    assert_eq!(problems(&replacement).await, "");
+}
+
+#[tokio::test]
+async fn a_start_waits_neither_for_optional_columns_nor_for_the_index_of_scheduling() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let desk = Desk::new().await;
+    desk.run(&format!("{REVISION_4}; {NO_REVISION}; DROP TABLE @subscriptions; DROP SEQUENCE IF EXISTS @subscriptions_version")).await;
+    let dump = desk.run(DUMP).await;
+    timeout(HUNG, desk.store.setup()).await.unwrap().unwrap();
+    desk.publish("e", None, "h").await;
+    let report = desk
+        .run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        .await;
+    end(dump).await;
+    desk.store.require_revision("a feature").await.unwrap();
+    desk.store.close().await.unwrap();
+
+    let scheduling = desk.schema.builder().scheduling(true).build().unwrap();
+    timeout(HUNG, scheduling.setup()).await.unwrap().unwrap();
+    let mut worker = Worker::new(&scheduling, &["h"], at(0)).await;
+    assert_eq!(worker.claim(1, at(0)).await.len(), 1);
+    assert!(problems(&scheduling).await.contains("deliveries_queued"));
+    end(report).await;
+    await_revision_5(&desk).await;
+    assert_eq!(problems(&scheduling).await, "");
+}
+
+#[tokio::test]
+async fn an_index_that_a_migration_tool_is_building_is_kept() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let desk = Desk::new().await;
+    desk.run(REVISION_4).await;
+    let dump = desk.run(DUMP).await;
+    let oid = "SELECT coalesce(to_regclass('@events_age')::oid::bigint, 0)";
+    let tool = desk.run("CREATE INDEX CONCURRENTLY relaybus_events_age ON @events (created_at)");
+    let (_, begun) = tokio::join!(tool, async {
+        until("the build begins", async || number(&desk, oid).await > 0).await;
+        let begun = number(&desk, oid).await;
+        desk.store.setup().await.unwrap();
+        end(dump).await;
+        begun
+    });
+    await_revision_5(&desk).await;
+    assert_eq!(number(&desk, oid).await, begun);
+}
+
+#[tokio::test]
+async fn every_lost_index_is_named_blocks_a_finalization_and_is_rebuilt() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let desk = Desk::new().await;
+    let builder = desk.schema.builder().completion_history(true);
+    let store = builder.scheduling(true).build().unwrap();
+    store.complete_setup().await.unwrap();
+    let definitions = async || -> Vec<(String, String)> {
+        // The other indexes belong to constraints, or have been replaced.
+        let text = "SELECT indexname::text, indexdef FROM pg_indexes WHERE schemaname = $1 AND indexname !~ '(key|created)$' ORDER BY 1";
+        let query = sqlx::query_as(text).bind(&desk.schema.name);
+        query.fetch_all(store.pool()).await.unwrap()
+    };
+    let before = definitions().await;
+    assert_eq!(before.len(), 15, "{before:?}");
+    for damage in [
+        "DROP INDEX #",
+        "UPDATE pg_index SET indisvalid = false WHERE indexrelid = '#'::regclass",
+    ] {
+        for (name, _) in &before {
+            desk.run(&damage.replace('#', &name.replace("relaybus_", "@")))
+                .await;
+        }
+        let shown = problems(&store).await;
+        let rejected = store.finalize_upgrade().await.unwrap_err().to_string();
+        for (name, _) in &before {
+            assert!(shown.contains(name) && rejected.contains(name), "{name}");
+        }
+        store.complete_setup().await.unwrap();
+        assert_eq!(problems(&store).await, "");
+        assert_eq!(definitions().await, before);
+    }
+    assert_eq!(marker(&desk, "version").await, 3);
 }
 
 #[tokio::test]
@@ -143,7 +284,7 @@ async fn a_worker_settles_deliveries_that_the_backfill_has_moved() {
     let mut worker = Worker::new(&desk.store, &["h"], at(60)).await;
     let claimed = worker.claim(2, at(60)).await;
 
-    desk.store.setup().await.unwrap();
+    desk.store.complete_setup().await.unwrap();
     let filled = "SELECT count(*) FROM @deliveries WHERE updated_at IS NOT NULL";
     assert_eq!(number(&desk, filled).await, 2);
     assert_eq!(worker.complete(&claimed[0], at(60)).await, Settled::Applied);
@@ -198,7 +339,7 @@ async fn tables_of_the_previous_release_need_no_privilege_beyond_reading_meta() 
          REVOKE INSERT, UPDATE, DELETE ON @meta FROM {role}"
     ))
     .await;
-    let builder = relaybus_stores::PostgresStore::with_options(options().username(&role));
+    let builder = PostgresStore::with_options(options().username(&role));
     let store = builder.schema(schema).build().unwrap();
     store.verify().await.unwrap();
     store.setup().await.unwrap();
@@ -210,7 +351,7 @@ async fn tables_of_the_previous_release_need_no_privilege_beyond_reading_meta() 
 
     desk.run(&format!("GRANT INSERT, UPDATE ON @meta TO {role}"))
         .await;
-    store.setup().await.unwrap();
+    store.complete_setup().await.unwrap();
     assert_eq!(marker(&desk, "revision").await, 5);
     store.close().await.unwrap();
     desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
@@ -241,7 +382,7 @@ async fn only_older_sessions_prevent_a_finalization() {
 async fn revision_5_adds_two_indexes_and_only_a_finalization_drops_the_replaced_one() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk: Desk = Desk::new().await;
-    desk.run("DROP INDEX @events_age, @sessions_expiry, @deliveries_returned; UPDATE @meta SET value = 4 WHERE name = 'revision'").await;
+    desk.run(REVISION_4).await;
     let valid: &str = "SELECT count(*) FROM pg_index WHERE indisvalid
         AND indexrelid IN (to_regclass('@events_age'), to_regclass('@sessions_expiry'))";
     let replaced: &str = "SELECT count(to_regclass('@events_created'))";
@@ -252,4 +393,14 @@ async fn revision_5_adds_two_indexes_and_only_a_finalization_drops_the_replaced_
     desk.store.finalize_upgrade().await.unwrap();
     desk.run(&desk.schema.builder().schema_sql().unwrap()).await;
     assert_eq!(number(&desk, replaced).await, 0);
+}
+
+async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+    let poll = async {
+        while !is_so().await {
+            // sleep: the server does not signal the change.
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(HUNG, poll).await.expect(what);
 }

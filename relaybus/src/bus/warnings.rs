@@ -149,6 +149,18 @@ pub(super) async fn warn_about_unknown_handlers(engine: &Engine) -> Result<()> {
     Ok(())
 }
 
+/// Logs the database's problems that `status` would show, such as a missing index.
+pub(super) async fn warn_about_the_database(engine: &Engine) {
+    let Some(store) = engine.store.operate() else {
+        return;
+    };
+    // A check that fails must not prevent the start.
+    let problems = store.database_problems(engine.now()).await;
+    for problem in problems.unwrap_or_default() {
+        tracing::warn!("{}. {}", problem.headline, problem.detail);
+    }
+}
+
 fn warn_about_former_route(engine: &Engine, old: &HandlerId) {
     let own = &engine.handlers.by_id;
     if !old.is_route() || own.contains_key(old) {

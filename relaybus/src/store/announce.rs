@@ -10,6 +10,7 @@ use crate::error::{Error, Result};
 /// How long open transactions are waited for.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const WARN_AFTER: Duration = Duration::from_secs(3);
 
 /// Advances the version, then waits for the transactions that may have published under an earlier one.
 pub(crate) async fn announce(store: &dyn SubscriptionStore, clock: &dyn Clock) -> Result {
@@ -28,7 +29,11 @@ async fn wait_for(
     clock: &dyn Clock,
     deadline: Duration,
 ) -> Result {
+    let mut warn_at = Some(clock.monotonic() + WARN_AFTER);
     while let Some(blocker) = transactions.first() {
+        if warn_at.take_if(|at| clock.monotonic() >= *at).is_some() {
+            tracing::warn!("a change of subscriptions is waiting for {blocker} to end");
+        }
         if clock.monotonic() >= deadline {
             return Err(Error::store_retryable(
                 format!(

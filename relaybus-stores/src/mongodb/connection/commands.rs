@@ -20,7 +20,7 @@ use relaybus::Result;
 
 use super::server::{PATIENCE, Server};
 use crate::mongodb::documents::{Row, long};
-use crate::mongodb::error::{DriverError, checked, malformed};
+use crate::mongodb::error::{BAD_VALUE, DriverError, checked, code_in, malformed};
 use crate::mongodb::options::PRIMARY;
 
 const PART_BYTES: usize = 6 << 20;
@@ -228,15 +228,19 @@ impl<'a> Commands<'a> {
         Ok(found)
     }
 
-    /// The answer to a query that more than one index could serve.
+    /// The answer to a query that more than one index could serve. Outside a transaction, the index may be missing.
     pub(crate) async fn ask_by(
         &mut self,
         index: &str,
         query: Query<'_>,
     ) -> Result<Vec<RawDocumentBuf>> {
-        let mut command = query.command();
-        command.insert("hint", index);
-        self.read(command).await
+        let command = query.command();
+        match self.read(hinted(&command, index)).await {
+            Err(error) if code_in(&error) == Some(BAD_VALUE) && self.transaction.is_none() => {
+                self.read(command).await
+            }
+            answer => answer,
+        }
     }
 
     /// Counts up to `most` entries of an index of the outbox, several times as fast as a pipeline
@@ -247,9 +251,15 @@ impl<'a> Commands<'a> {
             return Ok(0);
         }
         let limit = i64::try_from(most).unwrap_or(0);
-        let count = doc! { "count": self.server.outbox.name(), "query": filter, "hint": index, "limit": limit };
-        let sent = self.server.command(self.as_read(count)).into_future();
-        let answer = self.server.call(self.what, self.patience(), sent).await?;
+        let count = doc! { "count": self.server.outbox.name(), "query": filter, "limit": limit };
+        let send = |count| {
+            let sent = self.server.command(self.as_read(count)).into_future();
+            self.server.call(self.what, self.patience(), sent)
+        };
+        let answer = match send(hinted(&count, index)).await {
+            Err(error) if code_in(&error) == Some(BAD_VALUE) => send(count).await?,
+            answer => answer?,
+        };
         let count = answer.get_i64("n").or(answer.get_i32("n").map(i64::from));
         Ok(count.map_err(malformed)?.unsigned_abs())
     }
@@ -342,4 +352,10 @@ fn size(value: &Bson) -> usize {
 
 fn size_of_document(document: &Document) -> usize {
     document.values().map(size).sum()
+}
+
+fn hinted(command: &Document, index: &str) -> Document {
+    let mut command = command.clone();
+    command.insert("hint", index);
+    command
 }

@@ -38,11 +38,13 @@ mod subscriptions;
 use std::time::Duration;
 
 use relaybus::Result;
-use relaybus::store::operate::{Answer, Count, Counting, DeadRange};
+use relaybus::clock::Timestamp;
+use relaybus::store::operate::{Answer, Count, Counting, DatabaseProblem, DeadRange};
 
 use super::connection::commands::Commands;
 use super::inner::Inner;
 use crate::admin_store::admin_store;
+use crate::optional_steps::index_problem;
 
 /// The timeout of a command that counts exactly.
 const EXACT_LIMIT: Duration = Duration::from_secs(3_600);
@@ -65,6 +67,7 @@ admin_store! {
         sessions: Inner::read_sessions,
         pauses: Inner::read_pauses,
         rate_limits: Inner::list_rate_limits,
+        database_problems: Inner::read_problems,
         records: Inner::read_records,
         reports: Inner::read_reports,
     }
@@ -82,6 +85,12 @@ impl Inner {
 
     async fn read_dead_count(&self, range: &DeadRange, counting: Counting) -> Result<Count> {
         self.count("errors", dead::within(range), counting).await
+    }
+
+    async fn read_problems(&self, _now: Timestamp) -> Result<Vec<DatabaseProblem>> {
+        Ok(Vec::from_iter(index_problem(
+            &self.missing_index_names().await?,
+        )))
     }
 
     fn boxed<'a, T>(&'a self, call: impl Future<Output = Result<T>> + Send + 'a) -> Answer<'a, T> {

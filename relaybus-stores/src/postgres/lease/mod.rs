@@ -81,6 +81,7 @@ impl Inner {
         self.wakeups.signs.add(request.alarm.clone());
         self.insert_session(&mut session, request).await?;
         self.wakeups.signs.opened();
+        self.record_session_revision(&mut session).await;
         // What is free is taken at once; a failure here is repaired by the first sweep.
         let mut look: TurnRequest<'_> = TurnRequest::new(request.now);
         look.steady = request.steady;
@@ -91,7 +92,6 @@ impl Inner {
             .await
             .unwrap_or_default();
         session.clock = Seen::new(request.now, newest);
-        self.record_session_revision(&mut session).await;
         Ok(session)
     }
 

@@ -1,6 +1,7 @@
-//! Reports the transaction, replication slot or standby that has held back vacuum for long enough to matter.
+//! Reports missing indexes, and the transaction, replication slot or standby that has held back vacuum for long
+//! enough to matter.
 //!
-//! Only the oldest one is reported, because ending a younger one frees nothing. Its query is never read, because that
+//! Only the oldest holder is reported, because ending a younger one frees nothing. Its query is never read, because that
 //! can contain the application's data.
 
 use std::time::Duration;
@@ -12,6 +13,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::admin_query::AdminQuery;
+use crate::optional_steps::index_problem;
 use crate::postgres::args::{Binds, Time};
 use crate::postgres::inner::Inner;
 
@@ -32,7 +34,12 @@ pub(super) async fn list(store: &Inner, now: Timestamp) -> Result<Vec<DatabasePr
         &store.sql.vacuum_holder,
         Binds::default(),
     );
-    let found: Vec<Option<DatabaseProblem>> = query.ask(store, |row| problem(row, now)).await?;
+    let mut found = vec![index_problem(&store.missing_index_names().await?)];
+    match query.ask(store, |row| problem(row, now)).await {
+        Ok(holders) => found.extend(holders),
+        // A server can deny access to its statistics.
+        Err(error) => tracing::debug!(%error, "could not check what holds back vacuum"),
+    }
     Ok(found.into_iter().flatten().collect())
 }
 

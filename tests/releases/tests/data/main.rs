@@ -6,6 +6,8 @@
 )]
 
 mod features;
+#[cfg(feature = "postgres")]
+mod migrator;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(feature = "postgres")]

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use relaybus::store::EventStore;
 use relaybus_releases::PostgresDatabase;
+use relaybus_servers::Started;
 use relaybus_stores::PostgresStore;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 
@@ -47,13 +47,8 @@ async fn data_of_0_4_0() {
 
 async fn check(release: &str) {
     let server = PostgresDatabase::server().unwrap();
-    let upgraded = PostgresDatabase::create(&server).await.unwrap();
+    let upgraded = restore(&server, release).await;
     let fresh = PostgresDatabase::create(&server).await.unwrap();
-    let mut connection = PgConnection::connect(&upgraded.url()).await.unwrap();
-    let dump = sqlx::raw_sql(AssertSqlSafe(read(release, "postgres.sql")));
-    connection.execute(dump).await.unwrap();
-    connection.close().await.unwrap();
-
     let store = set_up(&upgraded).await;
     let mut second: Option<PostgresStore> = None;
     if features::are_in(release) {
@@ -69,20 +64,29 @@ async fn check(release: &str) {
     fresh.remove().await.unwrap();
 }
 
-async fn set_up(database: &PostgresDatabase) -> PostgresStore {
+pub(crate) async fn restore(server: &Started, release: &str) -> PostgresDatabase {
+    let database = PostgresDatabase::create(server).await.unwrap();
+    let mut connection = PgConnection::connect(&database.url()).await.unwrap();
+    let dump = sqlx::raw_sql(AssertSqlSafe(read(release, "postgres.sql")));
+    connection.execute(dump).await.unwrap();
+    connection.close().await.unwrap();
+    database
+}
+
+pub(crate) async fn set_up(database: &PostgresDatabase) -> PostgresStore {
     let builder = PostgresStore::builder(database.url()).completion_history(true);
     let store = builder
         .takeover_margin(Duration::from_millis(500))
         .build()
         .unwrap();
-    store.setup().await.unwrap();
+    store.complete_setup().await.unwrap();
     store
 }
 
 async fn set_up_second(database: &PostgresDatabase) -> PostgresStore {
     let builder = PostgresStore::builder(database.url()).table_prefix(features::PREFIX);
     let store: PostgresStore = builder.scheduling(true).build().unwrap();
-    store.setup().await.unwrap();
+    store.complete_setup().await.unwrap();
     store
 }
 

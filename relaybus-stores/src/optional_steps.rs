@@ -1,0 +1,79 @@
+//! Runs the steps of `setup` that the code can work without, such as index builds, in the background.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use relaybus::observe::ErrorInfo;
+use relaybus::store::operate::DatabaseProblem;
+use relaybus::{Error, Result};
+use tokio::sync::oneshot;
+
+use crate::background::{AbortOnDrop, spawn, within};
+
+/// How long `setup` waits, so that a small store is complete even if its process exits soon afterwards.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// When `setup` may return.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Goal {
+    /// As soon as this code can use the store.
+    Usable,
+    /// Only when the optional steps are applied too.
+    Complete,
+}
+
+/// The task that applies a store's optional steps.
+#[derive(Debug, Default)]
+pub(crate) struct OptionalSteps(Mutex<Option<AbortOnDrop>>);
+
+impl OptionalSteps {
+    /// Starts `steps`, unless an earlier call's steps are still running. Logs their failure.
+    pub(crate) async fn start(&self, steps: impl Future<Output = Result<()>> + Send + 'static) {
+        let (running, ended) = oneshot::channel::<()>();
+        let logged = async move {
+            let _running = running;
+            if let Err(error) = steps.await {
+                tracing::warn!(
+                    error = %ErrorInfo::of(&error).message,
+                    "the store is usable, but its upgrade is incomplete: run `relaybus setup` as its owner, on a direct connection"
+                );
+            }
+        };
+        self.task().get_or_insert_with(|| spawn(logged));
+        within(GRACE, ended).await;
+    }
+
+    #[cfg(feature = "postgres")]
+    pub(crate) fn are_running(&self) -> bool {
+        self.task().is_some()
+    }
+
+    pub(crate) fn cancel(&self) {
+        self.task().take();
+    }
+
+    fn task(&self) -> MutexGuard<'_, Option<AbortOnDrop>> {
+        let mut task = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        task.take_if(|task| task.is_finished());
+        task
+    }
+}
+
+/// The problem that `status` shows for these indexes, if there are any.
+pub(crate) fn index_problem(missing: &[String]) -> Option<DatabaseProblem> {
+    let headline = format!("Missing or invalid indexes: {}", missing.join(", "));
+    let detail = "Some queries are slow without them. Run `relaybus setup` as the store's owner. It builds them while \
+        the services keep running, or waits for a build that has already begun.";
+    (!missing.is_empty()).then(|| DatabaseProblem::new(headline, detail))
+}
+
+/// Rejects a finalization while an index is missing, because it may drop the index's predecessor.
+pub(crate) fn require_indexes(missing: &[String]) -> Result<()> {
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(Error::configuration(format!(
+        "the upgrade cannot be finalized while indexes are missing or invalid (`{}`): run `relaybus setup` first",
+        missing.join("`, `")
+    )))
+}

@@ -1,0 +1,82 @@
+//! Reads from the catalog which indexes are missing, and what their builds wait for.
+//!
+//! The recorded revision proves nothing about an index: an operator can drop one, and a migration tool that repeats a
+//! failed build accepts the invalid index that the failure has left.
+
+use relaybus::Result;
+use relaybus::admin::words::printable;
+use sqlx::{AssertSqlSafe, Decode, PgExecutor, Postgres, Row, Type};
+
+use super::error::store_error;
+use super::inner::Inner;
+use super::schema::{SCHEDULING, Step, initial_indexes};
+
+/// The locks that index builds and `ALTER TABLE` hold or request on the store's tables. Every role can read them.
+const SCHEMA_LOCKS: &str = "(SELECT pid FROM pg_locks WHERE mode IN ('ShareUpdateExclusiveLock', 'AccessExclusiveLock') \
+    AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
+    AND relation IN (to_regclass('{events}'), to_regclass('{deliveries}'), to_regclass('{sessions}'), to_regclass('{completed}')))";
+
+impl Inner {
+    /// The steps whose index is missing or invalid.
+    pub(super) async fn missing_indexes(&self) -> Result<Vec<Step>> {
+        let mut steps = Vec::from_iter(initial_indexes(self.builder.history));
+        steps.extend(self.builder.revisions.iter().flatten());
+        if self.look_for_queues().await? {
+            steps.extend(SCHEDULING);
+        }
+        let conditions = Vec::from_iter(steps.iter().map(|step| step.lacks_index_sql()));
+        let array = format!("ARRAY[{}]", conditions.join(", "));
+        let lacking = self.select::<Vec<bool>>(self.work().await?, &array).await;
+        let lacking = lacking.map_err(|error| store_error("check the indexes", error))?;
+        let steps = steps.into_iter().zip(lacking);
+        Ok(steps
+            .filter_map(|(step, lacks)| lacks.then_some(step))
+            .collect())
+    }
+
+    pub(super) async fn missing_index_names(&self) -> Result<Vec<String>> {
+        let missing = self.missing_indexes().await?;
+        let names = missing.into_iter().filter_map(Step::index);
+        Ok(names
+            .map(|name| self.names.fill(name).replace('"', ""))
+            .collect())
+    }
+
+    /// Whether any connection is building an index on the store's tables.
+    pub(super) async fn is_building(&self, on: impl PgExecutor<'_>) -> sqlx::Result<bool> {
+        let builds = format!(
+            "EXISTS (SELECT FROM pg_stat_progress_create_index WHERE pid IN {SCHEMA_LOCKS})"
+        );
+        self.select(on, &builds).await
+    }
+
+    /// Logs what an upgrade waits for, whichever process runs it. A blocker's query is left out, because it can
+    /// contain the application's data.
+    pub(super) async fn warn_about_wait(&self) {
+        let blockers = format!(
+            "string_agg(DISTINCT CASE b WHEN 0 THEN 'a prepared transaction' \
+             ELSE concat('pid ', b, ' (' || nullif(a.application_name, '') || ')') END, ', ') \
+             FROM {SCHEMA_LOCKS} l, unnest(pg_blocking_pids(l.pid)) b LEFT JOIN pg_stat_activity a ON a.pid = b"
+        );
+        let blockers = self
+            .select::<Option<String>>(&self.work_pool, &blockers)
+            .await;
+        let missing = self.missing_index_names().await.unwrap_or_default();
+        tracing::warn!(
+            missing_indexes = missing.join(", "),
+            blocked_by = blockers.ok().flatten().as_deref().map(printable),
+            "the tables are still being upgraded, by this process or another: an index build reads its whole table, and waits for all older transactions in the database"
+        );
+    }
+
+    /// The value of an SQL expression with placeholders for names. A simple query also works through a pooler.
+    pub(super) async fn select<T: for<'r> Decode<'r, Postgres> + Type<Postgres>>(
+        &self,
+        on: impl PgExecutor<'_>,
+        expression: &str,
+    ) -> sqlx::Result<T> {
+        let text = AssertSqlSafe(format!("SELECT {}", self.names.fill(expression)));
+        let rows = on.fetch_all(sqlx::raw_sql(text)).await?;
+        rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get(0)
+    }
+}
