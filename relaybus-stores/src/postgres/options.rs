@@ -52,11 +52,18 @@ pub enum WakeUpMode {
 }
 
 /// Where the database is.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) enum Source {
     Url(String),
     Options(Box<PgConnectOptions>),
     Pool(PgPool),
+}
+
+/// Hides the password in the URL or the options.
+impl std::fmt::Debug for Source {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Source").finish_non_exhaustive()
+    }
 }
 
 /// A builder for a [`PostgresStore`](super::PostgresStore), returned by
@@ -185,7 +192,7 @@ impl PostgresStoreBuilder {
     /// concurrency of these handlers exceeds the limit.
     ///
     /// In addition to the pool, the store opens these connections: up to four for its internal statements, one for each
-    /// dispatcher, two for notifications of new events, and two for publishing without a transaction.
+    /// dispatcher, two for notifications of new events, two for publishing without a transaction, and two for admin actions.
     #[doc(alias = "pool size", alias = "connection pool")]
     pub fn max_connections(mut self, connections: u32) -> Self {
         self.connections = connections.max(1);

@@ -522,3 +522,14 @@ async fn a_database_that_cannot_hold_every_text_is_refused() {
     store.close().await.unwrap();
     run(&mut admin, format!("DROP DATABASE {name} WITH (FORCE)")).await;
 }
+
+#[tokio::test]
+async fn debug_output_has_no_password() {
+    let builder = PostgresStore::builder("postgres://app:secret@localhost/app");
+    assert!(!format!("{builder:?}").contains("secret"));
+    let schema = Schema::new();
+    let builder = PostgresStore::with_options(options()).schema(&schema.name);
+    let store = builder.build().unwrap();
+    store.setup().await.unwrap();
+    assert!(!format!("{store:?}").contains("password"));
+}

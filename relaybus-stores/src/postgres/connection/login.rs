@@ -8,11 +8,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use sqlx::postgres::{PgConnectOptions, PgPool};
 
 /// Knows the options for the next connection. Clones share it.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Login {
     pool: PgPool,
     /// What the last call of [`Login::changed`] found.
     last: Arc<Mutex<Option<Arc<PgConnectOptions>>>>,
+}
+
+/// Hides the password in the options.
+impl std::fmt::Debug for Login {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Login").finish_non_exhaustive()
+    }
 }
 
 impl Login {
