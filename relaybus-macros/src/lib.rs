@@ -13,6 +13,8 @@ mod consumers;
 mod contract;
 #[cfg(feature = "cron")]
 mod cron;
+#[cfg(feature = "cron")]
+mod cron_syntax;
 mod diag;
 mod event;
 #[cfg(test)]
@@ -391,4 +393,13 @@ pub fn cron_arguments(input: TokenStream) -> TokenStream {
     cron::expand(input.into())
         .unwrap_or_else(syn::Error::into_compile_error)
         .into()
+}
+
+/// Expands to the module `cron_syntax`, so that `relaybus` parses schedules with the same code as `cron!`.
+#[cfg(feature = "cron")]
+#[doc(hidden)]
+#[proc_macro]
+pub fn cron_syntax(_input: TokenStream) -> TokenStream {
+    let module = concat!("mod cron_syntax {", include_str!("cron_syntax.rs"), "}");
+    module.parse().unwrap_or_default()
 }

@@ -5,7 +5,7 @@
     reason = "tests in virtual time, whose helpers fail by panicking"
 )]
 
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use relaybus::bus::RelayBusBuilder;
@@ -98,6 +98,7 @@ fn daylight_saving_gives_the_same_ticks_from_every_starting_time() {
             "*/60 * * * *",
             ["10-31T00:00", "10-31T01:00", "10-31T02:00"],
         ),
+        ("0 0/1 * * *", ["10-31T00:00", "10-31T01:00", "10-31T02:00"]),
         ("@daily", ["03-26T23:00", "03-27T23:00", "03-28T22:00"]),
     ] {
         let cron: Cron = Cron::new(expression, "Europe/Berlin").unwrap();
@@ -126,6 +127,9 @@ fn bad_schedules_are_configuration_errors() {
         "60 * * * *",
         "*/0 * * * *",
         "*/90 * * * *",
+        "0/90 * * * *",
+        "60/15 * * * *",
+        "0 0 0/1 * *",
         "*/61 * * * * *",
         "0 1,0-23/36 * * *",
         "0 0 */45 * *",
@@ -380,4 +384,79 @@ async fn start_rejects_a_store_without_admin_operations() {
 fn case_and_surrounding_whitespace_do_not_change_a_schedule() {
     let cron: Cron = Cron::new(" 0  9 * * *\n", " europe/berlin\r\n").unwrap();
     assert_eq!(cron.next_after(at("01-01T00:00")), Some(at("01-01T08:00")));
+}
+
+#[test]
+fn a_step_may_have_a_start_and_a_step_of_one_restricts_nothing() {
+    let mondays = ["01-04T09:00", "01-11T09:00"];
+    for (cron, ticks) in [
+        (cron!("0 9 */1 * MON", "UTC"), mondays),
+        (cron!("0 0 9 1/1 * MON", "UTC"), mondays),
+        (cron!("0 9 15 * */1", "UTC"), ["01-15T09:00", "02-15T09:00"]),
+        (cron!("0 9 */10 * *", "UTC"), ["01-01T09:00", "01-11T09:00"]),
+        (cron!("0/15 * * * *", "UTC"), ["01-01T00:15", "01-01T00:30"]),
+        (cron!("5/15 * * * *", "UTC"), ["01-01T00:05", "01-01T00:20"]),
+        (cron!("59/1 * * * *", "UTC"), ["01-01T00:59", "01-01T01:59"]),
+    ] {
+        let found = ["01-01T00:00", ticks[0]].map(|time| cron.next_after(at(time)).unwrap());
+        assert_eq!(found, ticks.map(at), "{cron:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_reused_name_does_not_catch_up_for_a_schedule_that_was_removed_long_ago() {
+    let monthly = "0 3 1 * *";
+    for (old, last_check, missed) in [
+        ("@daily", "01-10T12:00", 0),
+        ("@daily", "05-25T12:00", 1),
+        (monthly, "01-10T12:00", 1),
+    ] {
+        let service = Service::new();
+        service.deploy(last_check, schedule(old)).await;
+        let bus = service.deploy("06-20T12:00", schedule(monthly)).await;
+        assert_eq!(service.ticks().len(), missed, "`{old}` until {last_check}");
+        service.drain("07-01T03:00", &bus).await;
+        assert_eq!(service.ticks()[missed..], [at("07-01T03:00")]);
+    }
+}
+
+#[tokio::test]
+async fn schedules_share_one_read_after_a_restart_or_an_outage() {
+    /// Counts the reads and writes of schedules, each of which asks for the admin operations.
+    struct Counting(MemoryStore, AtomicUsize);
+    impl EventStore for Counting {
+        type Family = <MemoryStore as EventStore>::Family;
+        type Transaction = <MemoryStore as EventStore>::Transaction;
+        type Session = <MemoryStore as EventStore>::Session;
+
+        fn operate(&self) -> Option<&dyn AdminStore> {
+            self.1.fetch_add(1, SeqCst);
+            self.0.operate()
+        }
+
+        forward_store!(0, except operate);
+    }
+    let service = Service::new();
+    let build = || {
+        let store = Counting(service.store.clone(), AtomicUsize::new(0));
+        let builder = RelayBus::builder(store).clock(service.clock.clone());
+        (0..50)
+            .map(|tenant| {
+                Recurring::new(format!("t{tenant}"), cron!("@daily", "UTC"), |tick| Due {
+                    tick,
+                })
+            })
+            .fold(builder, RelayBusBuilder::recurring)
+            .build()
+            .unwrap()
+    };
+    build().drain().await.unwrap();
+    let bus = build();
+    for time in ["01-01T03:00", "01-01T04:00"] {
+        service.clock.set(at(time));
+        bus.store().1.store(0, SeqCst);
+        bus.drain().await.unwrap();
+        let operations = bus.store().1.load(SeqCst);
+        assert!((51..55).contains(&operations), "{operations} for 50 writes");
+    }
 }

@@ -1,14 +1,9 @@
 //! Lists the schedules of recurring events.
 
-use std::time::Duration;
-
 use super::handle::Admin;
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::reports::RecurringSchedule;
-
-/// How long a schedule is listed after its last check.
-const LISTED: Duration = Duration::from_secs(30 * 86_400);
 
 impl Admin {
     /// Returns the schedules of recurring events that a bus has checked in the last 30 days, sorted by name.
@@ -25,7 +20,7 @@ impl Admin {
 
     pub(super) async fn recurring_at(&self, now: Timestamp) -> Result<Vec<RecurringSchedule>> {
         let mut schedules: Vec<RecurringSchedule> = RecurringSchedule::all(self.store()?).await?;
-        schedules.retain(|schedule| now.since(schedule.checked_at) <= LISTED);
+        schedules.retain(|schedule| !schedule.is_hidden(now));
         schedules.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(schedules)
     }

@@ -24,10 +24,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
 
 impl Lifecycle {
     pub(super) fn with_schedules(mut self, schedules: Vec<Recurring>) -> Self {
-        self.tickers = schedules
-            .into_iter()
-            .map(|schedule| Ticker::new(&self.engine, schedule))
-            .collect();
+        self.tickers = Ticker::for_schedules(&self.engine, schedules);
         self
     }
 

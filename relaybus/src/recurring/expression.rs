@@ -3,12 +3,13 @@
 use std::fmt;
 use std::time::Duration;
 
-use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
+
+relaybus_macros::cron_syntax!();
 
 /// Creates a [`Cron`](crate::recurring::Cron) from an expression and a time zone, and checks both at compile time.
 ///
@@ -54,7 +55,8 @@ impl Cron {
         Self {
             expression: expression.to_owned(),
             time_zone: time_zone.to_owned(),
-            parsed: parse(expression, time_zone),
+            parsed: cron_syntax::pattern(expression)
+                .and_then(|pattern| Ok((pattern, cron_syntax::zone(time_zone)?))),
         }
     }
 
@@ -110,43 +112,4 @@ impl fmt::Debug for Cron {
             .field(&self.time_zone)
             .finish()
     }
-}
-
-/// `cron!` makes the same checks in `relaybus-macros`.
-fn parse(expression: &str, time_zone: &str) -> Result<(croner::Cron, TimeZone), String> {
-    let parser: CronParser = CronParser::builder()
-        .seconds(Seconds::Optional)
-        .year(Year::Disallowed)
-        // The default rule loses the 02:00 of `0 2,14 * * *` when daylight saving skips that hour.
-        .fixed_time_rule(FixedTimeRule::NoWildcard)
-        .build();
-    let pattern: croner::Cron = parser.parse(expression).map_err(|error| {
-        format!(
-            "`{}` is not a cron expression ({}): write `[second] minute hour day month weekday`, as in `30 2 * * *`",
-            expression.escape_debug(),
-            error.to_string().trim_end_matches('.').replace(char::is_control, " ")
-        )
-    })?;
-    if has_oversized_step(expression) {
-        return Err(format!(
-            "a step in `{}` is longer than its field, so the schedule would run too often: put the step in a larger unit, as in `0 */2 * * *`, or list the times",
-            expression.escape_debug()
-        ));
-    }
-    let zone: Option<TimeZone> = TimeZone::get(time_zone).ok();
-    let zone: TimeZone = zone.filter(|zone| !zone.is_unknown()).ok_or_else(|| {
-        format!(
-            "`{}` is not a time zone: use an IANA name, such as `Europe/Berlin` or `UTC`",
-            time_zone.escape_debug()
-        )
-    })?;
-    Ok((pattern, zone))
-}
-
-/// A step starts again in every period of its field, so `*/90` minutes would mean every hour.
-fn has_oversized_step(expression: &str) -> bool {
-    const SIZES_FROM_LAST: [u16; 6] = [7, 12, 31, 24, 60, 60];
-    let step = |part: &str| -> Option<u16> { part.split_once('/')?.1.parse().ok() };
-    let mut fields = expression.split_whitespace().rev().zip(SIZES_FROM_LAST);
-    fields.any(|(field, size)| field.split(',').any(|part| step(part) > Some(size)))
 }

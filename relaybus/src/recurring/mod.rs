@@ -19,6 +19,7 @@
 //! Each scheduled time, or *tick*, produces one event, however many processes have the schedule.
 
 mod expression;
+mod rows;
 mod schedule;
 mod ticker;
 

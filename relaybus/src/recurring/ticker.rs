@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
+use super::rows::Rows;
 use super::schedule::Recurring;
 use crate::clock::Timestamp;
 use crate::engine::Engine;
@@ -31,6 +32,7 @@ pub(crate) struct Ticker {
     /// When the bus was built, by its own clock.
     built_at: Timestamp,
     progress: Mutex<Progress>,
+    rows: Arc<Mutex<Rows>>,
 }
 
 #[derive(Default)]
@@ -45,13 +47,16 @@ struct Progress {
 }
 
 impl Ticker {
-    pub(crate) fn new(engine: &Arc<Engine>, schedule: Recurring) -> Arc<Self> {
-        Arc::new(Self {
+    pub(crate) fn for_schedules(engine: &Arc<Engine>, schedules: Vec<Recurring>) -> Vec<Arc<Self>> {
+        let rows = Arc::default();
+        let ticker = |schedule| Self {
             engine: engine.clone(),
             schedule,
             built_at: engine.clock.now(),
             progress: Mutex::default(),
-        })
+            rows: Arc::clone(&rows),
+        };
+        schedules.into_iter().map(ticker).map(Arc::new).collect()
     }
 
     /// Makes the first check. If that fails, the bus starts anyway and [`Ticker::run`] retries.
@@ -124,9 +129,13 @@ impl Ticker {
     /// Returns the time to continue from at startup or after a gap, during which other buses may have published.
     async fn resume(&self, progress: &mut Progress, now: Timestamp) -> Result<Timestamp> {
         let built_at: Timestamp = now.before(self.engine.clock.now().since(self.built_at));
-        let rows: Vec<RecurringSchedule> = RecurringSchedule::all(self.store()?).await?;
-        let row: Option<&RecurringSchedule> =
-            rows.iter().find(|row| row.name == self.schedule.name);
+        let Recurring { name, cron, .. } = &self.schedule;
+        let read = async { RecurringSchedule::all(self.store()?).await };
+        let stored = self.rows.lock().await.take(name, now, read).await?;
+        // A hidden row with another expression belongs to a removed schedule whose name is being reused.
+        let row = stored
+            .as_ref()
+            .filter(|row| !row.is_hidden(now) || row.expression == cron.expression);
         // A time in the future comes from a clock that has been corrected since.
         let latest = |times: [Option<Timestamp>; 2]| {
             times
@@ -149,8 +158,13 @@ impl Ticker {
         }
         let from: Timestamp = match [progress.checked_at, row.map(|row| row.checked_at)] {
             [None, None] => {
+                let existing = if stored.is_some() {
+                    Existing::Replace
+                } else {
+                    Existing::Keep
+                };
                 // Without this row, a crash during the first check would lose its remaining ticks.
-                self.save(built_at, None, Existing::Keep).await?;
+                self.save(built_at, None, existing).await?;
                 built_at
             }
             times => latest(times)
@@ -177,9 +191,19 @@ impl Ticker {
             publish = publish.key(key);
         }
         match publish.await {
-            // A conflict means that another version has published this tick with another event type.
-            Ok(_) | Err(Error::EventIdConflict { .. }) => Ok(()),
-            Err(error) => Err(error),
+            Err(Error::EventIdConflict {
+                stored, refused, ..
+            }) => {
+                tracing::warn!(
+                    schedule = self.schedule.name,
+                    %tick,
+                    published = %stored,
+                    skipped = %refused,
+                    "a schedule of the same name has published this tick with another event type: rename one of them, unless a deployment is changing the type"
+                );
+                Ok(())
+            }
+            result => result.map(drop),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::stored::{ALL_ROWS, ALWAYS, MINUTE, read};
+use super::stored::{ALL_ROWS, ALWAYS, HOUR, MINUTE, read};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::EventType;
@@ -34,6 +34,11 @@ impl RecurringSchedule {
     #[must_use]
     pub fn is_stopped(&self, now: Timestamp) -> bool {
         now.since(self.checked_at) > 5 * MINUTE
+    }
+
+    /// Whether the last check is so old that the schedule is no longer listed.
+    pub(crate) fn is_hidden(&self, now: Timestamp) -> bool {
+        now.since(self.checked_at) > 30 * 24 * HOUR
     }
 
     pub(crate) async fn all(store: &dyn AdminStore) -> Result<Vec<Self>> {

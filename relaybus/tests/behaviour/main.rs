@@ -37,6 +37,8 @@ mod panics;
 mod parked;
 mod priorities;
 mod publishing;
+#[cfg(feature = "cron")]
+mod recurring;
 mod registered;
 mod scheduling;
 mod sent_runs;
