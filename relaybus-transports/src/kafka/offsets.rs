@@ -10,9 +10,9 @@
 //! - *The committed offset belongs to a deleted topic of the same name,* because the client retried a rejected commit.
 //!   Offsets are committed with their topic's id (see `topic_ids.rs`). A partition whose offset has another id is read
 //!   from the beginning, and its offset is reset.
-//! - *Such an offset has no id,* because release 0.3.0 committed it or the broker has no topic ids. The epoch check would
-//!   take the new topic for a truncated log and continue at its end. A partition that ends before its offset is
-//!   therefore reset too. A new log that has already reached the offset goes unnoticed.
+//! - *Such an offset has no label of this cluster,* because a release up to 0.4.0 committed it or the broker has no topic
+//!   ids. The epoch check would take the new topic for a truncated log and continue at its end. A partition that ends
+//!   before its offset is therefore reset too. A new log that has already reached the offset goes unnoticed.
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, StreamConsumer};
 use rdkafka::error::KafkaResult;

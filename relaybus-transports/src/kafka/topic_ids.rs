@@ -6,6 +6,10 @@
 //!
 //! **A consumer labels each offset with the id of the topic that the offset counts in.** Once an id has changed, the
 //! consumer stores and marks nothing more, and is replaced. Its successor rejects the offsets of the old topic.
+//!
+//! A mirrored topic has another id too, but its offsets are valid, and MirrorMaker copies their labels. A label therefore
+//! names its cluster, and counts only there. The cluster's id also comes from the log, where it precedes the ids of its
+//! topics, so the two match even if a running consumer reaches another cluster.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,14 +21,16 @@ use rdkafka::topic_partition_list::TopicPartitionListElem;
 
 use crate::shared::background::lock;
 
-/// Precedes the id in the metadata of a committed offset.
-const LABEL: &str = "relaybus-topic-id=";
+/// Precedes `<cluster id>/<topic id>` in the metadata of a committed offset. Release 0.4.0 takes everything after
+/// `relaybus-topic-id=` for a topic id, so with that prefix it would reject these offsets.
+const LABEL: &str = "relaybus-topic=";
 /// The id that a broker without topic ids reports.
 const NO_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
 /// The topic ids that one consumer knows.
 #[derive(Default)]
 pub(super) struct TopicIds {
+    cluster: Mutex<Option<String>>,
     by_topic: Mutex<BTreeMap<String, String>>,
     has_changed: AtomicBool,
 }
@@ -32,18 +38,24 @@ pub(super) struct TopicIds {
 impl TopicIds {
     pub(super) fn for_successor(&self) -> Self {
         Self {
+            cluster: Mutex::new(lock(&self.cluster).clone()),
             by_topic: Mutex::new(lock(&self.by_topic).clone()),
             has_changed: AtomicBool::new(false),
         }
     }
 
-    /// Whether a topic was recreated, so that this consumer must be replaced.
+    /// Whether a topic was recreated or the cluster is another, so that this consumer must be replaced.
     pub(super) fn has_changed(&self) -> bool {
         self.has_changed.load(Relaxed)
     }
 
-    /// Learns an id from a line such as `Topic orders changed id from A to B`, and ignores other lines.
+    /// Learns an id from a line such as `ClusterId: C, ControllerId: 1` or `Topic orders changed id from A to B`.
     pub(super) fn read_log(&self, line: &str) {
+        if let Some((_, rest)) = line.split_once("ClusterId: ")
+            && let Some((id, _)) = rest.split_once(", ControllerId")
+        {
+            return self.learn_cluster(id);
+        }
         let Some((before, after)) = line.split_once(" changed id from ") else {
             return;
         };
@@ -66,20 +78,44 @@ impl TopicIds {
         }
     }
 
-    pub(super) fn label(&self, position: &mut TopicPartitionListElem<'_>) {
-        if let Some(id) = lock(&self.by_topic).get(position.topic()) {
-            position.set_metadata(format!("{LABEL}{id}"));
+    fn learn_cluster(&self, id: &str) {
+        let known = lock(&self.cluster).replace(id.to_owned());
+        if let Some(old_id) = known.filter(|known| known != id) {
+            lock(&self.by_topic).clear();
+            self.has_changed.store(true, Relaxed);
+            tracing::warn!(
+                old_id,
+                id,
+                "the Kafka consumer has reached another cluster: restarting it at the group's offsets there"
+            );
         }
     }
 
-    /// Whether a committed offset belongs to another topic of the same name.
+    pub(super) fn label(&self, position: &mut TopicPartitionListElem<'_>) {
+        if let Some(prefix) = self.prefix()
+            && let Some(id) = lock(&self.by_topic).get(position.topic())
+        {
+            position.set_metadata(prefix + id);
+        }
+    }
+
+    fn prefix(&self) -> Option<String> {
+        lock(&self.cluster)
+            .as_ref()
+            .map(|id| format!("{LABEL}{id}/"))
+    }
+
+    /// Whether a committed offset belongs to another topic of the same name in this cluster.
     ///
     /// If the client has not logged the topic's id yet, the offset's id is assumed. The log then corrects it before the
     /// first record.
     pub(super) fn rejects(&self, committed: &TopicPartitionListElem<'_>) -> bool {
         // The client panics on another program's metadata if that is not UTF-8.
         let metadata: &str = catch_unwind(AssertUnwindSafe(|| committed.metadata())).unwrap_or("");
-        metadata.strip_prefix(LABEL).is_some_and(|id| {
+        let id = self
+            .prefix()
+            .and_then(|prefix| metadata.strip_prefix(&prefix));
+        id.is_some_and(|id| {
             let mut by_topic = lock(&self.by_topic);
             let known = by_topic.entry(committed.topic().to_owned());
             known.or_insert_with(|| id.to_owned()) != id

@@ -135,6 +135,45 @@ async fn a_late_commit_for_a_deleted_topic_skips_nothing_in_its_successor() {
     }
 }
 
+/// MirrorMaker copies an offset with its metadata to a topic that has another id.
+#[tokio::test]
+async fn an_offset_from_another_cluster_causes_no_replay() {
+    let cluster = Cluster::shared();
+    let (source, mirror) = (cluster.topic(1, &[]).await, cluster.topic(1, &[]).await);
+    for (topic, id) in [(&source, "old"), (&mirror, "old"), (&mirror, "new")] {
+        cluster.put(record(topic, 0, id, "note.v1", b"1")).await;
+    }
+    let (transport, heard) = listening(cluster.member(&source), &source).await;
+    heard.until(1).await;
+    transport.close().await.unwrap();
+    let copier: BaseConsumer = cluster.client().set("group.id", &source).create().unwrap();
+    let mut partition = TopicPartitionList::new();
+    partition.add_partition(&source, 0);
+    let committed = copier.committed_offsets(partition, PATIENCE).unwrap();
+    let label = committed.elements()[0].metadata().to_owned();
+    let cluster_id = copier.client().fetch_cluster_id(PATIENCE).unwrap();
+
+    let prefix_of_0_4_0 = "relaybus-topic-id=";
+    for (metadata, expected) in [
+        (label.replace(&cluster_id, "another"), &["new"][..]),
+        (format!("{prefix_of_0_4_0}b3JkZXJzLW9mLWEtY29weQ"), &["new"]),
+        (label.clone(), &["old", "new"]),
+    ] {
+        let mut copy = TopicPartitionList::new();
+        copy.add_partition(&mirror, 0).set_metadata(&metadata);
+        copy.set_all_offsets(Offset::Offset(1)).unwrap();
+        copier.commit(&copy, CommitMode::Sync).unwrap();
+        let (transport, heard) = listening(cluster.member(&source), &mirror).await;
+        heard.until(expected.len()).await;
+        assert_eq!(heard.ids(), expected, "{metadata}");
+        transport.close().await.unwrap();
+    }
+    assert!(
+        !label.starts_with(prefix_of_0_4_0),
+        "0.4.0 would misread it"
+    );
+}
+
 /// As after an operator has moved the group to the end of the topic.
 #[tokio::test]
 async fn an_offset_behind_an_open_transaction_causes_no_replay() {
