@@ -8,6 +8,7 @@ use relaybus::registry::{HandlerCall, HandlerId};
 use relaybus::store::{DeliveryId, DeliveryRecord, DeliveryStatus, LeaseToken};
 
 use super::plan::{Fault, FaultKind, Plan};
+use super::waits::Waits;
 
 /// After this many postponements, a delivery lets the retries go first, because it may be waiting for one of them.
 const POSTPONEMENTS_IN_A_ROW: usize = 10;
@@ -23,6 +24,7 @@ pub(super) struct Calls {
     held: Vec<(DeliveryId, Hold)>,
     /// The first delivery of the running call, unless this is its last attempt.
     pub(super) fallible: Option<DeliveryId>,
+    pub(super) waits: Waits,
 }
 
 #[derive(Debug)]
@@ -47,7 +49,7 @@ enum Hold {
 }
 
 impl Calls {
-    pub(super) fn new(plan: Plan) -> Self {
+    pub(super) fn new(plan: Plan, waits: Waits) -> Self {
         Self {
             plan,
             possible: Vec::new(),
@@ -56,6 +58,7 @@ impl Calls {
             deliveries: HashMap::new(),
             held: Vec::new(),
             fallible: None,
+            waits,
         }
     }
 
@@ -113,7 +116,12 @@ impl Calls {
         id
     }
 
-    /// Returns whether the running call gets a `Duplicate` or an `Error` now.
+    /// Whether this run has yet to inject its `Abandon`.
+    pub(super) fn will_abandon(&self) -> bool {
+        self.plan.has_abandon() && self.injected.is_empty()
+    }
+
+    /// Returns whether the running call gets this fault now.
     pub(super) fn fails(&mut self, kind: FaultKind) -> bool {
         let Some(id) = self.fallible.clone().filter(|id| self.injects(kind, id)) else {
             return false;
@@ -145,6 +153,7 @@ impl Calls {
 
     /// Records that the handler itself asked to wait.
     pub(super) fn postpone(&mut self, ids: &[DeliveryId]) {
+        self.waits.record_postponement(ids);
         if let Some(delivery) = ids.first().and_then(|id| self.deliveries.get_mut(id)) {
             delivery.claim = None;
             delivery.postponements += 1;

@@ -93,6 +93,10 @@ fn fix(kind: FaultKind) -> &'static str {
         FaultKind::Error => {
             "return the error, mark work as done only after it has succeeded, and make the steps before it idempotent"
         }
+        FaultKind::Abandon => {
+            "mark work as done only after it has succeeded, and give each external call an idempotency key: \
+             a crash, timeout or shutdown skips the handler's error handling"
+        }
     }
 }
 

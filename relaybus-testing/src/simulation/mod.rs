@@ -1,7 +1,8 @@
 //! Checks that your handlers are correct under at-least-once delivery.
 //!
-//! A [`Simulation`] runs a scenario many times, with delayed, duplicated and failed handler calls. The scenario's result and
-//! the number of dead letters per handler are its *outcome*. Every run must have the outcome of the run without faults.
+//! A [`Simulation`] runs a scenario many times, with delayed, duplicated, failed and abandoned handler calls. The scenario's
+//! result and the number of dead letters per handler are its *outcome*. Every run must have the outcome of the run without
+//! faults.
 //!
 //! ```
 //! use relaybus::{Event, Handler, MemoryStore, RelayBus};
@@ -34,6 +35,8 @@ mod failure;
 mod plan;
 mod run;
 mod search;
+mod unwind;
+mod waits;
 
 pub use failure::Failure;
 pub use plan::FaultKind;

@@ -1,7 +1,10 @@
 //! The handle that connects a scenario's bus and fakes to the simulation.
 
+use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -18,6 +21,8 @@ use tower::{ServiceExt, service_fn};
 
 use super::calls::Calls;
 use super::plan::{FaultKind, Plan};
+use super::unwind;
+use super::waits::Waits;
 
 const MAX_RELEASES: usize = 1_000;
 /// A postponement that only [`Run::drain`] ends.
@@ -42,24 +47,28 @@ impl Run {
     }
 
     /// Runs all due deliveries, and then the postponed ones and the retries, without waiting. An event that was published
-    /// with a delay waits until the scenario advances its clock.
+    /// with a delay waits until the scenario advances its clock. So does a delivery that keeps postponing itself, and the
+    /// check fails if the scenario ends before that delivery has finished.
     ///
     /// # Errors
-    /// Returns the store's error, or `RELAYBUS_LIFECYCLE` if deliveries remain after 1,000 retries and postponements.
+    /// Returns the store's error, or `RELAYBUS_LIFECYCLE` if other deliveries remain after 1,000 retries and postponements.
     ///
     /// # Cancel safety
     /// Dropping the future cancels the running handler, and leaves the remaining deliveries pending.
     pub async fn drain<S: EventStore>(&self, bus: &RelayBus<S>) -> Result {
         let admin: Admin = bus.admin();
-        for releases in 0.. {
+        self.calls().waits.begin_drain();
+        for releases in 0_usize.. {
             let now: Timestamp = admin.now().await?;
             bus.drain().await?;
             self.calls().fallible = None;
-            let pending: Vec<DeliveryRecord> = list(bus, DeliveryStatus::Pending).await?;
+            let mut pending = list(bus, DeliveryStatus::Pending).await?;
+            pending.retain(|record| !self.calls().waits.waits_for_clock(&record.id));
             let Some(delivery) = self.calls().release_next(&pending, now) else {
                 break;
             };
-            if releases == MAX_RELEASES {
+            let is_at_limit = releases > 0 && releases.is_multiple_of(MAX_RELEASES);
+            if is_at_limit && !self.calls().waits.learn_at_limit() {
                 return Err(Error::lifecycle(format!(
                     "handler `{}` has not finished after {MAX_RELEASES} retries and postponements: let it succeed, or limit its attempts",
                     delivery.handler()
@@ -76,14 +85,22 @@ impl Run {
     /// Marks a place where an external call can fail. Call it in a fake before the effect, for a lost request, and after
     /// the effect, for a lost response.
     ///
+    /// For [`FaultKind::Abandon`], this method unwinds out of the handler, without poisoning any mutex. In another task,
+    /// such as a fake server's, it returns an error instead, and the handler is dropped where it awaits.
+    ///
     /// # Errors
     /// Returns a retryable error if this run injects one here. It never fails in a last attempt, or while no handler runs.
     pub fn fault_point(&self) -> Result {
+        if self.calls().will_abandon() {
+            return self
+                .inject(FaultKind::Abandon)
+                .inspect_err(|_| unwind::leave());
+        }
         self.inject(FaultKind::Error)
     }
 
-    pub(super) fn new(plan: Plan) -> Self {
-        Self(Arc::new(Mutex::new(Calls::new(plan))))
+    pub(super) fn new(plan: Plan, waits: Waits) -> Self {
+        Self(Arc::new(Mutex::new(Calls::new(plan, waits))))
     }
 
     pub(super) fn calls(&self) -> MutexGuard<'_, Calls> {
@@ -94,13 +111,14 @@ impl Run {
         let Some(ids) = self.calls().begin(&call) else {
             return Err(Error::postponed(UNTIL_RELEASED));
         };
-        let result: Result = AssertUnwindSafe(inner.oneshot(call))
+        let result: Result = AssertUnwindSafe(self.until_abandoned(inner.oneshot(call)))
             .catch_unwind()
             .await
             .unwrap_or_else(|panic| {
                 self.calls()
                     .panicked
                     .extend(ids.first().map(|id| id.handler().clone()));
+                self.calls().waits.record_attempt(&ids);
                 resume_unwind(panic)
             })
             .and_then(|()| self.inject(FaultKind::Duplicate));
@@ -114,16 +132,39 @@ impl Run {
             }
             Err(_) => {}
         }
+        self.calls().waits.record_attempt(&ids);
         result
+    }
+
+    async fn until_abandoned(&self, handler: impl Future<Output = Result>) -> Result {
+        if !self.calls().will_abandon() {
+            return handler.await;
+        }
+        let mut handler = pin!(handler);
+        let is_running = || self.calls().will_abandon();
+        poll_fn(|context| {
+            if is_running()
+                && let Some(poll) = unwind::scope(|| handler.as_mut().poll(context))
+                && is_running()
+            {
+                return poll;
+            }
+            Poll::Ready(Err(injected(FaultKind::Abandon)))
+        })
+        .await
     }
 
     fn inject(&self, kind: FaultKind) -> Result {
         if self.calls().fails(kind) {
-            return Err(Error::Handler {
-                source: format!("the simulation injected the fault `{kind:?}`").into(),
-            });
+            return Err(injected(kind));
         }
         Ok(())
+    }
+}
+
+fn injected(kind: FaultKind) -> Error {
+    Error::Handler {
+        source: format!("the simulation injected the fault `{kind:?}`").into(),
     }
 }
 

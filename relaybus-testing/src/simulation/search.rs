@@ -11,6 +11,7 @@ use relaybus::registry::HandlerId;
 use super::failure::Failure;
 use super::plan::{Fault, Plan};
 use super::run::Run;
+use super::waits::Waits;
 
 /// Runs a scenario under faults. See [the module documentation](super) for an example.
 #[derive(Clone, Debug)]
@@ -28,7 +29,7 @@ impl Default for Simulation {
 }
 
 impl Simulation {
-    /// Creates a simulation that tries every single fault, and then random sets of faults.
+    /// Creates a simulation that tries every single fault, and random sets of faults.
     pub fn new() -> Self {
         Self {
             random_runs: 100,
@@ -60,28 +61,34 @@ impl Simulation {
         &self,
         mut scenario: impl AsyncFnMut(&Run) -> Result<T, BoxError>,
     ) -> Result<u64, Failure> {
-        let mut first: Trial<T> = Trial::of(&mut scenario, Plan::NONE).await;
+        let first = Trial::of(&mut scenario, Plan::NONE, &Waits::default()).await;
         if let Err(error) = &first.result {
             return Err(Failure::without_faults(format!(
                 "the scenario fails without faults: {error}"
             )));
         }
-        let second: Trial<T> = Trial::of(&mut scenario, Plan::NONE).await;
+        let second = Trial::of(&mut scenario, Plan::NONE, &first.waits).await;
         if second.differs_from(&first) {
             return Err(Failure::of(0, &[], &first, &second));
         }
-        if first.possible.is_empty() {
+        // The first run may have many more calls, by which it has learned the waits.
+        let mut possible = second.possible;
+        if possible.is_empty() {
             return Err(Failure::without_faults(
                 "the scenario calls no handler: build the bus with `run.attach(builder)`, publish an event and call `run.drain(&bus)`",
             ));
         }
-        first.possible.sort();
-        let last: u64 = self
-            .random_runs
-            .saturating_add(first.possible.len() as u64 - 1);
+        possible.sort();
+        let last = self.random_runs.saturating_add(possible.len() as u64 - 1);
+        let abandons = Plan::abandons(&possible).map(|(seed, _)| seed);
+        let abandons: Vec<_> = abandons.filter(|_| self.seed.is_none()).collect();
         let mut runs: u64 = 2;
-        for seed in self.seed.map_or(0..=last, |seed| seed..=seed) {
-            let trial: Trial<T> = Trial::of(&mut scenario, Plan::of(seed, &first.possible)).await;
+        for seed in self
+            .seed
+            .map_or(0..=last, |seed| seed..=seed)
+            .chain(abandons)
+        {
+            let trial = Trial::of(&mut scenario, Plan::of(seed, &possible), &first.waits).await;
             if trial.differs_from(&first) {
                 let smallest: Trial<T> = trial.shrink(&mut scenario, &first).await;
                 return Err(Failure::of(seed, &smallest.injected, &first, &smallest));
@@ -99,12 +106,19 @@ struct Trial<T> {
     panicked: BTreeSet<HandlerId>,
     possible: Vec<Fault>,
     injected: Vec<Fault>,
+    has_abandon: bool,
+    waits: Waits,
 }
 
 impl<T: PartialEq> Trial<T> {
-    async fn of(scenario: &mut impl AsyncFnMut(&Run) -> Result<T, BoxError>, plan: Plan) -> Self {
-        let run: Run = Run::new(plan);
-        let result: Result<T, String> = match AssertUnwindSafe(async { scenario(&run).await })
+    async fn of(
+        scenario: &mut impl AsyncFnMut(&Run) -> Result<T, BoxError>,
+        plan: Plan,
+        waits: &Waits,
+    ) -> Self {
+        let has_abandon = plan.has_abandon();
+        let run = Run::new(plan, waits.for_next_run());
+        let mut result = match AssertUnwindSafe(async { scenario(&run).await })
             .catch_unwind()
             .await
         {
@@ -118,16 +132,31 @@ impl<T: PartialEq> Trial<T> {
             }
         };
         let calls = run.calls();
+        if let Some(handler) = calls.waits.unfinished() {
+            let own = result.err().map(|error| error + "; ").unwrap_or_default();
+            result = Err(format!(
+                "{own}handler `{handler}` has not finished, because it keeps postponing: let it succeed, or advance the clock and drain again"
+            ));
+        }
         Self {
             result,
             dead_letters: calls.dead_letters(),
             panicked: calls.panicked.clone(),
             possible: calls.possible.clone(),
             injected: calls.injected.clone(),
+            has_abandon,
+            waits: calls.waits.clone(),
         }
     }
 
     fn differs_from(&self, other: &Self) -> bool {
+        // A correct handler may postpone or fail until the abandoned call's reservation expires, and `drain` does not wait.
+        let is_work_kept = self.waits.has_reached_limit
+            || self.waits.unfinished().is_some()
+            || self.dead_letters != other.dead_letters;
+        if self.has_abandon && is_work_kept {
+            return self.panicked != other.panicked;
+        }
         self.result != other.result
             || self.dead_letters != other.dead_letters
             || self.panicked != other.panicked
@@ -143,7 +172,7 @@ impl<T: PartialEq> Trial<T> {
         while index < self.injected.len() {
             let mut fewer: Vec<Fault> = self.injected.clone();
             fewer.remove(index);
-            let trial: Self = Self::of(scenario, Plan::Exactly(fewer)).await;
+            let trial = Self::of(scenario, Plan::Exactly(fewer), &expected.waits).await;
             if trial.differs_from(expected) {
                 (self, index) = (trial, 0);
             } else {

@@ -7,5 +7,6 @@ mod memory;
 mod memory_details;
 mod planted_faults;
 mod recurring;
+mod simulation;
 mod suite_table;
 mod transports;

@@ -1,0 +1,142 @@
+//! The simulation's abandoned calls, and handlers that wait for the scenario's clock.
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    reason = "tests, whose helpers fail by panicking and whose fakes spawn tasks"
+)]
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use relaybus::clock::{Clock, Timestamp};
+use relaybus::{Envelope, Error, Event, Handler, MemoryStore, RelayBus, Result};
+use relaybus_testing::FakeClock;
+use relaybus_testing::simulation::{Failure, FaultKind, Run, Simulation};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+#[derive(Event, serde::Serialize, serde::Deserialize)]
+#[event("mail.requested.v1")]
+struct Requested {}
+
+struct World {
+    run: Run,
+    clock: FakeClock,
+    is_marked: AtomicBool,
+    is_sent: Mutex<bool>,
+    calls: AtomicUsize,
+}
+
+impl World {
+    /// An idempotent provider, which holds a lock across its fault points.
+    fn send(&self) -> Result {
+        let mut is_sent = self.is_sent.lock().unwrap();
+        self.run.fault_point()?;
+        *is_sent = true;
+        self.run.fault_point()
+    }
+
+    async fn send_from(self: Arc<Self>, another_task: bool) -> Result {
+        if another_task {
+            return tokio::spawn(async move { self.send() }).await.unwrap();
+        }
+        self.send()
+    }
+}
+
+/// Checks that `handler` sends its mail in the last of these hourly drains.
+async fn check<F: Future<Output = Result> + Send + 'static>(
+    simulation: Simulation,
+    drains: usize,
+    handler: impl Fn(Arc<World>) -> F + Copy + Send + Sync + 'static,
+) -> Result<u64, Failure> {
+    let scenario = async |run: &Run| {
+        let world = Arc::new(World {
+            run: run.clone(),
+            clock: FakeClock::new(Timestamp::EPOCH),
+            is_marked: AtomicBool::default(),
+            is_sent: Mutex::default(),
+            calls: AtomicUsize::default(),
+        });
+        let shared = world.clone();
+        let mail = Handler::new("mail", move |_: Envelope<Requested>, _| {
+            handler(shared.clone())
+        });
+        let builder = RelayBus::builder(MemoryStore::new()).clock(world.clock.clone());
+        let bus = run.attach(builder.handler(mail)).build()?;
+        bus.publish_detached(Requested {}).await?;
+        for drain in 1..=drains {
+            run.drain(&bus).await?;
+            assert_eq!(*world.is_sent.lock().unwrap(), drain == drains);
+            world.clock.advance(HOUR).await;
+        }
+        Ok(())
+    };
+    simulation.random_runs(10).check(scenario).await
+}
+
+#[tokio::test]
+async fn an_abandoned_call_finds_a_marker_that_only_the_error_handling_removes() {
+    for another_task in [false, true] {
+        let handler = move |world: Arc<World>| async move {
+            if world.is_marked.swap(true, SeqCst) {
+                return Ok(());
+            }
+            let sent = world.clone().send_from(another_task).await;
+            sent.inspect_err(|_| world.is_marked.store(false, SeqCst))
+        };
+        let failure = check(Simulation::new(), 1, handler).await.unwrap_err();
+        assert!(
+            matches!(failure.faults(), [(FaultKind::Abandon, _)]),
+            "{failure}"
+        );
+        let again = check(Simulation::new().seed(failure.seed().unwrap()), 1, handler).await;
+        assert_eq!(again.unwrap_err().to_string(), failure.to_string());
+    }
+}
+
+#[tokio::test]
+async fn an_abandoned_call_neither_poisons_a_mutex_nor_ends_another_task() {
+    for another_task in [false, true] {
+        let runs = check(Simulation::new(), 1, move |world| {
+            world.send_from(another_task)
+        });
+        assert_eq!(runs.await.unwrap(), 2 + 6 + 10);
+    }
+}
+
+#[tokio::test]
+async fn a_handler_may_wait_for_the_reservation_of_an_abandoned_call() {
+    for wait in [
+        || Error::postponed(HOUR),
+        || Error::non_retryable("the outcome is unknown"),
+    ] {
+        let handler = move |world: Arc<World>| async move {
+            if world.is_marked.swap(true, SeqCst) {
+                return Err(wait());
+            }
+            let sent = world.send();
+            world.is_marked.store(false, SeqCst);
+            sent
+        };
+        check(Simulation::new(), 1, handler).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn drain_returns_while_a_handler_waits_for_the_clock_but_not_while_it_polls() {
+    let handler = |world: Arc<World>| async move {
+        if world.clock.now() == Timestamp::EPOCH || world.calls.fetch_add(1, SeqCst) < 15 {
+            return Err(Error::postponed(HOUR));
+        }
+        world.send()
+    };
+    let runs = check(Simulation::new(), 2, handler).await.unwrap();
+    assert!(runs < 50, "{runs}");
+    let failure = check(Simulation::new(), 1, handler).await.unwrap_err();
+    assert!(
+        failure.to_string().contains("advance the clock"),
+        "{failure}"
+    );
+}
