@@ -4,12 +4,13 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use relaybus::admin::{Action, Actor, DeadLetters, HandlerId, NeedKind};
 use relaybus::retry::{Attempts, RetryOverrides};
 use relaybus::store::EventStore;
 use relaybus::{BoxError, DispatcherOptions, Envelope, Event, EventBatch, Handler, RelayBus};
+use relaybus_servers::wait::Wait;
 use relaybus_servers::{Folder, programs, tools};
 use relaybus_stores::SqliteStore;
 use serde::{Deserialize, Serialize};
@@ -286,15 +287,11 @@ fn service(store: impl EventStore, world: &Arc<World>, search: &str) -> RelayBus
 }
 
 #[track_caller]
-pub(crate) fn until<T>(mut look: impl FnMut() -> Result<T, String>) -> T {
-    let began = Instant::now();
-    loop {
-        match look() {
-            Ok(found) => return found,
-            Err(seen) => assert!(began.elapsed() < Duration::from_secs(60), "{seen}"),
-        }
-        // sleep: other processes work in real time.
-        std::thread::sleep(Duration::from_millis(100));
+pub(crate) fn until<T>(look: impl FnMut() -> Result<T, String>) -> T {
+    let wait = Wait::at_most(Duration::from_secs(60)).every(Duration::from_millis(100));
+    match wait.blocking(look) {
+        Ok(found) => found,
+        Err(seen) => panic!("{seen}"),
     }
 }
 

@@ -10,6 +10,7 @@ use mongodb::{Client, Collection, Database};
 use relaybus::store::operate::{Change, Step};
 use relaybus::store::{Completed, EventStore, RunPart, Turn};
 use relaybus::{Error, Result};
+use relaybus_servers::wait::Wait;
 use relaybus_servers::{mongodb::SERVICE, variable};
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 pub use relaybus_testing::store_suite::kit::{
@@ -186,13 +187,8 @@ pub async fn profiled<T>(db: &Database, work: impl Future<Output = T>) -> (T, i3
     (answer, sum("keysExamined").max(sum("docsExamined")))
 }
 
-pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let began = std::time::Instant::now();
-    while !is_so().await {
-        assert!(began.elapsed() < PATIENCE, "never: {what}");
-        // sleep: a server gives no signal
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+pub async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
+    Wait::at_most(PATIENCE).until(what, is_so).await;
 }
 
 /// Repeats a call that fails for a reason that passes.

@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use relaybus::store::{
     AppendBatch, ClaimRequest, Claimed, Completed, HandlerSlots, NewEvent, Run, RunPart,
@@ -20,6 +19,9 @@ use relaybus_stores::postgres::{PostgresSession, PostgresStoreBuilder};
 use relaybus_testing::StoreFactory;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions};
+
+#[allow(unused_imports, reason = "the counters use only some of these")]
+pub use relaybus_testing::store_suite::kit::{LEASE, after_the_lease, at, handler, ids};
 
 /// The address of the server: the variable, or what `cargo xtask services up` started.
 pub fn url() -> String {
@@ -145,23 +147,6 @@ impl Drop for Schema {
     }
 }
 
-/// The lease of the sessions of these tests.
-pub const LEASE: Duration = Duration::from_secs(30);
-
-/// Seconds after an arbitrary start.
-pub fn at(seconds: i64) -> Timestamp {
-    Timestamp::from_micros(1_767_225_600_000_000 + seconds * 1_000_000)
-}
-
-/// When a session opened at second 0 is dead for every store.
-pub fn after_the_lease() -> Timestamp {
-    at(660)
-}
-
-pub fn handler(name: &str) -> HandlerId {
-    HandlerId::new(name).unwrap()
-}
-
 /// An event for `handlers`, due at once.
 pub fn event(id: &str, key: Option<&str>, handlers: &[&str], now: Timestamp) -> NewEvent {
     let payload = RawPayload::stored(format!("\"{}\"", "x".repeat(158)));
@@ -221,7 +206,8 @@ pub fn named(ids: &[&str], key: Option<&str>, now: Timestamp) -> AppendBatch {
     )
 }
 
-/// A session that a test drives by hand.
+/// A session that a test drives. Unlike the contract's worker, it neither renews nor sweeps in an ordinary turn, so tests
+/// can count the cost of one.
 pub struct Worker {
     pub store: PostgresStore,
     pub session: PostgresSession,
@@ -324,11 +310,4 @@ pub fn completions(runs: &[Run]) -> Vec<Completed> {
         }
     }
     done
-}
-
-pub fn ids(claimed: &[Claimed]) -> Vec<&str> {
-    claimed
-        .iter()
-        .map(|claimed| claimed.event.id.as_str())
-        .collect()
 }

@@ -7,6 +7,7 @@ use relaybus::admin::NeedKind;
 use relaybus::observe::{FailureCaught, Observer};
 use relaybus::store::{EventStore, PurgeRequest};
 use relaybus::{DispatcherOptions, Envelope, Error, Event, Handler, RelayBus};
+use relaybus_servers::wait::until;
 use relaybus_servers::{Started, postgres};
 use relaybus_stores::PostgresStore;
 use serde::{Deserialize, Serialize};
@@ -106,18 +107,6 @@ async fn started(
     let (bus, seen) = bus(store, options);
     bus.start().await.unwrap();
     (bus, seen)
-}
-
-pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !is_so().await {
-            // sleep: a server gives no signal.
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), waiting)
-        .await
-        .expect(what);
 }
 
 #[track_caller]

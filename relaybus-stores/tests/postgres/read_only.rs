@@ -2,17 +2,17 @@
 //! to it still: soon after it is over they are no more, and nobody was charged.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use relaybus::{
     BoxError, DispatcherOptions, HandlerContext, RelayBus, RetryPolicy, State, consumer, handlers,
 };
+use relaybus_servers::Proxy;
 use relaybus_stores::PostgresStore;
 use sqlx::pool::PoolConnection;
-use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions, Postgres};
-use tokio::net::{TcpListener, TcpStream};
+use sqlx::postgres::{PgConnection, PgPool, PgPoolOptions, Postgres};
 
 use crate::outage::{Life, Server};
 
@@ -191,47 +191,18 @@ async fn settled(server: &Server, effects: i64) {
     }
 }
 
-/// A name of the server that can be led elsewhere: new connections go there, those
-/// that are open stay.
-struct Name {
-    port: u16,
-    server: Arc<AtomicU16>,
-}
-
-impl Name {
-    async fn of(server: &Server) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let server = Arc::new(AtomicU16::new(server.options().get_port()));
-        let target = Arc::clone(&server);
-        tokio::spawn(async move {
-            while let Ok((mut client, _)) = listener.accept().await {
-                let target = target.load(Ordering::SeqCst);
-                tokio::spawn(async move {
-                    let mut server = TcpStream::connect(("127.0.0.1", target)).await.unwrap();
-                    let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
-                });
-            }
-        });
-        Self { port, server }
-    }
-
-    fn options(&self, server: &Server) -> PgConnectOptions {
-        server.options().port(self.port)
-    }
-}
-
 /// A replica takes over, and the old primary goes on as a server that may only be read, with every
 /// connection to it open.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promoted_replica_is_found_by_all_connections() {
     let old = Server::start().await;
     let new = Server::replica_of(&old);
-    let name = Name::of(&old).await;
+    let address = |server: &Server| format!("127.0.0.1:{}", server.options().get_port());
+    let proxy = Proxy::start(&address(&old)).unwrap();
     let store = || {
         let pool = PgPoolOptions::new()
             .max_connections(4)
-            .connect_lazy_with(name.options(&old));
+            .connect_lazy_with(old.options().port(proxy.port()));
         PostgresStore::with_pool(pool)
             .takeover_margin(Duration::from_millis(200))
             .build()
@@ -247,8 +218,7 @@ async fn a_promoted_replica_is_found_by_all_connections() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     new.cluster.promote().unwrap();
-    name.server
-        .store(new.options().get_port(), Ordering::SeqCst);
+    proxy.redirect(&address(&new));
     // sleep: the time in which all must be well again.
     tokio::time::sleep(SOON).await;
     let reported = life.reported();

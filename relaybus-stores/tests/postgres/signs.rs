@@ -6,11 +6,9 @@ use std::time::{Duration, Instant};
 
 use relaybus::store::{Claimed, Completed, RunPart, Settled, TransactionOptions};
 use relaybus::{Envelope, Handler, RelayBus, store::EventStore};
+use relaybus_servers::Proxy;
 use relaybus_stores::PostgresStore;
-use sqlx::postgres::PgConnectOptions;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
 use crate::kit::{Schema, Worker, at, connect, fresh, ids, options};
 
@@ -191,86 +189,27 @@ async fn is_halted_and_goes_on() -> bool {
     true
 }
 
-/// What a cable still lets through.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Passes {
-    All,
-    /// All but the connection with the sign of life.
-    NoSign,
-    Nothing,
+/// Starts a proxy that marks the connection with the liveness lock, and returns the options to connect through it.
+fn proxied() -> (Proxy, PgConnectOptions) {
+    let server = options();
+    let address = format!("{}:{}", server.get_host(), server.get_port());
+    let proxy = Proxy::with_marker(&address, b"pg_advisory_lock").unwrap();
+    let options = server.host("127.0.0.1").port(proxy.port());
+    (proxy, options.ssl_mode(PgSslMode::Disable))
 }
 
-/// A way to the server that can be cut.
-struct Cable {
-    port: u16,
-    passes: watch::Sender<Passes>,
-}
-
-impl Cable {
-    async fn new() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let (passes, seen) = watch::channel(Passes::All);
-        tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(carry(client, seen.clone()));
-            }
-        });
-        Self { port, passes }
-    }
-
-    fn options(&self) -> PgConnectOptions {
-        options()
-            .host("127.0.0.1")
-            .port(self.port)
-            .ssl_mode(sqlx::postgres::PgSslMode::Disable)
-    }
-
-    async fn cut(&self, passes: Passes, duration: Duration) {
-        self.passes.send_replace(passes);
-        wait(duration).await;
-        self.passes.send_replace(Passes::All);
-    }
-}
-
-/// Both ends hear of a cut at once.
-async fn carry(mut client: TcpStream, mut passes: watch::Receiver<Passes>) {
-    if *passes.borrow() == Passes::Nothing {
-        return;
-    }
-    let Ok(mut server) = TcpStream::connect((options().get_host(), options().get_port())).await
-    else {
-        return;
-    };
-    let (mut asked, mut answered, mut has_sign) = (vec![0; 65_536], vec![0; 65_536], false);
-    loop {
-        let now = *passes.borrow_and_update();
-        if now == Passes::Nothing || (has_sign && now == Passes::NoSign) {
-            return;
-        }
-        tokio::select! {
-            _ = passes.changed() => {}
-            Ok(count) = client.read(&mut asked) => {
-                has_sign |= asked[..count].windows(16).any(|part| part == b"pg_advisory_lock");
-                if count == 0 || server.write_all(&asked[..count]).await.is_err() {
-                    return;
-                }
-            }
-            Ok(count) = server.read(&mut answered) => {
-                if count == 0 || client.write_all(&answered[..count]).await.is_err() {
-                    return;
-                }
-            }
-            else => return,
-        }
-    }
+async fn cut_for(proxy: &Proxy, refuse: fn(&Proxy), duration: Duration) {
+    refuse(proxy);
+    wait(duration).await;
+    proxy.resume();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_whose_process_is_gone_ends_in_the_middle_of_a_statement() {
     const LOCK: &str = "SELECT pg_advisory_xact_lock(hashtext('the row that both write'))";
-    let (schema, cable) = (Schema::new(), Cable::new().await);
-    let store = PostgresStore::with_options(cable.options())
+    let schema = Schema::new();
+    let (proxy, options) = proxied();
+    let store = PostgresStore::with_options(options)
         .schema(&schema.name)
         .build()
         .unwrap();
@@ -284,7 +223,7 @@ async fn a_transaction_whose_process_is_gone_ends_in_the_middle_of_a_statement()
             .is_err()
     });
     wait(Duration::from_millis(200)).await;
-    cable.cut(Passes::Nothing, Duration::from_millis(10)).await;
+    cut_for(&proxy, Proxy::refuse, Duration::from_millis(10)).await;
     let mut next = connect().await;
     let locked = tokio::time::timeout(
         Duration::from_secs(10),
@@ -359,7 +298,7 @@ fn bus(
 
 struct Two {
     _schema: Schema,
-    cable: Cable,
+    proxy: Proxy,
     journal: Journal,
     /// Handlers take no time any more.
     quick: Arc<AtomicBool>,
@@ -368,11 +307,12 @@ struct Two {
 }
 
 impl Two {
-    /// A worker behind a cable runs five jobs of this length; another one has a way of its own.
+    /// A worker behind a proxy runs five jobs of this length; another one has a way of its own.
     async fn start(millis: u64) -> Self {
-        let (schema, cable) = (Schema::new(), Cable::new().await);
+        let schema = Schema::new();
+        let (proxy, options) = proxied();
         let (journal, quick) = (Journal::default(), Arc::<AtomicBool>::default());
-        let behind = PostgresStore::with_options(cable.options())
+        let behind = PostgresStore::with_options(options)
             .schema(&schema.name)
             .max_connections(4);
         let one = bus(behind.build().unwrap(), "one", &journal, &quick);
@@ -380,7 +320,7 @@ impl Two {
         one.start().await.unwrap();
         let two = Self {
             _schema: schema,
-            cable,
+            proxy,
             journal,
             quick,
             one,
@@ -426,7 +366,7 @@ impl Two {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_loses_only_the_connection_with_the_sign_goes_on() {
     let two = Two::start(4_000).await;
-    two.cable.cut(Passes::NoSign, Duration::from_secs(3)).await;
+    cut_for(&two.proxy, Proxy::refuse_marked, Duration::from_secs(3)).await;
     let all = two
         .until("they end", |all| all.iter().all(|ran| ran.to.is_some()))
         .await;
@@ -463,7 +403,10 @@ async fn who_loses_every_connection_ends_what_it_runs_before_others_start_it() {
         two.quick.store(true, Ordering::Relaxed);
         again
     };
-    let ((), all) = tokio::join!(two.cable.cut(Passes::Nothing, Duration::from_secs(6)), seen);
+    let ((), all) = tokio::join!(
+        cut_for(&two.proxy, Proxy::refuse, Duration::from_secs(6)),
+        seen
+    );
     for ran in all.iter().filter(|ran| ran.who == "one") {
         let ended = ran.to.expect("it was cancelled");
         let again = all

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use relaybus::RelayBus;
 use relaybus::store::{AppendBatch, EventStore, Settled, Settlement, Verdict};
+use relaybus_servers::wait::until;
 use relaybus_stores::PostgresStore;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use tokio::task::JoinHandle;
@@ -393,14 +394,4 @@ async fn revision_5_adds_two_indexes_and_only_a_finalization_drops_the_replaced_
     desk.store.finalize_upgrade().await.unwrap();
     desk.run(&desk.schema.builder().schema_sql().unwrap()).await;
     assert_eq!(number(&desk, replaced).await, 0);
-}
-
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let poll = async {
-        while !is_so().await {
-            // sleep: the server does not signal the change.
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(HUNG, poll).await.expect(what);
 }

@@ -7,11 +7,10 @@ use relaybus::clock::Timestamp;
 use relaybus::store::EventStore;
 use relaybus::store::operate::DatabaseProblem;
 use relaybus_servers::cluster::{Cluster, Keeper};
+use relaybus_servers::wait::until;
 use relaybus_servers::{Folder, postgres};
 use relaybus_stores::PostgresStore;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
-
-use crate::production::until;
 
 const SETTINGS: &str = "fsync = off\nsynchronous_commit = off\nautovacuum = off\nmax_prepared_transactions = 1\n\
     hot_standby_feedback = on\nwal_receiver_status_interval = 1\n";

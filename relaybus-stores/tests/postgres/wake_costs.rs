@@ -5,6 +5,7 @@ mod fleet {
 
     use relaybus::store::{EventStore, HandleOf, StoreTransaction};
     use relaybus::{Handler, RelayBus};
+    use relaybus_servers::wait::{Wait, until};
     use relaybus_servers::{Started, postgres};
     use relaybus_stores::PostgresStore;
     use relaybus_testing::store_suite::kit::begin;
@@ -230,15 +231,12 @@ mod fleet {
             // Each bus has one session without handlers, and the first has ten more.
             let sessions = "SELECT count(*) FROM limits.relaybus_sessions";
             let expected = 10 + i64::try_from(buses.len()).unwrap();
-            while sqlx::query_scalar::<_, i64>(sessions)
-                .fetch_one(&mut server.connection)
-                .await
-                .unwrap()
-                < expected
-            {
-                // sleep: an election gives no signal.
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
+            let wait = Wait::at_most(Duration::from_secs(60)).every(Duration::from_millis(50));
+            wait.until("the sessions are open", async || {
+                let count = sqlx::query_scalar::<_, i64>(sessions);
+                count.fetch_one(&mut server.connection).await.unwrap() >= expected
+            })
+            .await;
         }
         // A short measurement includes the end of the start.
         let (seconds, most) = if is_full() { (30, 5.0) } else { (5, 9.0) };
@@ -313,15 +311,11 @@ mod fleet {
     /// The server's flushes, once the publishers' connections have ended and so have reported theirs.
     async fn flushes(connection: &mut PgConnection) -> f64 {
         let others = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'postgres' AND backend_type = 'client backend'";
-        while sqlx::query_scalar::<_, i64>(others)
-            .fetch_one(&mut *connection)
-            .await
-            .unwrap()
-            > 1
-        {
-            // sleep: the server gives no signal when a connection has ended.
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        until("the other connections end", async || {
+            let count = sqlx::query_scalar::<_, i64>(others);
+            count.fetch_one(&mut *connection).await.unwrap() <= 1
+        })
+        .await;
         let flushes = sqlx::query_scalar("SELECT wal_sync::float8 FROM pg_stat_wal");
         flushes.fetch_one(connection).await.unwrap()
     }

@@ -6,6 +6,7 @@ mod fleet {
 
     use relaybus::store::EventStore;
     use relaybus::store::{HandlerLoad, TurnRequest};
+    use relaybus_servers::wait::until;
     use relaybus_testing::store_suite::kit::{Worker, at, handler};
     use sqlx::AssertSqlSafe;
 
@@ -96,15 +97,11 @@ mod fleet {
                 schema.name
             );
             let mut watch = connect().await;
-            while sqlx::query_scalar::<_, i64>(AssertSqlSafe(waiting.clone()))
-                .fetch_one(&mut watch)
-                .await
-                .unwrap()
-                < 4
-            {
-                // sleep: the server gives no signal.
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
+            until("four connections wait", async || {
+                let count = sqlx::query_scalar::<_, i64>(AssertSqlSafe(waiting.clone()));
+                count.fetch_one(&mut watch).await.unwrap() >= 4
+            })
+            .await;
             sqlx::raw_sql("COMMIT").execute(&mut holder).await.unwrap();
         };
         let sweeps = workers

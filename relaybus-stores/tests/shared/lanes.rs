@@ -9,6 +9,7 @@ use relaybus::store::{
     ClaimRequest, EventStore, HandlerLoad, HandlerSlots, TurnRequest, Verdict, lane_of,
 };
 use relaybus::{DispatcherOptions, Envelope, Event, Handler, HandlerContext, RelayBus};
+use relaybus_servers::wait::Wait;
 use relaybus_testing::StoreFactory;
 use relaybus_testing::store_suite::kit::{Worker, at, batch, event, handler};
 use serde::{Deserialize, Serialize};
@@ -52,13 +53,9 @@ fn options() -> DispatcherOptions {
         .shutdown_timeout("10m")
 }
 
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let began: Instant = Instant::now();
-    while !is_so().await {
-        assert!(began.elapsed() < Duration::from_secs(120), "never: {what}");
-        // sleep: the workers poll in real time.
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
+    let wait = Wait::at_most(Duration::from_secs(120)).every(Duration::from_millis(100));
+    wait.until(what, is_so).await;
 }
 
 /// The worker that started each event, and when.

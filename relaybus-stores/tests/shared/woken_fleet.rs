@@ -1,11 +1,12 @@
 //! A fleet of buses that never poll, so that only wake-ups bring events. The test decides when each of them sweeps.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use relaybus::clock::Timestamp;
 use relaybus::store::{AppendBatch, EventStore, Turn, TurnRequest, forward_store};
 use relaybus::{DispatcherOptions, Handler, RelayBus, Result};
+use relaybus_servers::wait::Wait;
 use relaybus_testing::store_suite::kit::{Draft, at, batch, event};
 
 /// Whether the tests use the sizes of the release gate.
@@ -196,13 +197,6 @@ pub async fn a_worker_claims_from_the_lanes_that_it_takes<S: EventStore>(stores:
 }
 
 async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(
-            began.elapsed() < Duration::from_secs(60),
-            "waited for {what}"
-        );
-        // sleep: the counters give no signal.
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    let wait = Wait::at_most(Duration::from_secs(60)).every(Duration::from_millis(2));
+    wait.until(what, async || is_so()).await;
 }

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use relaybus::store::operate::{Change, DeadRange, Delivery, Step};
 use relaybus::store::{
@@ -14,23 +13,17 @@ use relaybus::{
     Envelope, Result,
     clock::Timestamp,
     event::{EventId, EventType, Headers, OrderingKey, RawPayload},
-    registry::HandlerId,
     store::EventStore,
 };
 use relaybus_stores::SqliteStore;
 use relaybus_stores::sqlite::SqliteSession;
 use tempfile::TempDir;
 
-/// The lease of the sessions of these tests.
-pub(crate) const LEASE: Duration = Duration::from_secs(30);
+pub(crate) use relaybus_testing::store_suite::kit::{LEASE, handler};
 
 /// Seconds after an arbitrary start.
 pub(crate) fn at(seconds: i64) -> Timestamp {
     Timestamp::from_micros(1_700_000_000_000_000 + seconds * 1_000_000)
-}
-
-pub(crate) fn handler(name: &str) -> HandlerId {
-    HandlerId::new(name).unwrap()
 }
 
 /// An id as the bus makes them: a UUID that rises.
@@ -118,7 +111,8 @@ pub(crate) fn raise_open_file_limit() {
     }
 }
 
-/// A session and what it does with it.
+/// A session that a test drives. Unlike the contract's worker, it neither renews nor sweeps in an ordinary turn, so tests
+/// can count the cost of one.
 pub(crate) struct Worker {
     pub(crate) store: SqliteStore,
     pub(crate) session: SqliteSession,

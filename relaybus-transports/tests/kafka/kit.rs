@@ -17,6 +17,7 @@ use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use relaybus::event::RawPayload;
 use relaybus::transport::{Inbox, Receive, Transport};
 use relaybus::{Envelope, Error};
+use relaybus_servers::wait::Wait;
 use relaybus_testing::transport_suite::kit::within;
 pub(crate) use relaybus_testing::transport_suite::kit::{Listener, event, send, send_all};
 use relaybus_transports::kafka::{KafkaOptions, KafkaTransport};
@@ -197,14 +198,9 @@ pub(crate) async fn until(what: &str, is_so: impl Fn() -> bool) {
     assert!(within(PATIENCE, is_so).await, "{what}");
 }
 
-pub(crate) async fn eventually(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !is_so().await {
-            // sleep: a broker gives no signal.
-            tokio::time::sleep(MOMENT).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, waiting).await.expect(what);
+pub(crate) async fn eventually(what: &str, is_so: impl AsyncFnMut() -> bool) {
+    let wait = Wait::at_most(PATIENCE).every(MOMENT);
+    wait.until(what, is_so).await;
 }
 
 pub(crate) async fn connected(options: KafkaOptions) -> KafkaTransport {

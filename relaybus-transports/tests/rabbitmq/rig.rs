@@ -12,6 +12,7 @@ use lapin::{BasicProperties, Channel, Connection};
 use relaybus::codec::Message;
 use relaybus::transport::{Inbox, Transport};
 use relaybus::{Envelope, Error};
+use relaybus_servers::wait::Wait;
 use relaybus_servers::{Proxy, rabbitmq, variable};
 use relaybus_testing::transport_suite::TransportFactory;
 use relaybus_testing::transport_suite::kit::{Listener, event, send};
@@ -292,14 +293,8 @@ pub(crate) async fn fails_with(transport: &RabbitMqTransport, code: &str) -> Err
     error
 }
 
-pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !is_so().await {
-            // sleep: a broker tells nobody of the states that are waited for.
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, waiting).await.expect(what);
+pub(crate) async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
+    Wait::at_most(PATIENCE).until(what, is_so).await;
 }
 
 pub(crate) fn table<const N: usize>(fields: [(&str, AMQPValue); N]) -> FieldTable {

@@ -1,7 +1,7 @@
 //! Real servers for tests and benchmarks: each is installed, started in a folder, harmed and stopped.
 //!
 //! Whatever is started here ends with its value, and with this process in whatever way that ends.
-//! Every call blocks.
+//! Every call blocks, except the async functions in [`wait`].
 #![allow(
     clippy::disallowed_methods,
     reason = "real processes, threads and time; nothing of it runs under virtual time"
@@ -23,6 +23,7 @@ mod proxy;
 pub mod rabbitmq;
 mod service;
 pub mod tools;
+pub mod wait;
 
 pub use certificates::Certificates;
 pub use collector::Collector;

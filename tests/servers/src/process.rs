@@ -7,9 +7,10 @@ use std::fs::{self, File};
 use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::machine::run;
+use crate::wait::Wait;
 
 /// How long a server may take to start or to stop, on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -190,15 +191,9 @@ pub(crate) fn apart(command: &mut Command) -> &mut Command {
 
 /// Whether `condition` comes to hold within [`PATIENCE`].
 pub(crate) fn eventually(mut condition: impl FnMut() -> bool) -> bool {
-    let began = Instant::now();
-    while !condition() {
-        if began.elapsed() > PATIENCE {
-            return false;
-        }
-        // sleep: a program from elsewhere tells nobody when it is ready.
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    true
+    let wait = Wait::at_most(PATIENCE).every(Duration::from_millis(50));
+    wait.blocking(|| condition().then_some(()).ok_or(()))
+        .is_ok()
 }
 
 #[cfg(test)]

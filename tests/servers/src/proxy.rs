@@ -24,6 +24,7 @@ enum Mode {
     #[default]
     Passing,
     Refusing,
+    RefusingMarked,
     Stalled,
     AnswersStalled,
     Ended,
@@ -32,6 +33,7 @@ enum Mode {
 #[derive(Debug, Default)]
 struct State {
     mode: Mode,
+    server: String,
     accepted: usize,
     open: HashMap<usize, Arc<Connection>>,
 }
@@ -41,6 +43,7 @@ struct Shared {
     state: Mutex<State>,
     changed: Condvar,
     latency: Duration,
+    marker: Option<&'static [u8]>,
     postgres: Option<LosesResponse>,
     round_trips: AtomicUsize,
     postgres_queries: AtomicUsize,
@@ -65,6 +68,7 @@ struct Connection {
     /// Whether the client has sent the latest bytes.
     awaits_response: AtomicBool,
     loses_response: AtomicBool,
+    is_marked: AtomicBool,
 }
 
 impl Proxy {
@@ -88,6 +92,18 @@ impl Proxy {
                 ..Shared::default()
             },
         )
+    }
+
+    /// Starts a proxy that marks each connection whose client sends `marker`, for [`Self::refuse_marked`].
+    ///
+    /// # Errors
+    /// When there is no port.
+    pub fn with_marker(server: &str, marker: &'static [u8]) -> Result<Self> {
+        let shared = Shared {
+            marker: Some(marker),
+            ..Shared::default()
+        };
+        Self::listen(server, shared)
     }
 
     /// Starts a proxy that parses the requests of PostgreSQL clients, which must not use TLS.
@@ -117,14 +133,15 @@ impl Proxy {
             port: listener.local_addr()?.port(),
             shared: Arc::new(shared),
         };
-        let (shared, server) = (Arc::clone(&proxy.shared), server.to_owned());
+        proxy.redirect(server);
+        let shared = Arc::clone(&proxy.shared);
         thread::spawn(move || {
             let clients = listener
                 .incoming()
                 .take_while(|_| shared.state().mode != Mode::Ended);
             for client in clients.flatten() {
                 // A server that is away shows as a connection that is closed.
-                let _ = shared.join(client, &server);
+                let _ = shared.join(client);
             }
         });
         Ok(proxy)
@@ -159,6 +176,17 @@ impl Proxy {
     /// Closes the connections that there are, and every new one until [`Self::resume`].
     pub fn refuse(&self) {
         self.close_in(Mode::Refusing);
+    }
+
+    /// Closes the marked connections, and every one that gets marked until [`Self::resume`].
+    pub fn refuse_marked(&self) {
+        self.set(Mode::RefusingMarked);
+        self.shared.close(|open| open.is_marked.load(SeqCst));
+    }
+
+    /// Sends new connections to `server`. Open connections keep their server.
+    pub fn redirect(&self, server: &str) {
+        self.shared.state().server = server.to_owned();
     }
 
     /// Keeps back what either side sends. Connections stay open.
@@ -200,7 +228,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn join(self: &Arc<Self>, client: TcpStream, server: &str) -> Result<()> {
+    fn join(self: &Arc<Self>, client: TcpStream) -> Result<()> {
         let mut state = self.state();
         state.accepted += 1;
         if matches!(state.mode, Mode::Refusing | Mode::Ended) {
@@ -209,9 +237,10 @@ impl Shared {
         let connection: Arc<Connection> = Arc::new(Connection {
             id: state.accepted,
             client,
-            server: TcpStream::connect(server)?,
+            server: TcpStream::connect(&state.server)?,
             awaits_response: AtomicBool::new(false),
             loses_response: AtomicBool::new(false),
+            is_marked: AtomicBool::new(false),
         });
         connection.client.set_nodelay(true)?;
         connection.server.set_nodelay(true)?;
@@ -219,7 +248,7 @@ impl Shared {
             let (shared, connection) = (Arc::clone(self), Arc::clone(&connection));
             thread::spawn(move || {
                 forward(&shared, &connection);
-                shared.close(|id| id == connection.id);
+                shared.close(|open| open.id == connection.id);
             });
         }
         state.open.insert(connection.id, connection);
@@ -268,6 +297,17 @@ impl Shared {
                     unparsed.drain(..5 + body.len());
                 }
             }
+            if let Some(marker) = self.marker
+                && bytes.windows(marker.len()).any(|part| part == marker)
+            {
+                connection.is_marked.store(true, SeqCst);
+                if self.state().mode == Mode::RefusingMarked {
+                    // The server still gets the request, but the client must not see it succeed.
+                    connection.loses_response.store(true, SeqCst);
+                    send(bytes);
+                    return false;
+                }
+            }
             send(bytes)
         });
     }
@@ -292,8 +332,8 @@ impl Shared {
             let count = from.read(&mut buffer).unwrap_or(0);
             // The end of a connection is kept back like its bytes.
             drop(self.changed.wait_while(self.state(), |state| {
-                let passes =
-                    state.mode == Mode::Passing || (state.mode == Mode::AnswersStalled && !answers);
+                let passes = matches!(state.mode, Mode::Passing | Mode::RefusingMarked)
+                    || (state.mode == Mode::AnswersStalled && !answers);
                 !passes && state.open.contains_key(&connection.id)
             }));
             if count == 0 || !send(&buffer[..count]) {
@@ -302,8 +342,8 @@ impl Shared {
         }
     }
 
-    fn close(&self, which: impl Fn(usize) -> bool) {
-        for (_, connection) in self.state().open.extract_if(|id, _| which(*id)) {
+    fn close(&self, which: impl Fn(&Connection) -> bool) {
+        for (_, connection) in self.state().open.extract_if(|_, open| which(open)) {
             for side in [&connection.client, &connection.server] {
                 // It fails for a side that is closed already.
                 let _ = side.shutdown(Shutdown::Both);

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use relaybus::MemoryStore;
 use relaybus::store::AnyStore;
+use relaybus_servers::wait::Wait;
 use relaybus_tests::deployment::{KEYS, open_with};
 use tempfile::TempDir;
 
@@ -98,13 +99,9 @@ impl Place {
     }
 }
 
-pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so().await {
-        assert!(began.elapsed() < PATIENCE, "it never happened that {what}");
-        // sleep: other processes and servers do not signal their progress.
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+pub(crate) async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
+    let wait = Wait::at_most(PATIENCE).every(Duration::from_millis(100));
+    wait.until(what, is_so).await;
 }
 
 /// The numbers of each key, in the given order.

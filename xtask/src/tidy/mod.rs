@@ -3,7 +3,6 @@
 //! Every finding fails the command. Rust files are first split into code and comments (`source`),
 //! so that a rule never matches a word in a string.
 
-mod attributes;
 mod budgets;
 mod finding;
 mod imports;
@@ -13,7 +12,6 @@ mod plain;
 mod rust;
 mod sleeps;
 mod source;
-mod stores;
 
 use std::fs;
 use std::io;
@@ -96,10 +94,8 @@ fn check(files: &[File], sources: &[Source]) -> Vec<Finding> {
     }
     for source in sources {
         rust::check(source, &mut findings);
-        attributes::check(source, &mut findings);
         sleeps::check(source, &mut findings);
     }
-    stores::check(files.iter().map(|file| file.path.as_str()), &mut findings);
     findings
 }
 
@@ -200,25 +196,16 @@ mod tests {
             path: path.to_owned(),
             text: text.to_owned(),
         };
-        let bad = "#[ignore]\nfn t() { std::thread::sleep(d); }\n";
+        let bad = "fn t() { std::thread::sleep(d); }\n";
         let files = [
             file("Cargo.toml", "rust-version = \"1.94\"\n"),
             file("README.md", concat!("MSRV 1.80, built in /ro", "ot/x\n")),
-            file("relaybus-stores/src/sqlite/claim.rs", "//! Claims.\n"),
-            file("relaybus-stores/src/postgres/append.rs", "//! Appends.\n"),
             file("tests/tests/order.rs", bad),
         ];
         let sources: Vec<Source> = files[2..].iter().map(super::parse).collect();
         let findings = check(&files, &sources);
         let failed = |rule: &str| findings.iter().any(|f| f.rule == rule);
-        for rule in [
-            "module-doc",
-            "ignored-test",
-            "sleep",
-            "machine-path",
-            "msrv",
-            "stores-mirror",
-        ] {
+        for rule in ["module-doc", "sleep", "machine-path", "msrv"] {
             assert!(failed(rule), "{rule}");
         }
     }

@@ -1,9 +1,8 @@
 //! A session keeps its name, its lanes and its deliveries when its row gets new unique keys.
 
-use std::time::Duration;
-
 use relaybus::store::operate::{Change, Session};
 use relaybus::store::{Claimed, EventStore, Settled, TurnRequest};
+use relaybus_servers::wait::until;
 use relaybus_testing::store_suite::kit::{LEASE, at, batch, event};
 use sqlx::PgConnection;
 
@@ -37,10 +36,10 @@ async fn a_rename_whose_response_is_lost_changes_nothing_for_workers_and_operato
     };
     tokio::select! {
         () = renewals => panic!("the row was never renamed"),
-        () = until(&mut database, BLOCKED, 1) => {}
+        () = until(BLOCKED, async || database.number(BLOCKED).await == 1) => {}
     }
     sqlx::raw_sql("COMMIT").execute(&mut lock).await.unwrap();
-    until(&mut database, NUMBER, 2).await;
+    until(NUMBER, async || database.number(NUMBER).await == 2).await;
 
     assert_eq!(worker.complete(&held[0], at(0)).await, Settled::Applied);
     assert_eq!(worker.claim(10, at(0)).await.len(), 1);
@@ -53,15 +52,4 @@ async fn a_rename_whose_response_is_lost_changes_nothing_for_workers_and_operato
     assert_eq!(database.act(end, at(1)).await, 1);
     let mut next: Worker = Worker::open(&database.store, &["h"], at(1)).await;
     assert_eq!(next.drain(at(1)).await.len(), 200);
-}
-
-async fn until(database: &mut Database, sql: &'static str, wanted: i64) {
-    for _ in 0..6_000 {
-        if database.number(sql).await == wanted {
-            return;
-        }
-        // sleep: the server does not announce what its connections do.
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("never {wanted}: {sql}");
 }

@@ -1,11 +1,11 @@
 //! Two replicas that run sqlx's migrator at startup upgrade the PostgreSQL tables of release 0.3.0.
 
 use std::path::Path;
-use std::time::Duration;
 
 use relaybus::RelayBus;
 use relaybus::admin::NeedKind;
 use relaybus_releases::PostgresDatabase;
+use relaybus_servers::wait::until;
 use relaybus_stores::PostgresStore;
 use sqlx::migrate::{MigrateError, Migrator};
 use sqlx::{Connection, Executor, PgConnection};
@@ -104,21 +104,11 @@ async fn await_waiter(database: &PostgresDatabase, event: &str) {
     let mut connection = connect(database).await;
     let waiters =
         "SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = $1";
-    let poll = async {
-        while sqlx::query(waiters)
-            .bind(event)
-            .fetch_all(&mut connection)
-            .await
-            .unwrap()
-            .is_empty()
-        {
-            // sleep: the server does not signal a wait.
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), poll)
-        .await
-        .unwrap();
+    until(event, async || {
+        let query = sqlx::query(waiters).bind(event);
+        !query.fetch_all(&mut connection).await.unwrap().is_empty()
+    })
+    .await;
 }
 
 /// The problems of the database that `relaybus status` shows.

@@ -18,12 +18,13 @@ mod scheduling;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use relaybus::store::EventStore;
 use relaybus::{DispatcherOptions, Envelope, Event, Handler, RelayBus};
 use relaybus_releases::PostgresDatabase;
 use relaybus_servers::mongodb::Mongodb;
+use relaybus_servers::wait::Wait;
 use relaybus_stores::mongodb::MongoOptions;
 use relaybus_stores::{PostgresStore, SqliteStore};
 use serde::{Deserialize, Serialize};
@@ -278,14 +279,8 @@ fn publisher<E: Event>(store: impl EventStore, handler: &str) -> RelayBus {
     bus.build().unwrap().any()
 }
 
-async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
-    while !condition().await {
-        assert!(
-            began.elapsed() < Duration::from_secs(120),
-            "timed out waiting until {what}"
-        );
-        // sleep: other processes work in real time. This also limits the rate of the traffic.
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+async fn until(what: &str, condition: impl AsyncFnMut() -> bool) {
+    // The interval also limits the rate of the traffic.
+    let wait = Wait::at_most(Duration::from_secs(120)).every(Duration::from_millis(50));
+    wait.until(what, condition).await;
 }

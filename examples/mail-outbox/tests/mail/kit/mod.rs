@@ -5,10 +5,11 @@ mod mailpit;
 mod rig;
 mod scripted;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mail_outbox::{MailRequested, NewJob};
 use relaybus::event::Priority;
+use relaybus_servers::wait::Wait;
 use serde_json::json;
 
 pub(crate) use clock::ShiftedClock;
@@ -21,9 +22,6 @@ pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The secret part of the reset link in every [`job`].
 pub(crate) const TOKEN: &str = "t0ken5f1c9a";
-
-/// Only a test that hangs waits this long.
-const HANG_GUARD: Duration = Duration::from_secs(60);
 
 /// Returns a password reset mail to `<name>@example.com`, with `name` as its key.
 pub(crate) fn job(name: &str) -> NewJob {
@@ -48,11 +46,7 @@ pub(crate) fn job_of(tenant: &str, name: &str) -> NewJob {
 }
 
 /// Waits until `condition` holds.
-pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let began: Instant = Instant::now();
-    while !condition().await {
-        assert!(began.elapsed() < HANG_GUARD, "gave up waiting until {what}");
-        // sleep: other processes and servers do not notify the test.
-        tokio::time::sleep(Duration::from_millis(30)).await;
-    }
+pub(crate) async fn eventually(what: &str, condition: impl AsyncFnMut() -> bool) {
+    let wait = Wait::at_most(Duration::from_secs(60)).every(Duration::from_millis(30));
+    wait.until(what, condition).await;
 }

@@ -1,0 +1,79 @@
+//! Tests of the PostgreSQL store: the contract that every store passes, and what only this
+//! one can do wrong.
+//!
+//! They need a server: `RELAYBUS_TEST_POSTGRES_URL` names it, or `cargo xtask services up` starts
+//! one that they find.
+#![cfg(feature = "postgres")]
+#![allow(
+    clippy::disallowed_methods,
+    missing_docs,
+    unreachable_pub,
+    dead_code,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "tests of real servers, connections and tasks; their names say what they check"
+)]
+
+mod backlogs;
+mod clocks;
+#[path = "../shared/clones.rs"]
+mod clones;
+mod commits;
+mod conflicts;
+mod contract;
+#[path = "../shared/crashes.rs"]
+mod crashes;
+mod culprits;
+mod desk;
+#[path = "../shared/early_ends.rs"]
+mod early_ends;
+mod endings;
+#[path = "../shared/finalize.rs"]
+mod finalize;
+mod guards;
+mod handles;
+mod kit;
+#[path = "../shared/lanes.rs"]
+mod lanes;
+mod log;
+mod login;
+mod lost;
+mod many_keys;
+mod merged;
+mod numbers;
+mod operators;
+mod parked;
+#[path = "../shared/parked_keys.rs"]
+mod parked_keys;
+mod passed;
+mod plans;
+#[cfg(unix)]
+mod pooled;
+mod protocol;
+mod proxy;
+mod publishing;
+mod questions;
+mod queues;
+mod retention;
+mod retention_costs;
+mod scale;
+mod schema;
+mod schema_names;
+mod shares;
+mod siblings;
+mod signs;
+mod sql_publish;
+mod subscriptions;
+#[path = "../shared/tenants.rs"]
+mod tenants;
+mod totals;
+mod transactions;
+mod upgrade;
+#[cfg(unix)]
+mod wake_costs;
+mod wakeups;
+#[cfg(unix)]
+#[path = "../shared/woken_fleet.rs"]
+mod woken_fleet;
+mod workers;
