@@ -15,7 +15,7 @@ use crate::{
 
 type Part = (&'static str, fn(&mut Tally) -> Outcome);
 
-const PARTS: [Part; 21] = [
+const PARTS: [Part; 24] = [
     ("features", |_| features::others()),
     ("docs", |_| checks::rustdoc()),
     ("new-user", |_| new_user::run()),
@@ -28,7 +28,15 @@ const PARTS: [Part; 21] = [
     ("pooler", |tally| {
         Servers::start(&[])?.run(gated("pooler"), tally)
     }),
+    ("pooler-swapped", |tally| {
+        let suite = swapped(Suite::only("postgres", "pooled::contract::"));
+        Servers::start(&[])?.run(vec![suite], tally)
+    }),
     ("previous-clients", on_previous_clients),
+    ("mongodb-swapped", |tally| {
+        let suite = swapped(Suite::only("mongodb", "contract::"));
+        Servers::start(&["mongodb"])?.run(vec![suite], tally)
+    }),
     ("mongodb-sharded", on_sharded_mongodb),
     ("mongodb-failover", |tally| {
         Servers::start(&[])?.run(gated("mongodb-failover"), tally)
@@ -47,6 +55,10 @@ const PARTS: [Part; 21] = [
     }),
     ("drills", |tally| {
         Servers::start(&["mongodb"])?.run(gated("drills"), tally)
+    }),
+    ("model", |tally| {
+        let suite = Suite::of("model", &[]).with("RELAYBUS_MODEL", "all");
+        Servers::start(&[])?.run(vec![suite], tally)
     }),
     ("fleet", in_large_fleets),
     ("sizes", at_full_size),
@@ -133,11 +145,15 @@ pub(crate) fn run(names: &[&str]) -> Outcome {
 /// The store's tests, with the other half of the contract's configurations.
 fn on_newest_postgres(tally: &mut Tally) -> Outcome {
     let (server, version): (Started, String) = newest::start()?;
-    let suite: Suite = Suite::ungated("postgres", &[])
-        .with(postgres::SERVICE.variable, server.address())
-        .with(halves::SWAP, variable(halves::SWAP).map_or("1", |_| ""));
+    let suite =
+        swapped(Suite::ungated("postgres", &[])).with(postgres::SERVICE.variable, server.address());
     let note: String = Servers::start(&[])?.run(vec![suite], tally)?;
     Ok(format!("{note} on {version}"))
+}
+
+/// Gives each case of the contract the configuration that it does not get otherwise.
+fn swapped(suite: Suite) -> Suite {
+    suite.with(halves::SWAP, variable(halves::SWAP).map_or("1", |_| ""))
 }
 
 fn on_oldest_postgres(tally: &mut Tally) -> Outcome {

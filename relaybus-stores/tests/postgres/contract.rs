@@ -1,5 +1,5 @@
 //! The contract suite, half of it with a completion history; its peers are stores with connections of
-//! their own. The test command swaps the halves on the newest server.
+//! their own. The release gate swaps the halves on the newest server.
 
 use relaybus_servers::halves;
 

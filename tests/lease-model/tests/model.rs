@@ -38,11 +38,14 @@ fn print(report: &Report) {
 
 #[test]
 fn the_protocol_holds() {
-    let mut broken = Vec::new();
+    let (mut broken, mut incomplete) = (Vec::new(), Vec::new());
     for config in wanted() {
         assert!(config.fits(), "`{}` is larger than the model", config.name);
         let report = search(&config, MOST);
         print(&report);
+        if !report.complete {
+            incomplete.push(report.name);
+        }
         broken.extend(
             report
                 .fault
@@ -53,6 +56,10 @@ fn the_protocol_holds() {
         broken.is_empty(),
         "{} configurations are broken: {broken:#?}",
         broken.len()
+    );
+    assert!(
+        incomplete.is_empty(),
+        "these configurations have more than {MOST} states: {incomplete:#?}"
     );
 }
 
