@@ -1,6 +1,8 @@
 //! The configurations that are searched, and for each rule one that breaks without it.
 
-use super::config::promise::{ALONE, CHARGE, CLAIM, DOUBT, DUE, DURABLE, FENCE, ORDER, PAUSE};
+use super::config::promise::{
+    ALONE, CHARGE, CLAIM, DOUBT, DUE, DURABLE, FENCE, LIMIT, ORDER, PAUSE,
+};
 use super::config::{Config, Rule};
 use crate::explore::STUCK;
 
@@ -17,6 +19,7 @@ pub fn few() -> Vec<Config> {
         ("uo", "clh"),
         ("klk", "Prc"),
         ("kk", "slf"),
+        ("kk", "Gslf"),
         ("kk", "Tskl"),
         ("uo", "sc"),
     ];
@@ -104,5 +107,6 @@ pub fn catches() -> Vec<Catch> {
         catch(&[Rule::ReservationsAreUsed], "u", "s", PAUSE),
         catch(&[Rule::ReservationEndsWhenDue], "u", "s", FENCE),
         catch(&[Rule::ReservedStartsAreCharged], "kk", "s", CHARGE),
+        catch(&[Rule::OwnersIgnoreReservations], "kk", "Gs", LIMIT),
     ]
 }

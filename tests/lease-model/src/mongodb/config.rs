@@ -21,6 +21,8 @@ pub mod promise {
     /// Even if the worker's session was taken over early.
     pub const PAUSE: &str =
         "within its lease, a plain handler is not cancelled and its success counts";
+    /// Because a standby may have become the owner.
+    pub const LIMIT: &str = "the owner of a global limit stops when it learns of its takeover";
 }
 
 /// A rule of the protocol.
@@ -86,6 +88,8 @@ pub enum Rule {
     ReservationEndsWhenDue,
     /// The next reserved delivery of a run is charged before it starts.
     ReservedStartsAreCharged,
+    /// The owner of a global limit does not use its reservations.
+    OwnersIgnoreReservations,
 }
 
 /// One search.
@@ -97,6 +101,7 @@ pub struct Config {
     /// A letter for each time that something happens: `c` a crash, `p` a pause past the lease, `l`
     /// a command without an answer, `f` a failed attempt, `h` a hand back, `r` a publish that is
     /// rolled back, `s` an early takeover, `k` a killed transaction. With `T` handlers are transactional, with `P` the work is yet to be published.
+    /// With `G` the handlers have a global limit.
     pub(super) troubles: String,
     pub(super) without: Vec<Rule>,
     /// The one promise that is looked at; all without it.
@@ -123,6 +128,11 @@ impl Config {
 
     pub(super) fn has(&self, rule: Rule) -> bool {
         !self.without.contains(&rule)
+    }
+
+    pub(super) fn uses_reservations(&self) -> bool {
+        self.has(Rule::ReservationsAreUsed)
+            && !(self.troubles.contains('G') && self.has(Rule::OwnersIgnoreReservations))
     }
 
     pub(super) fn deliveries(&self) -> std::ops::Range<usize> {

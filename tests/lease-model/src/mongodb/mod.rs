@@ -12,6 +12,7 @@
 //! still start and run what it holds. The takeover reserves the deliveries of plain handlers for that worker until they
 //! are due, so these keep every promise but [`promise::CLAIM`] and [`promise::DUE`], and also [`promise::PAUSE`].
 //! Such a run of a transactional handler may overlap with others, and only [`promise::FENCE`] is kept for it.
+//! A plain handler with a global limit keeps [`promise::LIMIT`] instead of [`promise::PAUSE`].
 //!
 //! # What is not modelled
 //!

@@ -52,7 +52,7 @@ impl World<'_> {
     pub(super) fn finds(&mut self, delivery: usize, claims: u8) -> Option<bool> {
         let document = self.state.deliveries[delivery];
         only_if(document.open.is_none())?;
-        if document.is_reserved_for(claims) && self.config.has(Rule::ReservationsAreUsed) {
+        if document.is_reserved_for(claims) && self.config.uses_reservations() {
             let found: bool = !document.due || !self.config.has(Rule::ReservationEndsWhenDue);
             self.judge(promise::FENCE, !found || !document.due);
             return Some(found);

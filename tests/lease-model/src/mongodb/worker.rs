@@ -146,6 +146,8 @@ impl Acting<'_, '_> {
         if let Some(session) = &mut self.world.state.sessions[me.session] {
             session.lease = Lease::Running;
         } else if self.keeps_reservations() {
+            let is_limited = self.world.config.troubles.contains('G');
+            self.world.judge(promise::LIMIT, !is_limited);
             (self.me().pairs, self.me().leaving) = (0, 0);
             return Some(false);
         } else if self.has(Rule::RecordNeedsDocument) {
@@ -169,7 +171,7 @@ impl Acting<'_, '_> {
     fn keeps_reservations(&mut self) -> bool {
         let (me, all) = (*self.me(), self.world.state.deliveries);
         let mut held = me.hand.into_iter().zip(all);
-        self.has(Rule::ReservationsAreUsed)
+        self.world.config.uses_reservations()
             && !me.past_deadline
             && held
                 .any(|(held, document)| held.is_some_and(|held| document.is_reserved_for(held.0)))
@@ -177,7 +179,7 @@ impl Acting<'_, '_> {
 
     fn judge_pause(&mut self, kept: bool) {
         let troubles: &str = &self.world.config.troubles;
-        if troubles.contains('s') && !troubles.contains('T') && !self.me().past_deadline {
+        if troubles.contains('s') && !troubles.contains(['T', 'G']) && !self.me().past_deadline {
             self.world.judge(promise::PAUSE, kept);
         }
     }
@@ -286,6 +288,7 @@ impl Acting<'_, '_> {
             let document: &mut Delivery = &mut self.world.state.deliveries[next];
             document.is_charged |= document.is_reserved_for(claims)
                 && !document.due
+                && config.uses_reservations()
                 && config.has(Rule::ReservedStartsAreCharged);
         }
     }
